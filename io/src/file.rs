@@ -2,6 +2,7 @@
 
 use crate::{real, sim};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// How to open a file.
@@ -127,6 +128,33 @@ impl File {
         }
     }
 
+    /// The unallocated byte ranges from an offset to the end of the file, in order. Empty if the filesystem does not tell.
+    ///
+    /// # Errors
+    /// Those of the operating system.
+    pub async fn holes(&self, offset: u64) -> io::Result<Vec<Range<u64>>> {
+        match &self.0 {
+            Inner::Real(file) => real::holes(file.clone(), offset).await,
+            Inner::Sim(file) => file.holes(offset).await,
+        }
+    }
+
+    /// Makes byte ranges read as zeros and frees their space where the filesystem can. The length does not change.
+    ///
+    /// # Errors
+    /// Those of the operating system.
+    pub async fn punch(&self, ranges: Vec<Range<u64>>) -> io::Result<()> {
+        match &self.0 {
+            Inner::Real(file) => real::punch(file.clone(), ranges).await,
+            Inner::Sim(file) => {
+                for range in ranges {
+                    file.punch(range).await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
     /// Writes all of `data` at `offset`; a gap before it reads as zeros. Survives a crash after
     /// [`File::sync_data`].
     ///
@@ -156,7 +184,7 @@ impl File {
     /// [`crate::Io::sync_dir`] besides.
     ///
     /// # Errors
-    /// Those of the operating system. A sync that failed must not be tried again: the kernel may
+    /// Those of the operating system. After a failure the data must be written again: the kernel may
     /// have dropped what could not be written and answer the next sync with success.
     pub async fn sync_data(&self) -> io::Result<()> {
         match &self.0 {

@@ -15,6 +15,7 @@ mod net;
 mod real;
 pub mod seal;
 mod shares;
+mod shortage;
 pub mod sim;
 mod strangers;
 pub mod trust;
@@ -22,6 +23,7 @@ pub mod watch;
 
 pub use file::{DirItem, File, LockGuard, Open, Space};
 pub use shares::{Share, Shares};
+pub use shortage::{is_full, is_shortage, shortage_errno};
 pub use strangers::{Place, Strangers};
 
 pub use net::{Listener, Met, ReadHalf, Stream, WriteHalf};
@@ -232,12 +234,9 @@ impl Io {
                 None => Ok(stream),
             }
         };
-        let named = |e: &dyn std::fmt::Display| format!("cannot connect to {addr}: {e}");
-        match self.timeout(deadline, connecting).await {
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(e)) => Err(io::Error::new(e.kind(), named(&e))),
-            Err(e) => Err(io::Error::new(io::ErrorKind::TimedOut, named(&e))),
-        }
+        let connected = self.timeout(deadline, connecting).await;
+        let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        connected.map_err(|e| shortage::describe(format!("cannot connect to {addr}"), e))
     }
 
     /// Finds out who has connected, on a stream that a [`Listener`] gave: [`Stream::met`] says it afterwards.
@@ -278,7 +277,8 @@ impl Io {
         };
         if let Err(e) = filled.await {
             // As good as it goes: who starts next finds a file of which nobody knows.
-            let _ = node.remove_file(path).await;
+            let remove = || node.remove_file(path);
+            let _ = self.retry_shortage("remove a new file", remove).await;
             return Err(e);
         }
         Ok(file)
@@ -333,8 +333,8 @@ impl Io {
     /// Makes the names in a directory survive a crash.
     ///
     /// # Errors
-    /// Those of the operating system. A sync that failed must not be tried again: what it should
-    /// have written may be lost.
+    /// Those of the operating system. It may be repeated after a shortage ([`is_shortage`]). After any other error,
+    /// what it should have written may be lost.
     pub async fn sync_dir(&self, p: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::sync_dir(p).await,
@@ -342,12 +342,17 @@ impl Io {
         }
     }
 
-    /// Whether a file or directory is there (and can be seen).
+    /// Whether a file or directory exists and is accessible. Waits out a shortage, which must not pass for absence.
     pub async fn exists(&self, p: &Path) -> bool {
-        match &self.inner {
-            Inner::Real(_) => real::exists(p).await,
-            Inner::Sim(node) => node.exists(p).await,
-        }
+        let look = || async {
+            match &self.inner {
+                Inner::Real(_) => real::exists(p).await,
+                Inner::Sim(node) => node.exists(p).await,
+            }
+        };
+        self.retry_shortage("look up a file", look)
+            .await
+            .unwrap_or(false)
     }
 
     /// A whole file; for small ones.
@@ -406,6 +411,31 @@ impl Io {
         self.sync_dir(dir).await
     }
 
+    /// Like [`Io::write_atomic`], but also works on a full disk if the file exists, does not shrink and fits into one
+    /// sector. It is then overwritten in place, which is atomic under a power cut if its length stays the same.
+    ///
+    /// # Errors
+    /// As [`Io::write_atomic`].
+    pub async fn replace_small(&self, p: &Path, bytes: &[u8]) -> io::Result<()> {
+        const SECTOR: usize = 512;
+        let full = match self.write_atomic(p, bytes).await {
+            Err(e) if is_full(&e) && bytes.len() <= SECTOR && self.exists(p).await => e,
+            outcome => return outcome,
+        };
+        let how = Open {
+            write: true,
+            ..Open::read()
+        };
+        let file = self.open(p, how).await?;
+        if file.len().await? > bytes.len() as u64 {
+            return Err(full);
+        }
+        file.write_at(0, bytes.to_vec()).await?;
+        file.sync_data().await?;
+        // The first attempt may have failed after its rename.
+        self.sync_dir(&p.with_file_name(".")).await
+    }
+
     /// Locks a file exclusively, and makes it when it is missing. Does not wait. The lock ends
     /// when the guard is dropped or the process dies.
     ///
@@ -415,6 +445,26 @@ impl Io {
         match &self.inner {
             Inner::Real(_) => real::lock(p).await.map(LockGuard::real),
             Inner::Sim(node) => node.lock(p).await.map(LockGuard::sim),
+        }
+    }
+
+    /// The current limit on open descriptors of this process; `None` if there is none.
+    #[must_use]
+    pub fn descriptor_limit(&self) -> Option<u64> {
+        match &self.inner {
+            Inner::Real(_) => rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
+            Inner::Sim(node) => node.descriptor_limit(),
+        }
+    }
+
+    /// Free inodes of the filesystem that a path is on; `None` if it has no fixed number.
+    ///
+    /// # Errors
+    /// Those of the operating system.
+    pub async fn free_inodes(&self, p: &Path) -> io::Result<Option<u64>> {
+        match &self.inner {
+            Inner::Real(_) => real::free_inodes(p).await,
+            Inner::Sim(node) => node.free_inodes().await,
         }
     }
 

@@ -7,6 +7,7 @@
 //! sockets and timers: others that sleep do not take that over. So writes are handed off always,
 //! several of them at once where they come together; or their task has a thread of its own.
 
+use crate::shortage::{RETRY_PAUSE, describe, is_shortage};
 use crate::{DirItem, Open, Space};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
@@ -15,14 +16,12 @@ use std::fs;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::{TcpListener, TcpStream};
-
-/// How long to wait for a resource that a listener ran out of.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Most bytes of a read that is tried without a hand-off: some 50 us of copying.
 const SHORT: usize = 256 << 10;
@@ -85,7 +84,7 @@ pub(crate) fn mono_ns() -> u64 {
 pub(crate) async fn listen(addr: &str) -> io::Result<TcpListener> {
     TcpListener::bind(addr)
         .await
-        .map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {addr}: {e}")))
+        .map_err(|e| describe(format!("cannot listen on {addr}"), e))
 }
 
 pub(crate) async fn connect(addr: &str) -> io::Result<TcpStream> {
@@ -95,6 +94,7 @@ pub(crate) async fn connect(addr: &str) -> io::Result<TcpStream> {
 }
 
 pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, String)> {
+    let mut warned = false;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -103,8 +103,10 @@ pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, Str
                 return Ok((stream, peer.to_string()));
             }
             Err(e) if passes(&e) => {
-                tracing::warn!("cannot accept a connection now, will try again: {e}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                if !std::mem::replace(&mut warned, true) {
+                    tracing::warn!("cannot accept a connection now, will try again: {e}");
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
             Err(e) => return Err(e),
         }
@@ -114,20 +116,11 @@ pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, Str
 /// Errors of accept that concern one connection or a passing lack, not the listener.
 fn passes(e: &io::Error) -> bool {
     use rustix::io::Errno;
-    let lacks = [
-        Errno::MFILE,
-        Errno::NFILE,
-        Errno::NOBUFS,
-        Errno::NOMEM,
-        Errno::PERM,
-        Errno::PROTO,
-    ];
-    matches!(
-        e.kind(),
-        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset
-    ) || lacks
-        .iter()
-        .any(|lack| e.raw_os_error() == Some(lack.raw_os_error()))
+    is_shortage(e)
+        || matches!(
+            Errno::from_io_error(e),
+            Some(Errno::CONNABORTED | Errno::CONNRESET | Errno::PERM | Errno::PROTO)
+        )
 }
 
 thread_local! {
@@ -219,14 +212,11 @@ fn make_dirs(p: &Path, mode: u32) -> io::Result<()> {
     }
     let parent = p.parent().unwrap_or(Path::new(""));
     make_dirs(parent, 0o777)?;
+    // Opened first: after EMFILE, a retry would find the directory and skip the sync.
+    let parent = fs::File::open(Path::new(".").join(parent))?;
     match fs::DirBuilder::new().mode(mode).create(p) {
         Err(e) if !(e.kind() == io::ErrorKind::AlreadyExists && p.is_dir()) => Err(e),
-        _ => fs::File::open(if parent.as_os_str().is_empty() {
-            Path::new(".")
-        } else {
-            parent
-        })?
-        .sync_all(),
+        _ => parent.sync_all(),
     }
 }
 
@@ -266,8 +256,8 @@ pub(crate) async fn sync_dir(p: &Path) -> io::Result<()> {
     on_path(p, |p| fs::File::open(p)?.sync_all()).await
 }
 
-pub(crate) async fn exists(p: &Path) -> bool {
-    on_path(p, fs::exists).await.unwrap_or(false)
+pub(crate) async fn exists(p: &Path) -> io::Result<bool> {
+    on_path(p, fs::exists).await
 }
 
 pub(crate) async fn read_file(p: &Path) -> io::Result<Vec<u8>> {
@@ -298,6 +288,14 @@ pub(crate) async fn space(p: &Path) -> io::Result<Space> {
             free: about.f_bavail.saturating_mul(about.f_frsize),
             disk: disk.finish(),
         })
+    })
+    .await
+}
+
+pub(crate) async fn free_inodes(p: &Path) -> io::Result<Option<u64>> {
+    on_path(p, |p| {
+        let about = rustix::fs::statvfs(&p)?;
+        Ok((about.f_files > 0).then_some(about.f_favail))
     })
     .await
 }
@@ -390,6 +388,53 @@ pub(crate) async fn next_data(file: Arc<fs::File>, offset: u64) -> io::Result<u6
         // A filesystem that does not know.
         Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(offset),
         Err(e) => Err(e.into()),
+    })
+    .await
+}
+
+pub(crate) async fn holes(file: Arc<fs::File>, mut at: u64) -> io::Result<Vec<Range<u64>>> {
+    use rustix::fs::{SeekFrom, seek};
+    use rustix::io::Errno;
+    blocking(move || {
+        let len = file.metadata()?.len();
+        let next = |what| match seek(&*file, what) {
+            Err(Errno::NXIO | Errno::INVAL | Errno::OPNOTSUPP) => Ok(len),
+            found => found,
+        };
+        let mut holes = Vec::new();
+        loop {
+            let start = next(SeekFrom::Hole(at))?;
+            if start >= len {
+                return Ok(holes);
+            }
+            at = next(SeekFrom::Data(start))?;
+            if at <= start {
+                return Ok(holes);
+            }
+            holes.push(start..at);
+        }
+    })
+    .await
+}
+
+pub(crate) async fn punch(file: Arc<fs::File>, ranges: Vec<Range<u64>>) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+    use rustix::io::Errno;
+    let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    blocking(move || {
+        for range in ranges.into_iter().filter(|range| !range.is_empty()) {
+            match fallocate(&*file, mode, range.start, range.end - range.start) {
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+                    let end = range.end.min(file.metadata()?.len());
+                    for at in (range.start..end).step_by(SHORT) {
+                        let len = (end - at).min(SHORT as u64) as usize;
+                        file.write_all_at(&vec![0; len], at)?;
+                    }
+                }
+                punched => punched?,
+            }
+        }
+        Ok(())
     })
     .await
 }

@@ -18,15 +18,18 @@
 //!   running with an [`Io`] of that life ever gets an answer again. [`World::node`] starts the next.
 //! * Disks keep synced and unsynced contents apart, and a crash decides what is left
 //!   ([`Unsynced`]). Names are durable in the order in which they changed; directories at once.
+//! * Every file and socket call can be made to fail with a resource shortage ([`Injection`]).
 
 mod clock;
 mod disk;
 mod files;
+mod inject;
 mod net;
 mod trace;
 
 pub use disk::Unsynced;
 pub(crate) use files::{SimFile, SimLock};
+pub use inject::{Injection, Shortage};
 pub(crate) use net::{SimListener, SimRead, SimStream, SimWrite};
 
 use crate::Io;
@@ -97,6 +100,7 @@ struct NodeState {
     clock: Clock,
     next_port: u16,
     fail_next_sync: bool,
+    injection: Option<Injection>,
     sync_delay_ms: u64,
     /// Nothing that it waits for comes.
     paused: bool,
@@ -142,6 +146,7 @@ impl NodeState {
             clock: Clock::default(),
             next_port: 40_000,
             fail_next_sync: false,
+            injection: None,
             sync_delay_ms: SYNC_DELAY_MS,
             paused: false,
             sleepers: Vec::new(),

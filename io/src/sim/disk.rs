@@ -5,6 +5,8 @@
 //! a sync of a directory takes along every change up to the last one in that directory, and a
 //! power cut keeps some prefix of the rest. Directories themselves are on disk at once.
 
+mod holes;
+
 use crate::{DirItem, Open, Space};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore};
@@ -128,6 +130,9 @@ pub(crate) struct Sync {
 
 #[derive(Debug)]
 pub(crate) struct Disk {
+    pub(super) inode_limit: Option<u64>,
+    pub(super) descriptor_limit: Option<u64>,
+    descriptors: u64,
     capacity: u64,
     used: u64,
     inodes: BTreeMap<u64, Inode>,
@@ -150,6 +155,9 @@ fn parent(p: &Path) -> &Path {
 impl Disk {
     pub(crate) fn new(capacity: u64) -> Disk {
         Disk {
+            inode_limit: None,
+            descriptor_limit: None,
+            descriptors: 0,
             capacity,
             used: 0,
             inodes: BTreeMap::new(),
@@ -172,6 +180,11 @@ impl Disk {
             free: self.capacity.saturating_sub(self.used),
             disk: 0,
         }
+    }
+
+    pub(crate) fn free_inodes(&self) -> Option<u64> {
+        let used = (self.names.len() + self.dirs.len()) as u64;
+        self.inode_limit.map(|limit| limit.saturating_sub(used))
     }
 
     fn is_dir(&self, p: &Path) -> bool {
@@ -198,6 +211,12 @@ impl Disk {
         let missing: Vec<&Path> = p.ancestors().take_while(|a| !self.is_dir(a)).collect();
         if missing.iter().any(|a| self.names.contains_key(*a)) {
             return fail(Errno::EXIST);
+        }
+        if self
+            .free_inodes()
+            .is_some_and(|free| free < missing.len() as u64)
+        {
+            return fail(Errno::NOSPC);
         }
         self.dirs.extend(missing.into_iter().map(Path::to_owned));
         Ok(())
@@ -238,6 +257,12 @@ impl Disk {
 
     /// Opens a file and counts the handle. Also says whether it was made.
     pub(crate) fn open(&mut self, p: &Path, how: Open) -> io::Result<(u64, bool)> {
+        if self
+            .descriptor_limit
+            .is_some_and(|limit| self.descriptors >= limit)
+        {
+            return fail(Errno::MFILE);
+        }
         let changes = how.create || how.create_new || how.truncate;
         if !how.write && (changes || !how.read) {
             return fail(Errno::INVAL);
@@ -253,8 +278,9 @@ impl Disk {
         let (ino, made) = match self.names.get(p) {
             Some(_) if how.create_new => return fail(Errno::EXIST),
             Some(&ino) => (ino, false),
-            None if how.create || how.create_new => (self.make(p), true),
-            None => return fail(Errno::NOENT),
+            None if !how.create && !how.create_new => return fail(Errno::NOENT),
+            None if self.free_inodes() == Some(0) => return fail(Errno::NOSPC),
+            None => (self.make(p), true),
         };
         if how.truncate {
             self.set_len(ino, 0)?;
@@ -262,6 +288,7 @@ impl Disk {
         if let Some(inode) = self.inodes.get_mut(&ino) {
             inode.handles += 1;
         }
+        self.descriptors += 1;
         Ok((ino, made))
     }
 
@@ -282,6 +309,7 @@ impl Disk {
     }
 
     pub(crate) fn close(&mut self, ino: u64) {
+        self.descriptors = self.descriptors.saturating_sub(1);
         if let Some(inode) = self.inodes.get_mut(&ino) {
             inode.handles = inode.handles.saturating_sub(1);
         }
@@ -579,6 +607,10 @@ impl Disk {
             inode.synced.len = sync.len;
         }
         for (page, content) in sync.pages {
+            // Freeing a page changes metadata, which a failed writeback does not discard.
+            if failed && content.is_none() {
+                continue;
+            }
             if same(inode.now.pages.get(&page), content.as_ref()) {
                 inode.dirty.remove(&page);
             }
@@ -633,6 +665,7 @@ impl Disk {
     /// Ends all processes: nobody has anything open or locked afterwards.
     pub(crate) fn crash(&mut self, unsynced: Unsynced, rng: &mut StdRng) {
         self.locks.clear();
+        self.descriptors = 0;
         let reached = match unsynced {
             Unsynced::Kept => return self.close_all(),
             Unsynced::Lost => 0,

@@ -5,6 +5,7 @@ use crate::{DirItem, Open, Space};
 use rand::Rng;
 use rustix::io::Errno;
 use std::io;
+use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ impl Node {
     }
 
     pub(crate) async fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
+        self.file_call("open").await?;
         let path = place(path);
         self.pause().await;
         let opened = self.act(|state| {
@@ -58,6 +60,7 @@ impl Node {
     }
 
     pub(crate) async fn create_dir_all(&self, p: &Path) -> io::Result<()> {
+        self.file_call("create_dir_all").await?;
         let p = place(p);
         self.on_disk(
             || format!("mkdir {}", p.display()),
@@ -67,18 +70,21 @@ impl Node {
     }
 
     pub(crate) async fn read_dir(&self, p: &Path) -> io::Result<Vec<DirItem>> {
+        self.file_call("read_dir").await?;
         self.pause().await;
         self.act(|state| state.node(&self.name).disk.read_dir(&place(p)))
             .await
     }
 
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.file_call("rename").await?;
         let (from, to) = (place(from), place(to));
         let what = || format!("rename {} to {}", from.display(), to.display());
         self.on_disk(what, |disk| disk.rename(&from, &to)).await
     }
 
     pub(crate) async fn remove_file(&self, p: &Path) -> io::Result<()> {
+        self.file_call("remove_file").await?;
         let p = place(p);
         self.on_disk(
             || format!("remove {}", p.display()),
@@ -88,6 +94,7 @@ impl Node {
     }
 
     pub(crate) async fn sync_dir(&self, p: &Path) -> io::Result<()> {
+        self.file_call("sync_dir").await?;
         let p = place(p);
         let failed = self.sync_delay().await;
         self.act(|state| {
@@ -118,13 +125,15 @@ impl Node {
         failed
     }
 
-    pub(crate) async fn exists(&self, p: &Path) -> bool {
+    pub(crate) async fn exists(&self, p: &Path) -> io::Result<bool> {
+        self.file_call("exists").await?;
         self.pause().await;
-        self.act(|state| state.node(&self.name).disk.exists(&place(p)))
+        self.act(|state| Ok(state.node(&self.name).disk.exists(&place(p))))
             .await
     }
 
     pub(crate) async fn lock(&self, p: &Path) -> io::Result<SimLock> {
+        self.file_call("lock").await?;
         let path = place(p);
         self.on_disk(
             || format!("lock {}", path.display()),
@@ -137,7 +146,18 @@ impl Node {
         })
     }
 
+    pub(crate) fn descriptor_limit(&self) -> Option<u64> {
+        self.shared.lock().node(&self.name).disk.descriptor_limit
+    }
+
+    pub(crate) async fn free_inodes(&self) -> io::Result<Option<u64>> {
+        self.file_call("free_inodes").await?;
+        self.act(|state| Ok(state.node(&self.name).disk.free_inodes()))
+            .await
+    }
+
     pub(crate) async fn space(&self, p: &Path) -> io::Result<Space> {
+        self.file_call("space").await?;
         self.act(|state| {
             let disk = &state.node(&self.name).disk;
             if disk.exists(&place(p)) {
@@ -169,6 +189,7 @@ impl SimFile {
     }
 
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.node.file_call("read_at").await?;
         self.check(self.how.read)?;
         self.node.pause().await;
         self.node
@@ -177,13 +198,38 @@ impl SimFile {
     }
 
     pub(crate) async fn next_data(&self, offset: u64) -> io::Result<u64> {
+        self.node.file_call("next_data").await?;
         self.node
             .act(|state| Ok(state.node(&self.node.name).disk.next_data(self.ino, offset)))
             .await
     }
 
+    pub(crate) async fn holes(&self, offset: u64) -> io::Result<Vec<Range<u64>>> {
+        self.node.file_call("holes").await?;
+        self.node
+            .act(|state| Ok(state.node(&self.node.name).disk.holes(self.ino, offset)))
+            .await
+    }
+
+    pub(crate) async fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        self.node.file_call("punch").await?;
+        self.check(self.how.write)?;
+        let what = || format!("punch {} at {range:?}", self.path.display());
+        self.node
+            .on_disk(what, |disk| {
+                disk.punch(self.ino, &range);
+                Ok(())
+            })
+            .await
+    }
+
     pub(crate) async fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.check(self.how.write)?;
+        let injected = self.node.file_call("write_at").await;
+        let data = match injected {
+            Ok(()) => data,
+            Err(_) => data.split_at(data.len() / 2).0,
+        };
         let (len, crc) = (data.len(), crc32c::crc32c(data));
         let what = || {
             format!(
@@ -194,6 +240,7 @@ impl SimFile {
         self.node
             .on_disk(what, |disk| disk.write(self.ino, offset, data))
             .await
+            .and(injected)
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
@@ -201,13 +248,14 @@ impl SimFile {
         let sync = node
             .act(|state| state.node(&node.name).disk.sync_start(self.ino))
             .await;
-        let failed = node.sync_delay().await;
+        let injected = node.file_call("sync_data").await;
+        let failed = node.sync_delay().await || injected.is_err();
         node.act(|state| {
             if let Some(sync) = sync {
                 state.node(&node.name).disk.sync_end(self.ino, sync, failed);
             }
             let done = if failed {
-                Err(Errno::IO.into())
+                injected.and(Err(Errno::IO.into()))
             } else {
                 Ok(())
             };
@@ -218,12 +266,14 @@ impl SimFile {
     }
 
     pub(crate) async fn len(&self) -> io::Result<u64> {
+        self.node.file_call("len").await?;
         self.node
             .act(|state| Ok(state.node(&self.node.name).disk.len(self.ino)))
             .await
     }
 
     pub(crate) async fn set_len(&self, n: u64) -> io::Result<()> {
+        self.node.file_call("set_len").await?;
         if !self.how.write {
             return Err(Errno::INVAL.into());
         }
@@ -234,6 +284,7 @@ impl SimFile {
     }
 
     pub(crate) async fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.node.file_call("allocate").await?;
         self.check(self.how.write)?;
         let what = || format!("allocate {} at {offset} {len} bytes", self.path.display());
         self.node

@@ -1,6 +1,7 @@
 //! The network of a world: listeners, and streams with latency and bounded buffers.
 
 use super::{Node, STREAM_BUFFER, State};
+use crate::shortage::RETRY_PAUSE;
 use bytes::{Buf, Bytes};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -234,6 +235,7 @@ impl Node {
             return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, why));
         }
         self.act(|state| {
+            self.socket_call(state, "listen")?;
             let port = if port == 0 {
                 state.free_port(&self.name)
             } else {
@@ -265,6 +267,7 @@ impl Node {
 
     pub(crate) async fn connect(&self, addr: &str) -> io::Result<SimStream> {
         let (to, port) = self.resolve(addr)?;
+        self.act(|state| self.socket_call(state, "connect")).await?;
         loop {
             self.wait_for(&to).await;
             self.latency().await;
@@ -358,8 +361,21 @@ impl SimListener {
     }
 
     pub(crate) async fn accept(&self) -> io::Result<(SimStream, String)> {
+        loop {
+            match self.try_accept().await {
+                // The connection stays in the backlog, as with a real listener.
+                Err(_) => self.node.sleep(RETRY_PAUSE).await,
+                accepted => return accepted,
+            }
+        }
+    }
+
+    async fn try_accept(&self) -> io::Result<(SimStream, String)> {
         poll_fn(|cx| {
             let accepted = self.node.poll_with(cx, |state| {
+                if let Err(e) = self.node.socket_call(state, "accept") {
+                    return Some(Err(e));
+                }
                 let listening = state.net.listeners.get_mut(&self.key())?;
                 let Some((stream, peer)) = listening.backlog.pop_front() else {
                     if !listening.waiting.iter().any(|w| w.will_wake(cx.waker())) {
@@ -371,10 +387,10 @@ impl SimListener {
                     &self.node.name,
                     format_args!("accept {peer} as {}", stream.read.link.conn),
                 );
-                Some((stream, peer))
+                Some(Ok((stream, peer)))
             });
             match accepted.flatten() {
-                Some(accepted) => Poll::Ready(Ok(accepted)),
+                Some(accepted) => Poll::Ready(accepted),
                 None => Poll::Pending,
             }
         })
@@ -549,6 +565,9 @@ impl SimRead {
         buf: &mut ReadBuf<'_>,
         wakers: &mut Vec<Waker>,
     ) -> Found {
+        if let Err(e) = self.link.node.socket_call(state, "receive") {
+            return Found::Done(Err(e));
+        }
         let passes = state.net.passes(self.link.conn, self.link.side.other());
         let Some(conn) = state.net.conns.get_mut(&self.link.conn) else {
             return Found::Done(Err(reset()));
@@ -649,6 +668,7 @@ impl SimWrite {
         wakers: &mut Vec<Waker>,
     ) -> Poll<io::Result<usize>> {
         let link = &self.link;
+        link.node.socket_call(state, "send")?;
         let passes =
             state.net.passes(link.conn, Side::Caller) && state.net.passes(link.conn, Side::Callee);
         let latency = state.net.latency_ms;
