@@ -23,6 +23,8 @@ mod peers;
 mod query;
 mod queue;
 mod reader;
+mod replay;
+mod restore;
 #[cfg(test)]
 mod tests;
 mod transfer;

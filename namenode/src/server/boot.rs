@@ -5,40 +5,33 @@ use super::context::{Context, Events, Role, now};
 use super::engine::Engine;
 use super::grants::Grants;
 use super::inbox::Inbox;
-use super::node::{Rules, key_of};
+use super::node::Rules;
 use super::outbox::Outbox;
 use super::peers::{Me, Peers};
 use super::queue::Queue;
+use super::replay::replay;
+use super::restore::{local_rows, restore, restore_rows};
 use super::{Config, Rulebook, ServerError};
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;
-use crate::planted::{Mistake, makes};
-use crate::store::checkpoint::Part;
-use crate::store::record::{Checkpoint, Entry, Founding};
+use crate::store::record::Founding;
 use crate::store::{Folder, Options, Purpose, StoreError};
 use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::trust::Authority;
 use boomfs_io::{Io, watch};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{ClusterId, FromNameNode, Peer, ToNameNode, part};
+use overlog::Value;
 use overlog::api::{self, Output, Time};
-use overlog::ir::{Program, RelId, Type};
 use overlog::node::{Node, Planned};
-use overlog::{Row, Value, packed};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
-
-/// Rows of a table that are restored at once, about: each such batch is sorted in, and merged with those before it.
-const RESTORED_AT_ONCE: usize = 200_000;
-
-/// How many slots of a replay are reported at once.
-const REPLAY_REPORT: usize = 100_000;
 
 /// How long a new NameNode looks for the cluster that it joins.
 const JOIN_DEADLINE: Duration = Duration::from_secs(30);
@@ -288,206 +281,6 @@ async fn ask_cluster(io: &Io, host: &str) -> Result<ClusterId, String> {
         Ok(_) => Err("it did not welcome this NameNode".to_owned()),
         Err(e) => Err(e.to_string()),
     }
-}
-
-fn apply_error(table: &str, why: String) -> ServerError {
-    ServerError::Apply {
-        what: format!("table {table} of its folder"),
-        why,
-    }
-}
-
-/// A table of a checkpoint or of the log that the rules know.
-fn known_table(program: &Program, name: &str) -> Result<RelId, ServerError> {
-    program
-        .find(name)
-        .filter(|rel| program.relation(*rel).is_table())
-        .ok_or_else(|| apply_error(name, "they have no such table".to_owned()))
-}
-
-/// A table that a checkpoint lists.
-struct Listed {
-    rel: RelId,
-    /// What its rows lack, packed: a release may add columns at the end of a table, and in older folders they are 0 or
-    /// empty.
-    lacks: Vec<u8>,
-}
-
-impl Listed {
-    fn new(program: &Program, name: &str, columns: usize) -> Result<Listed, ServerError> {
-        let rel = known_table(program, name)?;
-        let known = &program.relation(rel).columns;
-        let differs = || {
-            let why = format!(
-                "it has {columns} columns, they know it with {}",
-                known.len()
-            );
-            apply_error(name, why)
-        };
-        let mut lacks = Vec::new();
-        for column in known.get(columns..).ok_or_else(differs)? {
-            let nothing = match column.ty {
-                Type::Int => Value::Int(0),
-                Type::Str => Value::str(""),
-                Type::List => Value::list(Vec::new()),
-                _ => return Err(differs()),
-            };
-            packed::pack(&nothing, &mut lacks);
-        }
-        Ok(Listed { rel, lacks })
-    }
-
-    /// Rows of the checkpoint as the rules know them.
-    fn rows(&self, program: &Program, rows: Vec<Row>) -> Result<Vec<Row>, ServerError> {
-        if self.lacks.is_empty() {
-            return Ok(rows);
-        }
-        let relation = program.relation(self.rel);
-        let whole = |row: Row| {
-            let bytes = [row.as_bytes(), &self.lacks].concat();
-            Row::check(bytes, relation.columns.len())
-                .ok_or_else(|| apply_error(&relation.name, "a row is none of it".to_owned()))
-        };
-        rows.into_iter().map(whole).collect()
-    }
-}
-
-/// The tables that a checkpoint lists.
-fn listed_tables(program: &Program, header: &Checkpoint) -> Result<Vec<Listed>, ServerError> {
-    let table = |(name, columns): &(String, u32)| Listed::new(program, name, *columns as usize);
-    header.tables.iter().map(table).collect()
-}
-
-fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(), ServerError> {
-    let name = rules.program.relation(rel).name.clone();
-    rules
-        .node
-        .restore(rel, rows)
-        .map_err(|e| apply_error(&name, e.to_string()))
-}
-
-/// Gives the checkpoint's rows to the rules.
-async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerError> {
-    let Some(mut reader) = folder.read_checkpoint(Part::State).await? else {
-        return Ok(());
-    };
-    let program = rules.program.clone();
-    let tables = listed_tables(&program, reader.header())?;
-    let (mut last, mut gathered) = (0, Vec::new());
-    let mut give = |table: u32, rows: &mut Vec<Row>| match tables.get(table as usize) {
-        Some(table) => {
-            let rows = table.rows(&program, std::mem::take(rows))?;
-            restore_rows(rules, table.rel, rows)
-        }
-        None => Ok(()),
-    };
-    while let Some((table, rows)) = reader.next().await? {
-        if table != last || gathered.len() >= RESTORED_AT_ONCE {
-            give(last, &mut gathered)?;
-        }
-        last = table;
-        gathered.extend(rows);
-    }
-    give(last, &mut gathered)
-}
-
-/// Rows of local tables by their keys, as the local checkpoint and the log after it have them.
-type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
-
-async fn local_rows(program: &Program, folder: &mut Folder) -> Result<Local, ServerError> {
-    let mut all = Local::new();
-    if let Some(mut reader) = folder.read_checkpoint(Part::Local).await? {
-        let tables = listed_tables(program, reader.header())?;
-        while let Some((table, rows)) = reader.next().await? {
-            if let Some(table) = tables.get(table as usize) {
-                let relation = program.relation(table.rel);
-                let rows = table.rows(program, rows)?.into_iter();
-                let keyed = rows.map(|row| (key_of(relation, &row), row));
-                all.entry(table.rel).or_default().extend(keyed);
-            }
-        }
-    }
-    for entry in std::mem::take(&mut folder.entries) {
-        change(program, &mut all, entry)?;
-    }
-    Ok(all)
-}
-
-fn change(program: &Program, all: &mut Local, entry: Entry) -> Result<(), ServerError> {
-    for change in entry {
-        let rel = known_table(program, &change.table)?;
-        let relation = program.relation(rel);
-        let rows = all.entry(rel).or_default();
-        if !change.insert {
-            rows.remove(&change.row.0);
-            continue;
-        }
-        let columns = relation.columns.len();
-        let row = Row::check(change.row.0, columns).ok_or_else(|| ServerError::Apply {
-            what: format!("a change of table {} in its log", change.table),
-            why: format!("it is not {columns} packed values"),
-        })?;
-        rows.insert(key_of(relation, &row), row);
-    }
-    Ok(())
-}
-
-/// The values of slots, as this node's last votes have them.
-fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
-    let accepted = program.find("accepted").and_then(|rel| local.get(&rel));
-    let one = |row: &Row| {
-        let (slot, vote) = packed::split_first(row.as_bytes());
-        let slot = u64::try_from(packed::unpack_int(slot)?).ok()?;
-        Some((slot, input::vote_value(vote)?.to_vec()))
-    };
-    let rows = accepted.into_iter().flat_map(HashMap::values);
-    rows.filter_map(one).collect()
-}
-
-/// Applies the slots since the checkpoint that are known to be decided; what the rules say then was said before.
-fn replay(rules: &mut Rules, folder: &Folder, local: &Local, io: &Io) -> Result<(), ServerError> {
-    let from = folder.checkpoint.unwrap_or(0) + 1;
-    if folder.applied < from {
-        return Ok(());
-    }
-    if folder.other_rules {
-        tracing::warn!(
-            "the log since the last checkpoint was written under other rules; a clean stop before an upgrade avoids this"
-        );
-    }
-    let values = values(&rules.program, local);
-    tracing::info!("applying slots {from} to {}", folder.applied);
-    let last = folder.applied - u64::from(makes(Mistake::ReplayLeavesOutLast));
-    for (i, slot) in (from..=last).enumerate() {
-        let apply = |why: String| ServerError::Apply {
-            what: format!("slot {slot} of its log"),
-            why,
-        };
-        let value = values
-            .get(&slot)
-            .ok_or_else(|| apply("the log has no value of it".to_owned()))?;
-        let mut bytes = Row::new(&[Value::Int(i64::try_from(slot).unwrap_or(i64::MAX))])
-            .as_bytes()
-            .to_vec();
-        bytes.extend_from_slice(value);
-        let row = Row::check(bytes, 2).ok_or_else(|| apply("its value is none".to_owned()))?;
-        match rules.run(vec![(rules.inputs.decided, row)], now(io)) {
-            Ok(_) => {}
-            // Dropped then as it is dropped now: limits are counted, not timed.
-            Err(e @ (api::RunError::Limit { .. } | api::RunError::View { .. })) => {
-                tracing::warn!("slot {slot} has no effect: {e}");
-                let row = input::nothing(slot);
-                rules
-                    .run(vec![(rules.inputs.decided, row)], now(io))
-                    .map_err(|e| apply(e.to_string()))?;
-            }
-            Err(e) => return Err(apply(e.to_string())),
-        }
-        if (i + 1) % REPLAY_REPORT == 0 {
-            tracing::info!("applied {} slots", i + 1);
-        }
-    }
-    Ok(())
 }
 
 impl Rules {

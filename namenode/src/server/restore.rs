@@ -1,0 +1,155 @@
+//! Loads tables from checkpoints and the log, converting rows that an earlier release wrote.
+
+use super::ServerError;
+use super::node::{Rules, key_of};
+use crate::store::Folder;
+use crate::store::checkpoint::Part;
+use crate::store::record::{Checkpoint, Entry};
+use overlog::ir::{Program, RelId, Type};
+use overlog::{Row, Value, packed};
+use std::collections::{BTreeMap, HashMap};
+
+/// Approximate number of rows restored at once. Each batch is sorted and merged with the previous ones.
+const RESTORED_AT_ONCE: usize = 200_000;
+
+fn apply_error(table: &str, why: String) -> ServerError {
+    ServerError::Apply {
+        what: format!("table {table} of its folder"),
+        why,
+    }
+}
+
+/// A table of a checkpoint or of the log that the rules know.
+fn known_table(program: &Program, name: &str) -> Result<RelId, ServerError> {
+    program
+        .find(name)
+        .filter(|rel| program.relation(*rel).is_table())
+        .ok_or_else(|| apply_error(name, "they have no such table".to_owned()))
+}
+
+/// A table that a checkpoint lists.
+struct Listed {
+    rel: RelId,
+    /// What its rows lack, packed: a release may add columns at the end of a table, and in older folders they are 0 or
+    /// empty.
+    lacks: Vec<u8>,
+}
+
+impl Listed {
+    fn new(program: &Program, name: &str, columns: usize) -> Result<Listed, ServerError> {
+        let rel = known_table(program, name)?;
+        let known = &program.relation(rel).columns;
+        let differs = || {
+            let why = format!(
+                "it has {columns} columns, they know it with {}",
+                known.len()
+            );
+            apply_error(name, why)
+        };
+        let mut lacks = Vec::new();
+        for column in known.get(columns..).ok_or_else(differs)? {
+            let nothing = match column.ty {
+                Type::Int => Value::Int(0),
+                Type::Str => Value::str(""),
+                Type::List => Value::list(Vec::new()),
+                _ => return Err(differs()),
+            };
+            packed::pack(&nothing, &mut lacks);
+        }
+        Ok(Listed { rel, lacks })
+    }
+
+    /// Rows of the checkpoint as the rules know them.
+    fn rows(&self, program: &Program, rows: Vec<Row>) -> Result<Vec<Row>, ServerError> {
+        if self.lacks.is_empty() {
+            return Ok(rows);
+        }
+        let relation = program.relation(self.rel);
+        let whole = |row: Row| {
+            let bytes = [row.as_bytes(), &self.lacks].concat();
+            Row::check(bytes, relation.columns.len())
+                .ok_or_else(|| apply_error(&relation.name, "a row is none of it".to_owned()))
+        };
+        rows.into_iter().map(whole).collect()
+    }
+}
+
+/// The tables that a checkpoint lists.
+fn listed_tables(program: &Program, header: &Checkpoint) -> Result<Vec<Listed>, ServerError> {
+    let table = |(name, columns): &(String, u32)| Listed::new(program, name, *columns as usize);
+    header.tables.iter().map(table).collect()
+}
+
+pub fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(), ServerError> {
+    let name = rules.program.relation(rel).name.clone();
+    rules
+        .node
+        .restore(rel, rows)
+        .map_err(|e| apply_error(&name, e.to_string()))
+}
+
+/// Gives the checkpoint's rows to the rules.
+pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerError> {
+    let Some(mut reader) = folder.read_checkpoint(Part::State).await? else {
+        return Ok(());
+    };
+    let program = rules.program.clone();
+    let tables = listed_tables(&program, reader.header())?;
+    let (mut last, mut gathered) = (0, Vec::new());
+    let mut give = |table: u32, rows: &mut Vec<Row>| match tables.get(table as usize) {
+        Some(table) => {
+            let rows = table.rows(&program, std::mem::take(rows))?;
+            restore_rows(rules, table.rel, rows)
+        }
+        None => Ok(()),
+    };
+    while let Some((table, rows)) = reader.next().await? {
+        if table != last || gathered.len() >= RESTORED_AT_ONCE {
+            give(last, &mut gathered)?;
+        }
+        last = table;
+        gathered.extend(rows);
+    }
+    give(last, &mut gathered)
+}
+
+/// Rows of local tables by their keys, as the local checkpoint and the log after it have them.
+pub type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
+
+pub async fn local_rows(program: &Program, folder: &mut Folder) -> Result<Local, ServerError> {
+    let mut all = Local::new();
+    if let Some(mut reader) = folder.read_checkpoint(Part::Local).await? {
+        let tables = listed_tables(program, reader.header())?;
+        while let Some((table, rows)) = reader.next().await? {
+            if let Some(table) = tables.get(table as usize) {
+                let relation = program.relation(table.rel);
+                let rows = table.rows(program, rows)?.into_iter();
+                let keyed = rows.map(|row| (key_of(relation, &row), row));
+                all.entry(table.rel).or_default().extend(keyed);
+            }
+        }
+    }
+    for entry in std::mem::take(&mut folder.entries) {
+        change(program, &mut all, entry)?;
+    }
+    Ok(all)
+}
+
+fn change(program: &Program, all: &mut Local, entry: Entry) -> Result<(), ServerError> {
+    for change in entry {
+        let rel = known_table(program, &change.table)?;
+        let relation = program.relation(rel);
+        let rows = all.entry(rel).or_default();
+        if !change.insert {
+            rows.remove(&change.row.0);
+            continue;
+        }
+        let columns = relation.columns.len();
+        let row = Row::check(change.row.0, columns).ok_or_else(|| ServerError::Apply {
+            what: format!("a change of table {} in its log", change.table),
+            why: format!("it is not {columns} packed values"),
+        })?;
+        rows.insert(key_of(relation, &row), row);
+    }
+    Ok(())
+}
