@@ -30,8 +30,7 @@ fn known_table(program: &Program, name: &str) -> Result<RelId, ServerError> {
 /// A table that a checkpoint lists.
 struct Listed {
     rel: RelId,
-    /// What its rows lack, packed: a release may add columns at the end of a table, and in older folders they are 0 or
-    /// empty.
+    /// What its rows lack, packed: format 3 added columns to some tables, which are 0 or empty for rows of format 2.
     lacks: Vec<u8>,
 }
 
@@ -61,16 +60,32 @@ impl Listed {
 
     /// Rows of the checkpoint as the rules know them.
     fn rows(&self, program: &Program, rows: Vec<Row>) -> Result<Vec<Row>, ServerError> {
+        let relation = program.relation(self.rel);
+        let rows = match relation.name.as_str() {
+            "answer" => rows.into_iter().map(without_message).collect(),
+            _ => rows,
+        };
         if self.lacks.is_empty() {
             return Ok(rows);
         }
-        let relation = program.relation(self.rel);
         let whole = |row: Row| {
             let bytes = [row.as_bytes(), &self.lacks].concat();
             Row::check(bytes, relation.columns.len())
                 .ok_or_else(|| apply_error(&relation.name, "a row is none of it".to_owned()))
         };
         rows.into_iter().map(whole).collect()
+    }
+}
+
+/// Formats 2 and 3 stored error messages in `answer`. Without them a row equals the one that a replay produces.
+fn without_message(answer: Row) -> Row {
+    let mut values = answer.values();
+    match values.as_mut_slice() {
+        [_, _, Value::Str(errno), payload] if !errno.is_empty() => {
+            *payload = Value::list([]);
+            Row::new(&values)
+        }
+        _ => answer,
     }
 }
 

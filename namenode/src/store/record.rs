@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The format of the whole data folder: raised whenever an older build could not read it.
-pub const FORMAT: u16 = 3;
+/// The format of the whole data folder: raised whenever an older build could not read it, and with every rule level.
+pub const FORMAT: u16 = 4;
 
 /// Kind of the identity record.
 pub const IDENTITY: u16 = 0x0210;
@@ -199,9 +199,14 @@ pub fn decode_file<T: DeserializeOwned>(
     })
 }
 
+/// The format in which a record was written.
+pub(super) fn format_of(record: &[u8]) -> Option<u16> {
+    Some(u16::from_le_bytes(*record.get(6..)?.first_chunk()?))
+}
+
 /// Decodes the identity file, also one of format 2.
 pub fn decode_identity(file: &Path, bytes: &[u8]) -> Result<Identity, StoreError> {
-    if bytes.get(6..8) != Some(&2_u16.to_le_bytes()) {
+    if format_of(bytes) != Some(2) {
         return decode_file(IDENTITY, file, bytes);
     }
     let old: Identity2 = decode_file(IDENTITY, file, bytes)?;
