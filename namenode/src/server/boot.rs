@@ -9,7 +9,7 @@ use super::node::Rules;
 use super::outbox::Outbox;
 use super::peers::{Me, Peers};
 use super::queue::Queue;
-use super::replay::replay;
+use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
 use super::{Config, Rulebook, ServerError};
 use crate::codec::output::{Cluster, Outputs};
@@ -230,6 +230,7 @@ async fn load_from(
     folder: &mut Folder,
 ) -> Result<(Rules, Output), ServerError> {
     let mut rules = Rules::new(&rulebook.planned, folder.identity.nonce, metrics.clone())?;
+    let digests = LoggedDigests::extract(&mut folder.entries, rulebook.hash);
     let local = local_rows(&rules.program, folder).await?;
     restore(&mut rules, folder).await?;
     for (rel, rows) in &local {
@@ -237,7 +238,7 @@ async fn load_from(
     }
     // Without a checkpoint the log is applied from its first slot, to what the facts say.
     let started = rules.start(folder.checkpoint.is_none(), now(io))?;
-    replay(&mut rules, folder, &local, io)?;
+    replay(&mut rules, folder, &local, digests, io)?;
     Ok((rules, started))
 }
 

@@ -43,6 +43,8 @@ pub struct Checkpointer {
     since: (u64, u64),
     /// Rows of the last one that was begun; 0 before the first.
     rows: u64,
+    /// The next one is due regardless of the distance.
+    requested: bool,
     metrics: Arc<Metrics>,
 }
 
@@ -77,6 +79,7 @@ impl Checkpointer {
             running: None,
             since: (store.last_checkpoint, 0),
             rows: 0,
+            requested: false,
             metrics: store.metrics().clone(),
         }
     }
@@ -98,6 +101,11 @@ impl Checkpointer {
             .min(self.every_slots)
     }
 
+    /// Makes the next checkpoint due now.
+    pub fn request(&mut self) {
+        self.requested = true;
+    }
+
     fn log_bytes(&self) -> u64 {
         self.metrics.log_bytes.load(Ordering::Relaxed)
     }
@@ -115,7 +123,8 @@ impl Checkpointer {
     ) -> Result<Option<u64>, ServerError> {
         if self.running.is_none() {
             let (since_slot, since_bytes) = self.since;
-            let due = slot.saturating_sub(since_slot) >= self.distance()
+            let due = self.requested
+                || slot.saturating_sub(since_slot) >= self.distance()
                 || self.log_bytes().saturating_sub(since_bytes) >= self.every_bytes;
             if slot > since_slot && due {
                 self.begin(node, store, slot);
@@ -148,6 +157,7 @@ impl Checkpointer {
         let snapshot = Some(node.snapshot(&self.tables));
         self.since = (slot, self.log_bytes());
         self.rows = 0;
+        self.requested = false;
         self.running = Some(Running {
             snapshot,
             pieces: Some(sender),

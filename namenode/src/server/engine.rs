@@ -11,6 +11,7 @@ use super::node::{Rules, key_of};
 use super::outbox::Mail;
 use super::query::Queries;
 use super::queue::{Backlog, Queued};
+use super::replay::digest_change;
 use super::transfer::TransferError;
 use super::{ServerError, Stop};
 use crate::codec::{ConnId, errno, input};
@@ -102,6 +103,8 @@ pub struct Engine {
     applied: u64,
     /// Digests of the state after slots that were applied, as rows of `state`, which the rules have not heard of yet.
     digests: Vec<Row>,
+    /// The last slot whose digest is in the log.
+    digest_logged: u64,
     /// What ends the loop: the rules have found it.
     fault: Option<ServerError>,
     standing: Standing,
@@ -147,6 +150,7 @@ impl Engine {
             decisions: VecDeque::new(),
             applied,
             digests: Vec::new(),
+            digest_logged: applied,
             fault: None,
             standing: Standing::default(),
             transfer: None,
@@ -411,7 +415,7 @@ impl Engine {
 
     /// Appends to the log what a run changed in local tables; gives the entry that must be on disk before what the run
     /// says may leave.
-    fn changes(&self, program: &Program, output: &Output) -> u64 {
+    fn changes(&mut self, program: &Program, output: &Output) -> u64 {
         let local = |rel: RelId| {
             matches!(
                 program.relation(rel).kind,
@@ -442,10 +446,15 @@ impl Engine {
             row: Blob(c.row.as_bytes().to_vec()),
         }));
         if entry.is_empty() {
-            self.store.log.appended()
-        } else {
-            self.store.log.append(entry)
+            return self.store.log.appended();
         }
+        // The digest accompanies an entry that is written anyway, so it costs no sync.
+        if self.digest_logged < self.applied {
+            self.digest_logged = self.applied;
+            let (digest, rules) = (self.rules.node.digest(), self.context.peers.me().rules);
+            entry.push(digest_change(self.applied, digest.sum, rules));
+        }
+        self.store.log.append(entry)
     }
 
     fn address(&self, message: overlog::api::Message, mail: &mut Mail) {
@@ -513,6 +522,8 @@ impl Engine {
                 Metrics::add(&self.metrics.runs_dropped, 1);
                 tracing::error!("slot {slot} has no effect: {e}");
                 self.fail_slot(&row, &e);
+                // A later release may plan differently and stay within the limit, so it must not replay this slot.
+                self.checkpointer.request();
                 self.feed_one(self.rules.inputs.decided, input::nothing(slot));
             }
         }

@@ -1,4 +1,4 @@
-//! Applies the decided slots that follow the checkpoint.
+//! Applies the decided slots that follow the checkpoint, and verifies that they produce the state they did originally.
 
 use super::ServerError;
 use super::context::now;
@@ -7,13 +7,69 @@ use super::restore::Local;
 use crate::codec::input;
 use crate::planted::{Mistake, makes};
 use crate::store::Folder;
+use crate::store::record::{Change, Entry};
 use boomfs_io::Io;
+use boomfs_wire::Blob;
 use overlog::ir::Program;
 use overlog::{Row, Value, api, packed};
 use std::collections::{BTreeMap, HashMap};
 
 /// Slots between two progress messages.
 const REPLAY_REPORT: usize = 100_000;
+
+/// Table name of a log change that records a digest. No Overlog table can have it.
+const DIGEST: &str = "$digest";
+
+/// A log change that records the digest of the state after a slot, and the hash of the rules that applied the slot.
+pub fn digest_change(slot: u64, digest: u64, rules: u64) -> Change {
+    Change {
+        table: DIGEST.to_owned(),
+        insert: true,
+        row: Blob([slot, digest, rules].map(u64::to_le_bytes).concat()),
+    }
+}
+
+/// The digests in a log by slot, each with whether the running rules produced it.
+pub struct LoggedDigests(BTreeMap<u64, (u64, bool)>);
+
+impl LoggedDigests {
+    /// Moves the digests out of the entries. `rules`: hash of the running rules.
+    pub fn extract(entries: &mut [Entry], rules: u64) -> LoggedDigests {
+        let changes = entries
+            .iter_mut()
+            .flat_map(|entry| entry.extract_if(.., |change| change.table == DIGEST));
+        let decode = |change: Change| {
+            let fields = change.row.0.as_chunks().0.first_chunk()?;
+            let [slot, digest, hash] = fields.map(u64::from_le_bytes);
+            Some((slot, (digest, hash == rules)))
+        };
+        LoggedDigests(changes.filter_map(decode).collect())
+    }
+
+    /// Fails if other rules gave the slot a different result. Under the same rules the original run was at fault (bad
+    /// memory, for example), and the replay repairs it.
+    fn verify(&mut self, slot: u64, digest: u64) -> Result<(), ServerError> {
+        let Some(&(logged, same_rules)) = self.0.get(&slot).filter(|(sum, _)| *sum != digest)
+        else {
+            return Ok(());
+        };
+        let difference =
+            format!("the replay gives digest {digest:016x}, but the log records {logged:016x}");
+        if !same_rules {
+            return Err(ServerError::Apply {
+                what: format!("slot {slot} of its log"),
+                why: format!(
+                    "{difference}; nothing was changed: run the previous release and report this"
+                ),
+            });
+        }
+        tracing::warn!(
+            "slot {slot}: {difference}; using the replayed state; check this machine's memory"
+        );
+        self.0.clear();
+        Ok(())
+    }
+}
 
 /// The values of slots, as this node's last votes have them.
 fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
@@ -32,16 +88,12 @@ pub fn replay(
     rules: &mut Rules,
     folder: &Folder,
     local: &Local,
+    mut digests: LoggedDigests,
     io: &Io,
 ) -> Result<(), ServerError> {
     let from = folder.checkpoint.unwrap_or(0) + 1;
     if folder.applied < from {
         return Ok(());
-    }
-    if folder.other_rules {
-        tracing::warn!(
-            "the log since the last checkpoint was written under other rules; a clean stop before an upgrade avoids this"
-        );
     }
     let values = values(&rules.program, local);
     tracing::info!("applying slots {from} to {}", folder.applied);
@@ -71,6 +123,7 @@ pub fn replay(
             }
             Err(e) => return Err(apply(e.to_string())),
         }
+        digests.verify(slot, rules.node.digest().sum)?;
         if (i + 1) % REPLAY_REPORT == 0 {
             tracing::info!("applied {} slots", i + 1);
         }
