@@ -40,6 +40,32 @@ impl Caller {
         gid: u32::MAX,
         groups: Vec::new(),
     };
+
+    /// The last group of an authorized caller. Linux has no group with this ID.
+    const AUTHORIZED: u32 = u32::MAX;
+
+    /// Marks a call that the kernel has authorized by means that the NameNode cannot check, such as a capability. The
+    /// caller passes file permission checks as root does, but owns what it creates. The NameNode ignores the mark from
+    /// a certificate that is restricted to certain users.
+    #[must_use]
+    pub fn authorized(mut self) -> Caller {
+        if self.uid != Caller::CHECKED.uid && !self.is_authorized() {
+            self.groups.push(Caller::AUTHORIZED);
+        }
+        self
+    }
+
+    /// Whether it has the mark of [`Caller::authorized`].
+    pub fn is_authorized(&self) -> bool {
+        self.uid != Caller::CHECKED.uid && self.groups.last() == Some(&Caller::AUTHORIZED)
+    }
+
+    /// Removes the mark of [`Caller::authorized`].
+    pub fn clear_authorized(&mut self) {
+        while self.is_authorized() {
+            self.groups.pop();
+        }
+    }
 }
 
 /// For whom a certificate speaks.

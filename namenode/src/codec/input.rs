@@ -138,6 +138,22 @@ impl Packer {
         self.ints(caller.groups.iter().map(|g| u64::from(*g)))
     }
 
+    /// The caller of a request. The mark of an authorized call becomes -1, which no log of rule level 0 contains.
+    fn requester(&mut self, caller: &Caller) -> &mut Packer {
+        let Some((_mark, groups)) = caller
+            .groups
+            .split_last()
+            .filter(|_| caller.is_authorized())
+        else {
+            return self.caller(caller);
+        };
+        self.uint(caller.uid.into()).uint(caller.gid.into()).open();
+        for group in groups {
+            self.uint((*group).into());
+        }
+        self.int(-1).close()
+    }
+
     fn acl(&mut self, acl: &Acl) {
         self.open().uint(acl.mode.into()).uint(acl.group.into());
         self.bool(acl.masked);
@@ -226,7 +242,7 @@ pub fn request(
     at_ns: Option<i64>,
 ) -> Result<Row, Failure> {
     let mut p = numbered(numbers);
-    p.caller(caller);
+    p.requester(caller);
     match at_ns {
         None => command(&mut p, op)?,
         Some(at_ns) => dated(&mut p, op, at_ns)?,
@@ -279,7 +295,7 @@ pub fn refused(numbers: Numbers, failure: &Failure) -> Result<Row, Failure> {
 /// As [`request`].
 pub fn ask(conn: ConnId, req: i64, caller: &Caller, op: &ReadOp) -> Result<Row, Failure> {
     let mut p = Packer::new();
-    p.conn(conn).int(req).caller(caller);
+    p.conn(conn).int(req).requester(caller);
     question(&mut p, op)?;
     bounded(p)
 }

@@ -73,7 +73,7 @@ impl Veil {
     /// Who counts as the one that asks. `makes`: what he makes will be his.
     fn caller(&self, caller: &mut Caller, makes: bool) {
         match &self.limits.whom {
-            Whom::Everybody => everybody(caller),
+            Whom::Everybody => return everybody(caller),
             Whom::One(user) => caller.clone_from(user),
             Whom::Among(first, last) if *caller == Caller::CHECKED && !makes => {
                 // The rules know it as any of these (`common/rights.olg`).
@@ -90,6 +90,7 @@ impl Veil {
                 caller.groups.truncate(MAX_GROUPS);
             }
         }
+        caller.clear_authorized();
     }
 
     /// In a directory that is its root, names could lead out by `..` and over links: there each entry is named by its
@@ -324,6 +325,31 @@ mod tests {
         };
         assert_eq!(veil.command(&mut caller, &mut op), Ok(()));
         assert_eq!(caller.uid, NOBODY);
+    }
+
+    #[test]
+    fn only_a_certificate_for_all_users_authorizes_calls() {
+        let user = Caller {
+            uid: 7,
+            gid: 8,
+            groups: vec![9],
+        }
+        .authorized();
+        for (whom, authorized) in [
+            (Whom::Everybody, true),
+            (Whom::One(user.clone()), false),
+            (Whom::Among(1, u32::MAX), false),
+        ] {
+            let veil = veil(Limits {
+                whom,
+                ..Limits::default()
+            });
+            let (mut marked, mut checked) = (user.clone(), Caller::CHECKED);
+            veil.caller(&mut marked, false);
+            veil.caller(&mut checked, false);
+            assert_eq!(marked.is_authorized(), authorized);
+            assert!(!checked.is_authorized());
+        }
     }
 
     #[test]

@@ -713,7 +713,9 @@ impl Tree {
         let inode = self.inode(ino);
         let is_dir = matches!(inode.body, Body::Dir { .. });
         if (set.uid.is_some() || set.gid.is_some()) && !is_dir {
-            inode.mode &= !0o6000;
+            let is_member = user.uid == 0 || Tree::is_member(user, inode.gid);
+            let keeps_set_gid = inode.mode & 0o010 == 0 && is_member;
+            inode.mode &= if keeps_set_gid { !0o4000 } else { !0o6000 };
         }
         inode.uid = set.uid.unwrap_or(inode.uid);
         inode.gid = set.gid.unwrap_or(inode.gid);

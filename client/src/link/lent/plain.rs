@@ -166,6 +166,11 @@ impl Lent {
         if self.entry(at).is_some() {
             return Some(refused(errno::EEXIST, name, " exists"));
         }
+        // The result depends on the caller's privileges, which only the NameNode can judge at its rule level.
+        let is_device = new.rdev != 0 && caller.uid != 0;
+        if is_device || new.mode & SET_GID != 0 && caller.is_authorized() {
+            return None;
+        }
         let hands_on = dir.mode & SET_GID != 0;
         let bits = match new.kind {
             Kind::Dir | Kind::Symlink => ALL_BITS,
@@ -404,6 +409,14 @@ impl Lent {
         if !at.path.is_empty() || !(root || owner && !gives_away) {
             return None;
         }
+        // Whether the setgid bit stays depends on the cluster's rule level in these cases.
+        let depends_on_level = match mode {
+            Some(mode) => mode & SET_GID != 0 && !root && caller.is_authorized(),
+            None => gives_away && known.attr.kind != Kind::Dir && known.attr.mode & SET_GID != 0,
+        };
+        if depends_on_level {
+            return None;
+        }
         let at_ns = self.clock.next(mono_ns);
         let attr = &mut self.inodes.get_mut(&at.base)?.attr;
         attr.uid = uid.unwrap_or(attr.uid);
@@ -413,8 +426,7 @@ impl Lent {
             // Who is not of the group cannot set its bit.
             Some(mode) if is_dir || root || is_of(caller, attr.gid) => mode & ALL_BITS,
             Some(mode) => mode & ALL_BITS & !SET_GID,
-            // A new owner or group takes the set-id bits off.
-            None if !is_dir && gives_away => attr.mode & !(SET_UID | SET_GID),
+            None if !is_dir && gives_away => attr.mode & !SET_UID,
             None => attr.mode,
         };
         attr.atime_ns = atime.map_or(attr.atime_ns, |set| time(set, at_ns));
