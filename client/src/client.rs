@@ -465,6 +465,49 @@ impl Client {
         no_replace: bool,
         exchange: bool,
     ) -> Result<Attr, Error> {
+        self.flush_for_rename(caller, from, to, no_replace, exchange)
+            .await?;
+        let op = Op::Rename {
+            from: from.clone(),
+            to: to.clone(),
+            no_replace,
+            exchange,
+        };
+        let attr = attr_of("rename", self.command(caller, op).await?)?;
+        Ok(self.patched(attr))
+    }
+
+    /// Like [`Client::rename`], and atomically creates a whiteout (a character device 0:0) under the old name.
+    ///
+    /// # Errors
+    /// As [`Client::rename`]; EINVAL while the cluster is at rule level 0.
+    pub async fn rename_whiteout(
+        &self,
+        caller: &Caller,
+        from: &At,
+        to: &At,
+        no_replace: bool,
+    ) -> Result<Attr, Error> {
+        self.flush_for_rename(caller, from, to, no_replace, false)
+            .await?;
+        let op = Op::RenameWhiteout {
+            from: from.clone(),
+            to: to.clone(),
+            no_replace,
+        };
+        let attr = attr_of("rename", self.command(caller, op).await?)?;
+        Ok(self.patched(attr))
+    }
+
+    /// Flushes a file that replaces another one or leaves a delegated directory.
+    async fn flush_for_rename(
+        &self,
+        caller: &Caller,
+        from: &At,
+        to: &At,
+        no_replace: bool,
+        exchange: bool,
+    ) -> Result<(), Error> {
         let replaces = !self.inner.files.is_quiet() && !no_replace;
         let leaves = self.leaves_loan(from.base, to.base);
         // Whatever is wrong with either name is for the rename to say.
@@ -484,14 +527,7 @@ impl Client {
         {
             self.bring_closed(moved.ino, from.base).await?;
         }
-        let op = Op::Rename {
-            from: from.clone(),
-            to: to.clone(),
-            no_replace,
-            exchange,
-        };
-        let attr = attr_of("rename", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        Ok(())
     }
 
     /// Who replaces a file expects either the old or the new contents after a crash.

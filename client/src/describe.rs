@@ -50,7 +50,9 @@ impl Subject {
             Op::Unlink { at } => Subject::at("unlink", at),
             Op::Rmdir { at } => Subject::at("rmdir", at),
             Op::RemoveTree { at } => Subject::at("remove tree", at),
-            Op::Rename { from, .. } => Subject::at("rename", from),
+            Op::Rename { from, .. } | Op::RenameWhiteout { from, .. } => {
+                Subject::at("rename", from)
+            }
             Op::SetAttr { at, .. } => Subject::at("set attributes", at),
             Op::SetXattr { ino, .. } => Subject::ino("set extended attribute", *ino),
             Op::AcquireLease { ino } => Subject::ino("take write lease", *ino),

@@ -493,6 +493,15 @@ pub enum Op {
         /// Bytes of files, each counted once, whatever its replication; 0: any number.
         bytes: u64,
     },
+    /// Like [`Op::Rename`], and atomically creates a whiteout (a character device 0:0) under the old name.
+    RenameWhiteout {
+        /// The old name.
+        from: At,
+        /// The new name.
+        to: At,
+        /// Fail with EEXIST if the new name exists.
+        no_replace: bool,
+    },
 }
 
 /// A part of a file that is locked.

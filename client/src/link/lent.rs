@@ -270,7 +270,7 @@ impl Lent {
                 self.forget_names(ino);
                 self.strays(&at);
             }
-            Op::Rename { from, to, .. } => {
+            Op::Rename { from, to, .. } | Op::RenameWhiteout { from, to, .. } => {
                 let (from, to) = (from.clone(), to.clone());
                 self.strays(&from);
                 self.strays(&to);

@@ -438,6 +438,15 @@ fn command(p: &mut Packer, op: &Op) -> Result<(), Failure> {
                 .bool(*exchange)
                 .close()
         }
+        Op::RenameWhiteout {
+            from,
+            to,
+            no_replace,
+        } => {
+            check_path(&to.path)?;
+            let p = at(p, "rename", from)?.open().uint(to.base.0).path(&to.path);
+            p.bool(*no_replace).bool(false).bool(true).close()
+        }
         Op::SetAttr {
             at: place,
             mode,

@@ -47,7 +47,7 @@ pub fn of_command(op: &Op) -> usize {
         | Op::RemoveTree { at }
         | Op::SetAttr { at, .. } => of_place(at),
         // No directory moves into itself: the way up from its new place is looked at.
-        Op::Rename { from, to, .. } => {
+        Op::Rename { from, to, .. } | Op::RenameWhiteout { from, to, .. } => {
             let stays = from.base == to.base && from.path.len() + to.path.len() <= 2;
             of_place(from) + of_place(to) + if stays { 0 } else { 64 }
         }

@@ -112,7 +112,11 @@ impl Veil {
     pub fn command(&self, caller: &mut Caller, op: &mut Op) -> Result<(), Failure> {
         let makes = matches!(
             op,
-            Op::Mkdir { .. } | Op::Create { .. } | Op::Symlink { .. } | Op::TmpFile { .. }
+            Op::Mkdir { .. }
+                | Op::Create { .. }
+                | Op::Symlink { .. }
+                | Op::TmpFile { .. }
+                | Op::RenameWhiteout { .. }
         );
         self.caller(caller, makes);
         let changes_nothing = matches!(
@@ -149,7 +153,7 @@ impl Veil {
             | Op::Rmdir { at }
             | Op::RemoveTree { at }
             | Op::SetAttr { at, .. } => self.at(at)?,
-            Op::Rename { from, to, .. } => {
+            Op::Rename { from, to, .. } | Op::RenameWhiteout { from, to, .. } => {
                 self.at(from)?;
                 self.at(to)?;
             }
