@@ -80,7 +80,9 @@ impl Subject {
     pub fn of_read(op: &ReadOp) -> Subject {
         match op {
             ReadOp::Lookup { at, .. } => Subject::at("look up", at),
-            ReadOp::ReadDir { ino, .. } => Subject::ino("read directory", *ino),
+            ReadOp::ReadDir { ino, .. } | ReadOp::NextCookie { ino } => {
+                Subject::ino("read directory", *ino)
+            }
             ReadOp::ReadLink { ino } => Subject::ino("read link", *ino),
             ReadOp::Xattrs { ino } => Subject::ino("read extended attributes", *ino),
             ReadOp::StatFs => Subject::bare("statfs"),
@@ -131,6 +133,7 @@ pub fn kind_of(answer: &Answer) -> &'static str {
         Answer::Identity(_) => "Identity",
         Answer::Locks { .. } => "Locks",
         Answer::Unlent(_) => "Unlent",
+        Answer::Cookie(_) => "Cookie",
     }
 }
 

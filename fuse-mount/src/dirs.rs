@@ -2,7 +2,7 @@
 //!
 //! A position in a listing is 0 at the start, 1 behind `.`, 2 behind `..`, and 2 + c behind the entry whose cookie in
 //! the NameNode is c. Cookies are stable, so a listing that goes on after changes shows every entry that was there
-//! all the time exactly once.
+//! all the time exactly once. It omits entries created after it started, so it ends even if the reader keeps adding some.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount is of this machine's kernel and clock"
@@ -87,6 +87,8 @@ pub(crate) struct Page {
     fetched: Option<Instant>,
     /// Entries to ask for next.
     limit: u32,
+    /// Entries from this cookie on were created after the listing started. `None` before the first page.
+    pub stop: Option<u64>,
 }
 
 impl Page {
@@ -128,14 +130,16 @@ impl Page {
         &mut self,
         after: u64,
         parent: Ino,
-        entries: Vec<Entry>,
+        mut entries: Vec<Entry>,
         end: bool,
         changes: u64,
         now: Instant,
     ) {
         self.after = after;
         self.parent = parent;
-        self.end = end || entries.is_empty();
+        let fetched = entries.len();
+        entries.retain(|entry| self.stop.is_none_or(|stop| entry.cookie < stop));
+        self.end = end || entries.is_empty() || entries.len() < fetched;
         self.entries = entries;
         self.changes = changes;
         self.fetched = Some(now);

@@ -562,6 +562,12 @@ pub enum ReadOp {
     /// Calls back every directory that is lent, for who is about to look at the tables. EAGAIN while there are any.
     /// Answer: [`Answer::Done`].
     CallBack,
+    /// A cookie above those of a directory's present entries, and not above that of any future entry.
+    /// Answer: [`Answer::Cookie`].
+    NextCookie {
+        /// The directory.
+        ino: Ino,
+    },
 }
 
 /// A block and who has it.
@@ -772,6 +778,8 @@ pub enum Answer {
     },
     /// A new directory that is not lent, although that was asked for.
     Unlent(Attr),
+    /// A position in a directory.
+    Cookie(u64),
 }
 
 /// Why something failed: a POSIX error and a sentence for a person.

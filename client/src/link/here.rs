@@ -227,6 +227,7 @@ impl Link {
         let place = match &op {
             ReadOp::Lookup { at, .. } => at.clone(),
             ReadOp::ReadDir { ino, .. }
+            | ReadOp::NextCookie { ino }
             | ReadOp::ReadLink { ino }
             | ReadOp::Xattrs { ino }
             | ReadOp::Locate { ino, .. } => At {

@@ -142,6 +142,17 @@ impl State {
             .await
         {
             Ok((parent, entries, end)) => {
+                if from_start || page.stop.is_none() {
+                    page.stop = Some(if end {
+                        entries
+                            .last()
+                            .map_or(cookie, |last| last.cookie)
+                            .saturating_add(1)
+                    } else {
+                        let next = self.client.next_cookie(&Caller::CHECKED, dir.ino).await;
+                        next.map_err(|error| failed_inode("readdir", &error))?
+                    });
+                }
                 page.fill(cookie, parent, entries, end, changes, Instant::now())
             }
             // Removed while it is open: it has no entries.

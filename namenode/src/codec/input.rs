@@ -615,6 +615,7 @@ fn question(p: &mut Packer, op: &ReadOp) -> Result<(), Failure> {
         ReadOp::ReadDir { ino, after, limit } => {
             head(p, "readdir", ino.0, &[])?.ints([*after, u64::from(*limit)])
         }
+        ReadOp::NextCookie { ino } => head(p, "next_cookie", ino.0, &[])?.open().close(),
         ReadOp::ReadLink { ino } => head(p, "readlink", ino.0, &[])?.open().close(),
         ReadOp::Xattrs { ino } => head(p, "xattrs", ino.0, &[])?.open().close(),
         ReadOp::StatFs => head(p, "statfs", 0, &[])?.open().close(),

@@ -326,6 +326,7 @@ pub fn answer(payload: &Value) -> Result<Answer, BadRow> {
             attr: attributes(attr)?,
         },
         (b"xattrs", [xattrs]) => Answer::Xattrs(each(xattrs, xattr)?),
+        (b"cookie", [cookie]) => Answer::Cookie(uint(cookie)?),
         (b"target", [target]) => Answer::Target(bytes(target)?.to_vec()),
         (
             b"statfs",

@@ -198,6 +198,7 @@ impl Veil {
                 self.at(at)?;
             }
             ReadOp::ReadDir { ino, .. }
+            | ReadOp::NextCookie { ino }
             | ReadOp::ReadLink { ino }
             | ReadOp::Xattrs { ino }
             | ReadOp::Locate { ino, .. } => self.find(ino),
