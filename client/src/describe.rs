@@ -60,7 +60,9 @@ impl Subject {
             Op::AddBlock { ino, .. } => Subject::ino("allocate block", *ino),
             Op::ReserveGeneration { ino, .. } => Subject::ino("reserve generation", *ino),
             Op::CommitGeneration { ino, .. } => Subject::ino("commit generation", *ino),
-            Op::Commit { ino, .. } => Subject::ino("commit length", *ino),
+            Op::Commit { ino, .. } | Op::CommitSparse { ino, .. } => {
+                Subject::ino("commit length", *ino)
+            }
             Op::CopyBlock { ino, .. } => Subject::ino("allocate copy of a block", *ino),
             Op::Punch { ino, .. } => Subject::ino("make a hole", *ino),
             Op::AddNameNode { .. } => Subject::bare("add NameNode"),

@@ -240,6 +240,7 @@ pub fn unexpected(answer: &FromDataNode) -> String {
         FromDataNode::Synced { .. } => "Synced",
         FromDataNode::Stored { .. } => "Stored",
         FromDataNode::Found { .. } => "Found",
+        FromDataNode::Holes { .. } => "Holes",
     };
     format!("it answered with {kind}; is it of this version?")
 }

@@ -130,6 +130,12 @@ impl Grants {
                 grant,
                 ..
             }
+            | ToDataNode::CountHoles {
+                block,
+                generation,
+                grant,
+                ..
+            }
             | ToDataNode::Seek {
                 block,
                 generation,
@@ -173,6 +179,7 @@ impl Grants {
     pub fn knows(&self, visit: &Visit<'_>, message: &ToDataNode) -> bool {
         let has_grant = match message {
             ToDataNode::Read { grant, .. }
+            | ToDataNode::CountHoles { grant, .. }
             | ToDataNode::Seek { grant, .. }
             | ToDataNode::Copy { grant, .. }
             | ToDataNode::Suspect { grant, .. }

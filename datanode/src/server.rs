@@ -249,6 +249,16 @@ impl Connection {
                 .await
                 .map(plain),
             ToDataNode::Sync { cluster, replicas } => self.sync(cluster, replicas).await.map(plain),
+            ToDataNode::CountHoles {
+                cluster,
+                block,
+                generation,
+                length,
+                ..
+            } => {
+                let holes = self.count_holes(cluster, block, generation, length);
+                holes.await.map(plain)
+            }
             ToDataNode::Seek {
                 cluster,
                 block,
@@ -319,6 +329,20 @@ impl Connection {
             length: chunks.length,
         };
         Ok((answer, chunks.data.into()))
+    }
+
+    async fn count_holes(
+        &self,
+        cluster: ClusterId,
+        block: BlockId,
+        generation: Generation,
+        length: u64,
+    ) -> Res<FromDataNode> {
+        self.context.check_cluster(cluster).await?;
+        let replica = self.context.store.get(block)?;
+        let work = async move { replica.count_holes(generation, length).await };
+        let bytes = self.ask_disk(block, work).await?;
+        Ok(FromDataNode::Holes { bytes })
     }
 
     async fn seek(

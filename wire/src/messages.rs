@@ -502,6 +502,21 @@ pub enum Op {
         /// Fail with EEXIST if the new name exists.
         no_replace: bool,
     },
+    /// [`Op::Commit`] for blocks that have holes.
+    CommitSparse {
+        /// The file.
+        ino: Ino,
+        /// Its length.
+        size: u64,
+        /// Length of each block that changed, with the generation it was written under.
+        blocks: Vec<(BlockId, Generation, u64)>,
+        /// Modification time; `None` leaves it.
+        mtime: Option<SetTime>,
+        /// Also release the write lease.
+        release: bool,
+        /// Bytes of holes in those of `blocks` that have any; see [`ToDataNode::CountHoles`].
+        holes: Vec<(BlockId, u64)>,
+    },
 }
 
 /// A part of a file that is locked.

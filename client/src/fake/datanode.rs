@@ -225,6 +225,7 @@ impl State {
                 FromDataNode::Synced { failed: lacking }
             }
             ToDataNode::Scrub { .. } => FromDataNode::Scrubs,
+            ToDataNode::CountHoles { .. } => FromDataNode::Holes { bytes: 0 },
             ToDataNode::Seek { what, offset, .. } => FromDataNode::Found {
                 // Nothing but data, as far as anybody knows.
                 offset: match what {

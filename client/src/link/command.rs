@@ -86,6 +86,9 @@ impl Lease {
             Op::ReleaseLease { ino }
             | Op::Commit {
                 ino, release: true, ..
+            }
+            | Op::CommitSparse {
+                ino, release: true, ..
             } => Lease::GivesBack(*ino),
             _ => Lease::Nothing,
         }

@@ -226,6 +226,13 @@ impl Lent {
                 blocks,
                 mtime,
                 ..
+            }
+            | Op::CommitSparse {
+                ino,
+                size,
+                blocks,
+                mtime,
+                ..
             } => {
                 let written = blocks.iter().map(|(_, _, length)| *length).max();
                 return self.commits(*ino, *size, written, *mtime);

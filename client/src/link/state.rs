@@ -563,7 +563,7 @@ impl State {
                         self.lent.begin(attr, (at.base, name), returns, mono_ns);
                     }
                 }
-                Op::Commit { .. } => self.lent.allocated(attr),
+                Op::Commit { .. } | Op::CommitSparse { .. } => self.lent.allocated(attr),
                 _ => {}
             }
         } else if let Op::ReleaseLease { ino } = op {

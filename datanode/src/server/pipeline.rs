@@ -476,6 +476,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Synced { .. } => "Synced",
         FromDataNode::Stored { .. } => "Stored",
         FromDataNode::Found { .. } => "Found",
+        FromDataNode::Holes { .. } => "Holes",
     };
     fail(
         EIO,

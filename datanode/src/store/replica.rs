@@ -488,6 +488,16 @@ impl Replica {
         Ok(length.max(offset))
     }
 
+    /// Bytes in the all-zero chunks before `end`. Only checksums are compared, which is exact enough for accounting.
+    pub async fn count_holes(&self, generation: Generation, end: u64) -> Res<u64> {
+        let _shared = self.gate.read().await;
+        let end = self.length_of(generation)?.min(end);
+        let crcs = self.checksums(0, chunks_of(end - end % CHUNK64)).await;
+        let crcs = crcs.map_err(|e| disk("cannot read the replica", self.block, &e))?;
+        let zeros = crc32c::crc32c(&[0; CHUNK]);
+        Ok(crcs.iter().filter(|crc| **crc == zeros).count() as u64 * CHUNK64)
+    }
+
     /// Whole chunks that cover a range, verified.
     pub async fn read(&self, generation: Generation, offset: u64, length: u64) -> Res<Chunks> {
         let _shared = self.gate.read().await;

@@ -521,13 +521,29 @@ fn command(p: &mut Packer, op: &Op) -> Result<(), Failure> {
             blocks,
             mtime,
             release,
+        }
+        | Op::CommitSparse {
+            ino,
+            size,
+            blocks,
+            mtime,
+            release,
+            ..
         } => {
             let p = head(p, "commit", ino.0, &[])?.open();
             p.uint(*size).open();
             for (block, generation, length) in blocks {
                 p.ints([block.0, generation.0, *length]);
             }
-            p.close().time(*mtime).bool(*release).close()
+            p.close().time(*mtime).bool(*release);
+            if let Op::CommitSparse { holes, .. } = op {
+                p.open();
+                for (block, bytes) in holes {
+                    p.ints([block.0, *bytes]);
+                }
+                p.close();
+            }
+            p.close()
         }
         Op::Punch { ino, from, to } => head(p, "punch", ino.0, &[])?.ints([*from, *to]),
         Op::AddNameNode {

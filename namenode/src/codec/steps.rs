@@ -31,6 +31,7 @@ pub fn of_command(op: &Op) -> usize {
         // Each against those that others have.
         Op::SetLocks { locks, .. } => 2 * locks.len(),
         Op::Commit { blocks, .. } => blocks.len(),
+        Op::CommitSparse { blocks, holes, .. } => blocks.len() + holes.len(),
         Op::Punch { from, to, .. } => of_range(to.saturating_sub(*from)),
         Op::SetXattr { .. } | Op::AddBlock { .. } | Op::CopyBlock { .. } => UNTOLD,
         // They go over all that is lent, or that a node has.

@@ -165,6 +165,7 @@ impl Veil {
             | Op::ReserveGeneration { ino, .. }
             | Op::CommitGeneration { ino, .. }
             | Op::Commit { ino, .. }
+            | Op::CommitSparse { ino, .. }
             | Op::Punch { ino, .. }
             | Op::SetLocks { ino, .. }
             | Op::TmpFile { dir: ino, .. } => self.find(ino),

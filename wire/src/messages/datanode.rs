@@ -118,6 +118,19 @@ pub enum ToDataNode {
         /// What lets the sender read the block.
         grant: Option<Grant>,
     },
+    /// Asks how many bytes of a block are holes. Answered by [`FromDataNode::Holes`].
+    CountHoles {
+        /// The cluster, checked.
+        cluster: ClusterId,
+        /// The block.
+        block: BlockId,
+        /// The generation; a replica of a lower one is refused as stale.
+        generation: Generation,
+        /// Only so many bytes from the start are considered: a replica may be longer than its truncated block.
+        length: u64,
+        /// The access token for reading the block.
+        grant: Option<Grant>,
+    },
 }
 
 /// What is looked for in a file. A chunk in which all bytes are zeros counts as a hole, written or not.
@@ -211,5 +224,10 @@ pub enum FromDataNode {
     Found {
         /// Bytes from the start of the block.
         offset: u64,
+    },
+    /// The size of a block's holes.
+    Holes {
+        /// Bytes in whole chunks that contain only zeros.
+        bytes: u64,
     },
 }

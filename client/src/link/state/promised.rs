@@ -25,7 +25,9 @@ fn may_drop_block(op: &Op, file: Ino) -> bool {
             at, size: Some(_), ..
         } => at.base == file || !at.path.is_empty(),
         Op::Punch { ino, .. } | Op::ReleaseLease { ino } => *ino == file,
-        Op::Commit { ino, release, .. } => *release && *ino == file,
+        Op::Commit { ino, release, .. } | Op::CommitSparse { ino, release, .. } => {
+            *release && *ino == file
+        }
         _ => false,
     }
 }
