@@ -365,7 +365,7 @@ impl Founder {
         let path = data.join(AUTHORITY);
         let authority = if insecure {
             ensure!(
-                !path.exists(),
+                !path.exists() && !data.join(CERTIFICATE).exists(),
                 "{} is of a cluster with certificates: --insecure is for new ones",
                 data.display()
             );
@@ -375,6 +375,11 @@ impl Founder {
             let text = text.with_context(|| format!("cannot read {}", path.display()))?;
             Some(Authority::from_pem(&text).with_context(|| path.display().to_string())?)
         } else if data.join("identity").exists() {
+            ensure!(
+                !data.join(CERTIFICATE).exists(),
+                "{} is missing, but the cluster uses certificates; restore the file from a backup or from another NameNode",
+                path.display()
+            );
             bail!(
                 "{} has no {AUTHORITY}: its cluster is open to whoever reaches it; to go on so, say --insecure",
                 data.display()

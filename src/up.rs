@@ -61,7 +61,7 @@ pub struct Args {
 ///
 /// # Errors
 /// What does not start, with the reason; everything that did is stopped again.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub async fn run(mut args: Args) -> anyhow::Result<()> {
     let options = mountpoint::options(&args.options)?;
     let mut signals = Signals::install()?;
     let io = Io::real();
@@ -70,6 +70,13 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         mountpoint::prepare(&args.mount)?;
     }
     let folder = DataFolder::open(&io, &args.data).await?;
+    if !args.insecure && NameNodeFolder::predates_certificates(&io, &folder.namenode(1)).await? {
+        tracing::warn!(
+            "{} was created by a release without certificates: the cluster runs without authentication or encryption, as before; pass --insecure to silence this warning",
+            folder.path.display()
+        );
+        args.insecure = true;
+    }
     let path = mountpoint::prepare(&args.mount)?;
     let mut parts = Parts::default();
     let started = tokio::select! {

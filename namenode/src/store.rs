@@ -18,6 +18,7 @@ pub mod record;
 pub mod segment;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use crate::metrics::Metrics;
 use boomfs_io::{File, Io, LockGuard, Open};
@@ -285,19 +286,6 @@ impl Layout {
             .await
             .map_err(StoreError::io("read", &file))?;
         record::decode_identity(&file, &bytes)
-    }
-
-    /// Marks the directory with this release's format. It must precede the first new record: an earlier release then
-    /// refuses the directory, where it would otherwise truncate the new records as a torn write.
-    async fn raise_format(&self, io: &Io, identity: &Identity) -> Result<(), StoreError> {
-        let file = self.identity();
-        let stored = io.read_file(&file).await;
-        if record::format_of(&stored.map_err(StoreError::io("read", &file))?) == Some(FORMAT) {
-            return Ok(());
-        }
-        io.write_atomic(&file, &encode(&file, record::IDENTITY, identity)?)
-            .await
-            .map_err(StoreError::io("upgrade", &file))
     }
 }
 

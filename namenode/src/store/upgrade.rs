@@ -1,0 +1,59 @@
+//! Takes over a data directory of an earlier format.
+
+use super::record::{self, FORMAT, Identity};
+use super::{Folder, Layout, StoreError, encode};
+use boomfs_io::Io;
+use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
+use std::path::Path;
+
+/// The last format without certificates.
+const WITHOUT_CERTIFICATES: u16 = 2;
+/// An empty file that records that the directory had that format.
+const MARKER: &str = "predates-certificates";
+
+impl Layout {
+    async fn format(&self, io: &Io) -> Result<Option<u16>, StoreError> {
+        let file = self.identity();
+        let stored = io.read_file(&file).await;
+        Ok(record::format_of(
+            &stored.map_err(StoreError::io("read", &file))?,
+        ))
+    }
+
+    /// Marks the directory with this release's format. It must precede the first new record: an earlier release then
+    /// refuses the directory, where it would otherwise truncate the new records as a torn write.
+    pub(super) async fn raise_format(
+        &self,
+        io: &Io,
+        identity: &Identity,
+    ) -> Result<(), StoreError> {
+        let write = async |file: &Path, bytes: &[u8]| {
+            let written = io.write_atomic(file, bytes).await;
+            written.map_err(StoreError::io("write", file))
+        };
+        match self.format(io).await? {
+            Some(FORMAT) => return Ok(()),
+            Some(WITHOUT_CERTIFICATES) => write(&self.root.join(MARKER), &[]).await?,
+            _ => {}
+        }
+        let file = self.identity();
+        write(&file, &encode(&file, record::IDENTITY, identity)?).await
+    }
+}
+
+impl Folder {
+    /// Whether a release without certificates created this data directory, so that its cluster has always been open.
+    ///
+    /// # Errors
+    /// Its identity cannot be read.
+    pub async fn predates_certificates(io: &Io, root: &Path) -> Result<bool, StoreError> {
+        let has = async |name| io.exists(&root.join(name)).await;
+        if !Folder::is_made(io, root).await || has(AUTHORITY).await || has(CERTIFICATE).await {
+            return Ok(false);
+        }
+        let layout = Layout {
+            root: root.to_owned(),
+        };
+        Ok(has(MARKER).await || layout.format(io).await? == Some(WITHOUT_CERTIFICATES))
+    }
+}
