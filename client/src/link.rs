@@ -643,7 +643,10 @@ impl Link {
             let now_ns = self.io.mono_ns();
             if unsent.is_empty() {
                 let mut batch = Vec::new();
-                let asked = std::mem::take(&mut self.state().renew_now);
+                let asked = {
+                    let mut state = self.state();
+                    std::mem::take(&mut state.renew_now) && state.is_renewal_cheap()
+                };
                 if !self.observer && (asked || now_ns >= renew_ns) {
                     self.renewal(&mut batch);
                     renew_ns = now_ns.saturating_add(nanos(limits::RENEW_INTERVAL));
@@ -725,14 +728,19 @@ impl Link {
 
     /// Asks for a sign of life.
     fn ping(&self, batch: &mut Vec<u8>) {
-        if !self.observer {
+        let op = if self.observer {
+            ReadOp::Identify
+        } else if self.state().is_renewal_cheap() {
             return self.renewal(batch);
-        }
+        } else {
+            // Like a renewal, and unlike `Identify`, this is answered only if the rules are running.
+            ReadOp::StatFs
+        };
         // Nobody waits for the answer: questions are numbered from 1.
         let question = ToNameNode::Read {
             req: 0,
             caller: Caller::default(),
-            op: ReadOp::Identify,
+            op,
         };
         if let Ok(frame) = encode_message(&question, 0) {
             batch.extend_from_slice(&frame);

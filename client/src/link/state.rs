@@ -686,6 +686,11 @@ impl State {
         tells
     }
 
+    /// Whether an extra renewal is affordable. Each one lists every open file.
+    pub fn is_renewal_cheap(&self) -> bool {
+        self.opened.len() <= limits::CHEAP_RENEWAL
+    }
+
     /// A renewal, in messages of at most `each` inodes. All open ones are in it, not only those that are known to have no
     /// name: another client, or a rename over them, may have taken their last one.
     pub fn renewal(&mut self, each: usize) -> Vec<ToNameNode> {

@@ -118,7 +118,18 @@ impl State {
 
     /// A command is put in line behind which a new file may have its first block no more: who needs one asks for it.
     pub(super) fn forget_first_block(&mut self, op: &Op) {
-        self.first_blocks.retain(|ino, _| !may_drop_block(op, *ino));
+        let ino = match op {
+            // A path may name any file.
+            Op::SetAttr {
+                at, size: Some(_), ..
+            } if !at.path.is_empty() => return self.first_blocks.clear(),
+            Op::SetAttr { at, .. } => at.base,
+            Op::Punch { ino, .. } | Op::ReleaseLease { ino } | Op::Commit { ino, .. } => *ino,
+            _ => return,
+        };
+        if may_drop_block(op, ino) {
+            self.first_blocks.remove(&ino);
+        }
     }
 
     /// The first block of a new file, when it has come. `None`: none comes, or somebody has taken it.
