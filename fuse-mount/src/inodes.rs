@@ -42,6 +42,8 @@ struct Inode {
     opens: u64,
     told: Option<Version>,
     data: Option<u64>,
+    /// The kernel has read or written since [`Inodes::told`] last had its pages dropped.
+    has_pages: bool,
     /// Of what is used without a word to us, which are directories, pipes, sockets and devices: its attributes when the
     /// kernel was last told. One that is removed while a process has it open, or works in it, still has some.
     last: Option<Box<Attr>>,
@@ -59,9 +61,22 @@ impl Inode {
     /// Whether the kernel's pages hold these contents, too: the same, or others that only this mount has made of them, in
     /// its turn at writing the file.
     fn holds(&self, contents: u64, turn: Option<Turn>) -> bool {
-        let mine = |data: u64| turn.is_some_and(|turn| turn.begun <= data.min(contents));
-        self.data.is_some_and(|data| data == contents || mine(data))
+        self.data
+            .is_some_and(|data| is_current(data, contents, turn))
     }
+
+    /// Whether the kernel may hold pages that another mount has overwritten. Pages of an unknown version are no older
+    /// than the attributes given last.
+    fn is_stale(&self, contents: u64, turn: Option<Turn>) -> bool {
+        let told = self.told.filter(|_| self.has_pages);
+        let cached = self.data.or(told.map(|told| told.contents));
+        cached.is_some_and(|cached| !is_current(cached, contents, turn))
+    }
+}
+
+/// Whether two versions are equal, or differ only by this mount's writes under its current lease.
+fn is_current(cached: u64, contents: u64, turn: Option<Turn>) -> bool {
+    cached == contents || turn.is_some_and(|turn| turn.begun <= cached.min(contents))
 }
 
 /// What the kernel must be told when a file is opened.
@@ -95,18 +110,33 @@ impl Inodes {
             }
             let inode = table.entry(ino).or_default();
             inode.lookups = inode.lookups.saturating_add(u64::from(looked_up));
+            let stale = inode.is_stale(version.contents, turn);
+            inode.has_pages &= !stale;
             inode.told = Some(version);
             inode.plain = (!attr.extended).then(Instant::now);
             inode.privileged = attr.extended || attr.mode & 0o6000 != 0;
             if !matches!(attr.kind, Kind::File | Kind::Symlink) {
                 inode.last = Some(Box::new(attr.clone()));
             }
-            let stale = inode.data.is_some() && !inode.holds(version.contents, turn);
             // An answer may be older than the last commit.
             let newest = |data: u64| data.max(version.contents);
             inode.data = inode.data.filter(|_| !stale).map(newest);
             stale && inode.opens > 0
         })
+    }
+
+    /// The kernel is about to fill pages of a file.
+    pub(crate) fn reading(&self, ino: Ino) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&ino) {
+                inode.has_pages = true;
+            }
+        });
+    }
+
+    /// The size in the attributes that the kernel was given last.
+    pub(crate) fn told_size(&self, ino: Ino) -> Option<u64> {
+        self.with(|table| Some(table.get(&ino)?.told?.size))
     }
 
     /// It was said within this time that an inode has no extended attributes.
@@ -201,7 +231,8 @@ impl Inodes {
             let Some(inode) = table.get_mut(&ino) else {
                 return false;
             };
-            let stale = inode.data.is_some() && !inode.holds(contents, Some(wrote.turn));
+            let stale = inode.is_stale(contents, Some(wrote.turn));
+            inode.has_pages = true;
             inode.data = inode.data.filter(|_| !stale).and(Some(contents));
             inode.told = Some(Version {
                 contents,

@@ -9,17 +9,26 @@
 
 use boomfs_client::Ino;
 use fuser::{INodeNo, Notifier};
-use std::sync::OnceLock;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::collections::HashSet;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// Files whose pages wait to be dropped. When there are more, the pages of the others go at their next open.
-const QUEUE: usize = 1024;
+/// The files in the queue. Each is queued at most once, which bounds the queue without losing an invalidation.
+#[derive(Clone, Debug, Default)]
+struct Queued(Arc<Mutex<HashSet<Ino>>>);
+
+impl Queued {
+    fn lock(&self) -> MutexGuard<'_, HashSet<Ino>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The way back to the kernel. Before it is connected, and after the mount is gone, nothing happens.
 #[derive(Debug, Default)]
 pub(crate) struct Notify {
     notifier: OnceLock<Notifier>,
-    queue: OnceLock<SyncSender<Ino>>,
+    queue: OnceLock<Sender<Ino>>,
+    queued: Queued,
 }
 
 impl Notify {
@@ -28,11 +37,12 @@ impl Notify {
     /// # Errors
     /// When no thread can be started.
     pub(crate) fn connect(&self, notifier: Notifier) -> std::io::Result<()> {
-        let (sender, receiver) = sync_channel(QUEUE);
+        let (sender, receiver) = channel();
+        let queued = self.queued.clone();
         let for_thread = notifier.clone();
         std::thread::Builder::new()
             .name("boomfs-notify".into())
-            .spawn(move || drop_pages(&for_thread, &receiver))?;
+            .spawn(move || drop_pages(&for_thread, &receiver, &queued))?;
         let _ = self.notifier.set(notifier);
         let _ = self.queue.set(sender);
         Ok(())
@@ -69,15 +79,17 @@ impl Notify {
     /// The kernel drops its attributes and pages of this inode, soon.
     pub(crate) fn drop_pages(&self, ino: Ino) {
         if let Some(queue) = self.queue.get()
-            && queue.try_send(ino).is_err()
+            && self.queued.lock().insert(ino)
+            && queue.send(ino).is_err()
         {
-            tracing::debug!(%ino, "too many pages to drop; these go at the next open");
+            tracing::debug!(%ino, "pages were not dropped: the notifier thread has ended");
         }
     }
 }
 
-fn drop_pages(notifier: &Notifier, queue: &Receiver<Ino>) {
+fn drop_pages(notifier: &Notifier, queue: &Receiver<Ino>, queued: &Queued) {
     while let Ok(ino) = queue.recv() {
+        queued.lock().remove(&ino);
         drop_pages_of(notifier, ino);
     }
 }

@@ -89,12 +89,32 @@ impl State {
     /// Attributes on their way to the kernel. `looked_up`: with a reference to the inode, which it gives back by
     /// `forget`; counted before the answer leaves, since that can follow at once.
     pub(crate) fn present(&self, mut attr: Attr, looked_up: bool) -> FileAttr {
-        let turn = self.lay_over(&mut attr);
-        if self.inodes.told(&attr, looked_up, turn) {
-            self.client.forget_places(attr.ino);
+        if self.outdates_pages(&mut attr, looked_up) {
             self.notify.drop_pages(attr.ino);
         }
         convert::file_attr(&attr)
+    }
+
+    /// As [`State::present`], for `getattr`: stale pages are gone before the caller sees the new attributes.
+    pub(crate) async fn present_revalidated(&self, mut attr: Attr) -> FileAttr {
+        if self.inodes.told_size(attr.ino) != Some(attr.size) {
+            // The kernel drops its pages when it learns a new size, and an invalidation now would make it ignore that size.
+            return self.present(attr, false);
+        }
+        if self.outdates_pages(&mut attr, false) {
+            self.notify.drop_pages_first(attr.ino).await;
+        }
+        convert::file_attr(&attr)
+    }
+
+    /// Records attributes as given to the kernel. True if its pages must be dropped.
+    fn outdates_pages(&self, attr: &mut Attr, looked_up: bool) -> bool {
+        let turn = self.lay_over(attr);
+        let stale = self.inodes.told(attr, looked_up, turn);
+        if stale {
+            self.client.forget_places(attr.ino);
+        }
+        stale
     }
 }
 

@@ -210,6 +210,7 @@ impl State {
         let size = usize::try_from(size).map_err(|_| Errno::EINVAL)?;
         let fail = |error: Error| failed_inode("read", &error);
         self.client.check_locks(file.ino).map_err(fail)?;
+        self.inodes.reading(file.ino);
         file.reader.read_at(offset, size).await.map_err(fail)
     }
 

@@ -111,7 +111,7 @@ impl State {
 
     pub(crate) async fn getattr(&self, ino: Ino) -> Result<FileAttr, Errno> {
         match self.client.getattr(&Caller::CHECKED, ino).await {
-            Ok(attr) => Ok(self.present(attr, false)),
+            Ok(attr) => Ok(self.present_revalidated(attr).await),
             Err(error) => match self.inodes.removed(ino) {
                 // Somebody works in it, or has it open.
                 Some(attr) if error.errno() == Number::NOENT.raw_os_error() => Ok(file_attr(&attr)),
