@@ -32,6 +32,8 @@ struct Waiting {
     bytes: Bytes,
     nodes: Vec<NodeAddr>,
     sync: bool,
+    /// Dropped when the block leaves the queue.
+    queued: Option<oneshot::Sender<()>>,
     told: oneshot::Sender<Failed>,
 }
 
@@ -49,9 +51,10 @@ impl Bundles {
         };
         let mut bytes = 0;
         let fits = |bytes: u64, count| bytes <= MAX_READ && count < limits::BUNDLE;
-        while let Some(one) = here.waiting.front()
+        while let Some(one) = here.waiting.front_mut()
             && fits(bytes + one.new.length, next.len())
         {
+            one.queued.take();
             bytes += one.new.length;
             next.extend(here.waiting.pop_front());
         }
@@ -66,16 +69,17 @@ impl Bundles {
 }
 
 /// Makes a block with all its bytes, at most [`MAX_READ`], on the DataNodes where it is to be. `sync`: on their disks.
-/// Answers who failed.
+/// Returns the members that failed. Time in the queue postpones `deadline`.
 pub async fn store(
     inner: &Arc<Inner>,
     at: &LocatedBlock,
     block_size: u64,
     bytes: &Bytes,
     sync: bool,
-    deadline: Deadline,
+    deadline: &mut Deadline,
 ) -> Failed {
     let (told, hears) = oneshot::channel();
+    let (queued, dequeued) = oneshot::channel();
     let waiting = Waiting {
         new: NewBlock {
             block: at.block,
@@ -88,6 +92,7 @@ pub async fn store(
         bytes: bytes.clone(),
         nodes: at.nodes.clone(),
         sync,
+        queued: Some(queued),
         told,
     };
     let mut lane: Vec<NodeId> = at.nodes.iter().map(|node| node.node).collect();
@@ -106,6 +111,7 @@ pub async fn store(
             // Others may have got their blocks at the same time.
             tokio::task::yield_now().await;
             loop {
+                let _place = inner.pool.budgets.requests.take(1).await;
                 let next = inner.bundles.next(&lane);
                 if next.is_empty() {
                     return;
@@ -113,6 +119,11 @@ pub async fn store(
                 send(&inner, next).await;
             }
         });
+    }
+    let dequeued = inner.pool.unless_stalled(deadline.span(), dequeued);
+    let mut postponed = *deadline;
+    if postponed.suspended(&inner.io, dequeued).await.is_some() {
+        *deadline = postponed;
     }
     let left = deadline.left(&inner.io).unwrap_or_default();
     match inner.io.timeout(left, hears).await {

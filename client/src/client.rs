@@ -8,6 +8,7 @@ use crate::link::Link;
 use crate::locks::{self, Locks};
 use crate::pool::{Pool, nanos};
 use crate::retry::Deadline;
+use crate::writeback::{Writeback, flush_many};
 use crate::writer::{done, turn};
 use crate::{Error, FileReader, FileWriter, Rows, Turn, Watch, describe, limits};
 use boomfs_io::{Boxed, Io};
@@ -111,6 +112,7 @@ pub(crate) struct Inner {
     pub pool: Pool,
     pub bundles: Bundles,
     pub files: Files,
+    pub writeback: Writeback,
     /// Files that are being closed behind their `close`.
     pub closing: Closings,
     pub locks: Locks,
@@ -178,8 +180,10 @@ async fn tend(inner: Weak<Inner>, io: Io) {
         io.sleep(limits::TEND_INTERVAL).await;
         let Some(inner) = inner.upgrade() else { return };
         for (_, shared) in inner.files.writers() {
-            tokio::spawn(shared.tend());
+            shared.close_idle_pipelines();
         }
+        inner.schedule_writeback();
+        inner.pool.expire_idle();
         inner.files.prune();
         tokio::spawn(locks::tend(Arc::clone(&inner)));
         let now_ns = inner.io.mono_ns();
@@ -231,6 +235,7 @@ impl Client {
             pool,
             bundles: Bundles::default(),
             files: Files::default(),
+            writeback: Writeback::default(),
             closing: Closings::default(),
             locks: Locks::default(),
             returning: tokio::sync::Mutex::default(),
@@ -266,16 +271,21 @@ impl Client {
     /// # Errors
     /// The first failure of a writer or of the NameNode; the client is closed all the same.
     pub async fn close(&self) -> Result<(), Error> {
-        let mut result = Ok(());
-        for (slot, shared) in self.inner.files.writers() {
-            let closed = FileWriter::of(&shared, slot).end().await;
-            result = result.and(closed);
-        }
+        let mut result = self.on_all_writers(FileWriter::end).await;
         if self.session() != SessionId(0) {
             result = result.and(self.end_session().await);
         }
         self.inner.link.stop();
         result
+    }
+
+    fn on_all_writers(
+        &self,
+        flush: fn(&FileWriter) -> Boxed<'static, Result<(), Error>>,
+    ) -> Boxed<'static, Result<(), Error>> {
+        let writers = self.inner.files.writers().into_iter();
+        let writers = writers.map(|(slot, shared)| FileWriter::of(&shared, slot));
+        Box::pin(flush_many(writers.collect(), flush))
     }
 
     async fn end_session(&self) -> Result<(), Error> {
@@ -578,7 +588,7 @@ impl Client {
         let files = &self.inner.files;
         let ino = if at.path.is_empty() {
             Some(at.base)
-        } else if files.writers().is_empty() {
+        } else if files.writing() == 0 {
             None
         } else {
             Some(self.lookup(caller, at, true).await?.ino)
@@ -650,6 +660,9 @@ impl Client {
                 end,
             } => {
                 for entry in &mut entries {
+                    self.inner
+                        .files
+                        .observed(entry.attr.ino, entry.attr.contents);
                     self.lay_over(&mut entry.attr);
                 }
                 Ok((parent, entries, end))
@@ -740,6 +753,7 @@ impl Client {
     }
 
     pub(crate) fn patched(&self, mut attr: Attr) -> Attr {
+        self.inner.files.observed(attr.ino, attr.contents);
         self.lay_over(&mut attr);
         attr
     }
@@ -791,10 +805,7 @@ impl Client {
     /// # Errors
     /// The first failure.
     pub async fn sync_all(&self) -> Result<(), Error> {
-        let mut result = Ok(());
-        for (slot, shared) in self.inner.files.writers() {
-            result = result.and(FileWriter::of(&shared, slot).fsync().await);
-        }
+        let mut result = self.on_all_writers(FileWriter::fsync).await;
         let closed = self.inner.files.closed().all();
         for ino in self.inner.sync_closed(closed).await {
             result = result.and(self.sync_file(&Caller::CHECKED, ino).await);

@@ -35,6 +35,12 @@ impl Dirty {
         self.pieces.is_empty()
     }
 
+    /// Where the last piece ends; 0 if there is none.
+    pub fn end(&self) -> u64 {
+        let last = self.pieces.last_key_value();
+        last.map_or(0, |(start, piece)| start + piece.len() as u64)
+    }
+
     /// What the pieces cost in memory, bytes.
     pub fn cost(&self) -> usize {
         self.cost

@@ -15,6 +15,8 @@ pub mod errno {
     pub const EBADF: i32 = 9;
     /// Try again.
     pub const EAGAIN: i32 = 11;
+    /// Out of memory.
+    pub const ENOMEM: i32 = 12;
     /// Permission denied.
     pub const EACCES: i32 = 13;
     /// Device or resource busy.
@@ -27,6 +29,10 @@ pub mod errno {
     pub const EISDIR: i32 = 21;
     /// Invalid argument.
     pub const EINVAL: i32 = 22;
+    /// Too many open files in the system.
+    pub const ENFILE: i32 = 23;
+    /// Too many open files in the process.
+    pub const EMFILE: i32 = 24;
     /// File too large.
     pub const EFBIG: i32 = 27;
     /// No space left on device.

@@ -105,6 +105,11 @@ pub struct State {
     /// The connection that answers to a session's commands leave by: the one that greeted last, by NameNode.
     pub conns: BTreeMap<(String, SessionId), u64>,
     pub next_conn: u64,
+    /// Open connections to all DataNodes, and the most there have been.
+    pub connections: usize,
+    pub peak_connections: usize,
+    /// How long a DataNode takes for each request.
+    pub datanode_delay: std::time::Duration,
     /// Hellos that came, by NameNode.
     pub hellos: BTreeMap<String, u64>,
     /// Messages of a query's rows, for tests of queries.

@@ -54,7 +54,7 @@ struct NoReplica {
 impl Fetch<'_> {
     /// The bytes of a range as far as the file goes; holes are zeros. `writer`: that of this file, if it has one here.
     pub async fn range(
-        &self,
+        mut self,
         layout: &Layout,
         what: &str,
         range: Range<u64>,
@@ -86,7 +86,15 @@ impl Fetch<'_> {
                     ),
                 });
             }
-            let failed = match self.gather(&places, range.start..end).await {
+            let place = self
+                .pool
+                .budgets
+                .reads
+                .admit(self.io, &mut self.deadline)
+                .await;
+            let gathered = self.gather(&places, range.start..end).await;
+            drop(place);
+            let failed = match gathered {
                 Ok(bytes) => return Ok(bytes),
                 Err(failed) => failed,
             };
@@ -225,7 +233,7 @@ impl Fetch<'_> {
                     block.block
                 )),
                 Err(trouble) => {
-                    failed.all_answered &= !trouble.is_unanswered();
+                    failed.all_answered &= !trouble.is_unanswered() && !trouble.is_shortage();
                     failed.expired |= trouble.is_expiry();
                     failed.reasons.push(format!(
                         "block {} from DataNode {} at {}: {trouble}",

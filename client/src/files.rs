@@ -201,6 +201,11 @@ impl Files {
             .collect()
     }
 
+    /// How many files have a writer.
+    pub fn writing(&self) -> usize {
+        self.writing.load(Ordering::Relaxed)
+    }
+
     /// How much memory one writer may fill, bytes: less when there are many.
     pub fn share(&self) -> usize {
         let writers = self.writing.load(Ordering::Relaxed).max(1);
@@ -249,6 +254,13 @@ impl Files {
     pub fn changed(&self, ino: Ino) {
         if let Some(layout) = lock(&self.layouts).get(&ino).and_then(Weak::upgrade) {
             layout.forget();
+        }
+    }
+
+    /// The NameNode reported this version of a file's contents.
+    pub fn observed(&self, ino: Ino, contents: u64) {
+        if let Some(layout) = lock(&self.layouts).get(&ino).and_then(Weak::upgrade) {
+            layout.observe(contents);
         }
     }
 

@@ -35,6 +35,8 @@ struct Known {
 pub struct Layout {
     ino: Ino,
     state: Mutex<(u64, Known)>,
+    /// The contents version in the attributes seen last.
+    contents: Mutex<Option<u64>>,
 }
 
 impl Layout {
@@ -42,6 +44,7 @@ impl Layout {
         Layout {
             ino,
             state: Mutex::default(),
+            contents: Mutex::default(),
         }
     }
 
@@ -49,7 +52,7 @@ impl Layout {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Grows when this client changes the file: whatever was read before is no longer to be trusted.
+    /// Grows when the file is known to have changed, which invalidates readahead.
     pub fn version(&self) -> u64 {
         self.state().0
     }
@@ -59,6 +62,14 @@ impl Layout {
         let mut state = self.state();
         state.0 += 1;
         state.1 = Known::default();
+    }
+
+    /// Forgets everything unless the previous attributes showed the same contents version.
+    pub fn observe(&self, contents: u64) {
+        let mut seen = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.replace(contents) != Some(contents) {
+            self.forget();
+        }
     }
 
     /// Forgets where blocks are, but not that what was read is right.

@@ -2,9 +2,10 @@
 //! files.
 //!
 //! A [`Client`] is one session. Namespace operations are its methods; a file is read through a
-//! [`FileReader`] and written through a [`FileWriter`]. Every call ends within the deadline of its
-//! [`Config`] and every [`Error`] carries a POSIX errno and says what failed, for which object and
-//! why.
+//! [`FileReader`] and written through a [`FileWriter`]. A call fails when the cluster does not answer
+//! within the deadline of its [`Config`]; queueing behind the client's other files and waiting out a
+//! shortage of descriptors or memory do not count. Every [`Error`] carries a POSIX errno and says
+//! what failed, for which object and why.
 //!
 //! **Invariant:** a command is numbered when it is first sent and stays with the client until it
 //! is answered; after a reconnect it is sent again under the same number, so a retry is answered
@@ -15,6 +16,7 @@
 
 mod administer;
 mod admission;
+mod budget;
 mod bundles;
 mod client;
 mod closing;
@@ -36,6 +38,7 @@ mod seek;
 mod tails;
 mod traffic;
 mod unsynced;
+mod writeback;
 mod writer;
 mod xattrs;
 

@@ -38,6 +38,8 @@ pub const BATCH_BYTES: usize = 256 << 10;
 pub const QUERY_ROWS: u64 = 1_000_000;
 /// Changes of a watched query that wait for their consumer.
 pub const WATCH_QUEUE: usize = 1024;
+/// With more open inodes than this, a renewal is too expensive to send ahead of its time.
+pub const CHEAP_RENEWAL: usize = 1024;
 /// Open inodes that one message of a renewal names.
 pub const RENEW_INODES: usize = 65_536;
 
@@ -71,6 +73,8 @@ pub const CALL_BACK: Duration = Duration::from_secs(3);
 pub const PAGE: u64 = 4096;
 /// Closed files of lent directories whose last page is remembered.
 pub const TAILS: usize = 16_384;
+/// With more writers than this, they do not keep their last page.
+pub const OPEN_TAILS: usize = 4096;
 /// Files of lent directories that may be closed behind their `close`.
 pub const CLOSING: usize = 128;
 /// Larger ones are brought to their replicas first, bytes.
@@ -116,10 +120,23 @@ pub const BUNDLE: usize = 128;
 /// Messages with small blocks that are under way to the same DataNodes at the same time.
 pub const BUNDLES: usize = 2;
 
-/// Idle connections kept to one DataNode.
-pub const IDLE_PER_NODE: usize = 8;
-/// Idle connections kept in all.
-pub const IDLE_IN_ALL: usize = 64;
+/// The largest size of each connection budget, and of the idle pool.
+pub const MAX_CONNECTIONS: usize = 64;
+/// The smallest size of each connection budget.
+pub const MIN_CONNECTIONS: usize = 2;
+/// `RLIMIT_NOFILE` divided by this is the size of each connection budget. There are six such shares, and a pipeline costs
+/// nine descriptors when its three DataNodes run in the client's process.
+pub const DESCRIPTORS_PER_CONNECTION: u64 = 80;
+/// How long a packet waits for descriptors or memory when it cannot be written without them.
+pub const SHORTAGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long it waits for a member that lacks them when the other members work.
+pub const MEMBER_SHORTAGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long after a shortage no pipeline is cached.
+pub const SHORTAGE_COOLDOWN: Duration = Duration::from_secs(5);
+/// Files that an operation on all open files flushes at a time.
+pub const PARALLEL_FLUSHES: usize = 128;
+/// How often write-back is rescheduled while the dirty budget is low.
+pub const RECLAIM_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an idle connection is kept.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a DataNode may take to open a pipeline, or to write and sync a packet.
@@ -143,7 +160,8 @@ pub const PACKET: u64 = boomfs_wire::MAX_READ;
 /// Bytes a writer holds at most that have not reached their replicas. From half of it on, it sends parts that are not
 /// full packets, too.
 pub const DIRTY_BYTES: usize = 8 << 20;
-/// Bytes that all writers of a client hold; each gets its share, but not less than `DIRTY_LEAST`.
+/// Unacknowledged bytes of all writers of a client. Once half are in use, each writer is limited to an equal share, but
+/// no less than `DIRTY_LEAST`.
 pub const DIRTY_IN_ALL: usize = 256 << 20;
 /// See [`DIRTY_IN_ALL`].
 pub const DIRTY_LEAST: usize = 256 << 10;
@@ -180,6 +198,8 @@ pub const LAYOUT_BLOCKS: u64 = 16;
 pub const WINDOW: u64 = 1 << 20;
 /// Steps of readahead that are on their way at most.
 pub const WINDOWS_AHEAD: u64 = 4;
+/// Bytes of readahead of all readers of a client.
+pub const READAHEAD_BYTES: usize = 128 << 20;
 /// Steps of readahead that a reader keeps.
 pub const WINDOWS_KEPT: usize = 8;
 /// Rounds over all replicas, each with fresh places, before bytes that all replicas answered wrongly are given up.

@@ -352,16 +352,11 @@ impl Client {
         for (slot, writer) in self.inner.files.writers() {
             // What was closed before its bytes had left can wait: whoever looks into its lent directory waits for it.
             if writer.has_unsent() && !writer.is_ending_behind() {
-                // It begins at once, beside the others.
-                flushing.push(FileWriter::of(&writer, slot).flush_before());
+                flushing.push(FileWriter::of(&writer, slot));
             }
         }
-        let flushed = async {
-            for flushed in flushing {
-                // A failure is kept for who has the file open.
-                let _ = flushed.await;
-            }
-        };
+        // A failure is kept for the opens of its file.
+        let flushed = crate::writeback::flush_many(flushing, FileWriter::flush_before);
         // A file that has nothing to do with the lock may be large, and DataNodes slow.
         let _ = self.inner.io.timeout(limits::UNLOCKED, flushed).await;
     }

@@ -1,14 +1,16 @@
 //! Connections to DataNodes: pooled, one request at a time on each.
 
+use crate::budget::Budgets;
 use crate::traffic::Data;
 use crate::{errno, limits};
 use boomfs_io::{Io, ReadHalf, WriteHalf};
-use boomfs_wire::frame::{encode_message, read_message};
+use boomfs_wire::frame::{FrameError, encode_message, read_message};
 use boomfs_wire::{Failure, FromDataNode, GRANT_EXPIRED, NodeAddr, NodeId, ToDataNode, part};
 use bytes::Bytes;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -24,9 +26,30 @@ pub enum Trouble {
     Failed(Failure),
     /// What it sent is wrong.
     Corrupt(String),
+    /// This process lacks descriptors or memory. It says nothing about the DataNode.
+    Local(String),
 }
 
 impl Trouble {
+    /// Classifies a socket error.
+    fn of_socket(error: &std::io::Error, why: String) -> Trouble {
+        match boomfs_io::is_shortage(error) {
+            true => Trouble::Local(why),
+            false => Trouble::Broken(why),
+        }
+    }
+
+    /// The client or the DataNode lacks descriptors or memory, so a retry may succeed.
+    pub fn is_shortage(&self) -> bool {
+        use errno::{EMFILE, ENFILE, ENOBUFS, ENOMEM};
+        match self {
+            Trouble::Failed(failure) => {
+                matches!(failure.errno, EMFILE | ENFILE | ENOMEM | ENOBUFS)
+            }
+            other => matches!(other, Trouble::Local(_)),
+        }
+    }
+
     /// The grant that it was shown has expired: who locates the block again gets another one.
     pub fn is_expiry(&self) -> bool {
         matches!(self, Trouble::Failed(failure) if failure.errno == GRANT_EXPIRED)
@@ -44,11 +67,11 @@ impl Trouble {
     }
 
     /// Somebody waited for this DataNode in vain: this client, or the member before it in a pipeline.
-    fn is_silence(&self) -> bool {
+    pub fn is_silence(&self) -> bool {
         match self {
             Trouble::Silent(_) => true,
             Trouble::Failed(failure) => failure.errno == errno::ETIMEDOUT,
-            Trouble::Broken(_) | Trouble::Corrupt(_) => false,
+            Trouble::Broken(_) | Trouble::Corrupt(_) | Trouble::Local(_) => false,
         }
     }
 }
@@ -56,7 +79,10 @@ impl Trouble {
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Trouble::Broken(why) | Trouble::Silent(why) | Trouble::Corrupt(why) => f.write_str(why),
+            Trouble::Broken(why)
+            | Trouble::Silent(why)
+            | Trouble::Corrupt(why)
+            | Trouble::Local(why) => f.write_str(why),
             Trouble::Failed(failure) => f.write_str(&failure.message),
         }
     }
@@ -97,7 +123,7 @@ impl DataConn {
         io.timeout(within, sending)
             .await
             .map_err(|e| Trouble::Silent(why(&e)))?
-            .map_err(|e| Trouble::Broken(why(&e)))
+            .map_err(|e| Trouble::of_socket(&e, why(&e)))
     }
 
     /// Takes the next answer.
@@ -111,7 +137,11 @@ impl DataConn {
             .await;
         let why = |e: &dyn fmt::Display| format!("no answer from {}: {e}", self.addr);
         let answer = answer.map_err(|e| Trouble::Silent(why(&e)))?;
-        match answer.map_err(|e| Trouble::Broken(why(&e)))? {
+        let answer = answer.map_err(|e| match &e {
+            FrameError::Io(cause) => Trouble::of_socket(cause, why(&e)),
+            _ => Trouble::Broken(why(&e)),
+        });
+        match answer? {
             Some((FromDataNode::Failed(failure), _)) => Err(Trouble::Failed(failure)),
             Some((answer, body)) => {
                 self.traffic.came(body.len());
@@ -131,6 +161,12 @@ struct Idle {
 /// See the module.
 pub struct Pool {
     io: Io,
+    /// Callers hold a place in one of these while they use a connection.
+    pub budgets: Budgets,
+    /// When a packet was last acknowledged, or held back to wait out a shortage.
+    progress_ns: AtomicU64,
+    /// Until when a recent shortage keeps pipelines from being cached.
+    short_until_ns: AtomicU64,
     idle: Mutex<Idle>,
     /// Until when a DataNode is asked last.
     demoted: Mutex<HashMap<String, u64>>,
@@ -142,6 +178,9 @@ pub struct Pool {
 impl Pool {
     pub fn new(io: Io) -> Pool {
         Pool {
+            budgets: Budgets::new(io.descriptor_limit().unwrap_or(u64::MAX)),
+            progress_ns: AtomicU64::new(0),
+            short_until_ns: AtomicU64::new(0),
             io,
             idle: Mutex::default(),
             demoted: Mutex::default(),
@@ -153,6 +192,46 @@ impl Pool {
     /// What went to DataNodes and came from them.
     pub fn traffic(&self) -> &Data {
         &self.traffic
+    }
+
+    /// Records that the write path is not stalled.
+    pub fn note_progress(&self) {
+        self.progress_ns
+            .fetch_max(self.io.mono_ns(), Ordering::Relaxed);
+    }
+
+    /// Awaits something that is queued behind other writes. `None` if no write of this client makes progress for `span`.
+    pub async fn unless_stalled<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
+        tokio::pin!(future);
+        let mut left = span;
+        loop {
+            if let Ok(output) = self.io.timeout(left, &mut future).await {
+                return Some(output);
+            }
+            let progress_ns = self.progress_ns.load(Ordering::Relaxed);
+            let stalled = Duration::from_nanos(self.io.mono_ns().saturating_sub(progress_ns));
+            left = span.checked_sub(stalled).filter(|left| !left.is_zero())?;
+        }
+    }
+
+    /// Frees descriptors after a shortage. One connection per DataNode stays, since a new one may be impossible.
+    pub fn note_shortage(&self, cause: &Trouble) {
+        if !self.had_shortage() {
+            tracing::warn!(
+                "waiting for file descriptors or memory: {cause}; if this persists, raise the limit (ulimit -n)"
+            );
+        }
+        let until_ns = self.io.mono_ns() + nanos(limits::SHORTAGE_COOLDOWN);
+        self.short_until_ns.store(until_ns, Ordering::Relaxed);
+        let mut kept = BTreeSet::new();
+        self.idle()
+            .conns
+            .retain(|(_, conn)| kept.insert(conn.addr.clone()));
+    }
+
+    /// Whether descriptors or memory were short a moment ago.
+    pub fn had_shortage(&self) -> bool {
+        self.io.mono_ns() < self.short_until_ns.load(Ordering::Relaxed)
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {
@@ -212,6 +291,8 @@ impl Pool {
     fn demoting(&self, addr: &str, trouble: Trouble) -> Trouble {
         if trouble.is_unanswered() {
             self.demote(addr);
+        } else if trouble.is_shortage() {
+            self.note_shortage(&trouble);
         }
         trouble
     }
@@ -223,7 +304,7 @@ impl Pool {
             .await;
         let stream = stream.map_err(|e| match e.kind() {
             ErrorKind::TimedOut => Trouble::Silent(e.to_string()),
-            _ => Trouble::Broken(e.to_string()),
+            _ => Trouble::of_socket(&e, e.to_string()),
         })?;
         let (reader, writer) = stream.into_split();
         Ok(DataConn {
@@ -235,7 +316,8 @@ impl Pool {
         })
     }
 
-    fn take_idle(&self, addr: &str) -> Option<DataConn> {
+    /// Closes connections that have been idle for too long.
+    pub fn expire_idle(&self) {
         let oldest_ns = self
             .io
             .mono_ns()
@@ -248,6 +330,11 @@ impl Pool {
         {
             idle.conns.pop_front();
         }
+    }
+
+    fn take_idle(&self, addr: &str) -> Option<DataConn> {
+        self.expire_idle();
+        let mut idle = self.idle();
         // The one used last is the least likely to be dead.
         let at = idle.conns.iter().rposition(|(_, conn)| conn.addr == addr)?;
         idle.conns.remove(at).map(|(_, conn)| conn)
@@ -258,15 +345,7 @@ impl Pool {
         conn.reused = true;
         let now_ns = self.io.mono_ns();
         let mut idle = self.idle();
-        let same = idle
-            .conns
-            .iter()
-            .filter(|(_, other)| other.addr == conn.addr)
-            .count();
-        if same >= limits::IDLE_PER_NODE {
-            return;
-        }
-        if idle.conns.len() >= limits::IDLE_IN_ALL {
+        if idle.conns.len() >= self.budgets.transfers.capacity() {
             idle.conns.pop_front();
         }
         idle.conns.push_back((now_ns, conn));
@@ -293,11 +372,17 @@ impl Pool {
     /// been no time left to ask those behind it.
     pub fn note_silent(&self, failed: &[(NodeId, Trouble)]) {
         let first = failed.iter().find(|(_, trouble)| trouble.is_silence());
-        let Some((node, _)) = first else { return };
+        if let Some((node, _)) = first {
+            self.leave_out(*node);
+        }
+    }
+
+    /// Leaves a DataNode out of writes for a while.
+    pub fn leave_out(&self, node: NodeId) {
         let now_ns = self.io.mono_ns();
         let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         silent.retain(|_, until_ns| *until_ns > now_ns);
-        silent.insert(*node, now_ns + nanos(limits::LEFT_OUT));
+        silent.insert(node, now_ns + nanos(limits::LEFT_OUT));
     }
 
     /// Leaves these out no longer: the others failed.

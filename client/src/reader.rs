@@ -1,5 +1,6 @@
 //! Reading a file.
 
+use crate::budget::Permit;
 use crate::client::Inner;
 use crate::fetch::Fetch;
 use crate::files::Slot;
@@ -7,12 +8,12 @@ use crate::layout::{Layout, read_end};
 use crate::pool::nanos;
 use crate::retry::Deadline;
 use crate::{Error, describe, limits};
-use boomfs_io::{Boxed, watch};
+use boomfs_io::{Boxed, Io, watch};
 use boomfs_wire::Ino;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Reads one file. Clones share readahead. When this client also has the file open for writing,
 /// reads see what its writer has not yet sent.
@@ -32,7 +33,8 @@ struct Shared {
     ahead: Mutex<Ahead>,
 }
 
-type Fetched = Option<Result<Bytes, Error>>;
+/// The bytes of a window and their part of the readahead budget. Empty after a failure, `None` while in flight.
+type Fetched = Option<Arc<(Bytes, Permit)>>;
 
 /// A step of readahead, on its way or there.
 struct Window {
@@ -49,6 +51,33 @@ struct Ahead {
     next: u64,
     /// How many reads followed one another.
     run: u64,
+    /// A task is running [`expire_windows`].
+    is_watched: bool,
+}
+
+impl Ahead {
+    /// Drops windows that are too old to be served.
+    fn expire(&mut self, now_ns: u64) {
+        let oldest_ns = now_ns.saturating_sub(nanos(limits::LAYOUT_AGE));
+        self.windows
+            .retain(|_, window| window.asked_ns >= oldest_ns);
+    }
+}
+
+/// Frees the windows of a reader that has gone idle.
+async fn expire_windows(reader: Weak<Shared>, io: Io) {
+    loop {
+        io.sleep(limits::TEND_INTERVAL).await;
+        let Some(reader) = reader.upgrade() else {
+            return;
+        };
+        let mut ahead = reader.ahead();
+        ahead.expire(io.mono_ns());
+        if ahead.windows.is_empty() {
+            ahead.is_watched = false;
+            return;
+        }
+    }
 }
 
 impl FileReader {
@@ -137,10 +166,7 @@ impl Shared {
             ahead.windows.clear();
             ahead.version = version;
         }
-        let oldest_ns = now_ns.saturating_sub(nanos(limits::LAYOUT_AGE));
-        ahead
-            .windows
-            .retain(|_, window| window.asked_ns >= oldest_ns);
+        ahead.expire(now_ns);
         let near =
             ahead.next.saturating_sub(limits::WINDOW)..=ahead.next.saturating_add(limits::WINDOW);
         if near.contains(&offset) && ahead.next > 0 {
@@ -160,7 +186,14 @@ impl Shared {
         {
             let mut ahead = self.ahead();
             // The span ahead grows with the run, so that a short one costs little.
-            let steps = (ahead.run / 2).clamp(1, limits::WINDOWS_AHEAD);
+            let steps = match self.inner.pool.budgets.readahead.is_half_used() {
+                true => 0,
+                false => (ahead.run / 2).clamp(1, limits::WINDOWS_AHEAD),
+            };
+            // One consumed window stays, for reads that were overtaken.
+            ahead
+                .windows
+                .retain(|start, _| start.saturating_add(limits::WINDOW) >= first);
             let mut start = first;
             let mut behind = 0;
             while behind <= steps {
@@ -182,15 +215,15 @@ impl Shared {
             }
         }
         let mut gathered = BytesMut::new();
-        for (start, mut fetched) in windows {
+        for (start, fetched) in windows {
             let wanted =
                 range.start.max(start)..range.end.min(start.saturating_add(limits::WINDOW));
             let len = wanted.end - wanted.start;
-            let window = match fetched.wait_for(Option::is_some).await {
-                Ok(Some(Ok(window))) => window,
-                // A failure ahead is that of another moment: this read has its own deadline.
-                _ => Bytes::new(),
+            let window = match fetched {
+                Some(mut fetched) => fetched.wait_for(Option::is_some).await.ok().flatten(),
+                None => None,
             };
+            let window = window.map(|window| window.0.clone()).unwrap_or_default();
             let here = |at: u64| {
                 usize::try_from(at - start)
                     .unwrap_or(usize::MAX)
@@ -198,7 +231,7 @@ impl Shared {
             };
             let mut part = window.slice(here(wanted.start)..here(wanted.end));
             if (part.len() as u64) < len {
-                // The file's end as it was then, or a failure: look again.
+                // The window had no budget, failed, or ended where the file did at the time.
                 part = self.fetch(wanted).await?;
             }
             let short = (part.len() as u64) < len;
@@ -213,23 +246,33 @@ impl Shared {
         Ok(gathered.freeze())
     }
 
-    /// The window at `start`, asked for when it is missing.
-    fn window(self: &Arc<Shared>, ahead: &mut Ahead, start: u64) -> watch::Receiver<Fetched> {
+    /// The window at `start`, fetched if it is missing and the budget allows.
+    fn window(
+        self: &Arc<Shared>,
+        ahead: &mut Ahead,
+        start: u64,
+    ) -> Option<watch::Receiver<Fetched>> {
         if let Some(window) = ahead.windows.get(&start) {
-            return window.fetched.clone();
+            return Some(window.fetched.clone());
+        }
+        let budget = &self.inner.pool.budgets.readahead;
+        let mut memory = budget.try_take(usize::try_from(limits::WINDOW).ok()?)?;
+        if !std::mem::replace(&mut ahead.is_watched, true) {
+            tokio::spawn(expire_windows(Arc::downgrade(self), self.inner.io.clone()));
         }
         let (tell, fetched) = watch::channel(None);
         let shared = Arc::clone(self);
         let end = start.saturating_add(limits::WINDOW).min(limits::FILE_SIZE);
         tokio::spawn(async move {
-            let result = shared.fetch(start..end).await;
-            tell.set(Some(result));
+            let bytes = shared.fetch(start..end).await.unwrap_or_default();
+            memory.shrink_to(bytes.len());
+            tell.set(Some(Arc::new((bytes, memory))));
         });
         let window = Window {
             asked_ns: self.inner.io.mono_ns(),
             fetched: fetched.clone(),
         };
         ahead.windows.insert(start, window);
-        fetched
+        Some(fetched)
     }
 }

@@ -29,6 +29,16 @@ impl Deadline {
         }
     }
 
+    /// Awaits `future` without counting the time it takes.
+    pub async fn suspended<F: Future>(&mut self, io: &Io, future: F) -> F::Output {
+        let began_ns = io.mono_ns();
+        let output = future.await;
+        self.at_ns = self
+            .at_ns
+            .saturating_add(io.mono_ns().saturating_sub(began_ns));
+        output
+    }
+
     /// The whole span, for messages.
     pub fn span(&self) -> Duration {
         self.span

@@ -34,6 +34,7 @@ impl Client {
             writer.flush().await?;
         }
         let layout = inner.files.layout(ino);
+        let _place = inner.pool.budgets.reads.take(1).await;
         let fetch = Fetch {
             io: &inner.io,
             link: &inner.link,

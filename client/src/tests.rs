@@ -1,5 +1,6 @@
 //! The client against a fake cluster in a simulated world.
 
+mod budgets;
 mod data;
 mod failover;
 mod lent;

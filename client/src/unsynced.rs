@@ -60,6 +60,13 @@ pub async fn bring_to_disk<'a>(
     for (node, (addr, replicas)) in of_node {
         let (inner, addr) = (Arc::clone(inner), addr.to_owned());
         asked.spawn(async move {
+            let mut deadline = deadline;
+            let _place = inner
+                .pool
+                .budgets
+                .requests
+                .admit(&inner.io, &mut deadline)
+                .await;
             let mut answers = Vec::new();
             for part in replicas.chunks(MAX_SYNCED) {
                 let failed = ask(&inner, &addr, part, deadline).await;

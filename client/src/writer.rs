@@ -1,5 +1,8 @@
 //! Writing a file.
 
+mod attempt;
+mod buffer;
+mod cache;
 mod copy;
 mod hole;
 mod room;
@@ -256,69 +259,6 @@ impl Shared {
         }
     }
 
-    /// Puts bytes into the buffer at places that are settled already.
-    async fn put(self: &Arc<Shared>, mut offset: u64, data: &Bytes) -> Result<(), Error> {
-        if offset < self.block_size && !self.is_written.swap(true, Ordering::Relaxed) {
-            let comes = self.inner.link.want_first_block(self.ino);
-            self.has_block.fetch_or(comes, Ordering::Relaxed);
-        }
-        self.ends_behind.store(false, Ordering::Relaxed);
-        let deadline = self.deadline();
-        let packet = usize::try_from(limits::PACKET).unwrap_or(usize::MAX);
-        for part in data.chunks(packet) {
-            loop {
-                self.check("write")?;
-                let room = self.room.notified();
-                tokio::pin!(room);
-                // From here on a packet that leaves wakes this up.
-                room.as_mut().enable();
-                if self.try_put(offset, part) {
-                    break;
-                }
-                let waited = match deadline.left(&self.inner.io) {
-                    Some(left) => self.inner.io.timeout(left, room).await.is_ok(),
-                    None => false,
-                };
-                if !waited {
-                    let what = describe::Subject::ino("write", self.ino).to_string();
-                    let who = "the DataNodes do not take the bytes that wait".to_owned();
-                    return Err(Error::TimedOut {
-                        what,
-                        within: deadline.span(),
-                        who,
-                    });
-                }
-            }
-            offset += part.len() as u64;
-        }
-        Ok(())
-    }
-
-    fn try_put(self: &Arc<Shared>, offset: u64, part: &[u8]) -> bool {
-        let share = self.inner.files.share();
-        let mut state = self.state();
-        let has_room = state.dirty.is_empty() || state.dirty.cost() + part.len() <= share;
-        let fits = has_room && state.pauses == 0;
-        state.room_wanted |= !fits;
-        if fits {
-            state.insert(
-                offset,
-                part,
-                self.inner.io.now_ns(),
-                self.inner.io.mono_ns(),
-            );
-            // Another descriptor may have been closed behind while this write waited for room.
-            self.ends_behind.store(false, Ordering::Relaxed);
-        }
-        let send = state.dirty.has_full() || state.dirty.cost() >= share / 2 || !fits;
-        if send && !state.sender_runs {
-            state.sender_runs = true;
-            let sender = Arc::clone(self);
-            tokio::spawn(async move { sender.send_full().await });
-        }
-        fits
-    }
-
     fn flush(self: &Arc<Shared>) -> Boxed<'_, Result<(), Error>> {
         Box::pin(self.bring(Bring::ToMemory))
     }
@@ -419,7 +359,8 @@ impl Shared {
         self.check("set attributes")?;
         if let Some(size) = set.size {
             check_range("truncate", self.ino, size, 0)?;
-            self.state().dirty.cut(size);
+            self.state().cut(size);
+            self.room.notify_waiters();
         }
         let mut core = self.core.lock().await;
         self.check("set attributes")?;
@@ -500,24 +441,6 @@ impl Shared {
         }
         self.forget();
         result
-    }
-
-    /// Sends bytes that wait for long, and closes pipelines that idle.
-    pub(crate) async fn tend(self: Arc<Shared>) {
-        let now_ns = self.inner.io.mono_ns();
-        let since_ns = self.state().dirty_since_ns;
-        if since_ns
-            .is_some_and(|since_ns| now_ns.saturating_sub(since_ns) >= nanos(limits::DIRTY_AGE))
-        {
-            // A failure is kept for the application.
-            let _ = self.flush().await;
-        } else if let Ok(mut core) = self.core.try_lock() {
-            self.close_pipelines(
-                &mut core,
-                now_ns.saturating_sub(nanos(limits::PIPELINE_IDLE)),
-            )
-            .await;
-        }
     }
 
     /// What it knows of the file better than the NameNode.
@@ -648,8 +571,8 @@ impl FileWriter {
         now.map_or_else(|| self.open.opens.last_turn(), |shared| shared.turn())
     }
 
-    /// Writes at an offset. Returns when the bytes are in the writer's bounded buffer; they leave in packets, at
-    /// the latest with [`flush`](FileWriter::flush) or after 5 s. While another client writes the file, it waits.
+    /// Writes at an offset. Returns when the bytes are in the writer's bounded buffer; they leave in packets, with
+    /// [`flush`](FileWriter::flush) or by write-back after 5 s. While another client writes the file, it waits.
     ///
     /// # Errors
     /// EFBIG beyond the last block that a file can have; the kept failure (EIO, ENOSPC, ..); ETIMEDOUT when the buffer
@@ -693,7 +616,12 @@ impl FileWriter {
             // Nobody else gets this place, also while the bytes wait for room.
             std::mem::replace(&mut state.size, end)
         };
-        shared.put(offset, &data).await?;
+        let put = shared.put(offset, &data).await;
+        put.inspect_err(|_| {
+            shared
+                .state()
+                .cancel_append(offset..offset + data.len() as u64)
+        })?;
         if sync {
             // Not later: a sync by itself ends a turn that is kept.
             let syncing = Arc::clone(&shared);

@@ -45,7 +45,15 @@ impl Fake {
             while let Ok((stream, _)) = listener.accept().await {
                 let (reader, writer) = stream.into_split();
                 let fake = fake.clone();
-                tokio::spawn(async move { fake.serve_data(node, reader, writer).await });
+                tokio::spawn(async move {
+                    {
+                        let mut state = fake.state();
+                        state.connections += 1;
+                        state.peak_connections = state.peak_connections.max(state.connections);
+                    }
+                    fake.serve_data(node, reader, writer).await;
+                    fake.state().connections -= 1;
+                });
             }
         });
     }
@@ -53,6 +61,10 @@ impl Fake {
     async fn serve_data(&self, node: NodeId, mut reader: ReadHalf, mut writer: WriteHalf) {
         let mut open = None;
         while let Ok(Some((message, body))) = read_message::<ToDataNode, _>(&mut reader).await {
+            let delay = self.state().datanode_delay;
+            if !delay.is_zero() {
+                self.world.node(&format!("dn{node}")).sleep(delay).await;
+            }
             let reply = self.state().data(node, &mut open, message, &body);
             match reply {
                 Reply::Message(answer, body) => {

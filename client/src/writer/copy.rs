@@ -112,6 +112,7 @@ impl Shared {
         if length == 0 {
             return Ok(true);
         }
+        let _place = self.inner.pool.budgets.transfers.take(1).await;
         let deadline = self.deadline();
         let op = Op::CopyBlock {
             ino: self.ino,
@@ -140,6 +141,7 @@ impl Shared {
             return Ok(false);
         }
         pool.give_back(pipeline.into_conn());
+        pool.note_progress();
         at.length = length;
         let mut state = self.state();
         state.unsynced.insert(to, at.clone());

@@ -1,7 +1,7 @@
 //! What a writer does when DataNodes have no room.
 
 use super::Shared;
-use super::sender::Attempt;
+use super::attempt::Attempt;
 use crate::pipeline::Failed;
 use crate::pool::{Trouble, nanos};
 use crate::{Error, describe, errno, limits};
@@ -68,7 +68,7 @@ impl Shared {
         }
         let since_ns = *attempt.full_since_ns.get_or_insert(now_ns);
         let lasts = now_ns.saturating_sub(since_ns) >= nanos(limits::FULL_PATIENCE);
-        if lasts || !attempt.backoff.wait_within(io, attempt.deadline).await {
+        if lasts || !attempt.back_off(&self.inner).await {
             return Err(Error::Data {
                 errno: errno::ENOSPC,
                 what: self.writing(block_start),

@@ -5,6 +5,8 @@
 //! until the NameNode has it repaired.
 
 use super::Shared;
+use super::attempt::{Attempt, Route};
+use super::cache::Cached;
 use super::room::has_no_room;
 use super::state::{Block, Packet, ToCommit};
 use crate::bundles;
@@ -13,97 +15,57 @@ use crate::fetch::read_replica;
 use crate::link::Pending;
 use crate::pipeline::{Failed, How, Opening, Pipeline};
 use crate::pool::Trouble;
-use crate::retry::{Backoff, Deadline};
+use crate::retry::Deadline;
+use crate::tails::Tail;
 use crate::unsynced::{Said, Unsynced, bring_to_disk};
 use crate::{Error, describe, errno, limits};
 use boomfs_wire::{Answer, LocatedBlock, NodeAddr, NodeId, Op, SetTime};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 /// What only the one who sends may touch.
 #[derive(Default)]
 pub struct Core {
     /// Open pipelines, the one used last at the end.
-    pipelines: Vec<(u64, Pipeline)>,
+    pub(super) pipelines: Vec<Cached>,
     /// Where the last packet ended: scattered bytes leave in one sweep after the other.
     cursor: u64,
-}
-
-/// One attempt to bring something to a block.
-pub(super) struct Attempt {
-    pub(super) deadline: Deadline,
-    pub(super) backoff: Backoff,
-    /// DataNodes that a new block is not to be put on.
-    exclude: Vec<NodeId>,
-    /// What went wrong so far, newest last.
-    pub(super) reasons: Vec<String>,
-    /// What the DataNodes that failed answered.
-    errnos: BTreeSet<i32>,
-    /// Since when there is no room, and none on its way back.
-    pub(super) full_since_ns: Option<u64>,
-}
-
-impl Attempt {
-    fn note(&mut self, failed: &Failed) {
-        for (node, trouble) in failed {
-            let errno = match trouble {
-                Trouble::Failed(failure) => failure.errno,
-                Trouble::Broken(_) | Trouble::Silent(_) | Trouble::Corrupt(_) => errno::EIO,
-            };
-            self.errnos.insert(errno);
-            self.say(format!("DataNode {node}: {trouble}"));
-        }
-    }
-
-    /// What is told of it: the answer of all DataNodes that failed, where they agree.
-    fn errno(&self) -> i32 {
-        match (self.errnos.first(), self.errnos.len()) {
-            (Some(errno), 1) => *errno,
-            _ => errno::EIO,
-        }
-    }
-
-    fn say(&mut self, reason: String) {
-        if !self.reasons.contains(&reason) {
-            self.reasons.push(reason);
-        }
-        if self.reasons.len() > 8 {
-            self.reasons.remove(0);
-        }
-    }
 }
 
 impl Shared {
     /// Sends everything that waits. `sync`: have it on disk, too. `close`: close each pipeline with its last packet.
     pub(super) async fn drain(&self, core: &mut Core, how: How) -> Result<(), Error> {
-        loop {
-            let taken = {
-                let mut state = self.state();
-                state.take(core.cursor, false).map(|packet| {
-                    let of_block = |(offset, _): &(u64, Bytes)| {
-                        state.dirty.has_block(state.block_start(*offset))
-                    };
-                    let last_of_block = !packet.first().is_some_and(of_block);
-                    (packet, last_of_block)
-                })
-            };
-            let Some((packet, last)) = taken else {
-                return Ok(());
-            };
-            let how = How {
-                sync: how.sync && last,
-                close: how.close && last,
-            };
-            self.send(core, packet, how).await?;
-        }
+        while self.send_next(core, how).await? {}
+        Ok(())
+    }
+
+    /// Sends one packet as [`Shared::drain`] does. False if the buffer was empty.
+    pub(super) async fn send_next(&self, core: &mut Core, how: How) -> Result<bool, Error> {
+        let taken = {
+            let mut state = self.state();
+            state.take(core.cursor, false).map(|packet| {
+                let of_block =
+                    |(offset, _): &(u64, Bytes)| state.dirty.has_block(state.block_start(*offset));
+                let last_of_block = !packet.first().is_some_and(of_block);
+                (packet, last_of_block)
+            })
+        };
+        let Some((packet, last)) = taken else {
+            return Ok(false);
+        };
+        let how = How {
+            sync: how.sync && last,
+            close: how.close && last,
+        };
+        self.send(core, packet, how).await?;
+        Ok(true)
     }
 
     /// Sends in the background as long as there are full packets, or too many bytes.
     pub(super) async fn send_full(&self) {
         loop {
             let mut core = self.core.lock().await;
-            let share = self.inner.files.share();
+            let share = self.buffer_limit();
             let taken = {
                 let mut state = self.state();
                 let pressed = state.room_wanted || state.dirty.cost() >= share / 2;
@@ -111,6 +73,9 @@ impl Shared {
                 if taken.is_none() {
                     state.sender_runs = false;
                     state.room_wanted = false;
+                    if state.failed.is_some() {
+                        self.room.notify_waiters();
+                    }
                 }
                 taken
             };
@@ -139,7 +104,12 @@ impl Shared {
         match &sent {
             Ok(()) => {
                 core.cursor = end;
-                self.state().acknowledged(how.sync);
+                self.inner.pool.note_progress();
+                let mut state = self.state();
+                state.acknowledged(how.sync);
+                if self.inner.files.writing() > limits::OPEN_TAILS {
+                    state.tail = Tail::default();
+                }
             }
             Err(error) => {
                 tracing::warn!(ino = %self.ino, "write failed: {error}");
@@ -151,7 +121,7 @@ impl Shared {
     }
 
     /// Does something with a block that has bytes already, and writes nothing.
-    async fn without_bytes(
+    pub(super) async fn without_bytes(
         &self,
         core: &mut Core,
         block_start: u64,
@@ -171,32 +141,45 @@ impl Shared {
         packet: &[(u64, Bytes)],
         how: How,
     ) -> Result<(), Error> {
-        let io = &self.inner.io;
-        let mut attempt = Attempt {
-            deadline: self.deadline(),
-            backoff: Backoff::new(),
-            exclude: self.inner.pool.silent(),
-            reasons: Vec::new(),
-            errnos: BTreeSet::new(),
-            full_since_ns: None,
+        let (io, pool) = (&self.inner.io, &self.inner.pool);
+        let cached = core.take_cached(|cached| cached.pipeline.block_start == block_start);
+        let (mut open, slot) = match cached {
+            Some(cached) => (Some(cached.pipeline), Some(cached.slot)),
+            None if how.close => (None, None),
+            None => (None, self.cache_slot(core).await),
+        };
+        let how = How {
+            close: how.close || slot.is_none(),
+            ..how
         };
         // A small file: its one block is made, written and closed with one message.
         let whole = match packet {
             [(0, bytes)] if how.close && !bytes.is_empty() => Some((bytes.clone(), how.sync)),
             _ => None,
         };
+        let route = self.route(block_start, whole.is_some());
+        let mut attempt = Attempt::start(&self.inner, route, self.deadline()).await;
+        // A pipeline with an unresponsive member is abandoned; the other members get a new one.
+        open.take_if(|pipeline| !pool.silent_of(&pipeline.members).is_empty());
         loop {
-            let opened = self.pipeline(core, block_start, whole.as_ref(), &mut attempt);
-            let Some(mut pipeline) = opened.await? else {
+            if open.is_none() {
+                open = self
+                    .open_pipeline(block_start, whole.as_ref(), &mut attempt)
+                    .await?;
+            }
+            let Some(mut pipeline) = open.take() else {
                 return Ok(());
             };
             match pipeline.packet(io, packet, how, attempt.deadline).await {
-                Ok(()) if how.close => {
-                    self.inner.pool.give_back(pipeline.into_conn());
-                    return Ok(());
-                }
                 Ok(()) => {
-                    core.pipelines.push((io.mono_ns(), pipeline));
+                    match slot.filter(|_| !how.close) {
+                        Some(slot) => core.pipelines.push(Cached {
+                            used_ns: io.mono_ns(),
+                            pipeline,
+                            slot,
+                        }),
+                        None => pool.give_back(pipeline.into_conn()),
+                    }
                     return Ok(());
                 }
                 Err(failed) => {
@@ -209,7 +192,16 @@ impl Shared {
         }
     }
 
-    /// Leaves out those that failed. Not so where the trouble is that there is no room: answers whether that is all of it.
+    fn route(&self, block_start: u64, is_whole: bool) -> Route {
+        if is_whole && !self.state().blocks.contains_key(&block_start) {
+            Route::Bundle
+        } else {
+            Route::Pipeline
+        }
+    }
+
+    /// Drops the members that failed, except those that are waited for because they lack space, descriptors or memory.
+    /// Returns whether to retry with these.
     async fn members_failed(
         &self,
         block_start: u64,
@@ -217,6 +209,13 @@ impl Shared {
         mut failed: Failed,
         attempt: &mut Attempt,
     ) -> Result<bool, Error> {
+        let is_short = attempt.excuse_shortage(&self.inner, members, &mut failed);
+        if is_short {
+            attempt.await_resources(&self.inner).await;
+            if failed.is_empty() {
+                return Ok(true);
+            }
+        }
         tracing::info!(ino = %self.ino, block_start, ?failed, "members of a pipeline failed");
         attempt.note(&failed);
         self.inner.pool.note_silent(&failed);
@@ -233,34 +232,20 @@ impl Shared {
         self.state().drop_members(block_start, |node| {
             failed.iter().any(|(out, _)| *out == node.node)
         });
-        Ok(false)
+        Ok(is_short)
     }
 
-    /// Takes the open pipeline of a block out of the core, or opens one. `whole`: what a new block gets, if nothing comes
-    /// behind it. `None`: it has that, and needs no pipeline.
-    async fn pipeline(
+    /// Opens a pipeline. `whole`: the complete contents, should the block be new. `None`: the block was stored with them
+    /// and needs no pipeline.
+    async fn open_pipeline(
         &self,
-        core: &mut Core,
         block_start: u64,
         whole: Option<&(Bytes, bool)>,
         attempt: &mut Attempt,
     ) -> Result<Option<Pipeline>, Error> {
-        if let Some(at) = core
-            .pipelines
-            .iter()
-            .position(|(_, pipeline)| pipeline.block_start == block_start)
-        {
-            let (_, pipeline) = core.pipelines.remove(at);
-            // With a member that does not answer it is given up at once: the others get a new one.
-            if self.inner.pool.silent_of(&pipeline.members).is_empty() {
-                return Ok(Some(pipeline));
-            }
-        }
-        while core.pipelines.len() >= self.inner.files.pipelines() {
-            let (_, oldest) = core.pipelines.remove(0);
-            self.close_pipeline(core, oldest).await;
-        }
         loop {
+            let route = self.route(block_start, whole.is_some());
+            attempt.admit(&self.inner, route).await;
             let block = self.state().blocks.get(&block_start).cloned();
             let opened = match block {
                 None => self.open_new(block_start, whole, attempt).await?,
@@ -272,11 +257,7 @@ impl Shared {
                 Opened::TryAgain => {}
                 Opened::Full => self.nobody_has_room(block_start, attempt).await?,
                 Opened::Wait => {
-                    if !attempt
-                        .backoff
-                        .wait_within(&self.inner.io, attempt.deadline)
-                        .await
-                    {
+                    if !attempt.back_off(&self.inner).await {
                         return Err(self.gave_up(block_start, attempt));
                     }
                 }
@@ -419,7 +400,19 @@ impl Shared {
             attempt.say("no DataNode that has the block is live".to_owned());
             return Ok(Opened::Wait);
         }
-        let (opened, failed) = self.fill(block_start, &at, whole, attempt.deadline).await;
+        let (opened, failed) = loop {
+            let (opened, mut failed) = self
+                .fill(block_start, &at, whole, &mut attempt.deadline)
+                .await;
+            let is_short = attempt.excuse_shortage(&self.inner, &at.nodes, &mut failed);
+            self.inner.pool.note_silent(&failed);
+            if !is_short {
+                break (opened, failed);
+            }
+            // Members that already have the block accept it again, or answer that it exists.
+            drop(opened);
+            attempt.await_resources(&self.inner).await;
+        };
         attempt.note(&failed);
         let Some((members, opened)) = opened else {
             if failed.iter().all(|(_, trouble)| trouble.is_expiry()) {
@@ -452,7 +445,7 @@ impl Shared {
         block_start: u64,
         at: &LocatedBlock,
         whole: Option<&(Bytes, bool)>,
-        deadline: Deadline,
+        deadline: &mut Deadline,
     ) -> (Option<(Vec<NodeId>, Opened)>, Failed) {
         let inner = &self.inner;
         if let Some((bytes, sync)) = whole {
@@ -466,8 +459,7 @@ impl Shared {
         }
         let (io, pool, opening) = (&inner.io, &inner.pool, self.opening(at, None));
         let (pipeline, failed) =
-            Pipeline::open(io, pool, &opening, block_start, &at.nodes, deadline).await;
-        pool.note_silent(&failed);
+            Pipeline::open(io, pool, &opening, block_start, &at.nodes, *deadline).await;
         let opened = pipeline.map(|pipeline| {
             let members = pipeline.members.iter().map(|node| node.node).collect();
             (members, Opened::Yes(Box::new(pipeline)))
@@ -523,7 +515,7 @@ impl Shared {
             ..self.opening(&at, existing)
         };
         let io = &self.inner.io;
-        let (pipeline, failed) = Pipeline::open(
+        let (mut pipeline, failed) = Pipeline::open(
             io,
             &self.inner.pool,
             &opening,
@@ -538,10 +530,11 @@ impl Shared {
         if !failed.is_empty() {
             // A member whose answer was lost may have adopted the generation: those left get one of their own, so that
             // it is stale.
+            let some_work = pipeline.take().is_some();
             let stay = self
                 .members_failed(block_start, &targets, failed, attempt)
                 .await?;
-            if pipeline.is_some() || stay {
+            if some_work || stay {
                 return Ok(Opened::TryAgain);
             }
         }
@@ -581,7 +574,7 @@ impl Shared {
         attempt: &mut Attempt,
     ) -> Result<Vec<NodeAddr>, Error> {
         let mut there = Vec::new();
-        let mut expired = false;
+        let mut failed = Failed::new();
         let mut lost = Vec::new();
         for node in committed {
             let inner = &self.inner;
@@ -600,13 +593,15 @@ impl Shared {
                     "DataNode {} lost bytes that it had acknowledged: it has {length} of {}",
                     node.node, at.length
                 )),
-                Err(trouble) => {
-                    expired |= trouble.is_expiry();
-                    attempt.note(&vec![(node.node, trouble)]);
-                }
+                Err(trouble) => failed.push((node.node, trouble)),
             }
         }
-        if expired {
+        if attempt.excuse_shortage(&self.inner, committed, &mut failed) {
+            attempt.await_resources(&self.inner).await;
+            there.clear();
+        }
+        attempt.note(&failed);
+        if failed.iter().any(|(_, trouble)| trouble.is_expiry()) {
             self.renew_grants(&(block_start..block_start + 1)).await?;
         }
         let reasons = lost.join("; ");
@@ -638,53 +633,12 @@ impl Shared {
         }
     }
 
-    /// Closes a pipeline so that its replicas are finished. Its bytes are acknowledged: a member that fails now is
-    /// out, and those left are closed under a new generation; when that fails, too, the NameNode finds out.
-    async fn close_pipeline(&self, core: &mut Core, mut pipeline: Pipeline) {
-        let pool = &self.inner.pool;
-        let deadline = self.deadline();
-        let block_start = pipeline.block_start;
-        // With a member that did not answer a moment ago it is not tried: the others are closed below.
-        if pool.silent_of(&pipeline.members).is_empty() {
-            let Err(failed) = pipeline.close(&self.inner.io, deadline).await else {
-                pool.give_back(pipeline.into_conn());
-                return;
-            };
-            pool.note_silent(&failed);
-            self.state().drop_members(block_start, |node| {
-                failed.iter().any(|(out, _)| *out == node.node)
-            });
-        }
-        drop(pipeline);
-        let close = How {
-            close: true,
-            sync: false,
-        };
-        // Boxed, for opening a pipeline may close another.
-        let again = Box::pin(self.without_bytes(core, block_start, close));
-        if let Err(error) = again.await {
-            tracing::warn!(ino = %self.ino, block_start, "pipeline could not be closed: {error}");
-        }
-    }
-
-    /// Closes all pipelines, or those that were not used for a while.
-    pub(super) async fn close_pipelines(&self, core: &mut Core, used_before_ns: u64) {
-        while let Some(at) = core
-            .pipelines
-            .iter()
-            .position(|(used_ns, _)| *used_ns < used_before_ns)
-        {
-            let (_, pipeline) = core.pipelines.remove(at);
-            self.close_pipeline(core, pipeline).await;
-        }
-    }
-
     /// Has all acknowledged bytes on every member's disk.
     pub(super) async fn sync(&self, core: &mut Core) -> Result<(), Error> {
         let is_open = |start: &u64| {
             core.pipelines
                 .iter()
-                .any(|(_, pipeline)| pipeline.block_start == *start)
+                .any(|cached| cached.pipeline.block_start == *start)
         };
         let (open, closed): (Unsynced, Unsynced) = {
             let unsynced = self.state().unsynced.clone();

@@ -1,6 +1,7 @@
 //! What a writer knows about its file: bytes that wait, bytes that were acknowledged, what is committed. No I/O.
 
 use crate::Error;
+use crate::budget::Permit;
 use crate::dirty::{Dirty, clip};
 use crate::fetch::Written;
 use crate::limits::PACKET;
@@ -42,6 +43,10 @@ pub struct State {
     pub dirty: Dirty,
     /// The packet that is on its way.
     pub sending: Packet,
+    /// The part of the dirty budget that covers `dirty` and `sending`.
+    pub memory: Permit,
+    /// A write-back worker is flushing this file.
+    pub in_writeback: bool,
     pub block_size: u64,
     /// Length of the file with all that was written, bytes.
     pub size: u64,
@@ -95,6 +100,8 @@ impl State {
         State {
             dirty: Dirty::new(block_size),
             sending: Packet::new(),
+            memory: Permit::default(),
+            in_writeback: false,
             block_size,
             size,
             acked_size: size,
@@ -131,6 +138,30 @@ impl State {
         self.is_changed = true;
         self.wrote_ns = now_ns;
         self.dirty_since_ns.get_or_insert(mono_ns);
+        self.release_memory();
+    }
+
+    /// Returns the budget that the buffer no longer needs.
+    fn release_memory(&mut self) {
+        let sending: usize = self.sending.iter().map(|(_, bytes)| bytes.len()).sum();
+        self.memory.shrink_to(self.dirty.cost() + sending);
+    }
+
+    /// Discards buffered bytes at or beyond `size`.
+    pub fn cut(&mut self, size: u64) {
+        self.dirty.cut(size);
+        self.dirty_since_ns.take_if(|_| self.dirty.is_empty());
+        self.release_memory();
+    }
+
+    /// Gives up the unwritten part of the range reserved by a failed append, so that the next one leaves no hole.
+    pub fn cancel_append(&mut self, reserved: Range<u64>) {
+        if self.size == reserved.end {
+            let sending = self.sending.last();
+            let sending = sending.map_or(0, |(start, bytes)| start + bytes.len() as u64);
+            let written = self.acked_size.max(sending).max(self.dirty.end());
+            self.size = reserved.start.max(written);
+        }
     }
 
     /// Moves the next bytes onto their way.
@@ -181,6 +212,7 @@ impl State {
             self.acked_size = self.acked_size.max(end);
             self.tail.wrote(offset, &bytes, self.acked_size);
         }
+        self.release_memory();
     }
 
     /// Members of a block that are out.
@@ -204,6 +236,7 @@ impl State {
         self.size = self.acked_size;
         self.tail = Tail::default();
         self.sending.clear();
+        self.release_memory();
         self.dirty_since_ns = None;
     }
 

@@ -85,8 +85,8 @@ impl FileWriter {
         };
         let (inner, gate) = (&open.inner, Arc::clone(&shared.gate).read_owned());
         let deadline = inner.config.deadline;
-        let gate = inner.io.timeout(deadline, gate).await;
-        let gate = gate.map_err(|_| Error::TimedOut {
+        let gate = inner.pool.unless_stalled(deadline, gate).await;
+        let gate = gate.ok_or_else(|| Error::TimedOut {
             what: describe::Subject::ino("write", open.ino).to_string(),
             within: deadline,
             who: "the DataNodes do not take what was written before".to_owned(),
@@ -102,9 +102,9 @@ impl FileWriter {
     pub(super) async fn take_turn(&self) -> Result<(Arc<Shared>, Gate), Error> {
         let open = &self.open;
         let inner = &open.inner;
-        let deadline = Deadline::after(&inner.io, inner.config.deadline);
+        let mut deadline = inner.deadline();
         loop {
-            if let Some(turn) = self.turn().await? {
+            if let Some(turn) = deadline.suspended(&inner.io, self.turn()).await? {
                 return Ok(turn);
             }
             let _door = door(inner, &open.slot, deadline).await?;
