@@ -16,8 +16,9 @@ use crate::client::{Client, Inner};
 use crate::pool::nanos;
 use crate::{Error, FileWriter, describe, limits};
 use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op};
-use held::{Table, exclude};
+use held::{Origins, Table, exclude};
 use std::collections::{BTreeSet, HashMap};
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -65,6 +66,7 @@ struct Noted {
     /// The session that has them.
     epoch: u64,
     owners: BTreeSet<u64>,
+    handles: BTreeSet<u64>,
 }
 
 #[derive(Default)]
@@ -72,6 +74,7 @@ struct Standing {
     /// The session that has them.
     epoch: u64,
     table: Table,
+    origins: Origins,
     /// The NameNode leaves the locks of this file to this client.
     kept: bool,
     /// The NameNode may have something else than the table says, for an answer did not come.
@@ -135,6 +138,7 @@ impl LockedFile {
         *self.noted() = Noted {
             epoch: standing.epoch,
             owners: standing.table.owners(),
+            handles: standing.origins.handles(),
         };
     }
 }
@@ -187,6 +191,61 @@ impl Client {
         lock: FileLock,
         waits: Option<&(dyn Fn() -> bool + Send + Sync)>,
     ) -> Result<Locking, Error> {
+        let Some(is_wanted) = waits else {
+            return self.acquire(ino, None, by, lock, None).await;
+        };
+        let cancel = pin!(async {
+            loop {
+                self.inner.io.sleep(limits::LOCK_LOOK).await;
+                if !is_wanted() {
+                    break;
+                }
+            }
+        });
+        self.acquire(ino, None, by, lock, Some(cancel)).await
+    }
+
+    /// Locks a range on behalf of an open file, which the caller identifies by `handle`; see [`Client::unlock_handle`].
+    /// Waits for conflicting locks until `cancel` completes.
+    ///
+    /// # Errors
+    /// As [`Client::lock`].
+    pub async fn lock_handle(
+        &self,
+        ino: Ino,
+        handle: u64,
+        by: Locker,
+        lock: FileLock,
+        cancel: impl Future<Output = ()> + Send,
+    ) -> Result<Locking, Error> {
+        let cancel = pin!(cancel);
+        self.acquire(ino, Some(handle), by, lock, Some(cancel))
+            .await
+    }
+
+    /// Like [`Client::lock_handle`], but does not wait for conflicting locks.
+    ///
+    /// # Errors
+    /// As [`Client::lock`].
+    pub async fn try_lock_handle(
+        &self,
+        ino: Ino,
+        handle: u64,
+        by: Locker,
+        lock: FileLock,
+    ) -> Result<Locking, Error> {
+        self.acquire(ino, Some(handle), by, lock, None).await
+    }
+
+    /// Cancellation takes effect only between attempts, so a cancelled call never holds the lock.
+    async fn acquire(
+        &self,
+        ino: Ino,
+        handle: Option<u64>,
+        by: Locker,
+        lock: FileLock,
+        mut cancel: Option<Pin<&mut (dyn Future<Output = ()> + Send + '_)>>,
+    ) -> Result<Locking, Error> {
         let io = &self.inner.io;
         let file = Arc::clone(self.inner.locks.files().entry(ino).or_default());
         loop {
@@ -198,18 +257,16 @@ impl Client {
             tokio::pin!(freed);
             // From here on nothing that is freed is missed.
             freed.as_mut().enable();
-            let locking = self.try_lock(&file, ino, by, lock, waits.is_some()).await?;
-            let Some(is_wanted) = waits.filter(|_| locking == Locking::Barred) else {
+            let locking = self
+                .try_lock(&file, ino, handle, by, lock, cancel.is_some())
+                .await?;
+            let Some(cancel) = cancel.as_mut().filter(|_| locking == Locking::Barred) else {
                 return Ok(locking);
             };
-            let again_ns = io.mono_ns() + nanos(limits::LOCK_AGAIN);
-            while io.timeout(limits::LOCK_LOOK, freed.as_mut()).await.is_err() {
-                if !is_wanted() {
-                    return Ok(Locking::GivenUp);
-                }
-                if io.mono_ns() >= again_ns {
-                    break;
-                }
+            tokio::select! {
+                biased;
+                () = cancel => return Ok(Locking::GivenUp),
+                _ = io.timeout(limits::LOCK_AGAIN, freed) => {}
             }
         }
     }
@@ -218,6 +275,7 @@ impl Client {
         &self,
         file: &LockedFile,
         ino: Ino,
+        handle: Option<u64>,
         by: Locker,
         lock: FileLock,
         waits: bool,
@@ -228,11 +286,12 @@ impl Client {
         }
         let mut table = standing.table.clone();
         table.lock(by, lock);
+        let downgrades = standing.table.lets_in(by.owner, &lock);
         let mut told = None;
         if !self.decides_alone(&standing) {
             let locks = self.inner.locks.claim(ino, &table);
             if !self.has_told(&standing, &locks) {
-                if standing.table.lets_in(by.owner, &lock) {
+                if downgrades {
                     self.flush_all().await;
                 }
                 let keep = file.turns().is_alone(self.inner.io.mono_ns());
@@ -244,7 +303,11 @@ impl Client {
             }
         }
         standing.table = table;
+        standing.origins.lock(handle, by, lock);
         file.note(&standing);
+        if downgrades {
+            file.freed.notify_waiters();
+        }
         Ok(Locking::Taken(told))
     }
 
@@ -334,6 +397,36 @@ impl Client {
             return;
         }
         standing.table.unlock(owner, first, last);
+        standing.origins.unlock(owner, first, last);
+        self.publish_unlock(&file, standing, ino).await;
+    }
+
+    /// Releases the locks taken through a handle, except ranges that their owner has since locked through another one.
+    pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
+        let file = self.inner.locks.known(ino);
+        let Some(file) = file.filter(|file| file.noted().handles.contains(&handle)) else {
+            return;
+        };
+        let mut standing = file.standing.lock().await;
+        for Held { by, lock } in standing.origins.take(handle) {
+            standing.table.unlock(by.owner, lock.first, lock.last);
+        }
+        self.publish_unlock(&file, standing, ino).await;
+    }
+
+    /// Whether [`Client::unlock_handle`] has anything to release.
+    pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
+        let file = self.inner.locks.known(ino);
+        file.is_some_and(|file| file.noted().handles.contains(&handle))
+    }
+
+    /// Tells the NameNode and local waiters that locks were removed.
+    async fn publish_unlock(
+        &self,
+        file: &LockedFile,
+        mut standing: tokio::sync::MutexGuard<'_, Standing>,
+        ino: Ino,
+    ) {
         file.note(&standing);
         // Locks that were lost are nobody's.
         let is_there = standing.epoch == self.inner.link.epoch();

@@ -5,6 +5,7 @@ use crate::convert::{self, Opened};
 use crate::dirs::OpenDir;
 use crate::handles::OpenFile;
 use crate::ops::{Row, locks::Wish};
+use crate::requests::Ticket;
 use crate::running::Call;
 use crate::state::{State, name_at};
 use boomfs_client::{Ino, Locker, Mode, SetAttr};
@@ -14,7 +15,7 @@ use fuser::{
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
     ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
-    TimeOrNow, WriteFlags,
+    RequestId, TimeOrNow, WriteFlags,
 };
 use rustix::fs::XattrFlags;
 use std::ffi::OsStr;
@@ -22,6 +23,7 @@ use std::future::Future;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::SystemTime;
@@ -81,6 +83,10 @@ impl Kernel {
         }
     }
 
+    fn begin(&self, call: Call, request: &Request, inode: INodeNo) -> Ticket {
+        self.state.requests.begin(call, request, inode)
+    }
+
     fn file(&self, handle: FileHandle) -> Result<Arc<OpenFile>, Errno> {
         self.state.files.get(handle.0).ok_or(Errno::EBADF)
     }
@@ -96,17 +102,35 @@ macro_rules! or_reply {
     };
 }
 
-/// Starts a task that calls a method of the state and answers with what it gives.
+/// Runs an operation of the state and replies with its result. If the request is abandoned, the `else` arm takes back
+/// what the reply would have handed to the kernel.
 macro_rules! answer {
-    ($self:ident, $call:ident, $reply:ident, |$state:ident| $work:expr, $value:pat => $done:expr) => {{
+    ($self:ident, $ticket:ident, $reply:ident, |$state:ident| $work:expr, $value:pat => $done:expr
+        $(, else $unused:pat => $discard:expr)?) => {{
         let $state = $self.state.clone();
-        $self.serve(Call::$call, async move {
-            match $work.await {
-                Ok($value) => $done,
-                Err(error) => $reply.error(error),
+        $self.serve($ticket.call, async move {
+            let mut work = pin!(async {
+                $ticket.predecessors().await;
+                $work.await
+            });
+            match $ticket.run(work.as_mut()).await {
+                Some(Ok($value)) => $done,
+                Some(Err(error)) => $reply.error(error),
+                None => {
+                    $reply.error(Errno::EINTR);
+                    let _result = work.await;
+                    $ticket.outdated().for_each(|ino| $state.distrust_pages(ino));
+                    $(if let Ok($unused) = _result {
+                        $discard;
+                    })?
+                }
             }
         });
     }};
+}
+
+fn is_direct(flags: OpenFlags) -> bool {
+    flags.0 & libc::O_DIRECT != 0
 }
 
 /// The mode of a new inode, without the bits that say what it is.
@@ -132,9 +156,16 @@ impl Filesystem for Kernel {
         Ok(())
     }
 
-    fn lookup(&self, _request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn interrupt(&self, _request: &Request, id: RequestId) -> Result<(), Errno> {
+        self.state.requests.interrupt(id);
+        Ok(())
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        answer!(self, Lookup, reply, |state| state.lookup(at), attr => reply.entry(&state.ttl, &attr, GENERATION));
+        let ticket = self.begin(Call::Lookup, request, parent);
+        answer!(self, ticket, reply, |state| state.lookup(at), attr => reply.entry(&state.ttl, &attr, GENERATION),
+            else attr => state.discard_entry(&attr));
     }
 
     fn forget(&self, _request: &Request, number: INodeNo, lookups: u64) {
@@ -143,12 +174,13 @@ impl Filesystem for Kernel {
 
     fn getattr(
         &self,
-        _request: &Request,
+        request: &Request,
         number: INodeNo,
         _handle: Option<FileHandle>,
         reply: ReplyAttr,
     ) {
-        answer!(self, Getattr, reply, |state| state.getattr(ino(number)), attr => reply.attr(&state.ttl, &attr));
+        let ticket = self.begin(Call::Getattr, request, number);
+        answer!(self, ticket, reply, |state| state.getattr(ino(number)), attr => reply.attr(&state.ttl, &attr));
     }
 
     fn setattr(
@@ -181,12 +213,14 @@ impl Filesystem for Kernel {
         };
         let by_handle =
             handle.is_some_and(|handle| self.file(handle).is_ok_and(|file| file.opened.write));
-        answer!(self, Setattr, reply, |state| state.setattr(caller, ino(number), change, by_handle, kill_set_id),
+        let ticket = self.begin(Call::Setattr, request, number);
+        answer!(self, ticket, reply, |state| state.setattr(caller, ino(number), change, by_handle, kill_set_id),
             attr => reply.attr(&state.ttl, &attr));
     }
 
-    fn readlink(&self, _request: &Request, number: INodeNo, reply: ReplyData) {
-        answer!(self, Readlink, reply, |state| state.readlink(ino(number)), target => reply.data(target.as_bytes()));
+    fn readlink(&self, request: &Request, number: INodeNo, reply: ReplyData) {
+        let ticket = self.begin(Call::Readlink, request, number);
+        answer!(self, ticket, reply, |state| state.readlink(ino(number)), target => reply.data(target.as_bytes()));
     }
 
     fn mknod(
@@ -203,8 +237,10 @@ impl Filesystem for Kernel {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let kind = or_reply!(convert::mknod_kind(mode).ok_or(Errno::EINVAL), reply);
         let caller = caller::of(request);
-        answer!(self, Mknod, reply, |state| state.mknod(caller, at, kind, new_mode(mode, umask), rdev),
-            attr => reply.entry(&state.ttl, &attr, GENERATION));
+        let ticket = self.begin(Call::Mknod, request, parent);
+        answer!(self, ticket, reply, |state| state.mknod(caller, at, kind, new_mode(mode, umask), rdev),
+            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            else attr => state.discard_entry(&attr));
     }
 
     fn mkdir(
@@ -219,20 +255,24 @@ impl Filesystem for Kernel {
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = caller::of(request);
-        answer!(self, Mkdir, reply, |state| state.mkdir(caller, at, new_mode(mode, umask)),
-            attr => reply.entry(&state.ttl, &attr, GENERATION));
+        let ticket = self.begin(Call::Mkdir, request, parent);
+        answer!(self, ticket, reply, |state| state.mkdir(caller, at, new_mode(mode, umask)),
+            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            else attr => state.discard_entry(&attr));
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = caller::of(request);
-        answer!(self, Unlink, reply, |state| state.unlink(caller, at), () => reply.ok());
+        let ticket = self.begin(Call::Unlink, request, parent);
+        answer!(self, ticket, reply, |state| state.unlink(caller, at), () => reply.ok());
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = caller::of(request);
-        answer!(self, Rmdir, reply, |state| state.rmdir(caller, at), () => reply.ok());
+        let ticket = self.begin(Call::Rmdir, request, parent);
+        answer!(self, ticket, reply, |state| state.rmdir(caller, at), () => reply.ok());
     }
 
     fn symlink(
@@ -247,8 +287,10 @@ impl Filesystem for Kernel {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = caller::of(request);
         let target = target.as_os_str().as_bytes().to_vec();
-        answer!(self, Symlink, reply, |state| state.symlink(caller, at, target),
-            attr => reply.entry(&state.ttl, &attr, GENERATION));
+        let ticket = self.begin(Call::Symlink, request, parent);
+        answer!(self, ticket, reply, |state| state.symlink(caller, at, target),
+            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            else attr => state.discard_entry(&attr));
     }
 
     fn rename(
@@ -266,7 +308,8 @@ impl Filesystem for Kernel {
         let from = or_reply!(name_at(ino(parent), name), reply);
         let to = or_reply!(name_at(ino(new_parent), new_name), reply);
         let caller = caller::of(request);
-        answer!(self, Rename, reply, |state| state.rename(caller, from, to, how), () => reply.ok());
+        let ticket = self.begin(Call::Rename, request, parent).and(new_parent);
+        answer!(self, ticket, reply, |state| state.rename(caller, from, to, how), () => reply.ok());
     }
 
     fn link(
@@ -279,20 +322,26 @@ impl Filesystem for Kernel {
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = caller::of(request);
-        answer!(self, Link, reply, |state| state.link(caller, ino(number), at),
-            attr => reply.entry(&state.ttl, &attr, GENERATION));
+        let ticket = self.begin(Call::Link, request, parent).and(number);
+        answer!(self, ticket, reply, |state| state.link(caller, ino(number), at),
+            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            else attr => state.discard_entry(&attr));
     }
 
     fn open(
         &self,
-        _request: &Request,
+        request: &Request,
         number: INodeNo,
         flags: OpenFlags,
         kill_set_id: bool,
         reply: ReplyOpen,
     ) {
-        answer!(self, Open, reply, |state| state.open(ino(number), Opened::new(flags), kill_set_id),
-            (handle, flags) => reply.opened(FileHandle(handle), flags));
+        let ticket = self
+            .begin(Call::Open, request, number)
+            .truncating(Opened::new(flags).truncate);
+        answer!(self, ticket, reply, |state| state.open(ino(number), Opened::new(flags), kill_set_id),
+            (handle, flags) => reply.opened(FileHandle(handle), flags),
+            else (handle, _) => state.release(handle).await);
     }
 
     fn create(
@@ -310,8 +359,10 @@ impl Filesystem for Kernel {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = caller::of(request);
         let opened = Opened::new(OpenFlags(flags));
-        answer!(self, Create, reply, |state| state.create(caller, at, new_mode(mode, umask), opened),
-            (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags));
+        let ticket = self.begin(Call::Create, request, parent);
+        answer!(self, ticket, reply, |state| state.create(caller, at, new_mode(mode, umask), opened),
+            (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
+            else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }
 
     fn tmpfile(
@@ -327,29 +378,34 @@ impl Filesystem for Kernel {
     ) {
         let caller = caller::of(request);
         let opened = Opened::new(OpenFlags(flags));
-        answer!(self, Tmpfile, reply, |state| state.tmpfile(caller, ino(parent), new_mode(mode, umask), opened),
-            (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags));
+        let ticket = self.begin(Call::Tmpfile, request, parent);
+        answer!(self, ticket, reply, |state| state.tmpfile(caller, ino(parent), new_mode(mode, umask), opened),
+            (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
+            else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }
 
     fn read(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         size: u32,
-        _flags: OpenFlags,
+        flags: OpenFlags,
         _lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        answer!(self, Read, reply, |state| state.read(&file, offset, size), data => reply.data(&data));
+        let ticket = self
+            .begin(Call::Read, request, number)
+            .direct(is_direct(flags));
+        answer!(self, ticket, reply, |state| state.read(&file, offset, size), data => reply.data(&data));
     }
 
     fn write(
         &self,
         request: &Request,
-        _number: INodeNo,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         data: &[u8],
@@ -363,7 +419,10 @@ impl Filesystem for Kernel {
         let thread = request.pid();
         let from_pages = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let set_id = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        answer!(self, Write, reply, |state| async {
+        let ticket = self
+            .begin(Call::Write, request, number)
+            .direct(is_direct(flags));
+        answer!(self, ticket, reply, |state| async {
             state.written_by(file.ino, set_id).await?;
             state.write(&file, offset, data, Opened::new(flags), thread, from_pages).await
         },
@@ -372,32 +431,34 @@ impl Filesystem for Kernel {
 
     fn flush(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        answer!(self, Flush, reply, |state| state.flush(file, lock_owner.0), () => reply.ok());
+        let ticket = self.begin(Call::Flush, request, number);
+        answer!(self, ticket, reply, |state| state.flush(file, handle.0, lock_owner.0), () => reply.ok());
     }
 
     fn fsync(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         datasync: bool,
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        answer!(self, Fsync, reply, |state| state.fsync(&file, datasync), () => reply.ok());
+        let ticket = self.begin(Call::Fsync, request, number);
+        answer!(self, ticket, reply, |state| state.fsync(&file, datasync), () => reply.ok());
     }
 
     fn release(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         _flags: OpenFlags,
         _lock_owner: Option<LockOwner>,
@@ -405,7 +466,9 @@ impl Filesystem for Kernel {
         reply: ReplyEmpty,
     ) {
         let state = self.state.clone();
+        let ticket = self.begin(Call::Release, request, number);
         self.serve(Call::Release, async move {
+            ticket.predecessors().await;
             state.release(handle.0).await;
             reply.ok();
         });
@@ -418,14 +481,15 @@ impl Filesystem for Kernel {
 
     fn readdir(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
         let dir = or_reply!(self.state.dirs.get(handle.0).ok_or(Errno::EBADF), reply);
-        answer!(self, Readdir, reply, |state| state.list(&dir, offset, false), rows => {
+        let ticket = self.begin(Call::Readdir, request, number);
+        answer!(self, ticket, reply, |state| state.list(&dir, offset, false), rows => {
             let full = |row: &Row| reply.add(INodeNo(row.attr.ino.0), row.offset, row.file_type(), &row.name);
             let _ = rows.iter().any(full);
             reply.ok();
@@ -434,14 +498,15 @@ impl Filesystem for Kernel {
 
     fn readdirplus(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         mut reply: ReplyDirectoryPlus,
     ) {
         let dir = or_reply!(self.state.dirs.get(handle.0).ok_or(Errno::EBADF), reply);
-        answer!(self, Readdir, reply, |state| state.list(&dir, offset, true), rows => {
+        let ticket = self.begin(Call::Readdir, request, number);
+        answer!(self, ticket, reply, |state| state.list(&dir, offset, true), rows => {
             for row in &rows {
                 let attr = state.present_row(row);
                 if reply.add(attr.ino, row.offset, &row.name, &state.ttl, &attr, GENERATION) {
@@ -467,18 +532,20 @@ impl Filesystem for Kernel {
 
     fn fsyncdir(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         _handle: FileHandle,
         _datasync: bool,
         reply: ReplyEmpty,
     ) {
-        answer!(self, Fsyncdir, reply, |state| state.fsync_names(), () => reply.ok());
+        let ticket = self.begin(Call::Fsyncdir, request, number);
+        answer!(self, ticket, reply, |state| state.fsync_names(), () => reply.ok());
     }
 
-    fn statfs(&self, _request: &Request, _number: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, number: INodeNo, reply: ReplyStatfs) {
         use crate::ops::Space;
-        answer!(self, Statfs, reply, |state| state.statfs(), space => {
+        let ticket = self.begin(Call::Statfs, request, number);
+        answer!(self, ticket, reply, |state| state.statfs(), space => {
             let name_max = u32::try_from(convert::NAME_MAX).unwrap_or(u32::MAX);
             reply.statfs(space.blocks, space.free, space.free, space.files, space.files_free, MAX_WRITE, name_max, Space::UNIT);
         });
@@ -487,7 +554,7 @@ impl Filesystem for Kernel {
     fn fallocate(
         &self,
         request: &Request,
-        _number: INodeNo,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         length: u64,
@@ -496,7 +563,8 @@ impl Filesystem for Kernel {
     ) {
         let file = or_reply!(self.file(handle), reply);
         let set_id = request.uid() != Some(0);
-        answer!(self, Fallocate, reply, |state| async {
+        let ticket = self.begin(Call::Fallocate, request, number);
+        answer!(self, ticket, reply, |state| async {
             state.written_by(file.ino, set_id).await?;
             state.fallocate(&file, offset, length, mode).await
         }, () => reply.ok());
@@ -504,21 +572,22 @@ impl Filesystem for Kernel {
 
     fn lseek(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         offset: i64,
         whence: i32,
         reply: ReplyLseek,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        answer!(self, Lseek, reply, |state| state.lseek(&file, offset, whence), at => reply.offset(at));
+        let ticket = self.begin(Call::Lseek, request, number);
+        answer!(self, ticket, reply, |state| state.lseek(&file, offset, whence), at => reply.offset(at));
     }
 
     fn getlk(
         &self,
-        _request: &Request,
-        _number: INodeNo,
+        request: &Request,
+        number: INodeNo,
         handle: FileHandle,
         lock_owner: LockOwner,
         start: u64,
@@ -529,14 +598,15 @@ impl Filesystem for Kernel {
     ) {
         let file = or_reply!(self.file(handle), reply);
         let wish = or_reply!(Wish::new(start, end, kind), reply);
-        answer!(self, Getlk, reply, |state| state.lock_in_the_way(&file, lock_owner.0, wish), (lock, kind, pid) =>
+        let ticket = self.begin(Call::Getlk, request, number);
+        answer!(self, ticket, reply, |state| state.lock_in_the_way(&file, lock_owner.0, wish), (lock, kind, pid) =>
             reply.locked(lock.first, lock.last, kind, pid));
     }
 
     fn setlk(
         &self,
         request: &Request,
-        _number: INodeNo,
+        number: INodeNo,
         handle: FileHandle,
         lock_owner: LockOwner,
         start: u64,
@@ -552,8 +622,31 @@ impl Filesystem for Kernel {
             owner: lock_owner.0,
             pid,
         };
-        let thread = request.pid();
-        answer!(self, Setlk, reply, |state| state.set_lock(&file, by, wish, thread, sleep), () => reply.ok());
+        let ticket = self.begin(Call::Setlk, request, number);
+        answer!(self, ticket, reply, |state| state.set_lock(file.ino, handle.0, by, wish, sleep.then_some(&ticket)),
+            () => reply.ok());
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        handle: FileHandle,
+        _lock_owner: LockOwner,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let file = or_reply!(self.file(handle), reply);
+        let wish = or_reply!(Wish::flock(kind), reply);
+        let by = Locker {
+            owner: handle.0,
+            pid,
+        };
+        let ticket = self.begin(Call::Setlk, request, number);
+        answer!(self, ticket, reply, |state| state.set_lock(file.ino, handle.0, by, wish, sleep.then_some(&ticket)),
+            () => reply.ok());
     }
 
     fn setxattr(
@@ -573,39 +666,48 @@ impl Filesystem for Kernel {
         };
         let caller = caller::of(request);
         let (name, value) = (name.as_bytes().to_vec(), value.to_vec());
-        answer!(self, Setxattr, reply, |state| state.setxattr(&caller, ino(number), &name, &value, there), () => reply.ok());
+        let ticket = self.begin(Call::Setxattr, request, number);
+        answer!(self, ticket, reply, |state| state.setxattr(&caller, ino(number), &name, &value, there), () => reply.ok());
     }
 
     fn getxattr(
         &self,
-        _request: &Request,
+        request: &Request,
         number: INodeNo,
         name: &OsStr,
         size: u32,
         reply: ReplyXattr,
     ) {
+        if name == crate::stats::NAME {
+            // Statistics must not wait for the requests that they report as stuck.
+            let _serving = self.state.running.enter(Call::Getxattr);
+            return tell(reply, &self.state.stats(), size);
+        }
         let name = name.as_bytes().to_vec();
-        answer!(self, Getxattr, reply, |state| state.getxattr(ino(number), &name), value => tell(reply, &value, size));
+        let ticket = self.begin(Call::Getxattr, request, number);
+        answer!(self, ticket, reply, |state| state.getxattr(ino(number), &name), value => tell(reply, &value, size));
     }
 
     fn listxattr(&self, request: &Request, number: INodeNo, size: u32, reply: ReplyXattr) {
         let caller = caller::of(request);
-        answer!(self, Listxattr, reply, |state| state.listxattr(&caller, ino(number)), names => tell(reply, &names, size));
+        let ticket = self.begin(Call::Listxattr, request, number);
+        answer!(self, ticket, reply, |state| state.listxattr(&caller, ino(number)), names => tell(reply, &names, size));
     }
 
     fn removexattr(&self, request: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = caller::of(request);
         let name = name.as_bytes().to_vec();
-        answer!(self, Removexattr, reply, |state| state.removexattr(&caller, ino(number), &name), () => reply.ok());
+        let ticket = self.begin(Call::Removexattr, request, number);
+        answer!(self, ticket, reply, |state| state.removexattr(&caller, ino(number), &name), () => reply.ok());
     }
 
     fn copy_file_range(
         &self,
         request: &Request,
-        _from: INodeNo,
+        source: INodeNo,
         from_handle: FileHandle,
         from_offset: u64,
-        _to: INodeNo,
+        number: INodeNo,
         to_handle: FileHandle,
         to_offset: u64,
         length: u64,
@@ -615,7 +717,8 @@ impl Filesystem for Kernel {
         let from = or_reply!(self.file(from_handle), reply);
         let to = or_reply!(self.file(to_handle), reply);
         let set_id = request.uid() != Some(0);
-        answer!(self, CopyFileRange, reply, |state| async {
+        let ticket = self.begin(Call::CopyFileRange, request, number).and(source);
+        answer!(self, ticket, reply, |state| async {
             state.written_by(to.ino, set_id).await?;
             state.copy_range(&from, from_offset, &to, to_offset, length).await
         }, copied => reply.written(copied));

@@ -2,9 +2,9 @@
 
 use crate::convert::Opened;
 use boomfs_client::{Closing, FileReader, FileWriter, Ino};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
 /// Numbers and what they stand for. Numbers are not used again.
@@ -43,8 +43,8 @@ impl<T> Handles<T> {
     }
 
     /// Takes out all.
-    pub(crate) fn drain(&self) -> Vec<Arc<T>> {
-        self.with(|table| table.drain().map(|(_, item)| item).collect())
+    pub(crate) fn drain(&self) -> Vec<(u64, Arc<T>)> {
+        self.with(|table| table.drain().collect())
     }
 }
 
@@ -57,16 +57,9 @@ pub(crate) struct OpenFile {
     pub writer: OnceCell<FileWriter>,
     /// A `close` has returned before its bytes had left.
     pub closing: Mutex<Option<Closing>>,
-    /// Who has locked the file through this handle, and whether by `flock`.
-    pub lockers: Mutex<BTreeMap<u64, bool>>,
 }
 
 impl OpenFile {
-    /// See the field.
-    pub(crate) fn lockers(&self) -> MutexGuard<'_, BTreeMap<u64, bool>> {
-        self.lockers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Its bytes are still to leave.
     pub(crate) fn take_closing(&self) -> Option<Closing> {
         let mut closing = self.closing.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,7 +9,7 @@
 )]
 
 use boomfs_client::{Attr, Ino, Kind, Turn, Wrote};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -196,6 +196,14 @@ impl Inodes {
     /// How many handles there are, those included that are being opened.
     pub(crate) fn opens(&self, ino: Ino) -> u64 {
         self.with(|table| table.get(&ino).map_or(0, |inode| inode.opens))
+    }
+
+    /// All inodes with an open handle.
+    pub(crate) fn open(&self) -> BTreeSet<Ino> {
+        self.with(|table| {
+            let open = table.iter().filter(|(_, inode)| inode.opens > 0);
+            open.map(|(ino, _)| *ino).collect()
+        })
     }
 
     /// The file that is being opened is of this version now. `fresh`: it was made or cut to nothing by this

@@ -102,7 +102,7 @@ impl Mount {
         if !options.sync {
             client.borrow_directories();
         }
-        client.see_mappings(Box::new(crate::caller::has_mapped));
+        client.see_mappings(Box::new(crate::procfs::has_mapped));
         let state = Arc::new(State::new(
             client,
             runtime,
@@ -240,7 +240,8 @@ async fn close_all(state: &State) {
             "requests are still running after the end of the mount"
         );
     }
-    for file in state.files.drain() {
+    for (handle, file) in state.files.drain() {
+        state.client.unlock_handle(file.ino, handle).await;
         state.end_open(&file).await;
     }
     state.dirs.drain();

@@ -8,7 +8,9 @@ use crate::convert;
 use crate::dirs::OpenDir;
 use crate::handles::{Handles, OpenFile};
 use crate::inodes::Inodes;
+use crate::lingering::Lingering;
 use crate::notify::Notify;
+use crate::requests::Requests;
 use crate::running::Running;
 use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
 use fuser::{Errno, FileAttr};
@@ -32,6 +34,8 @@ pub(crate) struct State {
     pub inodes: Inodes,
     pub files: Handles<OpenFile>,
     pub dirs: Handles<OpenDir>,
+    pub lingering: Lingering,
+    pub requests: Arc<Requests>,
     pub notify: Notify,
     pub running: Arc<Running>,
     /// Held by who closes all that is open.
@@ -50,6 +54,8 @@ impl State {
             inodes: Inodes::default(),
             files: Handles::default(),
             dirs: Handles::default(),
+            lingering: Lingering::default(),
+            requests: Arc::default(),
             notify: Notify::default(),
             running: Arc::default(),
             closing: Mutex::default(),
@@ -65,6 +71,7 @@ impl State {
 
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Relaxed);
+        self.requests.end();
     }
 
     /// Counts changes that this mount made to names and attributes: what was listed before one is old.

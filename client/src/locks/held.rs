@@ -1,7 +1,7 @@
 //! Which parts of a file the programs of one client have locked. No I/O.
 
 use boomfs_wire::FileLock;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A program, or an open file: what `fcntl` and `flock` have locks belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +129,40 @@ impl Table {
             }
         }
         all
+    }
+}
+
+/// For each open file handle, the ranges that were most recently locked through it.
+#[derive(Debug, Default)]
+pub struct Origins(BTreeMap<u64, Table>);
+
+impl Origins {
+    /// Records a lock; `None` if it belongs to no handle.
+    pub fn lock(&mut self, handle: Option<u64>, by: Locker, lock: FileLock) {
+        self.unlock(by.owner, lock.first, lock.last);
+        if let Some(handle) = handle {
+            self.0.entry(handle).or_default().lock(by, lock);
+        }
+    }
+
+    /// Removes an owner's range from all handles.
+    pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
+        self.0.retain(|_, table| {
+            if table.has(owner) {
+                table.unlock(owner, first, last);
+            }
+            !table.is_empty()
+        });
+    }
+
+    /// The handles that hold locks.
+    pub fn handles(&self) -> BTreeSet<u64> {
+        self.0.keys().copied().collect()
+    }
+
+    /// Removes and returns the locks of a handle.
+    pub fn take(&mut self, handle: u64) -> Vec<Held> {
+        self.0.remove(&handle).unwrap_or_default().0
     }
 }
 

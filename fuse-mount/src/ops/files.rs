@@ -4,10 +4,10 @@
     reason = "a mount is of this machine's kernel and clock"
 )]
 
-use crate::caller;
 use crate::convert::Opened;
 use crate::handles::OpenFile;
 use crate::inodes::Version;
+use crate::procfs;
 use crate::state::{State, failed, failed_inode};
 use boomfs_client::{
     At, Attr, Caller, CreateFile, Error, FileWriter, Ino, Kind, Mode, Original, Seek, StillComes,
@@ -68,7 +68,6 @@ impl State {
                 reader,
                 writer: OnceCell::new(),
                 closing: Mutex::default(),
-                lockers: Mutex::default(),
             }),
             Err(error) => {
                 self.inodes.closed(ino);
@@ -230,7 +229,7 @@ impl State {
         self.client.check_locks(file.ino).map_err(fail)?;
         let writer = self.writer(file).await.map_err(fail)?;
         let wrote = if flags.append && !from_pages {
-            let comes = move || caller::may_write(thread);
+            let comes = move || procfs::may_write(thread);
             let rest =
                 is_first_part(offset, u64::from(length)).then(|| Box::new(comes) as StillComes);
             let sync = flags.sync || self.sync;
@@ -269,7 +268,7 @@ impl State {
     }
 
     /// The kernel's pages of a file may hold what the file does not.
-    fn distrust_pages(&self, ino: Ino) {
+    pub(crate) fn distrust_pages(&self, ino: Ino) {
         self.inodes.doubt(ino);
         self.notify.drop_pages(ino);
     }
@@ -286,14 +285,20 @@ impl State {
     pub(crate) async fn flush(
         self: &Arc<State>,
         file: Arc<OpenFile>,
+        handle: u64,
         lock_owner: u64,
     ) -> Result<(), Errno> {
-        let ino = file.ino;
-        if !self.client.has_locks(ino, lock_owner) {
-            return self.bring(file, true).await;
+        let (ino, writable) = (file.ino, file.opened.write);
+        let unlocks = self.client.has_locks(ino, lock_owner);
+        // Before the flush, too: pages written back meanwhile may miss it.
+        self.lingering.closed(ino, handle, writable, false);
+        let result = self.bring(file, !unlocks).await;
+        if unlocks {
+            self.unlock_all(ino, lock_owner).await;
         }
-        let result = self.bring(file, false).await;
-        self.unlock_all(ino, lock_owner).await;
+        if self.client.handle_has_locks(ino, handle) {
+            self.lingering.closed(ino, handle, writable, true);
+        }
         result
     }
 
@@ -488,16 +493,21 @@ impl State {
     /// there was to say, [`State::flush`] said.
     pub(crate) async fn release(&self, number: u64) {
         if let Some(file) = self.files.remove(number) {
+            self.client.unlock_handle(file.ino, number).await;
+            self.lingering.released(file.ino, number);
             self.end_open(&file).await;
         }
     }
 
+    /// Takes back the handle and the lookup of a new file whose reply the kernel did not get.
+    pub(crate) async fn discard_created(&self, attr: &FileAttr, handle: u64) {
+        self.release(handle).await;
+        self.inodes.doubt(Ino(attr.ino.0));
+        self.discard_entry(attr);
+    }
+
     /// Takes back what an open took.
     pub(crate) async fn end_open(&self, file: &OpenFile) {
-        let lockers = std::mem::take(&mut *file.lockers());
-        for owner in lockers.into_keys() {
-            self.unlock_all(file.ino, owner).await;
-        }
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {
             let result = writer.close().await;

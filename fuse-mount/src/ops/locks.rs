@@ -1,17 +1,17 @@
-//! `fcntl` and `flock`: two kinds of locks that do not see one another. FUSE does not tell them apart, so we look what the
-//! program has called, and a `flock` becomes a lock of a byte that no file has.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
-)]
+//! `fcntl` and `flock` locks. The two kinds are independent, so a `flock` is stored as a lock on one byte beyond the range
+//! of `fcntl`.
+//!
+//! A POSIX lock ends when its process closes any descriptor of the file. `flock` and OFD locks end with the handle that
+//! took them. The kernel's lock owner cannot identify that handle: it is derived from an address, which the next open
+//! may reuse before RELEASE arrives.
 
-use crate::caller;
 use crate::handles::OpenFile;
+use crate::procfs;
+use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Error, FileLock, Ino, Locker, Locking};
 use fuser::Errno;
 use rustix::process::FlockType;
-use std::time::Duration;
 
 /// The last byte that can be locked, for `fcntl`; the end of any file.
 const END: u64 = i64::MAX as u64 - 1;
@@ -19,9 +19,6 @@ const END: u64 = i64::MAX as u64 - 1;
 const FLOCK: u64 = i64::MAX as u64;
 /// What a lock of a whole file ends with for the kernel.
 const KERNEL_END: u64 = i64::MAX as u64;
-
-/// How often it is looked what a thread has called.
-const LOOKS: u32 = 20;
 
 /// What a program wants of a part of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,48 +45,63 @@ impl Wish {
         Ok(Wish { lock, unlocks })
     }
 
-    fn is_whole(&self) -> bool {
-        (self.lock.first, self.lock.last) == (0, END)
+    /// A `flock` request of this kind.
+    pub(crate) fn flock(kind: i32) -> Result<Wish, Errno> {
+        let mut wish = Wish::new(0, END, kind)?;
+        (wish.lock.first, wish.lock.last) = (FLOCK, FLOCK);
+        Ok(wish)
     }
 
-    fn as_flock(mut self) -> Wish {
-        (self.lock.first, self.lock.last) = (FLOCK, FLOCK);
-        self
+    /// Whether this is a `flock` request, which covers the whole file.
+    fn is_whole(&self) -> bool {
+        self.lock.first == FLOCK
     }
 }
 
 impl State {
-    /// Locks or unlocks, for a thread. `waits`: until it can be done; FUSE does not tell us when a signal ends that, so we
-    /// look.
+    /// Locks or unlocks through a handle. With `waits`, a conflict blocks until that request is interrupted.
     pub(crate) async fn set_lock(
         &self,
-        file: &OpenFile,
+        ino: Ino,
+        handle: u64,
         by: Locker,
         wish: Wish,
-        thread: u32,
-        waits: bool,
+        waits: Option<&Ticket>,
     ) -> Result<(), Errno> {
-        let ino = file.ino;
-        let wish = if !wish.is_whole() {
-            file.lockers().entry(by.owner).or_insert(false);
-            wish
-        } else if is_flock(file, by.owner, thread).await {
-            wish.as_flock()
-        } else {
-            wish
-        };
         let lock = wish.lock;
+        let unlock = || self.client.unlock(ino, by.owner, lock.first, lock.last);
         if wish.unlocks {
-            let unlocked = self.client.unlock(ino, by.owner, lock.first, lock.last);
-            unlocked.await;
+            unlock().await;
             return Ok(());
         }
-        let is_wanted = || !self.has_ended() && !caller::has_signal(thread);
-        let waits: Option<&(dyn Fn() -> bool + Send + Sync)> = match waits {
-            true => Some(&is_wanted),
-            false => None,
+        let attempt = || self.client.try_lock_handle(ino, handle, by, lock);
+        let wait = |ticket| {
+            self.client
+                .lock_handle(ino, handle, by, lock, Ticket::interrupted(ticket))
         };
-        let locking = self.client.lock(ino, by, lock, waits).await;
+        let locking = match waits {
+            Some(ticket) if wish.is_whole() && self.client.has_locks(ino, by.owner) => {
+                match attempt().await {
+                    // As in flock(2), a conversion gives up the old lock before it waits. Two upgrades would deadlock otherwise.
+                    Ok(Locking::Barred) => {
+                        unlock().await;
+                        wait(ticket).await
+                    }
+                    locking => locking,
+                }
+            }
+            Some(ticket) => wait(ticket).await,
+            None => {
+                let may_unlock = self.lingering.may_unlock(ino);
+                match attempt().await {
+                    Ok(Locking::Barred) if may_unlock => {
+                        self.lingering.unlocked(ino).await;
+                        attempt().await
+                    }
+                    locking => locking,
+                }
+            }
+        };
         match locking.map_err(|error| failed_lock(&error))? {
             Locking::Taken(None) => Ok(()),
             Locking::Taken(Some(attr)) => {
@@ -107,7 +119,9 @@ impl State {
         self.notify.forget_names();
         let ino = locked.ino;
         self.drop_old(locked).await;
-        let others = caller::open_files(pid).into_iter();
+        let others = procfs::open_files(pid)
+            .unwrap_or_else(|| self.inodes.open())
+            .into_iter();
         for other in others.filter(|other| *other != ino && self.inodes.opens(*other) > 0) {
             // What this mount is writing nobody else has changed.
             if self.client.turn(other).is_none()
@@ -133,6 +147,7 @@ impl State {
         owner: u64,
         wish: Wish,
     ) -> Result<(FileLock, i32, u32), Errno> {
+        self.lingering.unlocked(file.ino).await;
         let found = self.client.lock_in_the_way(file.ino, owner, wish.lock);
         let (mut lock, kind, pid) = match found.await.map_err(|error| failed_lock(&error))? {
             None => (wish.lock, FlockType::Unlocked, 0),
@@ -149,26 +164,6 @@ impl State {
     pub(crate) async fn unlock_all(&self, ino: Ino, owner: u64) {
         self.client.unlock(ino, owner, 0, FLOCK).await;
     }
-}
-
-/// Whether a thread that has locked or unlocked a whole file did so by `flock`. Its owner is an open file then, and what
-/// that is stays known.
-async fn is_flock(file: &OpenFile, owner: u64, thread: u32) -> bool {
-    if let Some(known) = file.lockers().get(&owner) {
-        return *known;
-    }
-    let mut called = None;
-    for _ in 0..LOOKS {
-        called = caller::system_call(thread);
-        if called.is_some() {
-            break;
-        }
-        // It is on its way to sleep.
-        tokio::time::sleep(Duration::from_micros(100)).await;
-    }
-    let is_flock = called == Some(libc::SYS_flock);
-    file.lockers().insert(owner, is_flock);
-    is_flock
 }
 
 fn failed_lock(error: &Error) -> Errno {

@@ -18,6 +18,11 @@ impl State {
         Ok(self.present(attr, true))
     }
 
+    /// Takes back the lookup of an entry whose reply the kernel did not get.
+    pub(crate) fn discard_entry(&self, attr: &FileAttr) {
+        self.inodes.forget(Ino(attr.ino.0), 1);
+    }
+
     pub(crate) async fn mkdir(
         &self,
         caller: Caller,

@@ -2,7 +2,6 @@
 
 use crate::acl;
 use crate::state::{State, failed_inode, inode_at};
-use crate::stats;
 use boomfs_client::{Acl, Attr, Caller, Error, Ino, SetAttr, Xattr};
 use fuser::Errno;
 
@@ -38,9 +37,6 @@ impl State {
     }
 
     pub(crate) async fn getxattr(&self, ino: Ino, name: &[u8]) -> Result<Vec<u8>, Errno> {
-        if name == stats::NAME.as_bytes() {
-            return Ok(self.stats());
-        }
         let all = self.xattrs(ino).await?;
         let value = all.into_iter().find(|(known, _)| known == name);
         match value.ok_or(Errno::ENODATA)?.1 {

@@ -1,0 +1,183 @@
+//! Facts about a calling thread that FUSE requests do not carry, read from `/proc`.
+//!
+//! A thread outside the pid namespace of the mount has the id 0 and is not visible.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a mount is of this machine's kernel and clock"
+)]
+
+use boomfs_client::Ino;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+/// Whether `/proc` belongs to this process's pid namespace. If not, the ids in requests name unrelated processes there.
+static IS_OURS: LazyLock<bool> = LazyLock::new(|| {
+    let status = std::fs::read("/proc/self/status");
+    status.is_ok_and(|status| parse_list(&status, b"NSpid:").len() <= 1)
+});
+
+fn path(thread: u32, name: &str) -> Option<String> {
+    (thread != 0 && *IS_OURS).then(|| format!("/proc/{thread}/{name}"))
+}
+
+fn read(thread: u32, name: &str) -> Option<Vec<u8>> {
+    std::fs::read(path(thread, name)?).ok()
+}
+
+/// Supplementary groups of a thread; none if it is not visible.
+pub(crate) fn groups_of(thread: u32) -> Vec<u32> {
+    parse_groups(&read(thread, "status").unwrap_or_default())
+}
+
+/// Whether a pending signal will terminate a thread; `None` if the thread is not visible.
+pub(crate) fn is_being_killed(thread: u32) -> Option<bool> {
+    read(thread, "status").map(|status| has_fatal_signal(&status))
+}
+
+fn has_fatal_signal(status: &[u8]) -> bool {
+    use libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
+    let harmless = [
+        SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH,
+    ];
+    let harmless: u64 = harmless.iter().map(|signal| 1_u64 << (signal - 1)).sum();
+    let set = |name| parse_number(status, name, 16).unwrap_or(0);
+    let survived = harmless | set(b"SigBlk:") | set(b"SigIgn:") | set(b"SigCgt:");
+    (set(b"SigPnd:") | set(b"ShdPnd:")) & !survived != 0
+}
+
+/// The system call that a thread sleeps in; `None` if it is running or not visible.
+fn system_call(thread: u32) -> Option<i64> {
+    let text = String::from_utf8(read(thread, "syscall")?).ok()?;
+    text.split_ascii_whitespace().next()?.parse().ok()
+}
+
+/// Whether a thread may be in a call that writes; one that cannot be seen, or that runs, may.
+pub(crate) fn may_write(thread: u32) -> bool {
+    const WRITE: [i64; 8] = [
+        libc::SYS_write,
+        libc::SYS_writev,
+        libc::SYS_pwrite64,
+        libc::SYS_pwritev,
+        libc::SYS_pwritev2,
+        libc::SYS_sendfile,
+        libc::SYS_splice,
+        libc::SYS_io_uring_enter,
+    ];
+    system_call(thread).is_none_or(|call| WRITE.contains(&call))
+}
+
+/// Inode numbers of the files that a process has open, on any filesystem; `None` if it is not visible.
+pub(crate) fn open_files(pid: u32) -> Option<BTreeSet<Ino>> {
+    let files = std::fs::read_dir(path(pid, "fdinfo")?).ok()?;
+    let number = |file: std::io::Result<std::fs::DirEntry>| {
+        let info = std::fs::read(file.ok()?.path()).ok()?;
+        parse_number(&info, b"ino:", 10).map(Ino)
+    };
+    Some(files.filter_map(number).collect())
+}
+
+/// The number behind a name at the start of a line.
+fn parse_number(text: &[u8], name: &[u8], radix: u32) -> Option<u64> {
+    let mut lines = text.split(|byte| *byte == b'\n');
+    let digits = lines.find_map(|line| line.strip_prefix(name))?;
+    u64::from_str_radix(std::str::from_utf8(digits).ok()?.trim(), radix).ok()
+}
+
+/// Whether a process has mapped a file to write to it, so that others who map it see that. One that cannot be seen has
+/// not.
+pub(crate) fn has_mapped(pid: u32, ino: Ino) -> bool {
+    let maps = read(pid, "maps").unwrap_or_default();
+    parse_mapped(&maps, ino)
+}
+
+fn parse_mapped(maps: &[u8], ino: Ino) -> bool {
+    maps.split(|byte| *byte == b'\n').any(|line| {
+        // Addresses, rights, offset, device, inode, path.
+        let mut words = line.split(u8::is_ascii_whitespace).skip(1);
+        let rights = words.next().unwrap_or_default();
+        let number = words.nth(2).and_then(|word| std::str::from_utf8(word).ok());
+        matches!(rights, [_, b'w', _, b's']) && number.and_then(|n| n.parse().ok()) == Some(ino.0)
+    })
+}
+
+fn parse_groups(status: &[u8]) -> Vec<u32> {
+    parse_list(status, b"Groups:")
+}
+
+fn parse_list(status: &[u8], name: &[u8]) -> Vec<u32> {
+    status
+        .split(|byte| *byte == b'\n')
+        .find_map(|line| line.strip_prefix(name))
+        .and_then(|list| std::str::from_utf8(list).ok())
+        .map(|list| {
+            list.split_ascii_whitespace()
+                .filter_map(|number| number.parse().ok())
+                .collect()
+        })
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_counts_unless_it_is_blocked() {
+        let status = |own, shared, blocked| {
+            format!(
+                "SigQ:\t0/1\nSigPnd:\t{own:016x}\nShdPnd:\t{shared:016x}\nSigBlk:\t{blocked:016x}\nSigIgn:\t0\n"
+            )
+        };
+        assert!(has_fatal_signal(status(2, 0, 0).as_bytes()));
+        assert!(has_fatal_signal(status(0, 0x4000, 2).as_bytes()));
+        assert!(!has_fatal_signal(status(0, 2, 2).as_bytes()));
+        assert!(!has_fatal_signal(status(0, 0, 0).as_bytes()));
+        assert!(!has_fatal_signal(b""));
+        assert!(!has_fatal_signal(b"ShdPnd:\t2\nSigCgt:\t2\n"), "handled");
+        assert!(!has_fatal_signal(b"ShdPnd:\t40000\n"), "SIGSTOP");
+    }
+
+    #[test]
+    fn a_thread_that_sleeps_in_another_call_does_not_write() {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let (tell, told) = std::sync::mpsc::channel();
+        let sleeper = std::thread::spawn(move || {
+            let me = std::fs::read_link("/proc/thread-self").unwrap();
+            let thread = me.file_name().unwrap().to_str().unwrap();
+            tell.send(thread.parse::<u32>().unwrap()).unwrap();
+            std::io::Read::read(&mut reader, &mut [0]).unwrap()
+        });
+        let thread = told.recv().unwrap();
+        while system_call(thread) != Some(libc::SYS_read) {
+            assert!(!sleeper.is_finished());
+            std::thread::yield_now();
+        }
+        assert!(!may_write(thread));
+        drop(writer);
+        assert_eq!(sleeper.join().unwrap(), 0);
+        // Nobody knows of one that is gone, and it goes a moment after it was waited for.
+        while !may_write(thread) {
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn a_file_is_mapped_where_others_see_what_is_written() {
+        let maps = b"7f01-7f02 r-xp 00000000 fd:01 41 /bin/sh\n\
+            7f02-7f03 rw-s 00008000 00:2f 42 /mnt/a b\n7f03-7f04 r--s 00000000 00:2f 43 /mnt/c\n";
+        assert!(parse_mapped(maps, Ino(42)));
+        assert!(!parse_mapped(maps, Ino(41)));
+        assert!(!parse_mapped(maps, Ino(43)), "only read");
+        assert!(!parse_mapped(b"", Ino(0)));
+    }
+
+    #[test]
+    fn groups_are_read_from_status() {
+        assert_eq!(
+            parse_groups(b"Name:\tx\nGid:\t1\t1\t1\t1\nGroups:\t4 24 1000 \nNStgid:\t1\n"),
+            [4, 24, 1000]
+        );
+        assert_eq!(parse_groups(b"Name:\tx\nGroups:\t \n"), Vec::<u32>::new());
+        assert_eq!(parse_groups(b""), Vec::<u32>::new());
+    }
+}
