@@ -248,6 +248,10 @@ impl State {
         if stale || wrote.offset != offset {
             self.distrust_pages(file.ino);
         }
+        if from_pages && self.lingering.may_be_mapped(file.ino) {
+            // No `close` may follow, and `munmap` waits for this reply but not for RELEASE.
+            self.bring_now(writer).await?;
+        }
         Ok(length)
     }
 
