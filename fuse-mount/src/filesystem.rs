@@ -547,7 +547,7 @@ impl Filesystem for Kernel {
         let ticket = self.begin(Call::Statfs, request, number);
         answer!(self, ticket, reply, |state| state.statfs(), space => {
             let name_max = u32::try_from(convert::NAME_MAX).unwrap_or(u32::MAX);
-            reply.statfs(space.blocks, space.free, space.free, space.files, space.files_free, MAX_WRITE, name_max, Space::UNIT);
+            reply.statfs(space.blocks, space.free, space.free, space.files, space.files_free, Space::UNIT, name_max, Space::UNIT);
         });
     }
 
