@@ -14,8 +14,8 @@ use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation,
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
-    RequestId, TimeOrNow, WriteFlags,
+    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
+    Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use rustix::fs::XattrFlags;
 use std::ffi::OsStr;
@@ -181,6 +181,23 @@ impl Filesystem for Kernel {
     ) {
         let ticket = self.begin(Call::Getattr, request, number);
         answer!(self, ticket, reply, |state| state.getattr(ino(number)), attr => reply.attr(&state.ttl, &attr));
+    }
+
+    fn statx(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        _handle: Option<FileHandle>,
+        _flags: u32,
+        _mask: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        let ticket = self.begin(Call::Getattr, request, number);
+        answer!(self, ticket, reply, |state| state.getattr(ino(number)), attr => {
+            let mut extended = StatxAttr::from(attr);
+            extended.btime = Some(attr.crtime);
+            reply.statx(&state.ttl, &extended);
+        });
     }
 
     fn setattr(
