@@ -39,7 +39,8 @@ const GENERATION: Generation = Generation(0);
 /// (it drops the pages that this mount itself wrote; versions are compared at open instead). POSIX_ACL needs DONT_MASK: a
 /// default access list takes the place of the umask. With HANDLE_KILLPRIV_V2 it is for us to take set-id bits and
 /// capabilities from a file that is written; without, the kernel would ask for them before every write.
-const WANTED: [InitFlags; 11] = [
+const WANTED: [InitFlags; 12] = [
+    InitFlags::FUSE_EXPORT_SUPPORT,
     InitFlags::FUSE_ATOMIC_O_TRUNC,
     InitFlags::FUSE_ASYNC_DIO,
     InitFlags::FUSE_PARALLEL_DIROPS,

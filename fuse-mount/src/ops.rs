@@ -1,6 +1,7 @@
 //! What each request does, as methods of [`State`](crate::state::State); the errors are what programs see.
 
 mod attrs;
+mod export;
 mod files;
 mod listing;
 pub(crate) mod locks;
@@ -8,4 +9,5 @@ mod names;
 mod xattrs;
 
 pub(crate) use attrs::Space;
+pub(crate) use export::Parents;
 pub(crate) use listing::Row;

@@ -10,6 +10,7 @@ use crate::handles::{Handles, OpenFile};
 use crate::inodes::Inodes;
 use crate::lingering::Lingering;
 use crate::notify::Notify;
+use crate::ops::Parents;
 use crate::requests::Requests;
 use crate::running::Running;
 use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
@@ -36,6 +37,7 @@ pub(crate) struct State {
     pub dirs: Handles<OpenDir>,
     pub lingering: Lingering,
     pub requests: Arc<Requests>,
+    pub parents: Parents,
     pub notify: Notify,
     pub running: Arc<Running>,
     /// Held by who closes all that is open.
@@ -56,6 +58,7 @@ impl State {
             dirs: Handles::default(),
             lingering: Lingering::default(),
             requests: Arc::default(),
+            parents: Parents::default(),
             notify: Notify::default(),
             running: Arc::default(),
             closing: Mutex::default(),

@@ -10,11 +10,14 @@ use std::os::unix::ffi::OsStringExt;
 
 impl State {
     pub(crate) async fn lookup(&self, at: At) -> Result<FileAttr, Errno> {
-        let attr = self
-            .client
-            .lookup(&Caller::CHECKED, &at, false)
-            .await
-            .map_err(|error| failed("lookup", &error))?;
+        let attr = match at.path.first().map(Vec::as_slice) {
+            Some(b".") => self.lookup_self(at.base).await?,
+            Some(b"..") => self.lookup_parent(&at).await?,
+            _ => {
+                let found = self.client.lookup(&Caller::CHECKED, &at, false).await;
+                found.map_err(|error| failed("lookup", &error))?
+            }
+        };
         Ok(self.present(attr, true))
     }
 
