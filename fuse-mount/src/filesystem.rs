@@ -641,7 +641,7 @@ impl Filesystem for Kernel {
             pid,
         };
         let ticket = self.begin(Call::Setlk, request, number);
-        answer!(self, ticket, reply, |state| state.set_lock(file.ino, handle.0, by, wish, sleep.then_some(&ticket)),
+        answer!(self, ticket, reply, |state| state.set_lock(&file, handle.0, by, wish, sleep.then_some(&ticket)),
             () => reply.ok());
     }
 
@@ -663,7 +663,7 @@ impl Filesystem for Kernel {
             pid,
         };
         let ticket = self.begin(Call::Setlk, request, number);
-        answer!(self, ticket, reply, |state| state.set_lock(file.ino, handle.0, by, wish, sleep.then_some(&ticket)),
+        answer!(self, ticket, reply, |state| state.set_lock(&file, handle.0, by, wish, sleep.then_some(&ticket)),
             () => reply.ok());
     }
 

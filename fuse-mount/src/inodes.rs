@@ -44,6 +44,8 @@ struct Inode {
     data: Option<u64>,
     /// The kernel has read or written since [`Inodes::told`] last had its pages dropped.
     has_pages: bool,
+    /// The size from the last attributes or write. Unlike `told`, it is unaffected by invalidations.
+    kernel_size: u64,
     /// Of what is used without a word to us, which are directories, pipes, sockets and devices: its attributes when the
     /// kernel was last told. One that is removed while a process has it open, or works in it, still has some.
     last: Option<Box<Attr>>,
@@ -113,6 +115,7 @@ impl Inodes {
             let stale = inode.is_stale(version.contents, turn);
             inode.has_pages &= !stale;
             inode.told = Some(version);
+            inode.kernel_size = attr.size;
             inode.plain = (!attr.extended).then(Instant::now);
             inode.privileged = attr.extended || attr.mode & 0o6000 != 0;
             if !matches!(attr.kind, Kind::File | Kind::Symlink) {
@@ -305,6 +308,24 @@ impl Inodes {
             let is_known = inode.told == Some(version) && inode.holds(version.contents, turn);
             (inode.told, inode.data) = (Some(version), Some(version.contents));
             !is_known
+        })
+    }
+
+    /// The kernel's size of a file is now at least `end`; `None` resets it after `O_TRUNC`.
+    pub(crate) fn kernel_resized(&self, ino: Ino, end: Option<u64>) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&ino) {
+                inode.kernel_size = end.map_or(0, |end| end.max(inode.kernel_size));
+            }
+        });
+    }
+
+    /// Whether a file is longer than the kernel was last told.
+    pub(crate) fn has_grown(&self, attr: &Attr) -> bool {
+        self.with(|table| {
+            table
+                .get(&attr.ino)
+                .is_some_and(|inode| inode.kernel_size < attr.size)
         })
     }
 

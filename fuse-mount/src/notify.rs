@@ -57,6 +57,22 @@ impl Notify {
         }
     }
 
+    /// Raises the kernel's size of a file by storing its last byte, the only way to do so without being asked. The
+    /// restriction of [`Notify::drop_pages_first`] applies.
+    pub(crate) async fn extend(&self, ino: Ino, offset: u64, last: u8) {
+        let Some(notifier) = self.notifier.get().cloned() else {
+            return;
+        };
+        let store = move || {
+            if let Err(error) = notifier.store(INodeNo(ino.0), offset, &[last]) {
+                tracing::debug!(%ino, %error, "the kernel's file size was not updated");
+            }
+            // A concurrent write may have made the byte obsolete.
+            drop_pages_of(&notifier, ino);
+        };
+        let _ = tokio::task::spawn_blocking(store).await;
+    }
+
     /// The kernel asks again for every name before it uses it. One before Linux 6.17 cannot, and uses them for as long as it
     /// was told.
     pub(crate) fn forget_names(&self) {

@@ -96,7 +96,30 @@ impl State {
                 why: "it has been removed",
             });
         }
+        if file.opened.truncate {
+            self.inodes.kernel_resized(file.ino, None);
+        } else {
+            self.publish_growth(file, &attr).await;
+        }
         Ok(self.open_flags(file, &attr, file.opened.truncate))
+    }
+
+    /// Tells the kernel that another mount has extended a file. A write with `RWF_APPEND` goes to the kernel's size
+    /// without revalidating it, and reaches the mount as an ordinary write.
+    pub(super) async fn publish_growth(&self, file: &OpenFile, attr: &Attr) {
+        let is_idle = || self.client.turn(file.ino).is_none();
+        if !file.opened.write || file.opened.append || !is_idle() || !self.inodes.has_grown(attr) {
+            return;
+        }
+        // The last cached page is padded with zeros, which must not become part of the file.
+        self.drop_old(attr.clone()).await;
+        let offset = attr.size - 1;
+        if let Ok(&[last]) = file.reader.read_at(offset, 1).await.as_deref()
+            && is_idle()
+        {
+            self.notify.extend(file.ino, offset, last).await;
+            self.inodes.kernel_resized(file.ino, Some(attr.size));
+        }
     }
 
     async fn cut_at_open(&self, file: &OpenFile) -> Result<Attr, Error> {
@@ -243,6 +266,8 @@ impl State {
         // What was written before may be lost, too.
         let wrote = wrote.inspect_err(|_| self.distrust_pages(file.ino));
         let wrote = wrote.map_err(fail)?;
+        self.inodes
+            .kernel_resized(file.ino, Some(offset + u64::from(length)));
         let stale = self.inodes.wrote(file.ino, &wrote);
         // The kernel put the bytes into its pages where it thought the end was.
         if stale || wrote.offset != offset {

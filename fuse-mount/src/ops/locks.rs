@@ -62,13 +62,13 @@ impl State {
     /// Locks or unlocks through a handle. With `waits`, a conflict blocks until that request is interrupted.
     pub(crate) async fn set_lock(
         &self,
-        ino: Ino,
+        file: &OpenFile,
         handle: u64,
         by: Locker,
         wish: Wish,
         waits: Option<&Ticket>,
     ) -> Result<(), Errno> {
-        let lock = wish.lock;
+        let (ino, lock) = (file.ino, wish.lock);
         let unlock = || self.client.unlock(ino, by.owner, lock.first, lock.last);
         if wish.unlocks {
             unlock().await;
@@ -105,6 +105,7 @@ impl State {
         match locking.map_err(|error| failed_lock(&error))? {
             Locking::Taken(None) => Ok(()),
             Locking::Taken(Some(attr)) => {
+                self.publish_growth(file, &attr).await;
                 self.see_afresh(by.pid, attr).await;
                 Ok(())
             }
@@ -132,7 +133,7 @@ impl State {
         }
     }
 
-    async fn drop_old(&self, mut attr: Attr) {
+    pub(super) async fn drop_old(&self, mut attr: Attr) {
         let turn = self.lay_over(&mut attr);
         if self.inodes.locked(&attr, turn) {
             self.client.forget_places(attr.ino);
