@@ -11,6 +11,7 @@ mod disks;
 mod docs;
 mod failover;
 mod files;
+mod kernel;
 mod lent;
 mod locks;
 mod losses;
