@@ -29,9 +29,17 @@ pub(crate) fn groups_of(thread: u32) -> Vec<u32> {
     parse_groups(&read(thread, "status").unwrap_or_default())
 }
 
-/// Whether a pending signal will terminate a thread; `None` if the thread is not visible.
+/// Whether a signal will terminate a thread or is doing so; `None` if the thread is not visible.
 pub(crate) fn is_being_killed(thread: u32) -> Option<bool> {
-    read(thread, "status").map(|status| has_fatal_signal(&status))
+    Some(has_fatal_signal(&read(thread, "status")?) || exits_on_signal(&read(thread, "stat")?)?)
+}
+
+/// The signal is no longer pending while the dying thread closes its files.
+fn exits_on_signal(stat: &[u8]) -> Option<bool> {
+    const PF_SIGNALED: u32 = 0x400;
+    let after_name = std::str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
+    let flags: u32 = after_name.split_ascii_whitespace().nth(6)?.parse().ok()?;
+    Some(flags & PF_SIGNALED != 0)
 }
 
 fn has_fatal_signal(status: &[u8]) -> bool {

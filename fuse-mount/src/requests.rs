@@ -185,13 +185,17 @@ impl Ticket {
 
     /// Completes when the caller has received a signal.
     pub(crate) async fn interrupted(&self) {
+        self.interrupt_event().wait().await;
+    }
+
+    fn interrupt_event(&self) -> &Event {
         let register = || {
             let mut table = self.requests.table();
             let event = Arc::new(SetOnce::new_with(table.ended.then_some(())));
             table.interrupts.insert(self.id, event.clone());
             event
         };
-        self.interrupt.get_or_init(register).wait().await;
+        self.interrupt.get_or_init(register)
     }
 
     /// Runs the operation. `None` means that the request is abandoned: reply EINTR, finish `work`, and then drop the
@@ -208,15 +212,20 @@ impl Ticket {
     }
 
     async fn abandon_if_killed(&self) {
-        if !self.direct {
-            self.interrupted().await;
+        // A dying thread has already taken its signal when it closes its files, so no interrupt comes for that either.
+        let is_silent = self.direct || self.call == Call::Flush;
+        let interrupt = self.interrupt_event();
+        if !is_silent {
+            interrupt.wait().await;
         }
         let since = Instant::now();
         let had_grace = self.thread != 0 && self.requests.table().killed.contains(&self.thread);
         if !had_grace {
             tokio::time::sleep(GRACE).await;
         }
-        let unseen = || self.may_fail_spuriously() && since.elapsed() >= UNSEEN_GRACE;
+        let unseen = || {
+            interrupt.initialized() && self.may_fail_spuriously() && since.elapsed() >= UNSEEN_GRACE
+        };
         while !procfs::is_being_killed(self.thread).unwrap_or_else(unseen) {
             tokio::time::sleep(RECHECK).await;
         }
