@@ -98,3 +98,9 @@ mod model;
 
 #[path = "suite/xattrs.rs"]
 mod xattrs;
+
+#[path = "suite/holes.rs"]
+mod holes;
+
+#[path = "suite/levels.rs"]
+mod levels;

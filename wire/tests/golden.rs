@@ -18,6 +18,9 @@ use std::fmt::{Debug, Write};
 /// Name and bytes of each message, in hex.
 const GOLDEN: &str = include_str!("golden.txt");
 
+#[path = "golden/level1.rs"]
+mod level1;
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, b| {
         write!(text, "{b:02x}").unwrap();
@@ -865,6 +868,7 @@ fn bytes_of_every_message() {
     to_name_node(&mut book);
     from_name_node(&mut book);
     data_node(&mut book);
+    level1::messages(&mut book);
     let text = book
         .lines
         .iter()

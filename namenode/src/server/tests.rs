@@ -10,6 +10,7 @@ mod queries;
 mod rules;
 mod several;
 mod trouble;
+mod upgrades;
 
 use super::*;
 use boomfs_io::sim::{Unsynced, World};
@@ -21,7 +22,10 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 fn toy() -> Rulebook {
-    let text = include_str!("tests/toy.olg");
+    toy_from(include_str!("tests/toy.olg"))
+}
+
+fn toy_from(text: &str) -> Rulebook {
     let mut sources = crate::rules::sources();
     let glue = include_str!("../../tests/suite/paxos_glue.olg");
     sources.add("paxos_glue.olg", glue);

@@ -346,19 +346,27 @@ pub type Real = Cluster<overlog::node::Node>;
 impl<E: Engine> Cluster<E> {
     /// A new store, started and configured with this replication.
     pub fn new(replication: i64) -> Cluster<E> {
-        let mut cluster = Cluster::blank();
+        Cluster::blank().configured(replication)
+    }
+
+    /// Bootstraps a cluster with this replication.
+    pub fn configured(mut self, replication: i64) -> Cluster<E> {
         let me = Value::addr("nn");
-        cluster.feed(
+        self.feed(
             "configure",
             vec![i(replication), i(65_536), i(1), s("nn:1"), me],
         );
-        cluster.govern();
-        cluster
+        self.govern();
+        self
     }
 
     /// A new store, started.
     pub fn blank() -> Cluster<E> {
-        let program = program();
+        Cluster::running(program())
+    }
+
+    /// A new store with the given rules, started.
+    pub fn running(program: Arc<Program>) -> Cluster<E> {
         let mut options = Options::new(Value::addr("nn"));
         options.observe = vec![program.find("propose").unwrap()];
         let node = E::make(Arc::clone(&program), options).unwrap();

@@ -82,24 +82,8 @@ pub fn with_limits(replication: i64, limits: &[(&str, i64)]) -> Real {
     let both = "include \"main.olg\"; include \"invariants.olg\";";
     sources.add("checked.olg", both);
     let compiled = compile("checked.olg", &sources, &[], CompileOptions::default());
-    let mut cluster = Real::blank();
-    cluster.program = match compiled {
-        Ok((program, _)) => Arc::new(program),
-        Err(errors) => panic!("{}", errors.render()),
-    };
-    let mut options = Options::new(Value::addr("nn"));
-    options.observe = vec![cluster.program.find("propose").unwrap()];
-    cluster.node = Node::new(Arc::clone(&cluster.program), options).unwrap();
-    let time = Time {
-        wall_ns: cluster.wall,
-        mono_ns: cluster.mono,
-    };
-    cluster.node.start(true, time).unwrap();
-    let (replication, me) = (i(replication), Value::addr("nn"));
-    let settings = vec![replication, i(65_536), i(1), s("nn:1"), me];
-    cluster.feed("configure", settings);
-    cluster.govern();
-    cluster
+    let (program, _) = compiled.unwrap_or_else(|errors| panic!("{}", errors.render()));
+    Real::running(Arc::new(program)).configured(replication)
 }
 
 impl Real {

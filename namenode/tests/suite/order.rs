@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 /// The tree and the sessions that random commands work on.
-struct Stage {
-    cluster: Real,
+pub struct Stage {
+    pub cluster: Real,
     clients: Vec<Client>,
     /// Inodes to name: directories, files, and numbers that are reserved but not used yet.
     inos: Vec<i64>,
@@ -17,8 +17,7 @@ struct Stage {
     block: i64,
 }
 
-fn stage() -> Stage {
-    let mut c = Real::new(2);
+pub fn stage(mut c: Real) -> Stage {
     for (conn, nonce) in [("dn1", 11), ("dn2", 12)] {
         c.datanode(conn, nonce);
     }
@@ -70,7 +69,7 @@ fn stage() -> Stage {
 
 /// A random command, as numbers that [`Stage::command`] makes sense of.
 #[derive(Clone, Debug)]
-struct Draw {
+pub struct Draw {
     client: usize,
     op: usize,
     base: usize,
@@ -83,10 +82,10 @@ struct Draw {
     again: usize,
 }
 
-fn draw() -> impl Strategy<Value = Draw> {
+pub fn draw() -> impl Strategy<Value = Draw> {
     let short = || prop_oneof![6 => prop::collection::vec(0..7_usize, 1), 2 => prop::collection::vec(0..7_usize, 2..4)];
     (
-        (0..3_usize, 0..29_usize, 0..9_usize),
+        (0..3_usize, 0..31_usize, 0..9_usize),
         (short(), 0..9_usize, short()),
         0..8_usize,
         0..3_usize,
@@ -168,6 +167,22 @@ impl Stage {
             ),
             27 => tmpfile(base, 0o777),
             28 => punch(file, size / 2, size),
+            29 => setattr(
+                file,
+                "",
+                Set {
+                    mode: Some([0o6666, 0o6777][pick % 2]),
+                    ..Set::default()
+                },
+            ),
+            30 => setattr(
+                file,
+                "",
+                Set {
+                    gid: Some(i64::from(flag)),
+                    ..Set::default()
+                },
+            ),
             _ if pick == 0 => cmd("close_session", 0, "", []),
             _ if pick < 4 => cmd("reserve", 0, "", [i(2)]),
             _ => setattr(
@@ -185,7 +200,7 @@ impl Stage {
     }
 
     /// What the leader proposes for these draws: the commands of a batch.
-    fn proposal(&mut self, draws: &[Draw]) -> Vec<Value> {
+    pub fn proposal(&mut self, draws: &[Draw]) -> Vec<Value> {
         let mut inputs = vec![];
         for draw in draws {
             let command = self.command(draw);
@@ -232,7 +247,7 @@ impl Stage {
 }
 
 fn compare(draws: &[Draw]) -> Result<(), TestCaseError> {
-    let (mut whole, mut single) = (stage(), stage());
+    let (mut whole, mut single) = (stage(Real::new(2)), stage(Real::new(2)));
     let commands = whole.proposal(draws);
     prop_assert_eq!(&commands, &single.proposal(draws));
     let stamp = i(whole.cluster.wall + 1_000);
@@ -382,7 +397,7 @@ fn the_end_of_a_session_keeps_its_order() {
 }
 
 /// The same cases in each run, others with `BOOMFS_SEED`.
-fn seed() -> [u8; 32] {
+pub fn seed() -> [u8; 32] {
     let mut bytes = [7; 32];
     if let Some(n) = std::env::var("BOOMFS_SEED")
         .ok()

@@ -201,7 +201,7 @@ fn who_writes_a_program_does_not_keep_what_it_was_trusted_with() {
         c.ok(&mut a, unlink(1, "f"));
     }
     // Nor does who takes a part of it away.
-    for (mode, left) in [(0o6777, 0o777), (0o6767, 0o2767)] {
+    for (mode, gid, left) in [(0o6777, 0, 0o777), (0o6767, 0, 0o2767), (0o6767, 6, 0o767)] {
         let shorter = Set {
             size: Some(0),
             ..Set::default()
@@ -217,7 +217,7 @@ fn who_writes_a_program_does_not_keep_what_it_was_trusted_with() {
             c.ok(&mut a, setattr(file, "", armed));
             let value = Some(s("all"));
             c.ok(&mut a, setxattr(file, "security.capability", value, None));
-            let attr = c.attr(&mut a, harm(file).by(6, 6, &[]));
+            let attr = c.attr(&mut a, harm(file).by(6, gid, &[]));
             assert_eq!((attr.mode, c.look(file).unwrap().mode), (left, left));
             assert!(told(&mut c, file).is_empty());
             c.ok(&mut a, unlink(1, "f"));

@@ -1,0 +1,228 @@
+//! Rule levels: a log entry means to today's rules what it meant to the release that wrote it.
+
+use crate::driver::*;
+use crate::order::{draw, seed, stage};
+use overlog::ir::{Program, RelKind};
+use overlog::{CompileOptions, Row, Value, compile};
+use proptest::prelude::*;
+use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
+use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
+
+const LEVEL_0: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../tests/fixtures/5069369/rules.tar.gz"
+);
+
+fn untar(args: &[&str]) -> String {
+    let mut tar = std::process::Command::new("tar");
+    let ran = tar.args(["-xzf", LEVEL_0]).args(args).output().unwrap();
+    assert!(ran.status.success(), "{ran:?}");
+    String::from_utf8(ran.stdout).unwrap()
+}
+
+fn released(file: &str) -> Arc<Program> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
+    untar(&["-C", path]);
+    let compiled = compile(file, &read_folder(path), &[], CompileOptions::default());
+    Arc::new(compiled.unwrap().0)
+}
+
+/// A new store that runs the released rules of level 0.
+fn old_store() -> Real {
+    static RULES: LazyLock<Arc<Program>> = LazyLock::new(|| released("main.olg"));
+    Real::running(Arc::clone(&RULES))
+}
+
+/// Applies a log under both programs and compares the replicated tables after every slot. Returns today's store.
+fn replay(log: &[Value]) -> Real {
+    let (mut old, mut new) = (old_store(), Real::blank());
+    for batch in log {
+        old.decide(batch.clone());
+        new.decide(batch.clone());
+        let mut expected = old.replicated();
+        for answer in expected.get_mut("answer").unwrap() {
+            let mut values = answer.values();
+            if values[2] != s("") {
+                values[3] = none();
+                *answer = Row::new(&values);
+            }
+        }
+        for (table, rows) in new.replicated() {
+            assert_eq!(
+                rows,
+                expected.remove(&table).unwrap_or_default(),
+                "{table} after {batch}"
+            );
+        }
+        assert!(expected.is_empty(), "tables were removed: {expected:?}");
+    }
+    new
+}
+
+#[test]
+fn random_logs_of_level_0_keep_their_meaning() {
+    let config = ProptestConfig {
+        failure_persistence: None,
+        ..ProptestConfig::with_cases(cases().div_ceil(8))
+    };
+    let mut runner =
+        TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &seed()));
+    let batches = prop::collection::vec(prop::collection::vec(draw(), 1..12), 40);
+    let check = |batches: Vec<Vec<_>>| {
+        let mut stage = stage(old_store().configured(2));
+        let mut log = stage.cluster.log.clone();
+        for (stamp, draws) in (stage.cluster.wall + 1..).zip(&batches) {
+            let batch = list([i(stamp), list(stage.proposal(draws))]);
+            stage.cluster.decide(batch.clone());
+            log.push(batch);
+        }
+        replay(&log);
+        Ok(())
+    };
+    runner.run(&batches, check).unwrap();
+}
+
+/// What differs between levels 0 and 1: the mode after root's chown and after an outsider's truncate, the result of an
+/// authorized mkdir and of a rename with a whiteout, and the allocated bytes of a sparse file.
+fn probe(c: &mut Real, name: &str) -> (i64, i64, bool, bool, i64) {
+    let a = &mut c.client(name);
+    let dir = c.attr(a, mkdir(1, name)).ino;
+    let file = c.attr(a, create_with(dir, "f", true, true, 0)).ino;
+    let set = |mode, uid, size| {
+        setattr(
+            file,
+            "",
+            Set {
+                mode,
+                uid,
+                size,
+                ..Set::default()
+            },
+        )
+    };
+    c.ok(a, set(Some(0o6666), None, None));
+    let chowned = c.attr(a, set(None, Some(5), None)).mode;
+    c.ok(a, set(Some(0o6666), None, None));
+    let truncated = c.attr(a, set(None, None, Some(0)).by(7, 7, &[])).mode;
+    let made = c.run_one(a, mkdir(dir, "d").by(7, 7, &[-1]));
+    let moved = c.run_one(a, whiteout(dir, "f", "g"));
+    let block = c.ok(a, cmd("add_block", file, "", [i(0), none()]))[1]
+        .as_int()
+        .unwrap();
+    let sparse = crate::holes::commit_sparse(file, 9000, block, 9000, 8192);
+    let allocated = c.attr(a, dated(c.wall, sparse)).allocated;
+    (chowned, truncated, made.is_ok(), moved.is_ok(), allocated)
+}
+
+fn whiteout(dir: i64, from: &str, to: &str) -> Command {
+    let mut command = rename(dir, from, dir, to);
+    command.args.push(b(true));
+    command
+}
+
+#[test]
+fn new_behaviour_starts_when_the_level_is_decided() {
+    let mut log = old_store().configured(1).log;
+    let mut c = replay(&log);
+    c.govern();
+    c.datanode("d", 1);
+    assert_eq!(probe(&mut c, "a"), (0o666, 0o2666, false, false, 9000));
+    // The old rules agree with everything that was proposed so far.
+    log.append(&mut c.log);
+    replay(&log);
+    c.pass(1);
+    assert_eq!(c.column("rule_level", 0), [1]);
+    assert_eq!(probe(&mut c, "b"), (0o2666, 0o666, true, true, 808));
+}
+
+#[test]
+fn the_level_waits_for_every_namenode() {
+    let mut c = replay(&old_store().configured(1).log);
+    c.feed("begins", vec![list([i(1), i(9)])]);
+    let tick = c.row("every_second", vec![i(c.wall)]);
+    let proposed = c.proposal(vec![tick]);
+    assert_eq!(proposed[0].as_list().unwrap()[7], s("set_level"));
+    let mut a = c.client("a");
+    c.ok(&mut a, cmd("add_namenode", 0, "", [s("nn:2"), i(22), i(0)]));
+    c.decide(list([i(c.wall + 1), list(proposed)]));
+    c.pass(3);
+    assert_eq!(c.rows("rule_level").len(), 0);
+}
+
+/// Otherwise a NameNode could confirm a level and then be downgraded.
+#[test]
+fn every_level_raises_the_directory_format() {
+    let level = Real::new(1).column("rule_level", 0)[0];
+    assert!(i64::from(boomfs_namenode::store::record::FORMAT) >= 3 + level);
+}
+
+#[test]
+fn a_whiteout_is_a_device_that_counts_against_the_quota() {
+    let mut c = Real::new(1);
+    let a = &mut c.client("a");
+    let dir = c.attr(a, mkdir_mode(1, "d", 0o777)).ino;
+    let file = c.attr(a, create(dir, "f")).ino;
+    c.ok(a, cmd("set_quota", dir, "", [i(3), i(0)]));
+    assert_eq!(c.attr(a, whiteout(dir, "f", "g").by(7, 8, &[])).ino, file);
+    let left = c.lookup(dir, "f", false).unwrap();
+    assert_eq!(
+        (&*left.kind, left.rdev, left.mode, left.uid, left.gid),
+        ("char", 0, 0, 7, 8)
+    );
+    assert_eq!(c.err(a, whiteout(dir, "g", "h")), "EDQUOT");
+}
+
+#[test]
+fn a_retry_gets_its_errno_also_when_the_message_is_gone() {
+    let mut c = Real::new(1);
+    let mut a = c.client("a");
+    let command = unlink(1, "f");
+    c.err(&mut a, command.clone());
+    let first = c.taken();
+    c.send(&a, 1, 0, &command);
+    assert_eq!(c.taken(), first);
+    c.restart();
+    c.hello("a", a.session, 0);
+    assert_eq!(c.send(&a, 1, 0, &command), Some(Err("ENOENT".to_owned())));
+}
+
+#[test]
+fn released_tables_and_views_keep_their_columns_and_keys() {
+    let today = boomfs_namenode::rules::program().unwrap();
+    for old in &released("namenode.olg").relations {
+        if matches!(old.kind, RelKind::Event { .. }) || old.name.starts_with('$') {
+            continue;
+        }
+        let new = today.relation(today.find(&old.name).expect(&old.name));
+        let [new, was] = [new, old].map(|relation| {
+            let columns = relation
+                .columns
+                .iter()
+                .map(|column| (&column.name, &column.ty));
+            (columns.collect::<Vec<_>>(), &relation.keys)
+        });
+        assert_eq!(new, was, "{}", old.name);
+    }
+}
+
+/// A new constant or capitalized word would capture a variable of that name in an existing query.
+#[test]
+fn queries_see_the_same_constants() {
+    let names = |text: &str| -> BTreeSet<String> {
+        let code = text.lines().filter_map(|line| line.split("//").next());
+        code.flat_map(|line| line.split('"').step_by(2))
+            .flat_map(|code| code.split(|c: char| !c.is_alphanumeric() && c != '_'))
+            .filter(|word| {
+                word.len() > 1
+                    && word.starts_with(char::is_uppercase)
+                    && !word.contains(char::is_lowercase)
+            })
+            .map(str::to_owned)
+            .collect()
+    };
+    let released = names(&untar(&["-O"]));
+    assert!(released.contains("SET_GID"));
+    assert_eq!(names(&boomfs_namenode::rules::text()), released);
+}

@@ -1,0 +1,39 @@
+//! The messages that were added with rule level 1.
+
+use super::*;
+
+pub fn messages(book: &mut Book) {
+    let (ino, block, generation) = (Ino(5), BlockId(6), Generation(2));
+    book.op(
+        "rename_whiteout",
+        Op::RenameWhiteout {
+            from: at("a"),
+            to: at("b"),
+            no_replace: true,
+        },
+    );
+    book.op(
+        "commit_sparse",
+        Op::CommitSparse {
+            ino,
+            size: 9000,
+            blocks: vec![(block, generation, 9000)],
+            mtime: None,
+            release: true,
+            holes: vec![(block, 4096)],
+        },
+    );
+    book.read("next_cookie", ReadOp::NextCookie { ino });
+    book.answer("cookie", Answer::Cookie(17));
+    book.add(
+        "count_holes",
+        &ToDataNode::CountHoles {
+            cluster: ClusterId(1),
+            block,
+            generation,
+            length: 9000,
+            grant: None,
+        },
+    );
+    book.add("holes", &FromDataNode::Holes { bytes: 4096 });
+}
