@@ -13,6 +13,7 @@ mod failover;
 mod files;
 mod kernel;
 mod lent;
+mod listings;
 mod locks;
 mod losses;
 mod machines;
@@ -27,6 +28,7 @@ mod shared;
 mod strangers;
 mod together;
 mod trees;
+mod upgrades;
 mod xattrs;
 
 use boomfs_tests::Lab;

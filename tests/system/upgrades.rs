@@ -1,0 +1,136 @@
+//! Data directories of earlier releases, recorded by `tests/fixtures/record.sh`.
+
+use crate::{MINUTE, lab};
+use anyhow::{Context, Result, ensure};
+use boomfs_io::Io;
+use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
+use boomfs_io::trust::{Authority, Badge};
+use boomfs_tests::{Fuse, Lab, Up, eventually, fuse};
+use boomfs_wire::part;
+use std::fs;
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+
+fn unpack(fixture: &str) -> Result<Lab> {
+    let lab = lab()?;
+    lab.sh(
+        &lab.path("."),
+        &format!("tar -xzf '{FIXTURES}/{fixture}.tar.gz'"),
+    )?;
+    Ok(lab)
+}
+
+/// Runs `contents.sh` or `commands.sh`, and compares its output with that of the fixture's release.
+fn compare(lab: &Lab, fixture: &str, script: &str) -> Result<()> {
+    let binary = env!("CARGO_BIN_EXE_boomfs");
+    let diff = format!(
+        "BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | diff '{FIXTURES}/{fixture}.{script}' -"
+    );
+    lab.sh(&lab.path("."), &diff).map(drop)
+}
+
+/// The fixture opens with its contents, reaches the current rule level, and keeps new writes across a crash.
+fn upgrade<'a>(lab: &'a Lab, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
+    let up = Up::start(lab, flags)?;
+    compare(lab, fixture, "contents")?;
+    eventually(MINUTE, "the rule level", || {
+        let active = up.boomfs(&["query", "--json", "? rule_level(supported_level());"])?;
+        ensure!(active.contains("Level"), "{active}");
+        Ok(())
+    })?;
+    // Enough slots for the NameNodes to compare their digests. `up` ends if they differ.
+    let work = "for n in $(seq 20); do echo $n >>large; done; chmod 2644 setgid; chown 4002 setgid; \
+        sync large; stat -c %a setgid";
+    assert_eq!(lab.sh(&up.mount.join("first"), work)?, "2644\n");
+    let contents = || lab.sh(&lab.path("."), &format!("'{FIXTURES}/contents.sh' mnt"));
+    let before = contents()?;
+    up.kill()?;
+    let up = Up::start(lab, flags)?;
+    assert_eq!(contents()?, before);
+    Ok(up)
+}
+
+#[test]
+fn directories_of_format_3_open_with_their_contents() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    for fixture in ["5069369/clean", "5069369/killed", "5069369/uneven"] {
+        let lab = unpack(fixture)?;
+        upgrade(&lab, fixture, &["--insecure"])
+            .context(fixture)?
+            .stop()?;
+        let identity = fs::read(lab.path("data/namenode/identity"))?;
+        ensure!(identity[6] > 3, "the old release must refuse the directory");
+    }
+    Ok(())
+}
+
+#[test]
+fn directories_of_format_2_run_as_open_clusters_with_a_warning() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    for fixture in ["118c04f/clean", "118c04f/killed"] {
+        let lab = unpack(fixture)?;
+        let up = upgrade(&lab, fixture, &[]).context(fixture)?;
+        let log = up.process.stderr().join("\n");
+        ensure!(log.contains("without authentication"), "{log}");
+        up.stop()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn released_commands_and_queries_give_the_same_results() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = unpack("5069369/clean")?;
+    let up = Up::start(&lab, &["--insecure"])?;
+    compare(&lab, "5069369/clean", "commands")?;
+    up.stop()
+}
+
+#[test]
+fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = unpack("5069369/secure")?;
+    lab.mountpoint("mnt")?;
+    let is_refused = || {
+        let ran = lab.boomfs(&["up", "--mount", "mnt", "--data", "data"])?;
+        ensure!(
+            ran.code == Some(1) && ran.stderr.contains(AUTHORITY),
+            "{ran}"
+        );
+        Ok(())
+    };
+    is_refused()?;
+    // Fixtures have no keys. A node's certificate carries the nonce from its identity (docs/FORMATS.md).
+    let io = Io::real();
+    let authority = Authority::found(&io)?;
+    for (name, role, offset) in [
+        ("namenode", part::NAMENODE, 36),
+        ("datanode-1", part::DATANODE, 52),
+        ("datanode-2", part::DATANODE, 52),
+    ] {
+        let dir = lab.path("data").join(name);
+        let identity = fs::read(dir.join("identity"))?;
+        let badge = Badge {
+            part: role.to_owned(),
+            number: u64::from_le_bytes(identity[offset..offset + 8].try_into()?),
+        };
+        keyring::write(
+            &dir.join(CERTIFICATE),
+            authority.credentials(&io, &badge)?.to_pem(),
+        )?;
+    }
+    is_refused()?;
+    keyring::write(
+        &lab.path("data/namenode").join(AUTHORITY),
+        &authority.to_pem(),
+    )?;
+    upgrade(&lab, "5069369/secure", &[])?.stop()
+}
