@@ -70,11 +70,15 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
         mountpoint::prepare(&args.mount)?;
     }
     let folder = DataFolder::open(&io, &args.data).await?;
-    if !args.insecure && NameNodeFolder::predates_certificates(&io, &folder.namenode(1)).await? {
-        tracing::warn!(
-            "{} was created by a release without certificates: the cluster runs without authentication or encryption, as before; pass --insecure to silence this warning",
-            folder.path.display()
-        );
+    if NameNodeFolder::predates_certificates(&io, &folder.namenode(1)).await? {
+        let namenodes: Vec<_> = (1..=folder.namenodes).map(|n| folder.namenode(n)).collect();
+        NameNodeFolder::align_checkpoints(&io, &namenodes).await?;
+        if !args.insecure {
+            tracing::warn!(
+                "{} was created by a release without certificates: the cluster runs without authentication or encryption, as before; pass --insecure to silence this warning",
+                folder.path.display()
+            );
+        }
         args.insecure = true;
     }
     let path = mountpoint::prepare(&args.mount)?;

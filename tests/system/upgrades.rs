@@ -71,7 +71,7 @@ fn directories_of_format_2_run_as_open_clusters_with_a_warning() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    for fixture in ["118c04f/clean", "118c04f/killed"] {
+    for fixture in ["118c04f/clean", "118c04f/killed", "118c04f/uneven"] {
         let lab = unpack(fixture)?;
         let up = upgrade(&lab, fixture, &[]).context(fixture)?;
         let log = up.process.stderr().join("\n");

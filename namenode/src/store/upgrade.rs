@@ -1,10 +1,11 @@
 //! Takes over a data directory of an earlier format.
 
+use super::checkpoint::Part;
 use super::record::{self, FORMAT, Identity};
-use super::{Folder, Layout, StoreError, encode};
+use super::{Folder, Layout, StoreError, encode, numbered};
 use boomfs_io::Io;
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The last format without certificates.
 const WITHOUT_CERTIFICATES: u16 = 2;
@@ -42,6 +43,40 @@ impl Layout {
 }
 
 impl Folder {
+    /// Copies the newest checkpoint among a cluster's stopped NameNodes into those that still have format 2. Columns added
+    /// since then are padded in a checkpoint but computed in a replay, so the NameNodes reach the same digest only if
+    /// they all replay the same slots.
+    ///
+    /// # Errors
+    /// A directory is in use, or cannot be read or written.
+    pub async fn align_checkpoints(io: &Io, roots: &[PathBuf]) -> Result<(), StoreError> {
+        let mut all = Vec::new();
+        for root in roots {
+            if Folder::is_made(io, root).await {
+                let layout = Layout { root: root.clone() };
+                let lock = layout.hold(io).await?;
+                let slots = numbered(io, &layout.checkpoints(Part::State), "ckpt").await?;
+                all.push((slots.last().copied().unwrap_or(0), layout, lock));
+            }
+        }
+        let Some((newest, source, _)) = all.iter().max_by_key(|(slot, ..)| slot) else {
+            return Ok(());
+        };
+        for (slot, target, _) in &all {
+            if slot < newest && target.format(io).await? == Some(WITHOUT_CERTIFICATES) {
+                let [from, to] = [source, target].map(|dir| dir.checkpoint(Part::State, *newest));
+                let bytes = io
+                    .read_file(&from)
+                    .await
+                    .map_err(StoreError::io("read", &from))?;
+                io.write_atomic(&to, &bytes)
+                    .await
+                    .map_err(StoreError::io("write", &to))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a release without certificates created this data directory, so that its cluster has always been open.
     ///
     /// # Errors
