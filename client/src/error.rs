@@ -37,6 +37,8 @@ pub mod errno {
     pub const EFBIG: i32 = 27;
     /// No space left on device.
     pub const ENOSPC: i32 = 28;
+    /// Disk quota exceeded.
+    pub const EDQUOT: i32 = 122;
     /// No locks available.
     pub const ENOLCK: i32 = 37;
     /// Directory not empty.

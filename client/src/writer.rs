@@ -7,6 +7,7 @@ mod copy;
 mod hole;
 mod room;
 mod sender;
+mod sparse;
 mod state;
 pub(crate) mod turn;
 

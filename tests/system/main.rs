@@ -25,6 +25,7 @@ mod queries;
 mod ranges;
 mod rot;
 mod shared;
+mod sparse_files;
 mod strangers;
 mod together;
 mod trees;

@@ -147,6 +147,7 @@ impl Shared {
         state.unsynced.insert(to, at.clone());
         let block = Block {
             committed_length: 0,
+            needs_count: true,
             ..Block::new(at)
         };
         state.blocks.insert(to, block);

@@ -362,6 +362,14 @@ impl Shared {
         let hurry = whole.is_none_or(|(_, sync)| *sync);
         let mut at = match self.new_block(block_start, hurry, attempt).await {
             Ok(at) => at,
+            // A quota charges uncommitted blocks in full, however sparse they are.
+            Err(Error::Refused(failure))
+                if failure.errno == errno::EDQUOT && self.has_uncommitted_block() =>
+            {
+                let submitted = self.submit_commit(false).await?;
+                self.committed(submitted).await?;
+                return Ok(Opened::TryAgain);
+            }
             // Nobody has failed yet: those that did not answer a moment ago are better than none.
             Err(Error::Refused(failure))
                 if failure.errno == errno::ENOSPC
@@ -669,15 +677,28 @@ impl Shared {
         &self,
         release: bool,
     ) -> Result<Option<(ToCommit, Pending)>, Error> {
-        let Some(commit) = self.state().to_commit() else {
+        let Some(mut commit) = self.state().to_commit() else {
             return Ok(None);
         };
-        let op = Op::Commit {
-            ino: self.ino,
-            size: commit.size,
-            blocks: commit.blocks.clone(),
-            mtime: commit.mtime_ns.map(SetTime::At),
-            release,
+        let holes = self.count_holes(&mut commit).await;
+        let (ino, size, blocks) = (self.ino, commit.size, commit.blocks.clone());
+        let mtime = commit.mtime_ns.map(SetTime::At);
+        let op = match holes.is_empty() {
+            true => Op::Commit {
+                ino,
+                size,
+                blocks,
+                mtime,
+                release,
+            },
+            false => Op::CommitSparse {
+                ino,
+                size,
+                blocks,
+                mtime,
+                release,
+                holes,
+            },
         };
         let patient = self.ends_behind.load(Ordering::Relaxed);
         let (link, deadline) = (&self.inner.link, self.deadline());

@@ -21,6 +21,10 @@ pub struct Block {
     pub committed: Vec<NodeAddr>,
     /// The length that the NameNode knows.
     pub committed_length: u64,
+    /// Bytes of holes, as last counted by this writer.
+    pub holes: u64,
+    /// It may have holes and has changed since they were counted.
+    pub needs_count: bool,
 }
 
 impl Block {
@@ -29,6 +33,8 @@ impl Block {
         Block {
             committed: at.nodes.clone(),
             committed_length: at.length,
+            holes: 0,
+            needs_count: false,
             at,
         }
     }
@@ -67,6 +73,8 @@ pub struct State {
     pub blocks: BTreeMap<u64, Block>,
     /// `blocks` holds all that there are.
     pub complete: bool,
+    /// The file may have holes inside its blocks.
+    pub is_sparse: bool,
     /// Blocks with acknowledged bytes that may not be on disk.
     pub unsynced: Unsynced,
     /// Of what was acknowledged.
@@ -114,6 +122,7 @@ impl State {
             has_dropped: false,
             blocks: BTreeMap::new(),
             complete: size == 0,
+            is_sparse: attr.allocated < size,
             unsynced,
             tail: Tail::default(),
             sender_runs: false,
@@ -202,6 +211,8 @@ impl State {
         for (offset, bytes) in std::mem::take(&mut self.sending) {
             let (start, end) = (self.block_start(offset), offset + bytes.len() as u64);
             if let Some(block) = self.blocks.get_mut(&start) {
+                self.is_sparse |= offset - start > block.at.length;
+                block.needs_count |= self.is_sparse;
                 block.at.length = block.at.length.max(end - start);
                 if synced {
                     self.unsynced.remove(&start);
@@ -288,7 +299,7 @@ impl State {
                 block.committed_length = *length;
             }
         }
-        if self.mtime_ns == done.mtime_ns && self.dirty.is_empty() {
+        if self.mtime_ns == done.mtime_ns && self.dirty.is_empty() && self.sending.is_empty() {
             self.mtime_ns = None;
             self.is_changed = false;
         }
@@ -326,6 +337,7 @@ impl State {
         self.blocks
             .retain(|start, block| is_outside(*start, block.at.length));
         self.complete &= self.blocks.len() == before;
+        self.is_sparse = true;
         self.tail = Tail::default();
         self.contents = contents;
     }
