@@ -1,6 +1,6 @@
 //! The requests of the kernel: each is taken apart, and answered by a task.
 
-use crate::caller;
+use crate::caller::Requester;
 use crate::convert::{self, Opened};
 use crate::dirs::OpenDir;
 use crate::handles::OpenFile;
@@ -220,7 +220,7 @@ impl Filesystem for Kernel {
         kill_set_id: bool,
         reply: ReplyAttr,
     ) {
-        let caller = caller::of(request);
+        let who = Requester::of(request);
         let change = SetAttr {
             mode: mode.map(|mode| mode & 0o7777),
             uid,
@@ -232,7 +232,7 @@ impl Filesystem for Kernel {
         let by_handle =
             handle.is_some_and(|handle| self.file(handle).is_ok_and(|file| file.opened.write));
         let ticket = self.begin(Call::Setattr, request, number);
-        answer!(self, ticket, reply, |state| state.setattr(caller, ino(number), change, by_handle, kill_set_id),
+        answer!(self, ticket, reply, |state| state.setattr(&who, ino(number), change, by_handle, kill_set_id),
             attr => reply.attr(&state.ttl, &attr));
     }
 
@@ -254,7 +254,8 @@ impl Filesystem for Kernel {
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let kind = or_reply!(convert::mknod_kind(mode).ok_or(Errno::EINVAL), reply);
-        let caller = caller::of(request);
+        let who = Requester::of(request);
+        let caller = self.state.creator(&who, ino(parent), mode);
         let ticket = self.begin(Call::Mknod, request, parent);
         answer!(self, ticket, reply, |state| state.mknod(caller, at, kind, new_mode(mode, umask), rdev),
             attr => reply.entry(&state.ttl, &attr, GENERATION),
@@ -272,7 +273,7 @@ impl Filesystem for Kernel {
         reply: ReplyEntry,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let caller = caller::of(request);
+        let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Mkdir, request, parent);
         answer!(self, ticket, reply, |state| state.mkdir(caller, at, new_mode(mode, umask)),
             attr => reply.entry(&state.ttl, &attr, GENERATION),
@@ -281,14 +282,14 @@ impl Filesystem for Kernel {
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let caller = caller::of(request);
+        let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Unlink, request, parent);
         answer!(self, ticket, reply, |state| state.unlink(caller, at), () => reply.ok());
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let caller = caller::of(request);
+        let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Rmdir, request, parent);
         answer!(self, ticket, reply, |state| state.rmdir(caller, at), () => reply.ok());
     }
@@ -303,7 +304,7 @@ impl Filesystem for Kernel {
         reply: ReplyEntry,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let caller = caller::of(request);
+        let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let target = target.as_os_str().as_bytes().to_vec();
         let ticket = self.begin(Call::Symlink, request, parent);
         answer!(self, ticket, reply, |state| state.symlink(caller, at, target),
@@ -322,12 +323,15 @@ impl Filesystem for Kernel {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
+        let whiteout = flags.contains(RenameFlags::RENAME_WHITEOUT);
+        let flags = flags - RenameFlags::RENAME_WHITEOUT;
         let how = or_reply!(convert::rename_flags(flags).ok_or(Errno::EINVAL), reply);
         let from = or_reply!(name_at(ino(parent), name), reply);
         let to = or_reply!(name_at(ino(new_parent), new_name), reply);
-        let caller = caller::of(request);
+        let who = Requester::of(request);
+        let caller = self.state.caller_in(&who, &[from.base, to.base]);
         let ticket = self.begin(Call::Rename, request, parent).and(new_parent);
-        answer!(self, ticket, reply, |state| state.rename(caller, from, to, how), () => reply.ok());
+        answer!(self, ticket, reply, |state| state.rename(caller, from, to, how, whiteout), () => reply.ok());
     }
 
     fn link(
@@ -339,7 +343,7 @@ impl Filesystem for Kernel {
         reply: ReplyEntry,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let caller = caller::of(request);
+        let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Link, request, parent).and(number);
         answer!(self, ticket, reply, |state| state.link(caller, ino(number), at),
             attr => reply.entry(&state.ttl, &attr, GENERATION),
@@ -354,10 +358,11 @@ impl Filesystem for Kernel {
         kill_set_id: bool,
         reply: ReplyOpen,
     ) {
+        let who = Requester::of(request);
         let ticket = self
             .begin(Call::Open, request, number)
             .truncating(Opened::new(flags).truncate);
-        answer!(self, ticket, reply, |state| state.open(ino(number), Opened::new(flags), kill_set_id),
+        answer!(self, ticket, reply, |state| state.open(&who, ino(number), Opened::new(flags), kill_set_id),
             (handle, flags) => reply.opened(FileHandle(handle), flags),
             else (handle, _) => state.release(handle).await);
     }
@@ -375,10 +380,10 @@ impl Filesystem for Kernel {
         reply: ReplyCreate,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let caller = caller::of(request);
+        let who = Requester::of(request);
         let opened = Opened::new(OpenFlags(flags));
         let ticket = self.begin(Call::Create, request, parent);
-        answer!(self, ticket, reply, |state| state.create(caller, at, new_mode(mode, umask), opened),
+        answer!(self, ticket, reply, |state| state.create(&who, at, new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
             else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }
@@ -394,7 +399,8 @@ impl Filesystem for Kernel {
         _owner: Owner,
         reply: ReplyCreate,
     ) {
-        let caller = caller::of(request);
+        let who = Requester::of(request);
+        let caller = self.state.creator(&who, ino(parent), mode);
         let opened = Opened::new(OpenFlags(flags));
         let ticket = self.begin(Call::Tmpfile, request, parent);
         answer!(self, ticket, reply, |state| state.tmpfile(caller, ino(parent), new_mode(mode, umask), opened),
@@ -434,15 +440,15 @@ impl Filesystem for Kernel {
     ) {
         let file = or_reply!(self.file(handle), reply);
         let data = Bytes::copy_from_slice(data);
-        let thread = request.pid();
+        let who = Requester::of(request);
         let from_pages = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let set_id = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let ticket = self
             .begin(Call::Write, request, number)
             .direct(is_direct(flags));
         answer!(self, ticket, reply, |state| async {
-            state.written_by(file.ino, set_id).await?;
-            state.write(&file, offset, data, Opened::new(flags), thread, from_pages).await
+            state.written_by(&who, file.ino, Some(set_id)).await?;
+            state.write(&file, offset, data, Opened::new(flags), who.thread, from_pages).await
         },
             written => reply.written(written));
     }
@@ -580,10 +586,10 @@ impl Filesystem for Kernel {
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        let set_id = request.uid() != Some(0);
+        let who = Requester::of(request);
         let ticket = self.begin(Call::Fallocate, request, number);
         answer!(self, ticket, reply, |state| async {
-            state.written_by(file.ino, set_id).await?;
+            state.written_by(&who, file.ino, None).await?;
             state.fallocate(&file, offset, length, mode).await
         }, () => reply.ok());
     }
@@ -682,10 +688,10 @@ impl Filesystem for Kernel {
             XattrFlags::REPLACE => Some(true),
             _ => None,
         };
-        let caller = caller::of(request);
+        let who = Requester::of(request);
         let (name, value) = (name.as_bytes().to_vec(), value.to_vec());
         let ticket = self.begin(Call::Setxattr, request, number);
-        answer!(self, ticket, reply, |state| state.setxattr(&caller, ino(number), &name, &value, there), () => reply.ok());
+        answer!(self, ticket, reply, |state| state.setxattr(&who, ino(number), &name, &value, there), () => reply.ok());
     }
 
     fn getxattr(
@@ -707,16 +713,16 @@ impl Filesystem for Kernel {
     }
 
     fn listxattr(&self, request: &Request, number: INodeNo, size: u32, reply: ReplyXattr) {
-        let caller = caller::of(request);
+        let who = Requester::of(request);
         let ticket = self.begin(Call::Listxattr, request, number);
-        answer!(self, ticket, reply, |state| state.listxattr(&caller, ino(number)), names => tell(reply, &names, size));
+        answer!(self, ticket, reply, |state| state.listxattr(&who, ino(number)), names => tell(reply, &names, size));
     }
 
     fn removexattr(&self, request: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let caller = caller::of(request);
+        let who = Requester::of(request);
         let name = name.as_bytes().to_vec();
         let ticket = self.begin(Call::Removexattr, request, number);
-        answer!(self, ticket, reply, |state| state.removexattr(&caller, ino(number), &name), () => reply.ok());
+        answer!(self, ticket, reply, |state| state.removexattr(&who, ino(number), &name), () => reply.ok());
     }
 
     fn copy_file_range(
@@ -734,10 +740,10 @@ impl Filesystem for Kernel {
     ) {
         let from = or_reply!(self.file(from_handle), reply);
         let to = or_reply!(self.file(to_handle), reply);
-        let set_id = request.uid() != Some(0);
+        let who = Requester::of(request);
         let ticket = self.begin(Call::CopyFileRange, request, number).and(source);
         answer!(self, ticket, reply, |state| async {
-            state.written_by(to.ino, set_id).await?;
+            state.written_by(&who, to.ino, None).await?;
             state.copy_range(&from, from_offset, &to, to_offset, length).await
         }, copied => reply.written(copied));
     }

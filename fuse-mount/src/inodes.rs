@@ -53,6 +53,8 @@ struct Inode {
     plain: Option<Instant>,
     /// It may give rights to whoever runs it.
     privileged: bool,
+    /// The thread that last removed its file capabilities.
+    capability_remover: Option<u32>,
     /// How many writes came from the kernel's pages, where programs change what they have mapped.
     from_pages: u64,
     /// So many of these have been brought to their replicas.
@@ -160,6 +162,25 @@ impl Inodes {
     /// A file may have set-id bits or capabilities.
     pub(crate) fn may_be_privileged(&self, ino: Ino) -> bool {
         self.with(|table| table.get(&ino).is_some_and(|inode| inode.privileged))
+    }
+
+    /// Notes set-id bits or capabilities in attributes that are not passed to the kernel.
+    pub(crate) fn note_privileges(&self, attr: &Attr) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&attr.ino) {
+                inode.privileged |= attr.extended || attr.mode & 0o6000 != 0;
+            }
+        });
+    }
+
+    /// Records which thread removed a file's capabilities, and returns the previous record.
+    pub(crate) fn replace_capability_remover(&self, ino: Ino, thread: Option<u32>) -> Option<u32> {
+        self.with(|table| std::mem::replace(&mut table.get_mut(&ino)?.capability_remover, thread))
+    }
+
+    /// Whether the kernel was last told that a directory has no permission bits.
+    pub(crate) fn has_no_permissions(&self, dir: Ino) -> bool {
+        self.with(|table| Some(table.get(&dir)?.last.as_ref()?.mode & 0o777)) == Some(0)
     }
 
     /// A file has neither, until attributes say otherwise.

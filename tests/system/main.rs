@@ -19,6 +19,7 @@ mod losses;
 mod machines;
 mod mounts;
 mod parts;
+mod permissions;
 mod placement;
 mod promises;
 mod queries;

@@ -1,5 +1,6 @@
 //! Requests that change attributes, and statfs.
 
+use crate::caller::Requester;
 use crate::state::{State, failed, failed_inode, inode_at};
 use boomfs_client::{Attr, Caller, Error, Ino, SetAttr, StatFs};
 use fuser::{Errno, FileAttr};
@@ -11,14 +12,21 @@ impl State {
     /// `by_handle`: it came through an open file, whose permissions were checked when it was opened.
     pub(crate) async fn setattr(
         &self,
-        caller: Caller,
+        who: &Requester,
         ino: Ino,
         mut change: SetAttr,
         by_handle: bool,
         kill_set_id: bool,
     ) -> Result<FileAttr, Errno> {
-        if kill_set_id && change.size.is_some() {
-            self.written_by(ino, true).await?;
+        let caller = who.caller(false);
+        if change.size.is_some() {
+            self.written_by(who, ino, Some(kill_set_id)).await?;
+        }
+        if change.mode.is_none() && (change.uid.is_some() || change.gid.is_some()) {
+            self.prepare_chown(who, ino, &mut change).await?;
+        }
+        if change == SetAttr::default() {
+            self.empty_setattr(who, ino).await?;
         }
         let result = self
             .setattr_in_parts(&caller, ino, &mut change, by_handle)

@@ -4,6 +4,7 @@
     reason = "a mount is of this machine's kernel and clock"
 )]
 
+use crate::caller::Requester;
 use crate::convert::Opened;
 use crate::handles::OpenFile;
 use crate::inodes::Version;
@@ -40,12 +41,13 @@ impl State {
     /// `kill_set_id`: it is cut, and loses its set-id bits with that.
     pub(crate) async fn open(
         &self,
+        who: &Requester,
         ino: Ino,
         opened: Opened,
         kill_set_id: bool,
     ) -> Result<(u64, FopenFlags), Errno> {
-        if kill_set_id && opened.truncate {
-            self.written_by(ino, true).await?;
+        if opened.truncate {
+            self.written_by(who, ino, Some(kill_set_id)).await?;
         }
         let file = self.begin_open(ino, opened).await?;
         match self.finish_open(&file).await {
@@ -131,6 +133,7 @@ impl State {
     }
 
     fn open_flags(&self, file: &OpenFile, attr: &Attr, fresh: bool) -> FopenFlags {
+        self.inodes.note_privileges(attr);
         let advice = self.inodes.opened(file.ino, Version::of(attr), fresh);
         if !advice.keep_cache {
             self.client.forget_places(file.ino);
@@ -146,17 +149,34 @@ impl State {
     /// Makes a file and opens it, with its lease when it is opened for writing: one command.
     pub(crate) async fn create(
         &self,
-        caller: Caller,
+        who: &Requester,
         at: At,
         mode: Mode,
         opened: Opened,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
-        let what = CreateFile {
-            exclusive: opened.exclusive,
+        let what = |exclusive| CreateFile {
+            exclusive,
             lease: opened.write,
             ..CreateFile::file(mode)
         };
-        let made = self.client.create(&caller, &at, what).await;
+        // The kernel has authorized a new file, not the opening of one that another mount has just created.
+        let mut caller = self.creator(who, at.base, mode.bits);
+        let only_new = caller.is_authorized() && !opened.exclusive;
+        let mut made = self
+            .client
+            .create(&caller, &at, what(opened.exclusive || only_new))
+            .await;
+        let is = |made: &Result<Attr, Error>, number| {
+            made.as_ref().is_err_and(|error| error.errno() == number)
+        };
+        if only_new && is(&made, errno::EEXIST) {
+            caller = who.plain();
+            made = self.client.create(&caller, &at, what(false)).await;
+            if is(&made, errno::EACCES) {
+                // The kernel repeats the lookup and checks the existing file.
+                return Err(Errno::ESTALE);
+            }
+        }
         self.changed();
         let attr = made.map_err(|error| failed("create", &error))?;
         if attr.kind != Kind::File {

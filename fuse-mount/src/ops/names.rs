@@ -101,11 +101,22 @@ impl State {
         from: At,
         to: At,
         (no_replace, exchange): (bool, bool),
+        whiteout: bool,
     ) -> Result<(), Errno> {
-        let done = self
-            .client
-            .rename(&caller, &from, &to, no_replace, exchange)
-            .await;
+        let client = &self.client;
+        let done = match (whiteout, exchange) {
+            (true, true) => return Err(Errno::EINVAL),
+            (true, false) => {
+                client
+                    .rename_whiteout(&caller, &from, &to, no_replace)
+                    .await
+            }
+            (false, _) => {
+                client
+                    .rename(&caller, &from, &to, no_replace, exchange)
+                    .await
+            }
+        };
         self.changed();
         done.map(drop).map_err(|error| failed("rename", &error))
     }

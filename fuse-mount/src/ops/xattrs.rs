@@ -1,20 +1,19 @@
-//! Requests for extended attributes, access lists among them, and what a write takes from a file's rights.
+//! Requests for extended attributes, access lists among them.
 
+use super::set_id::CAPABILITY;
 use crate::acl;
+use crate::caller::{CAP_SYS_ADMIN, Requester};
 use crate::state::{State, failed_inode, inode_at};
-use boomfs_client::{Acl, Attr, Caller, Error, Ino, SetAttr, Xattr};
+use boomfs_client::{Acl, Caller, Ino, SetAttr, Xattr};
 use fuser::Errno;
 
-/// What a program may have that it could not have by itself; a write takes it away.
-const CAPABILITY: &[u8] = b"security.capability";
-/// Names that only root sees.
+/// Names that are listed only with `CAP_SYS_ADMIN`.
 const TRUSTED: &[u8] = b"trusted.";
 
-/// Set-id bits that go when somebody writes who is not privileged. The set-gid bit of a file that its group may not run
-/// means something else.
-fn without_set_id(mode: u32) -> u32 {
-    let runs = mode & 0o010 != 0;
-    mode & if runs { !0o6000 } else { !0o4000 }
+/// The kernel guards `trusted.` and `security.` names by capabilities alone. It also changes them on its own, under the
+/// ids of an unprivileged writer or overlayfs user.
+fn caller_for(who: &Requester, name: &[u8]) -> Caller {
+    who.caller(name.starts_with(TRUSTED) || name.starts_with(b"security."))
 }
 
 fn is_list(name: &[u8]) -> bool {
@@ -24,7 +23,7 @@ fn is_list(name: &[u8]) -> bool {
 impl State {
     /// The kernel asks for some before it lets a program write or look for a name. Most inodes have none, and what was last
     /// said of them tells.
-    async fn xattrs(&self, ino: Ino) -> Result<Vec<(Vec<u8>, Xattr)>, Errno> {
+    pub(super) async fn xattrs(&self, ino: Ino) -> Result<Vec<(Vec<u8>, Xattr)>, Errno> {
         if self.inodes.is_plain(ino, self.ttl) {
             return Ok(Vec::new());
         }
@@ -46,10 +45,10 @@ impl State {
     }
 
     /// Names, each with a zero byte behind it.
-    pub(crate) async fn listxattr(&self, caller: &Caller, ino: Ino) -> Result<Vec<u8>, Errno> {
+    pub(crate) async fn listxattr(&self, who: &Requester, ino: Ino) -> Result<Vec<u8>, Errno> {
         let mut names = Vec::new();
         for (name, _) in self.xattrs(ino).await? {
-            if caller.uid == 0 || !name.starts_with(TRUSTED) {
+            if !name.starts_with(TRUSTED) || who.has(CAP_SYS_ADMIN) {
                 names.extend(name);
                 names.push(0);
             }
@@ -60,18 +59,23 @@ impl State {
     /// `there`: whether it must be there already, or must not.
     pub(crate) async fn setxattr(
         &self,
-        caller: &Caller,
+        who: &Requester,
         ino: Ino,
         name: &[u8],
         value: &[u8],
         there: Option<bool>,
     ) -> Result<(), Errno> {
+        let caller = &caller_for(who, name);
         if !is_list(name) {
             let value = Xattr::Bytes(value.to_vec());
             return self.put_xattr(caller, ino, name, Some(value), there).await;
         }
-        match acl::decode(value).ok_or(Errno::EINVAL)? {
-            None => self.removexattr(caller, ino, name).await,
+        let list = acl::decode(value).ok_or(Errno::EINVAL)?;
+        if name == Xattr::ACCESS && list.is_some() {
+            self.prepare_acl(who, ino).await?;
+        }
+        match list {
+            None => self.removexattr(who, ino, name).await,
             Some(list) if name == Xattr::ACCESS && !list.masked => {
                 self.list_as_mode(caller, ino, list).await
             }
@@ -84,10 +88,15 @@ impl State {
 
     pub(crate) async fn removexattr(
         &self,
-        caller: &Caller,
+        who: &Requester,
         ino: Ino,
         name: &[u8],
     ) -> Result<(), Errno> {
+        let caller = &caller_for(who, name);
+        if name == CAPABILITY {
+            self.inodes
+                .replace_capability_remover(ino, Some(who.thread));
+        }
         if !is_list(name) {
             return self.put_xattr(caller, ino, name, None, Some(true)).await;
         }
@@ -99,7 +108,7 @@ impl State {
         Ok(())
     }
 
-    async fn put_xattr(
+    pub(super) async fn put_xattr(
         &self,
         caller: &Caller,
         ino: Ino,
@@ -131,7 +140,7 @@ impl State {
         Ok(())
     }
 
-    async fn set_mode(&self, caller: &Caller, ino: Ino, mode: u32) -> Result<(), Errno> {
+    pub(super) async fn set_mode(&self, caller: &Caller, ino: Ino, mode: u32) -> Result<(), Errno> {
         let change = SetAttr {
             mode: Some(mode),
             ..SetAttr::default()
@@ -140,52 +149,5 @@ impl State {
         self.changed();
         self.present(set.map_err(|error| failed_inode("setattr", &error))?, false);
         Ok(())
-    }
-
-    /// Somebody writes a file: what it would give to whoever runs it goes. `set_id`: its set-id bits, too, for he is not
-    /// privileged.
-    pub(crate) async fn written_by(&self, ino: Ino, set_id: bool) -> Result<(), Errno> {
-        if !self.inodes.may_be_privileged(ino) {
-            return Ok(());
-        }
-        let fail = |error: Error| failed_inode("write", &error);
-        let attr: Attr = self
-            .client
-            .getattr(&Caller::CHECKED, ino)
-            .await
-            .map_err(fail)?;
-        let mode = without_set_id(attr.mode);
-        if set_id && mode != attr.mode {
-            match self.set_mode(&Caller::CHECKED, ino, mode).await {
-                // The mount does not speak for the owner: the NameNode takes the bits when it gives a block to write.
-                Err(Errno::EPERM) => {}
-                set => set?,
-            }
-            self.notify.forget_attributes(ino);
-        }
-        let all = match attr.extended {
-            true => self.xattrs(ino).await?,
-            false => Vec::new(),
-        };
-        if all.iter().any(|(name, _)| name == CAPABILITY) {
-            self.put_xattr(&Caller::CHECKED, ino, CAPABILITY, None, None)
-                .await?;
-        }
-        if set_id || mode == attr.mode {
-            self.inodes.found_unprivileged(ino);
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_write_takes_set_id_bits_as_on_a_local_disk() {
-        assert_eq!(without_set_id(0o6755), 0o755);
-        assert_eq!(without_set_id(0o6745), 0o2745);
-        assert_eq!(without_set_id(0o1644), 0o1644);
     }
 }
