@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How long an unmount waits for requests that are still being served.
+/// How long an unmount waits without any file being flushed.
 const UNMOUNT_DEADLINE: Duration = Duration::from_secs(40);
 /// How long the end of a session waits for its own requests before it closes files under them.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(20);
@@ -171,11 +171,18 @@ impl Mount {
         if !self.state.has_ended() {
             tracing::warn!(path = %self.path.display(), "unmounted while in use; open files are closed");
         }
-        if tokio::time::timeout(UNMOUNT_DEADLINE, close_all(&self.state))
-            .await
-            .is_ok()
-        {
-            return Ok(());
+        let mut closing = std::pin::pin!(close_all(&self.state));
+        loop {
+            let before = self.state.flushed();
+            if tokio::time::timeout(UNMOUNT_DEADLINE, closing.as_mut())
+                .await
+                .is_ok()
+            {
+                return Ok(());
+            }
+            if self.state.flushed() == before {
+                break;
+            }
         }
         let left = self.state.running.count();
         Err(Error::Unfinished {
@@ -229,7 +236,7 @@ impl Drop for Mount {
 }
 
 /// Closes what is open, or waits until somebody else who is at it has done so.
-async fn close_all(state: &State) {
+async fn close_all(state: &Arc<State>) {
     let _closing = state.closing.lock().await;
     if tokio::time::timeout(DRAIN_DEADLINE, state.running.none_left())
         .await
@@ -240,10 +247,7 @@ async fn close_all(state: &State) {
             "requests are still running after the end of the mount"
         );
     }
-    for (handle, file) in state.files.drain() {
-        state.client.unlock_handle(file.ino, handle).await;
-        state.end_open(&file).await;
-    }
+    state.release_all().await;
     state.dirs.drain();
 }
 

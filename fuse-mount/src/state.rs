@@ -43,6 +43,7 @@ pub(crate) struct State {
     /// Held by who closes all that is open.
     pub closing: Mutex<()>,
     changes: AtomicU64,
+    flushed: AtomicU64,
     ended: AtomicBool,
 }
 
@@ -63,6 +64,7 @@ impl State {
             running: Arc::default(),
             closing: Mutex::default(),
             changes: AtomicU64::new(0),
+            flushed: AtomicU64::new(0),
             ended: AtomicBool::new(false),
         }
     }
@@ -75,6 +77,15 @@ impl State {
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Relaxed);
         self.requests.end();
+    }
+
+    /// How many writers have been closed successfully: the progress of an unmount.
+    pub(crate) fn flushed(&self) -> u64 {
+        self.flushed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_flushed(&self) {
+        self.flushed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts changes that this mount made to names and attributes: what was listed before one is old.

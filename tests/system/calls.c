@@ -117,6 +117,16 @@ static void map_after_close(void) {
     }
 }
 
+static void hold_written(void) {
+    CHECK(!chdir(first));
+    for (int i = 0; i < 300; i++) {
+        char name[16];
+        int length = sprintf(name, "%d", i);
+        CHECK(write(open_file(name), name, length) == length);
+    }
+    CHECK(puts("ready") >= 0 && !fflush(stdout) && pause());
+}
+
 static union { struct file_handle header; char bytes[sizeof(struct file_handle) + MAX_HANDLE_SZ]; } handle;
 
 static void save_handle(void) {
@@ -145,6 +155,7 @@ int main(int count, char **words) {
     SCENARIO(lock_waits);
     SCENARIO(blocked_call);
     SCENARIO(map_after_close);
+    SCENARIO(hold_written);
     SCENARIO(save_handle);
     SCENARIO(open_handle);
     return 2;

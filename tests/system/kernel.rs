@@ -224,3 +224,25 @@ fn file_handles_outlive_the_mount_and_stay_within_its_subtree() -> Result<()> {
     assert_eq!(open("guest", "full")?, "stale\n".repeat(4));
     up.stop()
 }
+
+/// S30.
+#[test]
+fn a_stop_flushes_more_open_files_than_it_closes_at_once() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    // In a process of its own: a child of the test would flush inherited descriptors when it starts.
+    let mut command = Command::new(lab.path("calls"));
+    build_calls(&lab)?;
+    let mut writer = Process::start("a writer", command.arg("hold_written").arg(&up.mount))?;
+    writer.ready(MINUTE)?;
+    up.stop()?;
+    writer.kill()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    for name in (0..300).map(|number| number.to_string()) {
+        assert_eq!(fs::read_to_string(up.mount.join(&name))?, name);
+    }
+    up.stop()
+}

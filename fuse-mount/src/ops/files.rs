@@ -24,6 +24,9 @@ use tokio::sync::OnceCell;
 /// So many bytes are copied sooner by who reads and writes them than by DataNodes that are told to.
 const FEW: u64 = 1 << 20;
 
+/// Files that an unmount closes concurrently.
+const CONCURRENT_CLOSES: usize = 128;
+
 /// The smallest page that a kernel has, bytes; larger ones are multiples of it.
 const PAGE: u64 = 4096;
 
@@ -548,6 +551,22 @@ impl State {
         }
     }
 
+    /// Releases all handles at the end of the mount.
+    pub(crate) async fn release_all(self: &Arc<State>) {
+        let mut closes = tokio::task::JoinSet::new();
+        for (handle, file) in self.files.drain() {
+            if closes.len() >= CONCURRENT_CLOSES {
+                closes.join_next().await;
+            }
+            let state = self.clone();
+            closes.spawn(async move {
+                state.client.unlock_handle(file.ino, handle).await;
+                state.end_open(&file).await;
+            });
+        }
+        while closes.join_next().await.is_some() {}
+    }
+
     /// Takes back the handle and the lookup of a new file whose reply the kernel did not get.
     pub(crate) async fn discard_created(&self, attr: &FileAttr, handle: u64) {
         self.release(handle).await;
@@ -559,7 +578,7 @@ impl State {
     pub(crate) async fn end_open(&self, file: &OpenFile) {
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {
-            let result = writer.close().await;
+            let result = writer.close().await.inspect(|()| self.count_flushed());
             if let Err(error) = &result {
                 failed("release", error);
                 if let Some(closing) = &closing {
