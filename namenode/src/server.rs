@@ -435,6 +435,19 @@ fn serve_here(
     tokio::task::spawn_local(serve(io, config, rulebook, stopped, ready, end));
 }
 
+/// Pause before a step that failed with a resource shortage is repeated.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Whether to boot again after an error: a running NameNode does not exit over a resource shortage. Pauses first.
+async fn retries_boot(io: &Io, error: &ServerError, stopped: &watch::Receiver<Stop>) -> bool {
+    if !matches!(error, ServerError::Store(e) if e.is_shortage()) || stopped.get() != Stop::Run {
+        return false;
+    }
+    tracing::warn!("{error}; retrying until the shortage ends");
+    io.sleep(SHORTAGE_PAUSE).await;
+    true
+}
+
 /// Boots and runs until told to stop; anew, when it has fetched a newer state than it had.
 async fn serve(
     io: Io,
@@ -463,6 +476,7 @@ async fn serve(
                     let _ = ready.send(Err(e));
                     return;
                 }
+                None if retries_boot(&io, &e, &stopped).await => continue,
                 None => break Err(e),
             },
         };
@@ -501,6 +515,7 @@ async fn serve(
         match result {
             Ok(engine::Exit::Anew) => {}
             Ok(engine::Exit::Stopped) => break Ok(()),
+            Err(e) if retries_boot(&io, &e, &stopped).await => {}
             Err(e) => break Err(e),
         }
     };

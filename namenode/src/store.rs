@@ -203,15 +203,25 @@ impl StoreError {
     }
 
     pub(crate) fn sync(file: &Path) -> impl FnOnce(io::Error) -> StoreError + '_ {
-        move |source| StoreError::Sync {
-            file: file.display().to_string(),
-            source,
+        move |source| {
+            if boomfs_io::is_shortage(&source) {
+                return StoreError::io("sync", file)(source);
+            }
+            StoreError::Sync {
+                file: file.display().to_string(),
+                source,
+            }
         }
     }
 
     /// The disk is full.
     pub fn is_full(&self) -> bool {
-        matches!(self, StoreError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
+        matches!(self, StoreError::Io { source, .. } if boomfs_io::is_full(source))
+    }
+
+    /// Descriptors, memory or disk space ran out. The stored data is intact, and the step can be repeated from its start.
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, StoreError::Io { source, .. } if boomfs_io::is_shortage(source))
     }
 }
 

@@ -370,7 +370,18 @@ async fn write(
         }
         // Each has got its end.
         let length = text.len() - count;
-        let written = append(&io, &path, &mut file, text).await;
+        let mut written = append(&io, &path, &mut file, &text).await;
+        // Later lines wait in the bounded queue meanwhile.
+        while let Err(why) = &written
+            && boomfs_io::is_shortage(why)
+        {
+            tracing::warn!(
+                "cannot write the audit log {}: {why}; retrying",
+                path.display()
+            );
+            io.sleep(super::SHORTAGE_PAUSE).await;
+            written = append(&io, &path, &mut file, &text).await;
+        }
         if let Err(why) = written {
             file = None;
             tracing::error!("the audit log at {} lacks lines: {why}", path.display());
@@ -383,7 +394,7 @@ async fn append(
     io: &Io,
     path: &Path,
     file: &mut Option<(File, u64)>,
-    text: String,
+    text: &str,
 ) -> io::Result<()> {
     if file.is_none() || !io.exists(path).await {
         let opened = io.open(path, Open::write_create()).await?;
@@ -391,7 +402,7 @@ async fn append(
         *file = Some((opened, end));
     }
     if let Some((file, end)) = file {
-        let bytes = text.into_bytes();
+        let bytes = text.as_bytes().to_vec();
         let length = bytes.len() as u64;
         file.write_at(*end, bytes).await?;
         *end += length;

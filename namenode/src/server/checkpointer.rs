@@ -310,7 +310,10 @@ async fn write(
     }
     // Nothing may stand in a checkpoint that the log could still lose.
     log.wait_durable(local.slot()).await?;
-    local.finish().await?;
+    if let Err(e) = local.finish().await {
+        state.abandon().await;
+        return Err(e.into());
+    }
     state.finish().await?;
     tracing::info!(
         "checkpoint of slot {slot}: {} rows, digest {:016x}",

@@ -591,7 +591,7 @@ impl Engine {
         self.store.log.close().await?;
         match checkpoint {
             // The log has it all: the next start only takes longer.
-            Err(ServerError::Store(e)) if e.is_full() => {
+            Err(ServerError::Store(e)) if e.is_shortage() => {
                 tracing::warn!("no checkpoint at the end: {e}");
                 Ok(())
             }

@@ -149,6 +149,14 @@ impl Writer {
     /// # Errors
     /// It cannot be written; those before it stand.
     pub async fn finish(mut self) -> Result<Digest, StoreError> {
+        let finished = self.publish().await;
+        if finished.is_err() {
+            self.abandon().await;
+        }
+        finished
+    }
+
+    async fn publish(&mut self) -> Result<Digest, StoreError> {
         self.begin().await?;
         let footer = Footer {
             slot: self.slot,
@@ -169,7 +177,7 @@ impl Writer {
             let dir = shared.layout.checkpoints(self.part);
             shared
                 .io
-                .sync_dir(&dir)
+                .retry_shortage("sync the checkpoint directory", || shared.io.sync_dir(&dir))
                 .await
                 .map_err(StoreError::sync(&dir))?;
         }

@@ -33,7 +33,7 @@ const MARK_SPACE: u64 = 80;
 /// When the log has been quiet for this long its end is marked.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// How long to wait before a write or an allocation that found the disk full is tried again.
+/// How long to wait before a step that failed with a resource shortage is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Is told, from the writer's thread, up to which entry the log is on disk.
@@ -100,6 +100,8 @@ struct State {
     /// Bytes free in the segment.
     free: u64,
     spare: Spare,
+    /// When the last attempt to make the spare began, monotonic ns.
+    spare_tried_ns: u64,
     closing: bool,
     /// Nothing more is to be written.
     killed: bool,
@@ -148,6 +150,7 @@ impl Inner {
                 return;
             }
             state.spare = Spare::Making;
+            state.spare_tried_ns = self.shared.io.mono_ns();
         }
         let inner = self.clone();
         self.others.spawn(async move {
@@ -160,7 +163,7 @@ impl Inner {
                         .metrics
                         .log_full
                         .fetch_add(1, Ordering::Relaxed);
-                    tracing::warn!("no space for the log's next segment: {e}");
+                    tracing::warn!("cannot prepare the log's next segment: {e}");
                     Spare::Full
                 }
             };
@@ -209,6 +212,7 @@ impl Log {
             applied: start.applied,
             free: start.len.saturating_sub(start.end + MARK_SPACE),
             spare: Spare::None,
+            spare_tried_ns: 0,
             closing: false,
             killed: false,
         };
@@ -403,11 +407,15 @@ impl Writer {
             match self.next().await {
                 Work::Kill => return Ok(()),
                 Work::Group(group) => self.write(group).await?,
-                Work::Mark => self.mark(false).await?,
+                Work::Mark => self.mark().await?,
                 Work::Spare => self.inner.make_spare(),
                 Work::Close => {
-                    self.mark(false).await?;
-                    return self.sync().await;
+                    self.mark().await?;
+                    // Every group is on disk already; only the mark is at stake.
+                    return match self.sync().await {
+                        Err(e) if e.is_shortage() => Ok(()),
+                        synced => synced,
+                    };
                 }
             }
         }
@@ -420,6 +428,13 @@ impl Writer {
                 let mut state = self.inner.lock();
                 if state.killed {
                     return Work::Kill;
+                }
+                // Also under load: otherwise commands would be refused long after the shortage has ended.
+                if matches!(state.spare, Spare::Full) && !state.closing {
+                    let since_ns = self.inner.shared.io.mono_ns() - state.spare_tried_ns;
+                    if Duration::from_nanos(since_ns) >= FULL_PAUSE {
+                        return Work::Spare;
+                    }
                 }
                 if let Some(group) = take_group(&mut state) {
                     return Work::Group(group);
@@ -452,12 +467,12 @@ impl Writer {
         let metrics = &shared.metrics;
         let last = group.first + group.entries.len() as u64 - 1;
         let started = shared.io.mono_ns();
-        let len = encode(&self.path, record::GROUP, &group)?.len() as u64;
+        let bytes = encode(&self.path, record::GROUP, &group)?;
+        let len = bytes.len() as u64;
         if self.end + len + MARK_SPACE > self.len {
-            self.roll(&group).await?;
+            self.roll(group.first, &bytes).await?;
         } else {
-            self.put(&group).await?;
-            self.sync().await?;
+            self.commit(&[&bytes]).await?;
         }
         self.last = last;
         self.applied = group.applied;
@@ -475,29 +490,36 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a group at the end. A full disk is waited out: nothing was acknowledged, and what
-    /// a failed write left is written over.
-    async fn put(&mut self, group: &Group) -> Result<(), StoreError> {
+    /// Repeats a step while it fails with a resource shortage, unless the log is closing.
+    async fn retry<F: Future<Output = Result<(), StoreError>>>(
+        &self,
+        step: impl Fn() -> F,
+    ) -> Result<(), StoreError> {
         loop {
-            let bytes = encode(&self.path, record::GROUP, group)?;
-            let len = bytes.len() as u64;
-            match self
-                .file
-                .write_at(self.end, bytes)
-                .await
-                .map_err(StoreError::io("write", &self.path))
-            {
-                Ok(()) => {
-                    self.end += len;
-                    return Ok(());
-                }
-                Err(e) if e.is_full() && !self.inner.lock().closing => {
+            match step().await {
+                Err(e) if e.is_shortage() && !self.inner.lock().closing => {
                     tracing::warn!("{e}; it will be tried again");
                     self.inner.shared.io.sleep(FULL_PAUSE).await;
                 }
-                Err(e) => return Err(e),
+                outcome => return outcome,
             }
         }
+    }
+
+    /// Appends records and syncs them. A retry repeats the write too, because a failed sync may have discarded it.
+    async fn commit(&mut self, records: &[&[u8]]) -> Result<(), StoreError> {
+        self.retry(|| async {
+            let mut at = self.end;
+            for record in records {
+                let written = self.file.write_at(at, record.to_vec()).await;
+                written.map_err(StoreError::io("write", &self.path))?;
+                at += record.len() as u64;
+            }
+            self.sync().await
+        })
+        .await?;
+        self.end += records.iter().map(|r| r.len() as u64).sum::<u64>();
+        Ok(())
     }
 
     async fn sync(&self) -> Result<(), StoreError> {
@@ -510,47 +532,46 @@ impl Writer {
     /// Goes on in the spare segment. It gets its name once its first group is on disk, so a
     /// segment that has a name is whole up to its tail; then the old one is sealed, so that
     /// the new one cannot go missing unnoticed; then the group may be acknowledged.
-    async fn roll(&mut self, group: &Group) -> Result<(), StoreError> {
+    async fn roll(&mut self, first: u64, group: &[u8]) -> Result<(), StoreError> {
         let file = self.take_spare().await?;
         let shared = self.inner.shared.clone();
         let spare = shared.layout.spare();
-        let path = shared.layout.segment(group.first);
+        let path = shared.layout.segment(first);
         let header = Segment {
             cluster: shared.cluster,
-            first: group.first,
+            first,
             rules: shared.options.rules,
         };
         let header = encode(&path, SEGMENT, &header)?;
-        let header_len = header.len() as u64;
-        file.write_at(0, header)
-            .await
-            .map_err(StoreError::io("write", &spare))?;
-        let old = Writer {
+        let mut old = Writer {
             inner: self.inner.clone(),
             file: std::mem::replace(&mut self.file, file),
             path: std::mem::replace(&mut self.path, path),
-            end: std::mem::replace(&mut self.end, header_len),
+            end: std::mem::replace(&mut self.end, 0),
             len: std::mem::replace(&mut self.len, shared.options.segment_bytes),
             last: self.last,
             applied: self.applied,
             marked: self.marked,
         };
-        self.put(group).await?;
-        self.sync().await?;
-        shared
-            .io
-            .rename(&spare, &self.path)
-            .await
-            .map_err(StoreError::io("rename", &spare))?;
+        self.commit(&[&header, group]).await?;
+        self.retry(|| async {
+            let renamed = shared.io.rename(&spare, &self.path).await;
+            renamed.map_err(StoreError::io("rename", &spare))
+        })
+        .await?;
         let dir = shared.layout.log();
-        shared
-            .io
-            .sync_dir(&dir)
-            .await
-            .map_err(StoreError::sync(&dir))?;
-        let mut old = old;
-        old.mark(true).await?;
-        old.sync().await?;
+        self.retry(|| async {
+            let synced = shared.io.sync_dir(&dir).await;
+            synced.map_err(StoreError::sync(&dir))
+        })
+        .await?;
+        let seal = Mark {
+            last: old.last,
+            // What a sealed segment says must not go beyond what is in it.
+            applied: old.applied,
+            sealed: true,
+        };
+        old.commit(&[&encode(&old.path, MARK, &seal)?]).await?;
         self.inner.make_spare();
         Ok(())
     }
@@ -586,21 +607,16 @@ impl Writer {
 
     /// Says behind the groups that they were synced. The mark itself needs no sync: it only
     /// helps to tell a rotten record from a torn one.
-    async fn mark(&mut self, sealed: bool) -> Result<(), StoreError> {
-        if !sealed && (self.marked || self.end + MARK_SPACE > self.len) {
+    async fn mark(&mut self) -> Result<(), StoreError> {
+        if self.marked || self.end + MARK_SPACE > self.len {
             self.marked = true;
             self.applied = self.inner.lock().applied;
             return Ok(());
         }
         let mark = Mark {
             last: self.last,
-            // What a sealed segment says must not go beyond what is in it.
-            applied: if sealed {
-                self.applied
-            } else {
-                self.inner.lock().applied
-            },
-            sealed,
+            applied: self.inner.lock().applied,
+            sealed: false,
         };
         let bytes = encode(&self.path, MARK, &mark)?;
         let len = bytes.len() as u64;
@@ -617,7 +633,7 @@ impl Writer {
                 self.inner.lock().free = self.len.saturating_sub(self.end + MARK_SPACE);
                 Ok(())
             }
-            Err(e) if e.is_full() => Ok(()),
+            Err(e) if e.is_shortage() => Ok(()),
             Err(e) => Err(e),
         }
     }

@@ -29,7 +29,7 @@ impl Layout {
         identity: &Identity,
     ) -> Result<(), StoreError> {
         let write = async |file: &Path, bytes: &[u8]| {
-            let written = io.write_atomic(file, bytes).await;
+            let written = io.replace_small(file, bytes).await;
             written.map_err(StoreError::io("write", file))
         };
         match self.format(io).await? {
