@@ -32,7 +32,8 @@ impl Downstream {
             // A client leaves out for a while who does not answer, and not who refuses.
             let errno = match e.kind() {
                 ErrorKind::TimedOut => ETIMEDOUT,
-                _ => EHOSTUNREACH,
+                _ if boomfs_io::is_full(&e) => EHOSTUNREACH,
+                _ => boomfs_io::shortage_errno(&e).unwrap_or(EHOSTUNREACH),
             };
             fail(
                 errno,

@@ -10,6 +10,7 @@ pub(crate) const EACCES: i32 = 13;
 pub(crate) const EBUSY: i32 = 16;
 pub(crate) const EEXIST: i32 = 17;
 pub(crate) const EINVAL: i32 = 22;
+pub(crate) const EMFILE: i32 = 24;
 pub(crate) const EFBIG: i32 = 27;
 pub(crate) const ENOSPC: i32 = 28;
 pub(crate) const EBADMSG: i32 = 74;
@@ -28,25 +29,8 @@ pub(crate) fn fail(errno: i32, message: impl Into<String>) -> Failure {
     }
 }
 
-/// The number that tells a client most about an error of the operating system.
-pub(crate) fn errno_of(error: &io::Error) -> i32 {
-    match error.kind() {
-        io::ErrorKind::StorageFull => ENOSPC,
-        io::ErrorKind::TimedOut => ETIMEDOUT,
-        _ => error.raw_os_error().unwrap_or(EIO),
-    }
-}
-
-/// The disk has no room.
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    errno_of(error) == ENOSPC
-}
-
-/// A failure of the disk: ENOSPC stays what it is, anything else is EIO.
+/// A failed file operation: a resource shortage keeps its error number, anything else is EIO.
 pub(crate) fn disk(what: &str, block: impl std::fmt::Display, error: &io::Error) -> Failure {
-    let errno = match errno_of(error) {
-        ENOSPC => ENOSPC,
-        _ => EIO,
-    };
+    let errno = boomfs_io::shortage_errno(error).unwrap_or(EIO);
     fail(errno, format!("block {block}: {what}: {error}"))
 }

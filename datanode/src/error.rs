@@ -84,6 +84,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the disk is out of blocks, inodes or quota.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if boomfs_io::is_full(source))
+    }
+
+    /// Whether descriptors, memory or disk space ran out.
+    pub(crate) fn is_shortage(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if boomfs_io::is_shortage(source))
+    }
+
     /// Wraps an error of the operating system.
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::Io {

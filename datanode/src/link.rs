@@ -59,6 +59,16 @@ enum Ended {
     Fatal(Error),
 }
 
+impl From<Error> for Ended {
+    fn from(e: Error) -> Ended {
+        if e.is_shortage() {
+            Ended::Lost(e.to_string())
+        } else {
+            Ended::Fatal(e)
+        }
+    }
+}
+
 impl From<FrameError> for Ended {
     fn from(e: FrameError) -> Ended {
         Ended::Lost(e.to_string())
@@ -146,11 +156,7 @@ impl Link {
         let ballot = io
             .timeout(HANDSHAKE, self.handshake(&mut reader, &mut writer))
             .await??;
-        self.context
-            .store
-            .obeys(ballot)
-            .await
-            .map_err(Ended::Fatal)?;
+        self.context.store.obeys(ballot).await?;
         *welcomed = true;
         self.context.welcomed.set(true);
         tracing::info!("NameNode at {}: welcomed", self.namenode);
@@ -227,7 +233,7 @@ impl Link {
                     Ok(()) => Ok(ballot),
                     // The right one may come back: nothing here is touched until then.
                     Err(other @ Error::OtherCluster { .. }) => Err(Ended::Lost(other.to_string())),
-                    Err(failed) => Err(Ended::Fatal(failed)),
+                    Err(failed) => Err(failed.into()),
                 }
             }
             Some((FromNameNode::Refused { failure }, _)) => {
@@ -394,7 +400,13 @@ struct Orders {
 impl Orders {
     async fn obey_all(self, mut received: mpsc::Receiver<(u64, Word)>) {
         while let Some((ballot, word)) = received.recv().await {
-            match self.context.store.obeys(ballot).await {
+            let mut obeys = self.context.store.obeys(ballot).await;
+            // A new leader announces itself only once on a connection.
+            while obeys.as_ref().is_err_and(Error::is_shortage) && !received.is_closed() {
+                self.context.io.sleep(HEARTBEAT).await;
+                obeys = self.context.store.obeys(ballot).await;
+            }
+            match obeys {
                 Ok(true) => match word {
                     Word::Order(order) => self.obey(order).await,
                     Word::Leads => {

@@ -96,6 +96,7 @@ impl DataNode {
             reserve: config.reserve.unwrap_or(16 << 20),
         };
         let store = Store::open(&io, options, &metrics, &reporter, failure).await?;
+        store.recheck().await;
         let listener = io.listen(&config.listen).await.map_err(Error::Listen)?;
         let addr = config
             .advertise
@@ -127,6 +128,11 @@ impl DataNode {
             context.clone(),
             stop.subscribe(),
             async |context: &Context| context.store.shared().room.tidy().await,
+        ));
+        tasks.spawn(every_second(
+            context.clone(),
+            stop.subscribe(),
+            async |context: &Context| context.store.recheck().await,
         ));
         let (scrubbed, stopped) = (context.clone(), stop.subscribe());
         tasks

@@ -5,14 +5,14 @@ mod new_blocks;
 mod pipeline;
 
 use crate::context::Context;
-use crate::errno::{EACCES, EINVAL, ETIMEDOUT, Res, fail};
+use crate::errno::{EACCES, EINVAL, EMFILE, ETIMEDOUT, Res, fail};
 use crate::grants::Visit;
 use crate::metrics::count;
 use crate::store::detached;
 use boomfs_io::{Listener, Met, Place, ReadHalf, Shares, Strangers, Stream, WriteHalf, watch};
 use boomfs_wire::frame::{FrameError, encode_message, write_message};
 use boomfs_wire::{
-    BlockId, ClusterId, FromDataNode, Generation, MAX_READ, MAX_SYNCED, ReplicaInfo, Seek,
+    BlockId, ClusterId, Failure, FromDataNode, Generation, MAX_READ, MAX_SYNCED, ReplicaInfo, Seek,
     ToDataNode,
 };
 use bytes::Bytes;
@@ -73,7 +73,8 @@ pub(crate) async fn serve(
                 Ok(stream) if context.lets_in(stream.met()) => stream,
                 Ok(stream) if *stream.met() != Met::Stranger => {
                     count(&context.metrics.connections_refused);
-                    let _ = stranger.during(turn_away(&context, stream)).await;
+                    let failure = not_admitted(stream.met());
+                    let _ = stranger.during(turn_away(&context, stream, failure)).await;
                     return;
                 }
                 other => {
@@ -87,6 +88,8 @@ pub(crate) async fn serve(
             let share = badge.map(|badge| known.take(badge.number));
             if matches!(share, Some(None)) {
                 count(&context.metrics.connections_refused);
+                let failure = too_many("this certificate", OF_ONE);
+                let _ = stranger.during(turn_away(&context, stream, failure)).await;
                 return;
             }
             let mut connection = Connection::new(context, stream, &rooms);
@@ -103,15 +106,28 @@ pub(crate) async fn serve(
     }
 }
 
-/// Says to somebody why he is not let in.
-async fn turn_away(context: &Context, stream: Stream) {
-    let why = match stream.met() {
+fn too_many(whose: &str, limit: usize) -> Failure {
+    fail(
+        EMFILE,
+        format!(
+            "the DataNode has reached its limit of {limit} connections for {whose}; try again later"
+        ),
+    )
+}
+
+fn not_admitted(met: &Met) -> Failure {
+    let why = match met {
         Met::Known(_) => "this certificate was revoked",
         _ => {
             "this DataNode sends nothing in clear: start it with --clear-data, or the mount without"
         }
     };
-    let answer = encode_message(&FromDataNode::Failed(fail(EACCES, why)), 0);
+    fail(EACCES, why)
+}
+
+/// Tells a peer why it is refused, and closes the connection.
+async fn turn_away(context: &Context, stream: Stream, failure: Failure) {
+    let answer = encode_message(&FromDataNode::Failed(failure), 0);
     // Whoever does not listen has heard enough.
     let said = async { stream.say_last(&answer.unwrap_or_default()).await };
     let _ = context.io.timeout(GREETING, said).await;
@@ -153,12 +169,20 @@ impl Connection {
                 return Ok(());
             }
         }
-        drop(stranger);
         let Ok(_place) = places.try_acquire_owned() else {
             count(&self.context.metrics.connections_refused);
             tracing::warn!("connection refused: there are {MAX_CONNECTIONS}, which is the limit");
-            return Ok(());
+            let refusal = async {
+                // Closing with the request unread would discard the answer.
+                if first.is_none() {
+                    self.next().await?;
+                }
+                let answer = FromDataNode::Failed(too_many("all peers", MAX_CONNECTIONS));
+                write_message(&mut self.writer, &answer, &[]).await
+            };
+            return stranger.during(refusal).await?;
         };
+        drop(stranger);
         if let Some((message, body)) = first {
             self.answer(message, body).await?;
         }
@@ -298,6 +322,7 @@ impl Connection {
 
     async fn scrub(&self, cluster: ClusterId) -> Res<FromDataNode> {
         self.context.check_cluster(cluster).await?;
+        self.context.store.recheck_soon();
         if self.context.scrubber.start_now() {
             return Ok(FromDataNode::Scrubs);
         }
@@ -396,7 +421,7 @@ impl Connection {
     }
 }
 
-fn no_pipeline() -> boomfs_wire::Failure {
+fn no_pipeline() -> Failure {
     fail(EINVAL, "no pipeline is open on this connection")
 }
 

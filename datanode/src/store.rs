@@ -9,10 +9,12 @@ mod identity;
 mod journal;
 mod layout;
 mod new_blocks;
+mod recheck;
 mod recover;
 mod replica;
 mod room;
 mod shared;
+mod sparse;
 #[cfg(test)]
 mod tests;
 
@@ -35,7 +37,7 @@ use shared::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -272,16 +274,22 @@ impl Store {
             self.shared.room.give(CHUNK64);
         }
         let (replica, record) = made.map_err(failed)?;
-        self.shared.append(record).await?;
+        if let Err(failure) = self.shared.append(record).await {
+            self.discard(&replica, &self.shared.names.replica(block))
+                .await;
+            return Err(failure);
+        }
         Ok(replica)
     }
 
     async fn make_file(&self, block: BlockId, header: &Header) -> io::Result<(Replica, Record)> {
-        self.folder_of(block).await?;
-        let Some(replica) = Replica::new(&self.shared, Place::Home, *header, 0, true) else {
-            return Err(io::ErrorKind::InvalidInput.into());
-        };
-        replica.make_file().await?;
+        let replica = Replica::in_journal(&self.shared, *header, 0, 0, &[]);
+        let replica = replica.ok_or(io::ErrorKind::InvalidInput)?;
+        // Without an inode it starts in the journal, which is enough for a small block.
+        if self.shared.room.has_inode().await {
+            self.folder_of(block).await?;
+            replica.make_file().await?;
+        }
         let record = Record {
             block,
             generation: header.generation,
@@ -313,8 +321,7 @@ impl Store {
             return Ok(());
         };
         let aside = self.shared.aside(block, record.generation);
-        let lsn = self.shared.append(record).await?;
-        self.shared.sync_journal(block, lsn).await?;
+        self.shared.commit(&record).await?;
         lock(&self.index).remove(&block);
         self.shared.room.give(replica.footprint());
         let quarantine = self.shared.names.quarantine();
@@ -375,10 +382,9 @@ impl Store {
             if replica.generation() > *most {
                 continue;
             }
-            let bytes = replica.footprint();
             if let Some(record) = replica.retire().await {
                 lock(&self.index).remove(block);
-                retired.push((record, bytes));
+                retired.push((record, replica.footprint()));
             }
         }
         if retired.is_empty() {
@@ -436,6 +442,7 @@ impl Store {
         };
         let replica = made
             .await
+            .inspect_err(|_| self.shared.room.give(CHUNK64))
             .map_err(|e| disk("cannot make a copy", block, &e))?;
         let token = replica.adopt(generation, None, block_size).await?;
         Ok(Writer {
@@ -449,13 +456,18 @@ impl Store {
         if let Some(path) = copy.copy_path()
             && copy.retire().await.is_some()
         {
-            self.shared.room.give(copy.footprint());
-            if let Err(e) = self.shared.io.remove_file(&path).await {
-                tracing::warn!(
-                    "block {}: cannot remove an unfinished copy: {e}",
-                    copy.block
-                );
-            }
+            self.discard(copy, &path).await;
+        }
+    }
+
+    /// Removes the file of a replica that never came into service, and releases its space.
+    async fn discard(&self, replica: &Replica, path: &Path) {
+        self.shared.room.give(replica.footprint());
+        let remove = || self.shared.io.remove_file(path);
+        if let Err(e) = self.shared.persist("remove a replica", remove).await
+            && e.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("{}: cannot remove it: {e}", path.display());
         }
     }
 
@@ -467,6 +479,8 @@ impl Store {
         };
         let (block, header) = (copy.block, copy.finish().await?);
         let _turn = self.turn(block).await;
+        let failed = |e: io::Error| disk("cannot put a copy in its place", block, &e);
+        let folder = self.folder_of(block).await.map_err(failed)?;
         if let Ok(there) = self.get(block) {
             if there.bad().is_some() {
                 self.put_away(&there).await?;
@@ -475,22 +489,19 @@ impl Store {
                 return Ok(there);
             } else if let Some(record) = there.retire().await {
                 lock(&self.index).remove(&block);
-                let lsn = self.shared.append(record.clone()).await?;
-                self.shared.sync_journal(block, lsn).await?;
+                self.shared.commit(&record).await?;
                 self.trash(&record, there.footprint()).await;
             }
         }
-        let placed = async {
-            let folder = self.folder_of(block).await?;
-            self.shared
-                .io
-                .rename(&from, &self.shared.names.replica(block))
-                .await?;
-            self.shared.io.sync_dir(&folder).await
-        };
-        placed
-            .await
-            .map_err(|e| disk("cannot put a copy in its place", block, &e))?;
+        let io = &self.shared.io;
+        if let Err(e) = io.rename(&from, &self.shared.names.replica(block)).await {
+            self.shared.reporter.gone(block);
+            return Err(failed(e));
+        }
+        let synced = self
+            .shared
+            .persist("sync a directory", || io.sync_dir(&folder));
+        synced.await.map_err(failed)?;
         // Older records may say that the block was deleted: this one says that it is back. It comes last: a power cut
         // may give the replica of before its place again, which must not pass for the copy.
         let record = Record {
@@ -501,11 +512,12 @@ impl Store {
             applied: true,
             ..Record::default()
         };
-        let lsn = self.shared.append(record).await?;
-        self.shared.sync_journal(block, lsn).await?;
+        self.shared.commit(&record).await?;
         let replica = Replica::new(&self.shared, Place::Home, header, header.synced, false);
         let replica = Arc::new(
-            replica.ok_or_else(|| fail(EINVAL, format!("block {block}: bad block size")))?,
+            replica
+                .ok_or_else(|| fail(EINVAL, format!("block {block}: bad block size")))?
+                .with_holes(copy.holes()),
         );
         lock(&self.index).insert(block, replica.clone());
         copy.moved();
@@ -526,5 +538,6 @@ fn new_header(block: BlockId, generation: Generation, block_size: u64) -> Res<He
         block_size,
         synced: 0,
         bad: false,
+        lost_writes: false,
     })
 }

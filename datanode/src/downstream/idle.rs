@@ -8,8 +8,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Connections kept in all.
-const MOST: usize = 64;
+/// Connections kept in all, at most, and how many descriptors the process must be allowed for each.
+const MOST: u64 = 64;
+const DESCRIPTORS_EACH: u64 = 64;
 /// For how long; less than the other side bears with one that says nothing.
 const KEPT: Duration = Duration::from_secs(20);
 
@@ -35,7 +36,8 @@ impl Idle {
     pub fn keep(&self, io: &Io, downstream: Downstream) {
         let mut waiting = self.lock();
         drop_old(io, &mut waiting);
-        if waiting.len() >= MOST {
+        let share = io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH;
+        while waiting.len() as u64 >= share.clamp(1, MOST) {
             waiting.pop_front();
         }
         waiting.push_back((io.mono_ns(), downstream));

@@ -1,7 +1,7 @@
 //! What the store does by itself: brings writes to the disk within seconds, cuts the journal.
 
 use super::Store;
-use crate::errno::{EIO, ESTALE, Res, fail};
+use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
 use crate::store::replica::Replica;
 use crate::store::shared::lock;
 use boomfs_wire::{BlockId, Failure, ReplicaInfo};
@@ -37,6 +37,8 @@ pub(crate) struct Old {
 pub(crate) struct Pending {
     /// What is to be removed.
     old: Option<Old>,
+    /// The last attempt did not finish.
+    unfinished: bool,
     /// When the last cut ended, monotonic ns.
     cut_at: u64,
     /// Bytes of the newest file when last looked at, and since when it has had so many,
@@ -60,7 +62,10 @@ impl Pending {
         }
         let quiet = now.saturating_sub(self.grown.1) > ns(QUIET);
         let old = now.saturating_sub(self.cut_at) > ns(MAX_JOURNAL_AGE);
-        self.old.is_some() || bytes > MAX_JOURNAL || (bytes > 0 && (quiet || old))
+        self.unfinished
+            || self.old.is_some()
+            || bytes > MAX_JOURNAL
+            || (bytes > 0 && (quiet || old))
     }
 }
 
@@ -82,8 +87,14 @@ impl Store {
             let store = self.clone();
             tokio::spawn(async move { store.checkpoint_or_warn().await });
         }
-        let before = now.saturating_sub(ns(MAX_IDLE));
-        if self.shared.handles.load(Ordering::Relaxed) > 0 {
+        let handles = self.shared.handles.load(Ordering::Relaxed);
+        // The descriptor limit can be lowered while the process runs.
+        let before = if handles > self.shared.max_handles() {
+            u64::MAX
+        } else {
+            now.saturating_sub(ns(MAX_IDLE))
+        };
+        if handles > 0 {
             lock(&self.index)
                 .values()
                 .for_each(|r| r.close_idle(before));
@@ -94,6 +105,7 @@ impl Store {
     pub async fn flush_since(&self, before: u64) {
         let blocks: Vec<BlockId> = lock(&self.shared.dirty).iter().copied().collect();
         let mut running = JoinSet::new();
+        let mut failure = None;
         for block in blocks {
             let replica = self.get(block).ok();
             match replica.as_ref().map(|r| r.dirty_since()) {
@@ -109,13 +121,21 @@ impl Store {
                 }
             }
             if let Some(replica) = replica {
-                if running.len() >= PARALLEL {
-                    running.join_next().await;
+                if running.len() >= PARALLEL
+                    && let Some(Ok(Err(e))) = running.join_next().await
+                {
+                    failure = Some(e);
                 }
                 running.spawn(bring(replica));
             }
         }
-        while running.join_next().await.is_some() {}
+        while let Some(done) = running.join_next().await {
+            failure = failure.or(done.ok().and_then(Result::err));
+        }
+        // One line a round: a shortage fails thousands of replicas at a time.
+        if let Some(e) = failure {
+            tracing::warn!("cannot bring a replica to the disk: {e}");
+        }
     }
 
     /// Brings to the disk those replicas that have at least this generation and length. Answers which have not, or
@@ -145,7 +165,10 @@ impl Store {
     }
 
     async fn checkpoint_or_warn(&self) {
-        if let Err(e) = self.checkpoint().await {
+        let outcome = self.checkpoint().await;
+        let full = outcome.as_ref().is_err_and(|e| e.errno == ENOSPC);
+        self.shared.room.set_stalled(full);
+        if let Err(e) = outcome {
             tracing::warn!(
                 "{}: the journal could not be cut: {e}",
                 self.shared.names.root().display()
@@ -156,6 +179,7 @@ impl Store {
     /// Cuts the journal: what it says is brought in place and synced there, then it is removed.
     pub async fn checkpoint(&self) -> Res<()> {
         let mut pending = self.flushing.lock().await;
+        pending.unfinished = true;
         if pending.old.is_none() {
             let rotated = self.shared.journal.rotate().await;
             let rotated = rotated.map_err(|e| self.shared.journal_failed(BlockId(0), &e))?;
@@ -169,7 +193,7 @@ impl Store {
         };
         // A new block is in the journal before it is in the index: those of these journals get there first.
         self.wait_for_turns().await;
-        let brought = self.bring_in_place(&old.blocks).await?;
+        let (brought, outcome) = self.bring_in_place(&old.blocks).await?;
         // What was being deleted was left out: its file has left, which is on disk with its folder before the journals go.
         self.wait_for_turns().await;
         let folders: BTreeSet<_> = old
@@ -186,16 +210,14 @@ impl Store {
             }
         }
         brought.iter().for_each(|replica| replica.named());
+        outcome?;
+        // In order and without exception: a journal that outlived its successors would be replayed over newer data.
         for number in &old.numbers {
-            if let Err(e) = self.shared.journal.remove(*number).await {
-                // It stays as a further journal of which everything is in place: harmless.
-                tracing::warn!(
-                    "{}: cannot remove: {e}",
-                    self.shared.names.journal(*number).display()
-                );
-            }
+            let removed = self.shared.journal.remove(*number).await;
+            removed.map_err(|e| crate::errno::disk("cannot remove an old journal", 0, &e))?;
         }
         pending.old = None;
+        pending.unfinished = false;
         pending.cut_at = self.shared.io.mono_ns();
         Ok(())
     }
@@ -207,8 +229,11 @@ impl Store {
         }
     }
 
-    /// Answers the replicas that were written to. Their names may not be on disk yet.
-    async fn bring_in_place(&self, blocks: &BTreeSet<BlockId>) -> Res<Vec<Arc<Replica>>> {
+    /// Answers the replicas that were written to, whose names may not be on disk yet, and why others were not.
+    async fn bring_in_place(
+        &self,
+        blocks: &BTreeSet<BlockId>,
+    ) -> Res<(Vec<Arc<Replica>>, Res<()>)> {
         let mut replicas: Vec<Arc<Replica>> = Vec::new();
         let mut last = 0;
         for block in blocks {
@@ -216,29 +241,28 @@ impl Store {
                 && let Some(lsn) = replica.checkpoint_record().await?
             {
                 replicas.push(replica);
-                last = lsn;
+                last = last.max(lsn);
             }
         }
         self.shared.sync_journal(BlockId(0), last).await?;
         let mut running = JoinSet::new();
-        let mut result = Ok(());
-        for replica in &replicas {
-            if running.len() >= PARALLEL
-                && let Some(Ok(Err(e))) = running.join_next().await
+        let (mut brought, mut outcome) = (Vec::new(), Ok(()));
+        let mut waiting = replicas.into_iter();
+        loop {
+            // After a failure the rest waits for the next attempt.
+            while outcome.is_ok()
+                && running.len() < PARALLEL
+                && let Some(replica) = waiting.next()
             {
-                result = Err(e);
+                running.spawn(async move { replica.checkpoint().await.map(|()| replica) });
             }
-            let replica = replica.clone();
-            running.spawn(async move { replica.checkpoint().await });
-        }
-        while let Some(done) = running.join_next().await {
-            match done {
-                Ok(Ok(())) => {}
-                Ok(Err(e)) => result = Err(e),
-                Err(e) => result = Err(fail(EIO, e.to_string())),
+            match running.join_next().await {
+                None => return Ok((brought, outcome)),
+                Some(Ok(Ok(replica))) => brought.push(replica),
+                Some(Ok(Err(e))) => outcome = Err(e),
+                Some(Err(e)) => outcome = Err(fail(EIO, e.to_string())),
             }
         }
-        result.map(|()| replicas)
     }
 
     /// Brings everything to the disk and cuts the journal; for a clean end.
@@ -267,13 +291,12 @@ async fn sync_one(replica: Res<Arc<Replica>>, wanted: ReplicaInfo) -> Res<()> {
 }
 
 /// Brings one replica to the disk.
-async fn bring(replica: Arc<Replica>) {
+async fn bring(replica: Arc<Replica>) -> Res<()> {
     let done = async {
         replica.sync().await?;
         replica.settle().await
     };
-    if let Err(e) = done.await {
-        tracing::warn!("cannot bring a replica to the disk: {e}");
-    }
+    let outcome = done.await;
     replica.settled();
+    outcome
 }

@@ -83,7 +83,7 @@ pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Err
 pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<(), Error> {
     let path = names.identity();
     let bytes = encode_record(IDENTITY_KIND, VERSION, identity).map_err(|e| corrupt(&path, &e))?;
-    let written = io.write_atomic(&path, &bytes).await;
+    let written = io.replace_small(&path, &bytes).await;
     written.map_err(Error::io("cannot write the identity", &path))
 }
 
@@ -102,6 +102,6 @@ pub(crate) async fn load_ballot(io: &Io, names: &Names) -> Result<u64, Error> {
 pub(crate) async fn save_ballot(io: &Io, names: &Names, ballot: u64) -> Result<(), Error> {
     let path = names.ballot();
     let bytes = encode_record(BALLOT_KIND, VERSION, &ballot).map_err(|e| corrupt(&path, &e))?;
-    let written = io.write_atomic(&path, &bytes).await;
+    let written = io.replace_small(&path, &bytes).await;
     written.map_err(Error::io("cannot write the ballot", &path))
 }

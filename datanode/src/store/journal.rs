@@ -11,10 +11,12 @@ pub(crate) use record::{Contents, Image, JOURNAL_VERSION, ParsedJournal, Record,
 use super::layout::Names;
 use crate::error::Error;
 use crate::metrics::{Metrics, add, count};
-use boomfs_io::{File, Io, Open};
+use boomfs_io::{File, Io, Open, is_full, is_shortage};
 use boomfs_wire::BlockId;
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Mutex;
@@ -23,7 +25,7 @@ use tokio::sync::Mutex;
 /// record is half-written.
 pub(crate) const STEP: u64 = 1 << 20;
 /// Space that is left to records of deletions: these give room back, also on a disk that has none. As many fit as one
-/// order brings.
+/// order brings. Half of it is also open to records without data, which checkpoints and recovery need.
 const SPARE: u64 = 512 << 10;
 /// Record numbers left out at each start.
 const SKIPPED: u64 = 1 << 20;
@@ -44,6 +46,8 @@ struct Writer {
     filled: u64,
     /// Where the last sync began.
     synced: u64,
+    /// The records written since then, for a sync that fails and discards them.
+    unsynced: Vec<u8>,
     next_lsn: u64,
     /// The last record that was written.
     last: u64,
@@ -60,33 +64,80 @@ pub(crate) struct Journal {
     syncing: Mutex<()>,
     durable: AtomicU64,
     bytes: AtomicU64,
+    /// Records from this number on are in the newest file.
+    first: AtomicU64,
     failed: OnceLock<String>,
 }
 
-/// Makes a file, and answers up to where it has space.
+/// Makes a file with [`SPARE`] bytes allocated.
 async fn create(
     io: &Io,
     names: &Names,
     number: u64,
     first_lsn: u64,
     last: u64,
-) -> io::Result<(File, u64)> {
+) -> io::Result<File> {
     let path = names.journal(number);
     let file = io.open(&path, Open::create_new()).await?;
     let made = async {
         file.write_at(0, record::file_header(number, first_lsn, last))
             .await?;
         file.sync_data().await?;
+        file.allocate(0, SPARE).await?;
         io.sync_dir(names.root()).await
     };
     if let Err(e) = made.await {
         // Without its header synced it would be taken for an empty one; the name is free again.
-        let _ = io.remove_file(&path).await;
+        let remove = || io.remove_file(&path);
+        let _ = io.retry_shortage("remove a new journal", remove).await;
         return Err(e);
     }
-    // On a full disk the first record asks again.
-    let spare = file.allocate(0, SPARE).await;
-    Ok((file, spare.map_or(record::FILE_HEADER as u64, |()| SPARE)))
+    Ok(file)
+}
+
+/// The newest journal file as a start finds it.
+pub(crate) struct Tail {
+    pub number: u64,
+    /// The whole file.
+    pub bytes: Bytes,
+    /// The last records, which no later record proves to be on disk.
+    pub unproven: Range<usize>,
+}
+
+impl Tail {
+    /// Writes the unproven records again and syncs them: after a failed sync they may be in the page cache only.
+    pub async fn secure(&self, io: &Io, names: &Names) -> io::Result<File> {
+        let file = io
+            .open(&names.journal(self.number), Open::write_create())
+            .await?;
+        let records = self.bytes.slice(self.unproven.clone()).to_vec();
+        file.write_at(self.unproven.start as u64, records).await?;
+        file.sync_data().await?;
+        Ok(file)
+    }
+}
+
+impl Writer {
+    fn new(file: File, number: u64, next_lsn: u64) -> Writer {
+        Writer {
+            file,
+            number,
+            offset: record::FILE_HEADER as u64,
+            allocated: SPARE,
+            filled: 0,
+            synced: 0,
+            unsynced: Vec::new(),
+            next_lsn,
+            last: next_lsn.saturating_sub(1),
+            touched: BTreeSet::new(),
+        }
+    }
+
+    /// Writes records that end at `end` again, with all that were appended since.
+    async fn rewrite(&self, end: u64, records: &[u8]) -> io::Result<()> {
+        let all = [records, &self.unsynced].concat();
+        self.file.write_at(end - records.len() as u64, all).await
+    }
 }
 
 impl Journal {
@@ -100,30 +151,60 @@ impl Journal {
     ) -> Result<Journal, Error> {
         // Numbers that a torn tail may have used are not used again.
         let first_lsn = next_lsn.saturating_add(SKIPPED);
-        let made = create(io, names, number, first_lsn, next_lsn.saturating_sub(1))
+        let file = create(io, names, number, first_lsn, next_lsn.saturating_sub(1))
             .await
             .map_err(Error::io("cannot make the journal", &names.journal(number)))?;
-        let (file, allocated) = made;
-        Ok(Journal {
+        Ok(Journal::new(
+            io,
+            names,
+            metrics,
+            Writer::new(file, number, first_lsn),
+        ))
+    }
+
+    /// Continues the newest file, for a disk that has no room for another. `touched` covers the blocks of its records.
+    pub async fn resume(
+        io: &Io,
+        names: &Names,
+        metrics: &Arc<Metrics>,
+        tail: &Tail,
+        next_lsn: u64,
+        touched: BTreeSet<BlockId>,
+    ) -> io::Result<Journal> {
+        let file = tail.secure(io, names).await?;
+        let offset = tail.unproven.end as u64;
+        // Record numbers continue without a gap, so nothing of a torn write may remain.
+        let rest = tail.bytes.slice(tail.unproven.end..);
+        if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
+            file.write_at(offset, vec![0; last + 1]).await?;
+            file.sync_data().await?;
+        }
+        let writer = Writer {
+            offset,
+            allocated: tail.bytes.len() as u64,
+            touched,
+            ..Writer::new(file, tail.number, next_lsn)
+        };
+        Ok(Journal::new(io, names, metrics, writer))
+    }
+
+    fn new(io: &Io, names: &Names, metrics: &Arc<Metrics>, writer: Writer) -> Journal {
+        Journal {
             io: io.clone(),
             names: names.clone(),
             metrics: metrics.clone(),
-            writer: Mutex::new(Writer {
-                file,
-                number,
-                offset: record::FILE_HEADER as u64,
-                allocated,
-                filled: 0,
-                synced: 0,
-                next_lsn: first_lsn,
-                last: first_lsn.saturating_sub(1),
-                touched: BTreeSet::new(),
-            }),
             syncing: Mutex::new(()),
-            durable: AtomicU64::new(first_lsn.saturating_sub(1)),
-            bytes: AtomicU64::new(0),
+            durable: AtomicU64::new(writer.last),
+            bytes: AtomicU64::new(writer.offset - record::FILE_HEADER as u64),
+            first: AtomicU64::new(writer.next_lsn),
             failed: OnceLock::new(),
-        })
+            writer: Mutex::new(writer),
+        }
+    }
+
+    /// Whether this process wrote a record to the newest file.
+    pub fn is_in_newest(&self, lsn: u64) -> bool {
+        lsn >= self.first.load(Ordering::Relaxed)
     }
 
     /// Why nothing can be written any more, if so.
@@ -159,7 +240,7 @@ impl Journal {
     }
 
     /// Writes records, in this order, and answers the number of the last. They are not on disk
-    /// before [`Journal::sync`]. An error leaves nothing behind; with ENOSPC the journal goes on.
+    /// before [`Journal::sync`]. An error leaves nothing behind; after a shortage the journal goes on.
     pub async fn append(&self, records: &[Record]) -> io::Result<u64> {
         let mut w = self.writer.lock().await;
         self.check()?;
@@ -171,8 +252,12 @@ impl Journal {
             lsn += 1;
         }
         let end = w.offset + bytes.len() as u64;
-        let only_deletes = records.iter().all(|r| r.deleted);
-        let wanted = end + if only_deletes { 0 } else { SPARE };
+        let headroom = |r: &Record| match r.images.is_empty() {
+            true if r.deleted || r.applied => 0,
+            true => SPARE / 2,
+            false => SPARE,
+        };
+        let wanted = end + records.iter().map(headroom).max().unwrap_or(0);
         if wanted > w.allocated {
             let step = self
                 .allocate(&w.file, w.allocated, wanted - w.allocated)
@@ -182,13 +267,16 @@ impl Journal {
         // Numbers are used once even when the write fails: what it left cannot be mistaken.
         w.next_lsn = lsn;
         let len = bytes.len() as u64;
+        let kept = w.unsynced.len();
+        w.unsynced.extend_from_slice(&bytes);
         if end > w.filled && end - w.synced <= CLOSE {
             w.filled = w.allocated.min(end + AHEAD);
             let zeros = usize::try_from(w.filled - end).unwrap_or(0);
             bytes.resize(bytes.len() + zeros, 0);
         }
         if let Err(e) = w.file.write_at(w.offset, bytes).await {
-            if e.kind() == io::ErrorKind::StorageFull {
+            w.unsynced.truncate(kept);
+            if is_shortage(&e) {
                 return Err(e);
             }
             return Err(self.fail("a write to the journal failed", e));
@@ -205,7 +293,7 @@ impl Journal {
     async fn allocate(&self, file: &File, at: u64, needed: u64) -> io::Result<u64> {
         let step = needed.next_multiple_of(STEP);
         match file.allocate(at, step).await {
-            Err(e) if e.kind() == io::ErrorKind::StorageFull => {
+            Err(e) if is_full(&e) => {
                 let least = needed.next_multiple_of(PAGE);
                 file.allocate(at, least).await.map(|()| least)
             }
@@ -223,20 +311,37 @@ impl Journal {
             return Ok(());
         }
         self.check()?;
-        let (file, written) = {
+        let (file, written, end, records) = {
             let mut w = self.writer.lock().await;
             w.synced = w.offset;
-            (w.file.clone(), w.next_lsn - 1)
+            (
+                w.file.clone(),
+                w.next_lsn - 1,
+                w.offset,
+                std::mem::take(&mut w.unsynced),
+            )
         };
-        self.sync_file(&file, written).await
+        let rewrite = || async { self.writer.lock().await.rewrite(end, &records).await };
+        self.sync_file(&file, written, rewrite).await
     }
 
-    async fn sync_file(&self, file: &File, written: u64) -> io::Result<()> {
+    /// Syncs the records up to `written`. A shortage is waited out, with `rewrite` before each new attempt.
+    async fn sync_file<F: Future<Output = io::Result<()>>>(
+        &self,
+        file: &File,
+        written: u64,
+        rewrite: impl Fn() -> F,
+    ) -> io::Result<()> {
         count(&self.metrics.journal_syncs);
-        if let Err(e) = file.sync_data().await {
-            // What the kernel could not write it may have forgotten: never tried again.
-            return Err(self.fail("a sync of the journal failed", e));
+        let mut synced = file.sync_data().await;
+        if synced.as_ref().is_err_and(is_shortage) {
+            let again = || async {
+                rewrite().await?;
+                file.sync_data().await
+            };
+            synced = self.io.retry_shortage("sync the journal", again).await;
         }
+        synced.map_err(|e| self.fail("a sync of the journal failed", e))?;
         self.durable.store(written, Ordering::Release);
         Ok(())
     }
@@ -248,22 +353,28 @@ impl Journal {
         let mut w = self.writer.lock().await;
         self.check()?;
         let written = w.next_lsn - 1;
-        self.sync_file(&w.file, written).await?;
+        self.sync_file(&w.file, written, || w.rewrite(w.offset, &[]))
+            .await?;
+        w.unsynced.clear();
         let number = w.number + 1;
-        let (file, allocated) = create(&self.io, &self.names, number, w.next_lsn, w.last).await?;
-        let old = w.number;
-        w.file = file;
-        w.number = number;
-        w.offset = record::FILE_HEADER as u64;
-        w.allocated = allocated;
-        (w.filled, w.synced) = (0, 0);
+        let file = create(&self.io, &self.names, number, w.next_lsn, w.last).await?;
+        let next = Writer {
+            last: w.last,
+            ..Writer::new(file, number, w.next_lsn)
+        };
+        let old = std::mem::replace(&mut *w, next);
+        self.first.store(w.next_lsn, Ordering::Relaxed);
         self.bytes.store(0, Ordering::Relaxed);
-        Ok((old, std::mem::take(&mut w.touched)))
+        Ok((old.number, old.touched))
     }
 
     /// Removes a file that is not needed any more.
     pub async fn remove(&self, number: u64) -> io::Result<()> {
-        self.io.remove_file(&self.names.journal(number)).await?;
+        match self.io.remove_file(&self.names.journal(number)).await {
+            // An earlier attempt got this far.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         self.io.sync_dir(self.names.root()).await
     }
 }

@@ -12,6 +12,7 @@ pub(crate) const MAX_BLOCK_SIZE: u64 = 1 << 30;
 
 const MAGIC: [u8; 8] = *b"boomblk\n";
 const FLAG_BAD: u32 = 1;
+const FLAG_LOST_WRITES: u32 = 2;
 const CRC_AT: usize = HEADER_LEN - 4;
 
 /// [`CHUNK`] as the type of offsets.
@@ -78,8 +79,10 @@ pub(crate) struct Header {
     pub block_size: u64,
     /// Every byte below was on disk before this header was written.
     pub synced: u64,
-    /// The replica was found corrupt, or a sync of it failed: never served again.
+    /// The replica was found corrupt, or a sync of it failed: not served until it verifies.
     pub bad: bool,
+    /// With `bad`: a disk error may have left old chunks with matching old checksums, so verifying proves nothing.
+    pub lost_writes: bool,
 }
 
 /// What the start of a replica file holds.
@@ -115,7 +118,8 @@ impl Header {
         let mut out = Vec::with_capacity(HEADER_LEN);
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&REPLICA_VERSION.to_le_bytes());
-        out.extend_from_slice(&(if self.bad { FLAG_BAD } else { 0 }).to_le_bytes());
+        let flags = u32::from(self.bad) * FLAG_BAD + u32::from(self.lost_writes) * FLAG_LOST_WRITES;
+        out.extend_from_slice(&flags.to_le_bytes());
         out.extend_from_slice(&self.block.0.to_le_bytes());
         out.extend_from_slice(&self.generation.0.to_le_bytes());
         out.extend_from_slice(&self.block_size.to_le_bytes());
@@ -152,6 +156,7 @@ impl Header {
             block_size: u64_at(head, 32),
             synced: u64_at(head, 40),
             bad: u32_at(head, 12) & FLAG_BAD != 0,
+            lost_writes: u32_at(head, 12) & FLAG_LOST_WRITES != 0,
         };
         if Layout::new(header.block_size).is_none() || header.synced > header.block_size {
             return Parsed::Bad("the block size is impossible");
@@ -259,6 +264,7 @@ mod tests {
             block_size: 1 << 26,
             synced: 4097,
             bad: true,
+            lost_writes: false,
         };
         let bytes = header.encode();
         assert_eq!(bytes.len(), HEADER_LEN);
@@ -278,6 +284,7 @@ mod tests {
             block_size: 4096,
             synced: 0,
             bad: false,
+            lost_writes: false,
         };
         let good = header.encode();
         for bit in 0..good.len() * 8 {

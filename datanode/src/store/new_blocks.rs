@@ -5,8 +5,9 @@
 
 use super::journal::Record;
 use super::layout::chunks_of;
-use super::replica::{MAX_JOURNALED, MAX_PENDING, Replica, footprint, images_of};
+use super::replica::{MAX_JOURNALED, MAX_PENDING, Replica, images_of};
 use super::shared::lock;
+use super::sparse::{Piece, footprint_of};
 use super::{Retired, Store, new_header};
 use crate::errno::{EEXIST, Res, fail};
 use crate::metrics::{add, count};
@@ -69,16 +70,14 @@ impl Store {
         let mut records = Vec::new();
         let mut made = Vec::new();
         for (new, data) in new {
+            let footprint = footprint_of(&data);
             let begun = async {
                 if self.get(new.block).is_ok() {
                     let why = format!("block {}: exists already", new.block);
                     return Err(fail(EEXIST, why));
                 }
                 let header = new_header(new.block, new.generation, new.block_size)?;
-                self.shared
-                    .room
-                    .take(footprint(new.length), new.block)
-                    .await?;
+                self.shared.room.take(footprint, new.block).await?;
                 Ok(header)
             };
             match begun.await {
@@ -91,7 +90,7 @@ impl Store {
                         images: images_of(&data),
                         ..Record::default()
                     });
-                    made.push((header, new));
+                    made.push((header, new, footprint));
                 }
                 Err(failure) => failed.push((new.block, failure)),
             }
@@ -109,19 +108,27 @@ impl Store {
         let last = match appended.await {
             Ok(last) => last,
             Err(failure) => {
-                for (_, new) in made {
-                    self.shared.room.give(footprint(new.length));
+                for (_, new, footprint) in made {
+                    self.shared.room.give(footprint);
                     failed.push((new.block, failure.clone()));
                 }
                 return failed;
             }
         };
         let behind = |at: usize| last - (records.len() - 1 - at) as u64;
-        for (at, ((header, new), record)) in made.into_iter().zip(&records).enumerate() {
+        for (at, ((header, new, _), record)) in made.into_iter().zip(&records).enumerate() {
             let images = record.images.iter().zip(new.checksums);
+            let pieces: Vec<Piece> = images
+                .map(|(image, crc)| Piece {
+                    chunk: image.chunk,
+                    data: image.data.clone(),
+                    crc,
+                })
+                .collect();
             let shared = &self.shared;
             // Its block size was checked above.
-            let Some(replica) = Replica::in_journal(shared, header, new.length, behind(at), images)
+            let Some(replica) =
+                Replica::in_journal(shared, header, new.length, behind(at), &pieces)
             else {
                 continue;
             };

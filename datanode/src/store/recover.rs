@@ -8,37 +8,39 @@
 //! synced before the start goes on. Others get what the journals hold of them and no sync: the
 //! journals stay until the first cut has brought everything in place and synced it there.
 
-mod tail;
+mod deferred;
+pub(super) mod tail;
 
 use super::flush::Old;
 use super::identity::{self, FORMAT, Identity};
-use super::journal::{Contents, Journal, ParsedJournal, Record, parse};
+use super::journal::{Contents, Journal, ParsedJournal, Record, Tail, parse};
 use super::layout::{
-    HEADER_LEN, Header, Layout, Names, Parsed, REPLICA_VERSION, chunk_len, chunks_of, encode_slots,
+    HEADER_LEN, Header, Layout, Names, Parsed, REPLICA_VERSION, chunk_len, chunks_of,
 };
-use super::replica::{Place, Replica, footprint};
+use super::replica::{Place, Replica};
 use super::room::Room;
 use super::shared::Shared;
+use super::sparse::{Holes, Piece, write_chunks};
 use super::{Options, Store};
 use crate::error::Error;
 use crate::metrics::{Metrics, count};
 use crate::reporter::Reporter;
-use boomfs_io::{File, Io, Open, watch};
-use boomfs_wire::{BlockId, CHUNK, ClusterId, NodeId};
+use boomfs_io::{File, Io, Open, is_full, watch};
+use boomfs_wire::{BlockId, ClusterId, NodeId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tail::{Verified, check_tail, shorten};
+use tail::{Verified, check_tail, rewrite, shorten};
 use tokio::task::JoinSet;
 
 /// Replicas looked at or synced at the same time.
 const PARALLEL: usize = 16;
 
 /// What the journals say of a block.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Plan {
     /// Its state at the end.
     state: Record,
@@ -61,8 +63,8 @@ impl Plan {
         for image in &record.images {
             self.images.insert(image.chunk, image.data.clone());
         }
-        // Once bad, always bad, until the block's replica is another.
-        let bad = record.bad || (self.state.bad && !self.state.deleted);
+        // The mark stays until the replica is replaced or reinstated.
+        let bad = record.bad || (self.state.bad && !self.state.deleted && !record.applied);
         self.state = Record {
             images: Vec::new(),
             bad,
@@ -81,6 +83,13 @@ impl Plan {
             })
     }
 
+    fn pieces(&self) -> Vec<Piece> {
+        self.images
+            .iter()
+            .map(|(chunk, data)| Piece::new(*chunk, data.clone()))
+            .collect()
+    }
+
     fn header(&self) -> Header {
         Header {
             block: self.state.block,
@@ -88,6 +97,7 @@ impl Plan {
             block_size: self.state.block_size,
             synced: self.state.synced,
             bad: self.state.bad,
+            lost_writes: self.state.lost_writes,
         }
     }
 }
@@ -97,29 +107,48 @@ struct Found {
     path: PathBuf,
     len: u64,
     parsed: Parsed,
+    holes: Holes,
 }
 
 struct Journals {
     numbers: Vec<u64>,
     next_lsn: u64,
     plans: BTreeMap<BlockId, Plan>,
-    tail: Option<JournalTail>,
+    tail: Option<Tail>,
 }
 
-/// Records of the newest journal that may have been read from memory and never have reached the disk.
-struct JournalTail {
-    path: PathBuf,
-    at: u64,
-    bytes: Bytes,
-}
-
-impl JournalTail {
-    /// Brings them to the disk. A process that was killed leaves them to the system; one whose sync
-    /// failed leaves them in memory as if they were stored, where a sync alone does not help.
-    async fn secure(&self, io: &Io) -> io::Result<()> {
-        let file = io.open(&self.path, Open::write_create()).await?;
-        file.write_at(self.at, self.bytes.to_vec()).await?;
-        file.sync_data().await
+impl Journals {
+    /// Starts a new journal file or, on a full disk, continues the newest. Leaves the older files in `numbers`.
+    async fn start(
+        &mut self,
+        io: &Io,
+        names: &Names,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Journal, Error> {
+        let number = self.numbers.last().map_or(1, |n| n + 1);
+        let created = Journal::create(io, names, metrics, number, self.next_lsn).await;
+        let (Err(full), Some(tail)) = (&created, self.tail.take()) else {
+            return created;
+        };
+        if !full.is_full() {
+            return created;
+        }
+        tracing::warn!("{full}; continuing the previous journal");
+        let resumed = async {
+            let blocks = self.plans.keys().copied().collect();
+            let journal = Journal::resume(io, names, metrics, &tail, self.next_lsn, blocks).await?;
+            // Later files never got a header.
+            for number in self.numbers.iter().filter(|n| **n > tail.number) {
+                journal.remove(*number).await?;
+            }
+            Ok(journal)
+        };
+        let resumed = resumed.await;
+        self.numbers.retain(|number| *number < tail.number);
+        resumed.map_err(Error::io(
+            "cannot continue the journal",
+            &names.journal(tail.number),
+        ))
     }
 }
 
@@ -142,19 +171,21 @@ pub(super) async fn open(
     })?;
     let known = identity::load(io, &names).await?;
     let ballot = identity::load_ballot(io, &names).await?;
-    let journals = read_journals(io, &names).await?;
+    let mut journals = read_journals(io, &names).await?;
     let found = scan(io, &names).await?;
     // Nothing was changed up to here. What was read has to be on disk before anything rests on it.
     if let Some(tail) = &journals.tail {
-        let secured = tail.secure(io).await;
-        secured.map_err(Error::io("cannot sync the journal", &tail.path))?;
+        let secured = tail.secure(io, &names).await;
+        secured.map_err(Error::io(
+            "cannot sync the journal",
+            &names.journal(tail.number),
+        ))?;
     }
     let room = Room::open(io, &names, options.capacity, options.reserve).await?;
     // A full disk keeps nobody from starting if something on it can go.
     room.tidy().await;
     let identity = start_identity(io, &names, known).await?;
-    let number = journals.numbers.last().map_or(1, |n| n + 1);
-    let journal = Journal::create(io, &names, metrics, number, journals.next_lsn).await?;
+    let journal = journals.start(io, &names, metrics).await?;
     let (metrics, reporter) = (metrics.clone(), reporter.clone());
     let shared = Shared::new(
         io.clone(),
@@ -207,8 +238,11 @@ async fn start_identity(
         nonce: io.number().unwrap_or_else(|| io.random_u64() >> 1),
     });
     identity.incarnation += 1;
-    identity::save(io, names, &identity).await?;
-    Ok(identity)
+    match identity::save(io, names, &identity).await {
+        // Nothing depends on the count of starts.
+        Err(e) if e.is_full() && known.is_some() => Ok(identity),
+        saved => saved.map(|()| identity),
+    }
 }
 
 async fn make_folders(shared: &Shared) -> Result<(), Error> {
@@ -289,10 +323,10 @@ async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
         }
         previous = Some(next);
         out.next_lsn = next;
-        out.tail = Some(JournalTail {
-            path: path.clone(),
-            at: from as u64,
-            bytes: bytes.slice(from..to),
+        out.tail = Some(Tail {
+            number: *number,
+            bytes: bytes.clone(),
+            unproven: from..to,
         });
         for record in records {
             check(&path, &record)?;
@@ -366,7 +400,22 @@ async fn look(io: Io, block: BlockId, path: PathBuf, len: u64) -> Result<(BlockI
         Parsed::Good(h) if h.block != block => Parsed::Bad("its header names another block"),
         parsed => parsed,
     };
-    Ok((block, Found { path, len, parsed }))
+    let mut holes = Holes::default();
+    if let Parsed::Good(header) = &parsed
+        && let Some(layout) = layout_of(header)
+    {
+        let found = Holes::of(&file, layout).await;
+        holes = found.map_err(Error::io("cannot find a replica's holes", &path))?;
+    }
+    Ok((
+        block,
+        Found {
+            path,
+            len,
+            parsed,
+            holes,
+        },
+    ))
 }
 
 /// Does the same to many, some at a time. Ends with the first failure, once what has begun ended.
@@ -399,9 +448,31 @@ where
 
 /// A replica that has to be written to before it can be used.
 struct Repair {
-    file: File,
+    holes: Holes,
     header: Header,
     verified: Verified,
+}
+
+impl Repair {
+    fn state(&self, synced: u64) -> Record {
+        Record {
+            block: self.header.block,
+            generation: self.header.generation,
+            block_size: self.header.block_size,
+            synced,
+            bad: self.header.bad,
+            lost_writes: self.header.lost_writes,
+            ..Record::default()
+        }
+    }
+}
+
+async fn open_replica(shared: &Shared, block: BlockId) -> io::Result<File> {
+    let how = Open {
+        write: true,
+        ..Open::read()
+    };
+    shared.io.open(&shared.names.replica(block), how).await
 }
 
 /// What became of a replica of which the journals speak.
@@ -410,8 +481,8 @@ enum Replayed {
     Gone,
     /// It was moved away.
     PutAway(BlockId),
-    /// All of it was synced: it has what the journals say, as long as they are kept.
-    Carried(Header),
+    /// It has what the journals say, as long as they are kept.
+    Carried(Box<Replica>),
     /// It has to be synced first.
     Repair(Repair),
 }
@@ -429,20 +500,25 @@ struct Recovered {
 async fn recover(
     shared: &Arc<Shared>,
     mut found: BTreeMap<BlockId, Found>,
-    plans: BTreeMap<BlockId, Plan>,
+    mut plans: BTreeMap<BlockId, Plan>,
 ) -> Result<Recovered, Error> {
     let mut out = Vec::new();
     let mut repairs = Vec::new();
     let planned: Vec<_> = plans
-        .into_iter()
-        .map(|(block, plan)| (block, found.remove(&block), plan))
+        .iter()
+        .map(|(block, plan)| (*block, found.remove(block), plan.clone()))
         .collect();
     let store = shared.clone();
     let replayed = side_by_side(planned, move |(block, here, plan)| {
         let shared = store.clone();
         async move {
             let path = shared.names.replica(block);
-            let replayed = replay(&shared, &path, here, plan).await;
+            let replayed = match replay(&shared, &path, here, &plan).await {
+                Err(e) if is_full(&e) && !plan.state.deleted => {
+                    deferred::load(&shared, plan).await.map(carried)
+                }
+                replayed => replayed,
+            };
             replayed.map_err(Error::io("cannot replay the journal into", &path))
         }
     });
@@ -453,13 +529,11 @@ async fn recover(
             Replayed::PutAway(block) => {
                 left.insert(shared.names.folder(block));
             }
-            Replayed::Carried(h) => {
-                out.extend(Replica::new(shared, Place::Home, h, h.synced, true));
-            }
+            Replayed::Carried(replica) => out.push(*replica),
             Replayed::Repair(repair) => repairs.push(repair),
         }
     }
-    let carried = !out.is_empty();
+    let mut carried = !out.is_empty();
     if !left.is_empty() {
         // A block may be made anew from now on: its file must not turn out to be the one of before.
         left.extend([shared.names.trash(), shared.names.quarantine()]);
@@ -471,13 +545,8 @@ async fn recover(
             Parsed::Good(header) => {
                 let length = layout_of(&header).map(|l| here.len.saturating_sub(l.data_at()));
                 if length == Some(header.synced) || header.bad {
-                    out.extend(Replica::new(
-                        shared,
-                        Place::Home,
-                        header,
-                        header.synced,
-                        false,
-                    ));
+                    let replica = Replica::new(shared, Place::Home, header, header.synced, false);
+                    out.extend(replica.map(|replica| replica.with_holes(here.holes)));
                 } else {
                     tails.push((here.path, header));
                 }
@@ -502,12 +571,8 @@ async fn recover(
     let checked = side_by_side(tails, move |(path, header)| {
         let shared = store.clone();
         async move {
-            let how = Open {
-                write: true,
-                ..Open::read()
-            };
             let checked = async {
-                let file = shared.io.open(&path, how).await?;
+                let file = open_replica(&shared, header.block).await?;
                 check_tail(&shared, file, header, &BTreeMap::new()).await
             };
             let checked = checked.await.map_err(Error::io("cannot check", &path));
@@ -515,19 +580,41 @@ async fn recover(
         }
     });
     repairs.extend(checked.await?);
-    mend(shared, &repairs).await?;
+    match mend(shared, &repairs).await {
+        Err(e) if e.is_full() => {
+            carried = true;
+            for repair in repairs.drain(..) {
+                let Header { block, synced, .. } = repair.header;
+                let plan = Plan {
+                    state: repair.state(synced),
+                    ..plans.remove(&block).unwrap_or_default()
+                };
+                let loaded = deferred::load(shared, plan).await;
+                out.extend(
+                    loaded.map_err(Error::io("cannot check", &shared.names.replica(block)))?,
+                );
+            }
+        }
+        mended => mended?,
+    }
     out.extend(repairs.into_iter().filter_map(|r| {
         let length = r.verified.length;
         let header = Header {
             synced: length,
             ..r.header
         };
-        Replica::new(shared, Place::Home, header, length, false)
+        Some(Replica::new(shared, Place::Home, header, length, false)?.with_holes(r.holes))
     }));
     Ok(Recovered {
         replicas: out,
         carried,
         unreadable,
+    })
+}
+
+fn carried(replica: Option<Replica>) -> Replayed {
+    replica.map_or(Replayed::Gone, |replica| {
+        Replayed::Carried(Box::new(replica))
     })
 }
 
@@ -540,17 +627,17 @@ async fn replay(
     shared: &Arc<Shared>,
     path: &Path,
     here: Option<Found>,
-    plan: Plan,
+    plan: &Plan,
 ) -> io::Result<Replayed> {
     let header = plan.header();
     let Some(layout) = layout_of(&header) else {
         return Ok(Replayed::Gone);
     };
     if plan.state.deleted {
-        if here.is_none() {
+        let Some(here) = here else {
             return Ok(Replayed::Gone);
-        }
-        put_away(shared, path, &plan.state).await?;
+        };
+        put_away(shared, &here, &plan.state).await?;
         return Ok(Replayed::PutAway(header.block));
     }
     if here.is_none() {
@@ -558,6 +645,7 @@ async fn replay(
             // Somebody has taken its file away: what is synced has its name on disk, or is in the journal.
             return Ok(Replayed::Gone);
         }
+        shared.room.take_inode().await?;
         if let Some(folder) = path.parent() {
             shared.io.create_dir_all(folder).await?;
         }
@@ -566,42 +654,23 @@ async fn replay(
     if let Some(cut) = plan.cut {
         shorten(&file, layout, cut).await?;
     }
-    put_images(&file, layout, &plan.images).await?;
+    let pieces = plan.pieces();
+    write_chunks(&file, layout, &pieces).await?;
     let (repair, as_it_was) = check_tail(shared, file, header, &plan.images).await?;
     if as_it_was && plan.cut.is_none() {
-        return Ok(Replayed::Carried(header));
+        let written = pieces.iter().map(|p| (p.chunk, p.crc)).collect();
+        let replica = Replica::new(shared, Place::Home, header, header.synced, true);
+        return Ok(carried(
+            replica.map(|r| r.with_holes(repair.holes).with_writeback(written)),
+        ));
     }
     Ok(Replayed::Repair(repair))
 }
 
-/// Writes chunks in place, those that follow one another at once.
-async fn put_images(file: &File, layout: Layout, images: &BTreeMap<u32, Bytes>) -> io::Result<()> {
-    let mut runs = Vec::new();
-    let mut rest = images.iter().peekable();
-    while let Some((first, image)) = rest.next() {
-        let mut data = image.to_vec();
-        let mut crcs = vec![crc32c::crc32c(image)];
-        let mut next = first.saturating_add(1);
-        // A chunk that is not full ends the run.
-        while data.len().is_multiple_of(CHUNK)
-            && let Some((_, image)) = rest.next_if(|(chunk, _)| **chunk == next)
-        {
-            data.extend_from_slice(image);
-            crcs.push(crc32c::crc32c(image));
-            next = next.saturating_add(1);
-        }
-        runs.push((layout.chunk_at(*first), data));
-        runs.push((layout.slot_at(*first), encode_slots(&crcs)));
-    }
-    if runs.is_empty() {
-        return Ok(());
-    }
-    file.write_runs(runs).await
-}
-
-async fn put_away(shared: &Shared, path: &Path, state: &Record) -> io::Result<()> {
+async fn put_away(shared: &Shared, found: &Found, state: &Record) -> io::Result<()> {
+    let path = &found.path;
     if !state.bad {
-        let bytes = footprint(state.synced);
+        let bytes = found.holes.footprint(state.synced);
         return shared.room.throw(path, state, bytes).await;
     }
     let name = format!(
@@ -620,16 +689,8 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
         return Ok(());
     }
     let root = shared.names.root().to_path_buf();
-    let state = |r: &Repair, synced: u64| Record {
-        block: r.header.block,
-        generation: r.header.generation,
-        block_size: r.header.block_size,
-        synced,
-        bad: r.header.bad,
-        ..Record::default()
-    };
     // If a header is torn by the next crash, these make it again.
-    let before: Vec<Record> = repairs.iter().map(|r| state(r, r.header.synced)).collect();
+    let before: Vec<Record> = repairs.iter().map(|r| r.state(r.header.synced)).collect();
     log(shared, &before)
         .await
         .map_err(Error::io("cannot write to the journal", &root))?;
@@ -638,15 +699,21 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
             synced: r.verified.length,
             ..r.header
         };
-        (r.file.clone(), header)
+        (r.header.synced, header)
     });
     let store = shared.clone();
-    let synced = side_by_side(headers.collect(), move |(file, header)| {
+    let synced = side_by_side(headers.collect(), move |(before, header)| {
         let shared = store.clone();
         async move {
             let path = shared.names.replica(header.block);
             count(&shared.metrics.replica_syncs);
             let mended = async {
+                // Opened again: there may be more replicas to repair than the process has descriptors.
+                let file = open_replica(&shared, header.block).await?;
+                let layout = Layout {
+                    block_size: header.block_size,
+                };
+                rewrite(&file, layout, before..header.synced).await?;
                 file.write_at(0, header.encode()).await?;
                 file.sync_data().await
             };
@@ -664,7 +731,7 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
         .iter()
         .map(|r| Record {
             applied: true,
-            ..state(r, r.verified.length)
+            ..r.state(r.verified.length)
         })
         .collect();
     log(shared, &after)

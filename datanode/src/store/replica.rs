@@ -8,8 +8,10 @@
 //! Chunks from `floor` on were never promised to anyone: after a crash they may be gone.
 
 mod change;
-
+mod cut;
+mod reinstate;
 mod sync;
+mod writeback;
 
 pub(super) use sync::MAX_JOURNALED;
 
@@ -22,7 +24,8 @@ use super::journal::{Image, Record};
 use super::layout::{
     CHUNK64, HEADER_LEN, Header, Layout, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
 };
-use super::shared::{MAX_HANDLES, Shared, lock};
+use super::shared::{Shared, lock};
+use super::sparse::{Holes, Piece, is_zero};
 use crate::errno::{EINVAL, EIO, ENOENT, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
 use boomfs_io::{File, Open};
@@ -63,6 +66,19 @@ struct Meta {
     /// See the module's invariant.
     floor: u32,
     pending: BTreeMap<u32, Pending>,
+    holes: Holes,
+    /// Checksums of the chunks written in place since the last successful sync of the file.
+    writeback: BTreeMap<u32, u32>,
+    /// The last write or sync of the file failed, so `writeback` must be written again.
+    sync_failed: bool,
+    /// `floor` was raised for a sync of the file that has not succeeded yet.
+    sync_owed: bool,
+    /// The length before a truncation that is in the journal but not yet applied to the file.
+    cut_from: Option<u64>,
+    /// The last record that a checkpoint wrote for this replica.
+    checkpoint_lsn: u64,
+    /// See [`Header::lost_writes`].
+    lost_writes: bool,
     /// Something was written in place since the last sync of the file.
     unsynced: bool,
     /// Bytes that were there were written over, and that is not on disk: a crash now would bring the old ones back, and
@@ -80,7 +96,7 @@ struct Meta {
     has_file: bool,
     /// The file's name is on disk.
     named: bool,
-    /// Why it is never served again.
+    /// Why it is out of service.
     bad: Option<String>,
     deleted: bool,
     /// The pipeline that may write.
@@ -90,6 +106,15 @@ struct Meta {
 }
 
 impl Meta {
+    fn footprint(&self) -> u64 {
+        self.holes.footprint(self.length)
+    }
+
+    /// Whether the next process, which will not have `writeback`, must distrust the file.
+    fn may_have_lost_writes(&self) -> bool {
+        self.bad.is_some() && (self.lost_writes || self.sync_failed)
+    }
+
     /// Nothing is to be put in place before the journal is cut.
     fn is_in_place(&self) -> bool {
         self.pending.is_empty() || !self.has_file
@@ -129,10 +154,7 @@ pub(crate) struct Verified {
 
 /// The system is short of something, or the process is stopping: the disk is not to blame.
 fn is_passing(e: &io::Error) -> bool {
-    const ENOMEM: i32 = 12;
-    const ENFILE: i32 = 23;
-    const EMFILE: i32 = 24;
-    matches!(e.raw_os_error(), None | Some(ENOMEM | ENFILE | EMFILE))
+    boomfs_io::is_shortage(e) || e.kind() == io::ErrorKind::Other
 }
 
 /// What NameNodes are told of a replica that has rotted.
@@ -163,6 +185,9 @@ impl Replica {
         new: bool,
     ) -> Option<Replica> {
         let token = shared.token();
+        if found.bad {
+            lock(&shared.rechecks).entry(found.block).or_default();
+        }
         Some(Replica {
             block: found.block,
             layout: Layout::new(found.block_size)?,
@@ -177,6 +202,13 @@ impl Replica {
                 logged: length,
                 floor: chunks_of(length),
                 pending: BTreeMap::new(),
+                holes: Holes::default(),
+                writeback: BTreeMap::new(),
+                sync_failed: false,
+                sync_owed: false,
+                cut_from: None,
+                checkpoint_lsn: 0,
+                lost_writes: found.lost_writes,
                 unsynced: new,
                 overwritten: false,
                 written: None,
@@ -196,28 +228,70 @@ impl Replica {
         })
     }
 
-    /// A new one that is in the journal alone: a record of this number has its chunks, which are given with their checksums.
-    pub fn in_journal<'a>(
+    /// A new one that is in the journal alone: a record of this number has its chunks.
+    pub(super) fn in_journal(
         shared: &Arc<Shared>,
         header: Header,
         length: u64,
         lsn: u64,
-        chunks: impl Iterator<Item = (&'a Image, u32)>,
+        pieces: &[Piece],
     ) -> Option<Replica> {
         let replica = Replica::new(shared, Place::Home, header, 0, true)?;
         {
             let mut m = lock(&replica.meta);
             (m.length, m.logged, m.floor) = (length, length, chunks_of(length));
             (m.lsn, m.has_file, m.unsynced) = (lsn, false, false);
-            for (image, crc) in chunks {
-                let data = image.data.clone();
-                shared
-                    .pending
-                    .fetch_add(data.len() as u64, Ordering::Relaxed);
-                m.pending.insert(image.chunk, Pending { lsn, data, crc });
-            }
+            replica.hold(&mut m, lsn, pieces);
         }
         Some(replica)
+    }
+
+    /// Sets the holes that its file has.
+    pub fn with_holes(self, mut holes: Holes) -> Replica {
+        {
+            let mut m = lock(&self.meta);
+            holes.truncate(m.length);
+            for (chunk, pending) in &m.pending {
+                holes.set(*chunk, is_zero(&pending.data));
+            }
+            m.holes = holes;
+        }
+        self
+    }
+
+    /// Notes the chunks that recovery wrote in place without a sync, with their checksums.
+    pub fn with_writeback(self, chunks: BTreeMap<u32, u32>) -> Replica {
+        lock(&self.meta).writeback = chunks;
+        self
+    }
+
+    /// Completes [`Replica::in_journal`] for a replica recovered on a full disk. `holes` is `None` if it has no file.
+    pub fn deferred(self, synced: u64, holes: Option<Holes>, cut: Option<u64>) -> Replica {
+        {
+            let mut m = lock(&self.meta);
+            (m.synced, m.logged, m.cut_from) = (synced, synced, cut);
+            m.has_file = holes.is_some();
+        }
+        self.is_dirty();
+        self.with_holes(holes.unwrap_or_default())
+    }
+
+    /// The chunks that take no space.
+    pub fn holes(&self) -> Holes {
+        lock(&self.meta).holes.clone()
+    }
+
+    /// Keeps the chunks of a journal record in memory until they are written in place.
+    fn hold(&self, m: &mut Meta, lsn: u64, pieces: &[Piece]) {
+        let total = &self.shared.pending;
+        for piece in pieces {
+            let (data, crc) = (piece.data.clone(), piece.crc);
+            m.holes.set(piece.chunk, is_zero(&data));
+            total.fetch_add(data.len() as u64, Ordering::Relaxed);
+            if let Some(old) = m.pending.insert(piece.chunk, Pending { lsn, data, crc }) {
+                total.fetch_sub(old.data.len() as u64, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Whether it has exactly these bytes.
@@ -267,7 +341,7 @@ impl Replica {
 
     /// Bytes that it takes on disk, about.
     pub fn footprint(&self) -> u64 {
-        footprint(lock(&self.meta).length)
+        lock(&self.meta).footprint()
     }
 
     fn path(&self) -> PathBuf {
@@ -312,7 +386,9 @@ impl Replica {
     /// Keeps a handle for the next operation.
     pub fn keep(&self, file: &File) {
         let mut m = lock(&self.meta);
-        if m.file.is_none() && self.shared.handles.load(Ordering::Relaxed) < MAX_HANDLES {
+        if m.file.is_none()
+            && self.shared.handles.load(Ordering::Relaxed) < self.shared.max_handles()
+        {
             self.shared.handles.fetch_add(1, Ordering::Relaxed);
             m.file = Some(file.clone());
         }
@@ -334,6 +410,7 @@ impl Replica {
             block_size: self.layout.block_size,
             synced: m.logged,
             bad: m.bad.is_some(),
+            lost_writes: m.may_have_lost_writes(),
             ..Record::default()
         }
     }
@@ -355,23 +432,32 @@ impl Replica {
         Ok(())
     }
 
-    /// Marks the replica: NameNodes are told, and it is never served again, but its file is kept.
+    /// Takes the replica out of service until [`Replica::reinstate`] succeeds, and tells the NameNodes. Its file is kept.
     pub async fn mark_bad(&self, reason: &str) {
-        let record = {
+        {
             let mut m = lock(&self.meta);
             if m.bad.is_some() || m.deleted {
                 return;
             }
             m.bad = Some(reason.to_owned());
             m.token = self.shared.token();
-            self.record(&m)
-        };
+        }
         tracing::error!("block {}: replica marked bad: {reason}", self.block);
         count(&self.shared.metrics.bad_replicas);
         if self.is_copy() {
             return;
         }
         self.shared.reporter.changed_now(rotten(self.block));
+        let now_ns = self.shared.io.mono_ns();
+        lock(&self.shared.rechecks)
+            .entry(self.block)
+            .or_default()
+            .postpone(now_ns);
+        self.log_bad().await;
+    }
+
+    async fn log_bad(&self) {
+        let record = self.record(&lock(&self.meta));
         if let Ok(lsn) = self.shared.journal.append(&[record]).await {
             lock(&self.meta).lsn = lsn;
             lock(&self.shared.dirty).insert(self.block);
@@ -475,7 +561,7 @@ impl Replica {
             let holes = if may_have_zeros {
                 let (data, _) = self.fetch_verified(first, next, length).await?;
                 let chunks = data.chunks(CHUNK);
-                chunks.map(|c| c.iter().all(|byte| *byte == 0)).collect()
+                chunks.map(is_zero).collect()
             } else {
                 vec![false; crcs.len()]
             };
@@ -666,11 +752,6 @@ impl Drop for Replica {
             self.shared.handles.fetch_sub(1, Ordering::Relaxed);
         }
     }
-}
-
-/// Bytes that a replica of this length takes on disk, about: its chunks and a page of header.
-pub(crate) fn footprint(length: u64) -> u64 {
-    length.next_multiple_of(CHUNK64) + CHUNK64
 }
 
 /// Checksums of chunks `first..end` of a replica of this length, if they have zeros alone.

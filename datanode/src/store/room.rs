@@ -2,13 +2,16 @@
 //!
 //! Deleted replicas stay in the trash for ten minutes, against mistakes. There they are in nobody's way: as soon as room
 //! is short the oldest go for good. So their bytes count as free.
+//!
+//! A disk can have free bytes and still refuse files, for lack of inodes or quota. Small blocks then stay in the journal,
+//! and the DataNode reports only the little space that this leaves, so that NameNodes place blocks elsewhere.
 
 use super::journal::Record;
 use super::layout::{CHUNK64, Names};
 use super::shared::lock;
 use crate::errno::{ENOSPC, Res, fail};
 use crate::error::Error;
-use boomfs_io::{Io, Space};
+use boomfs_io::{Io, Space, is_full, is_shortage};
 use boomfs_wire::{BlockId, DiskState, Generation};
 use std::collections::BTreeSet;
 use std::io;
@@ -24,6 +27,12 @@ const READY_PART: u64 = 32;
 const MOST_READY: u64 = 1 << 30;
 /// The disk is asked again before more than this part of what it had free is taken: as many DataNodes may share one.
 const SHARERS: u64 = 8;
+/// Inodes that replicas leave for journals and for a NameNode on the same disk.
+const RESERVED_INODES: u64 = 32;
+/// With fewer free inodes, the disk is asked before each one is taken.
+const FEW_INODES: u64 = 4096;
+/// Bytes of new replicas that a DataNode offers to hold in its journal while it cannot create files.
+const JOURNAL_ALLOWANCE: u64 = 32 << 20;
 
 /// A deleted replica, the oldest first. Its file's name says all of this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +80,18 @@ struct Level {
     thrown: BTreeSet<(u64, Thrown)>,
     /// Its bytes.
     thrown_bytes: u64,
+    /// Free inodes when last asked, less those taken since; `None` if the filesystem has no limit.
+    inodes: Option<u64>,
+    /// The last checkpoint found the disk full.
+    stalled: bool,
+    /// While files cannot be created: the value of `used` when that began.
+    exhausted_at: Option<u64>,
+}
+
+impl Level {
+    fn has_inodes_beyond(&self, count: u64) -> bool {
+        self.inodes.is_none_or(|free| free > count)
+    }
 }
 
 /// See the module.
@@ -116,20 +137,78 @@ impl Room {
             }),
             emptying: tokio::sync::Mutex::new(()),
         };
-        room.refresh().await;
+        let measured = room.measure().await;
+        measured.map_err(Error::io("cannot ask for free space", &room.root))?;
         Ok(room)
     }
 
     /// Asks the disk what is free.
     pub async fn refresh(&self) {
-        match self.io.space(&self.root).await {
-            Ok(space) => {
-                let mut level = lock(&self.level);
-                level.disk = space;
-                level.taken = 0;
-            }
-            Err(e) => tracing::warn!("{}: cannot ask for free space: {e}", self.root.display()),
+        if let Err(e) = self.measure().await {
+            tracing::warn!("{}: cannot ask for free space: {e}", self.root.display());
         }
+    }
+
+    async fn measure(&self) -> io::Result<()> {
+        let space = self.io.space(&self.root).await?;
+        let inodes = self.io.free_inodes(&self.root).await?;
+        let mut level = lock(&self.level);
+        (level.disk, level.inodes, level.taken) = (space, inodes, 0);
+        Ok(())
+    }
+
+    /// Notes whether the last checkpoint found the disk full. An exceeded quota shows in no other way.
+    pub fn set_stalled(&self, stalled: bool) {
+        lock(&self.level).stalled = stalled;
+    }
+
+    /// The space to offer while files cannot be created; `None` if they can.
+    fn allowance(&self, level: &mut Level) -> Option<u64> {
+        let in_trash = level.thrown.len() as u64;
+        let lacks = match level.inodes {
+            Some(free) if free.saturating_add(in_trash) <= RESERVED_INODES => "inodes",
+            _ if level.stalled && in_trash == 0 => "space or quota",
+            _ => {
+                level.exhausted_at = None;
+                return None;
+            }
+        };
+        if level.exhausted_at.is_none() {
+            tracing::warn!(
+                "{}: the filesystem is out of {lacks}; remove files or enlarge it",
+                self.root.display()
+            );
+        }
+        let before = *level.exhausted_at.get_or_insert(level.used);
+        Some(
+            JOURNAL_ALLOWANCE
+                .min(self.wanted(level))
+                .saturating_sub(level.used.saturating_sub(before)),
+        )
+    }
+
+    /// Whether an inode is free for a replica file, after emptying the trash if need be.
+    pub async fn has_inode(&self) -> bool {
+        if !lock(&self.level).has_inodes_beyond(FEW_INODES) {
+            self.refresh().await;
+            self.empty(|_, level, _| !level.has_inodes_beyond(RESERVED_INODES))
+                .await;
+        }
+        lock(&self.level).has_inodes_beyond(RESERVED_INODES)
+    }
+
+    /// Takes an inode for a replica file.
+    ///
+    /// # Errors
+    /// `StorageFull`.
+    pub async fn take_inode(&self) -> io::Result<()> {
+        if !self.has_inode().await {
+            let why = "the DataNode's filesystem is out of inodes; remove files or enlarge it";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        let mut level = lock(&self.level);
+        level.inodes = level.inodes.map(|free| free.saturating_sub(1));
+        Ok(())
     }
 
     /// Bytes that can be taken as things are: the trash is in the way.
@@ -156,10 +235,11 @@ impl Room {
 
     /// Capacity and free space for replicas, bytes.
     pub fn report(&self) -> (u64, u64) {
-        let level = lock(&self.level);
+        let mut level = lock(&self.level);
         let free = self.ready(&level).saturating_add(level.thrown_bytes);
         let capacity = self.capacity(&level);
-        (capacity, free.min(capacity))
+        let most = self.allowance(&mut level).unwrap_or(capacity);
+        (capacity, free.min(most))
     }
 
     /// The disk, for whoever adds up what several DataNodes have.
@@ -227,6 +307,12 @@ impl Room {
         level.used = level.used.saturating_sub(bytes);
     }
 
+    /// Replaces one charge with another.
+    pub fn adjust(&self, charged: u64, actual: u64) {
+        let mut level = lock(&self.level);
+        level.used = level.used.saturating_add(actual).saturating_sub(charged);
+    }
+
     /// Moves the file of a deleted replica, which takes so many bytes, to the trash.
     ///
     /// # Errors
@@ -238,13 +324,25 @@ impl Room {
             generation: record.generation,
             bytes: bytes.max(CHUNK64),
         };
-        match self.io.rename(from, &self.trash.join(thrown.name())).await {
-            // It was in the journal alone.
-            Err(e) if e.kind() == io::ErrorKind::NotFound && !self.io.exists(from).await => {
-                self.give(bytes);
-                return Ok(());
+        let to = self.trash.join(thrown.name());
+        let leave = || async {
+            match self.io.rename(from, &to).await {
+                // It was in the journal alone.
+                Err(e) if e.kind() == io::ErrorKind::NotFound && !self.io.exists(from).await => {
+                    Ok(false)
+                }
+                // The trash directory cannot grow.
+                Err(e) if is_full(&e) => match self.io.remove_file(from).await {
+                    Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
+                    _ => Ok(false),
+                },
+                moved => moved.map(|()| true),
             }
-            moved => moved?,
+        };
+        let in_trash = self.io.retry_shortage("delete a replica", leave).await?;
+        if !in_trash {
+            self.give(bytes);
+            return Ok(());
         }
         let mut level = lock(&self.level);
         level.used = level.used.saturating_sub(bytes);
@@ -255,8 +353,15 @@ impl Room {
     }
 
     /// Empties the trash until so many bytes are ready, the oldest first. Answers whether anything went.
-    pub async fn make(&self, bytes: u64) -> bool {
+    async fn make(&self, bytes: u64) -> bool {
         self.empty(|room, level, _| room.ready(level) < bytes).await
+    }
+
+    /// Removes so many bytes from the trash after the disk refused a write, whatever it reports as free. Answers whether
+    /// anything went.
+    pub async fn reclaim(&self, bytes: u64) -> bool {
+        let left = lock(&self.level).thrown_bytes.saturating_sub(bytes);
+        self.empty(|_, level, _| level.thrown_bytes > left).await
     }
 
     /// Every second: removes what was in the trash for long enough, and what is in the way.
@@ -265,6 +370,8 @@ impl Room {
         self.empty(|room, level, since_ns| {
             Duration::from_nanos(now_ns.saturating_sub(since_ns)) >= KEPT
                 || room.ready(level) < room.wanted(level)
+                || level.stalled
+                || !level.has_inodes_beyond(2 * RESERVED_INODES)
         })
         .await;
     }
@@ -284,6 +391,7 @@ impl Room {
             };
             let removed = self.io.remove_file(&self.trash.join(oldest.name())).await;
             let gone = match removed {
+                Err(e) if is_shortage(&e) => return any,
                 Err(e) if e.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!("{}: cannot be removed from the trash: {e}", oldest.name());
                     false
@@ -297,6 +405,7 @@ impl Room {
             level.thrown_bytes = level.thrown_bytes.saturating_sub(oldest.bytes);
             if gone {
                 level.disk.free = level.disk.free.saturating_add(oldest.bytes);
+                level.inodes = level.inodes.map(|free| free.saturating_add(1));
                 any = true;
             }
         }

@@ -2,6 +2,7 @@
 
 use super::journal::{Journal, Record, STEP};
 use super::layout::Names;
+use super::recheck::Recheck;
 use super::room::Room;
 use crate::errno::{self, Res, fail};
 use crate::error::Error;
@@ -9,14 +10,15 @@ use crate::metrics::Metrics;
 use crate::reporter::Reporter;
 use boomfs_io::{Io, LockGuard, watch};
 use boomfs_wire::{BlockId, Generation};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Files kept open between operations.
-pub(crate) const MAX_HANDLES: u64 = 512;
+/// Files kept open between operations, at most, and how many descriptors the process must be allowed for each.
+const MAX_HANDLES: u64 = 512;
+const DESCRIPTORS_EACH: u64 = 16;
 
 /// Locks a mutex; what it guards is whole after every statement, so a panic elsewhere is no harm.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -37,6 +39,8 @@ pub(crate) struct Shared {
     pub pending: AtomicU64,
     /// Replicas with something that is not synced or not in place.
     pub dirty: Mutex<BTreeSet<BlockId>>,
+    /// Replicas that are marked bad.
+    pub rechecks: Mutex<BTreeMap<BlockId, Recheck>>,
     /// Set once: why the DataNode cannot go on.
     pub failure: watch::Sender<Option<Arc<Error>>>,
     tokens: AtomicU64,
@@ -66,6 +70,7 @@ impl Shared {
             handles: AtomicU64::new(0),
             pending: AtomicU64::new(0),
             dirty: Mutex::new(BTreeSet::new()),
+            rechecks: Mutex::default(),
             failure,
             tokens: AtomicU64::new(1),
             folder: std::sync::Mutex::new(Some(guard)),
@@ -79,6 +84,11 @@ impl Shared {
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         drop(folder.take());
+    }
+
+    /// How many replica files may stay open between operations.
+    pub fn max_handles(&self) -> u64 {
+        MAX_HANDLES.min(self.io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH)
     }
 
     /// A number for a pipeline that no other has had since the start.
@@ -123,11 +133,35 @@ impl Shared {
     /// Appends records, in the place of deleted replicas if need be.
     pub async fn append_all(&self, records: &[Record]) -> Res<u64> {
         let mut written = self.journal.append(records).await;
-        if written.as_ref().is_err_and(errno::is_full) && self.room.make(STEP).await {
+        if written.as_ref().is_err_and(boomfs_io::is_full) && self.room.reclaim(STEP).await {
             written = self.journal.append(records).await;
         }
         let block = records.first().map_or(BlockId(0), |r| r.block);
         written.map_err(|e| self.journal_failed(block, &e))
+    }
+
+    /// Appends and syncs the record of a change that cannot be undone, waiting out shortages.
+    pub async fn commit(&self, record: &Record) -> Res<()> {
+        let append = || self.journal.append(std::slice::from_ref(record));
+        let lsn = self.persist("write to the journal", append).await;
+        let lsn = lsn.map_err(|e| self.journal_failed(record.block, &e))?;
+        self.sync_journal(record.block, lsn).await
+    }
+
+    /// [`Io::retry_shortage`], emptying the trash while the disk is full.
+    pub async fn persist<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        what: &str,
+        operation: impl Fn() -> F,
+    ) -> io::Result<T> {
+        let attempt = || async {
+            let outcome = operation().await;
+            if outcome.as_ref().is_err_and(boomfs_io::is_full) {
+                self.room.reclaim(STEP).await;
+            }
+            outcome
+        };
+        self.io.retry_shortage(what, attempt).await
     }
 
     /// Waits until a record is on disk.

@@ -2,7 +2,9 @@
 
 mod basic;
 mod crash;
+mod holes;
 mod new_blocks;
+mod shortage;
 
 use super::*;
 use boomfs_io::sim::World;

@@ -18,6 +18,7 @@ const NO_CUT: u64 = u64::MAX;
 const DELETED: u32 = 1;
 const APPLIED: u32 = 2;
 const BAD: u32 = 4;
+const LOST_WRITES: u32 = 8;
 /// Longest record, bytes; a packet of one MiB needs little more than one MiB.
 const MAX_RECORD: usize = 8 << 20;
 
@@ -47,8 +48,10 @@ pub(crate) struct Record {
     pub deleted: bool,
     /// All earlier records of this block are synced in place.
     pub applied: bool,
-    /// The replica is never served again.
+    /// The replica is out of service.
     pub bad: bool,
+    /// As in the replica's header.
+    pub lost_writes: bool,
     /// Chunks, in ascending order.
     pub images: Vec<Image>,
 }
@@ -70,6 +73,7 @@ impl Record {
             (self.deleted, DELETED),
             (self.applied, APPLIED),
             (self.bad, BAD),
+            (self.lost_writes, LOST_WRITES),
         ];
         let flags: u32 = flags.iter().filter(|f| f.0).map(|f| f.1).sum();
         for word in [
@@ -134,6 +138,7 @@ impl Record {
             deleted: flags & DELETED != 0,
             applied: flags & APPLIED != 0,
             bad: flags & BAD != 0,
+            lost_writes: flags & LOST_WRITES != 0,
             images,
         })
     }
@@ -295,6 +300,7 @@ mod tests {
 
     fn sample(block: u64, fill: u8) -> Record {
         Record {
+            lost_writes: false,
             block: BlockId(block),
             generation: Generation(2),
             block_size: 8192,

@@ -6,15 +6,17 @@ use crate::store::layout::{
     CHUNK64, Header, Layout, chunk_len, chunk_start, chunks_of, decode_slots,
 };
 use crate::store::shared::Shared;
+use crate::store::sparse::{Holes, is_zero};
 use boomfs_io::File;
 use boomfs_wire::CHUNK;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// How much of a replica is there.
-pub(super) struct Verified {
+pub(in crate::store) struct Verified {
     pub length: u64,
     pub bad: Option<String>,
 }
@@ -36,36 +38,72 @@ pub(super) async fn check_tail(
             bad: None,
         }
     } else {
-        verify_tail(&file, layout, header.synced, images).await?
+        verify_tail(Some(&file), layout, header.synced, images).await?
     };
-    if let Some(why) = &verified.bad {
-        count(&shared.metrics.bad_replicas);
-        tracing::error!("block {}: replica marked bad: {why}", header.block);
-        header.bad = true;
-    }
+    note_verdict(shared, &mut header, &verified);
     let mut as_it_was = verified.bad.is_none() && verified.length == header.synced;
     if !header.bad {
         as_it_was &= !shorten(&file, layout, verified.length).await?;
     }
     let repair = Repair {
-        file,
+        holes: Holes::of(&file, layout).await?,
         header,
         verified,
     };
     Ok((repair, as_it_was))
 }
 
-async fn verify_tail(
+/// Marks the header if the replica turned out bad.
+pub(super) fn note_verdict(shared: &Shared, header: &mut Header, verified: &Verified) {
+    if let Some(why) = &verified.bad {
+        count(&shared.metrics.bad_replicas);
+        tracing::error!("block {}: replica marked bad: {why}", header.block);
+        header.bad = true;
+    }
+}
+
+/// Writes a byte range of a replica and its checksums again as they are, so that the next sync stores them even if an
+/// earlier one failed and left them in the page cache only. Allocates nothing.
+pub(in crate::store) async fn rewrite(
     file: &File,
+    layout: Layout,
+    range: Range<u64>,
+) -> io::Result<()> {
+    const STEP: u64 = 1 << 20;
+    if range.is_empty() {
+        return Ok(());
+    }
+    let (first, end) = (chunks_of(range.start + 1) - 1, chunks_of(range.end));
+    let slots = layout.slot_at(first) / CHUNK64 * CHUNK64..layout.slot_at(end);
+    for part in [layout.chunk_at(first)..layout.chunk_at(end), slots] {
+        for at in part.clone().step_by(STEP as usize) {
+            let bytes = file.read_at(at, STEP.min(part.end - at) as usize).await?;
+            let pages = (at..).step_by(CHUNK).zip(bytes.chunks(CHUNK));
+            let runs = pages
+                .filter(|(_, page)| !is_zero(page))
+                .map(|(at, page)| (at, page.to_vec()))
+                .collect();
+            file.write_runs(runs).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Finds how far a replica verifies beyond `synced`. The journal's `images` take precedence over the file.
+pub(in crate::store) async fn verify_tail(
+    file: Option<&File>,
     layout: Layout,
     synced: u64,
     images: &BTreeMap<u32, Bytes>,
 ) -> io::Result<Verified> {
-    let there = file
-        .len()
-        .await?
-        .saturating_sub(layout.data_at())
-        .min(layout.block_size);
+    let in_file = match file {
+        Some(file) => file.len().await?.saturating_sub(layout.data_at()),
+        None => 0,
+    };
+    let in_journal = images
+        .last_key_value()
+        .map_or(0, |(chunk, image)| chunk_start(*chunk) + image.len() as u64);
+    let there = in_file.max(in_journal).min(layout.block_size);
     let good = |length| Verified { length, bad: None };
     if there == synced {
         // What was synced is not read again.
@@ -78,15 +116,19 @@ async fn verify_tail(
     }
     let mut length = chunk_start(chunk);
     while length < there {
-        let data = file
-            .read_at(layout.chunk_at(chunk), chunk_len(chunk, there))
-            .await?;
-        let slot = file.read_at(layout.slot_at(chunk), 4).await?;
-        let crc = decode_slots(&slot, 1).first().copied().unwrap_or(0);
-        let known = [data.len(), images.get(&chunk).map_or(0, Bytes::len)];
-        let Some(len) = checksummed(&data, crc, known, chunk_len(chunk, synced)) else {
-            break;
+        let len = match (images.get(&chunk), file) {
+            (Some(image), _) => Some(image.len()),
+            (None, Some(file)) => {
+                let data = file
+                    .read_at(layout.chunk_at(chunk), chunk_len(chunk, there))
+                    .await?;
+                let slot = file.read_at(layout.slot_at(chunk), 4).await?;
+                let crc = decode_slots(&slot, 1).first().copied().unwrap_or(0);
+                checksummed(&data, crc, chunk_len(chunk, synced))
+            }
+            (None, None) => None,
         };
+        let Some(len) = len else { break };
         length += len as u64;
         if len < CHUNK {
             break;
@@ -110,13 +152,13 @@ async fn verify_tail(
     })
 }
 
-/// The length that a chunk had when its checksum was written, if it matches at any: one of those
-/// `known`, or, where `synced` bytes of the chunk must be there, whatever it grew to since. (What
+/// The length that a chunk had when its checksum was written, if it matches at any: its full
+/// length, or, where `synced` bytes of the chunk must be there, whatever it grew to since. (What
 /// is added to a chunk may be in place by a cut of the journal before a sync says so; more bytes
 /// behind it whose record a crash took then hide where the chunk ended.)
-fn checksummed(data: &[u8], crc: u32, known: [usize; 2], synced: usize) -> Option<usize> {
-    let fits = |len: &usize| *len > 0 && data.get(..*len).is_some_and(|d| crc32c::crc32c(d) == crc);
-    known.into_iter().find(fits).or_else(|| {
+fn checksummed(data: &[u8], crc: u32, synced: usize) -> Option<usize> {
+    let whole = !data.is_empty() && crc32c::crc32c(data) == crc;
+    whole.then_some(data.len()).or_else(|| {
         let (least, more) = data.split_at_checked(synced).filter(|_| synced > 0)?;
         let mut sum = crc32c::crc32c(least);
         if sum == crc {
@@ -132,7 +174,11 @@ fn checksummed(data: &[u8], crc: u32, known: [usize; 2], synced: usize) -> Optio
 
 /// Makes a replica end at a length, and leaves no checksum behind the end: a chunk appended later
 /// and lost in a crash must not be taken for one of before. Answers whether anything was changed.
-pub(super) async fn shorten(file: &File, layout: Layout, length: u64) -> io::Result<bool> {
+pub(in crate::store) async fn shorten(
+    file: &File,
+    layout: Layout,
+    length: u64,
+) -> io::Result<bool> {
     let mut changed = false;
     let mut from = layout.slot_at(chunks_of(length));
     // Behind the data's start there are no slots: a short block has few.

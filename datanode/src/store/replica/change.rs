@@ -1,13 +1,13 @@
 //! What changes a replica's bytes, length or generation.
 
-use super::{Meta, Pending, Replica, crcs_of_zeros, image};
+use super::{MAX_JOURNALED, Meta, Replica, crcs_of_zeros, image};
 use crate::errno::{EEXIST, EFBIG, EINVAL, ENOSPC, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
-use crate::store::journal::Image;
 use crate::store::layout::{
     CHUNK64, HEADER_LEN, Header, chunk_len, chunk_start, chunks_of, encode_slots,
 };
 use crate::store::shared::lock;
+use crate::store::sparse::{Piece, is_zero};
 use boomfs_io::File;
 use boomfs_wire::{CHUNK, Generation};
 use bytes::{Bytes, BytesMut};
@@ -17,13 +17,6 @@ use std::sync::atomic::Ordering;
 /// Chunks that wait in memory for their place; beyond this many bytes a writer puts its own in
 /// place before it goes on.
 pub(in crate::store) const MAX_PENDING: u64 = 64 << 20;
-
-/// A chunk as it will be.
-struct Piece {
-    chunk: u32,
-    data: Bytes,
-    crc: u32,
-}
 
 /// Where the pieces of a packet end: where chunks of the block end.
 pub(crate) fn piece_lengths(offset: u64, len: usize) -> Vec<usize> {
@@ -72,10 +65,13 @@ impl Replica {
     /// them.
     pub async fn write(&self, token: u64, offset: u64, data: Bytes, crcs: &[u32]) -> Res<()> {
         self.shared.check()?;
+        if lock(&self.meta).cut_from.is_some() {
+            self.sync().await?;
+        }
         let mut written = self.write_alone(token, offset, &data, crcs).await;
         // The disk was fuller than it had said: others write to it, too. Nothing has changed yet.
         if written.as_ref().is_err_and(|e| e.errno == ENOSPC)
-            && self.shared.room.make(data.len() as u64).await
+            && self.shared.room.reclaim(data.len() as u64).await
         {
             written = self.write_alone(token, offset, &data, crcs).await;
         }
@@ -107,23 +103,43 @@ impl Replica {
         if data.is_empty() {
             return Ok(());
         }
-        let more = u64::from(chunks_of(end).saturating_sub(chunks_of(before))) * CHUNK64;
+        let (charged, more) = (self.footprint(), self.growth(offset, data));
         self.shared.room.take(more, self.block).await?;
         let put = self.put_at(before, offset, data, crcs).await;
-        if put.is_err() {
-            let grown = chunks_of(lock(&self.meta).length).saturating_sub(chunks_of(before));
-            let grown = u64::from(grown) * CHUNK64;
-            self.shared.room.give(more.saturating_sub(grown));
-        }
+        self.shared.room.adjust(charged + more, self.footprint());
         put
+    }
+
+    /// Bytes that a write allocates: the holes and new chunks that get something other than zeros.
+    fn growth(&self, offset: u64, mut data: &[u8]) -> u64 {
+        let m = lock(&self.meta);
+        let first = chunks_of(offset - offset % CHUNK64);
+        let mut bytes = 0;
+        for (len, chunk) in piece_lengths(offset, data.len()).into_iter().zip(first..) {
+            let piece = data.split_off(..len).unwrap_or_default();
+            if (chunk >= chunks_of(m.length) || m.holes.contains(chunk)) && !is_zero(piece) {
+                bytes += CHUNK64;
+            }
+        }
+        bytes
     }
 
     /// Puts bytes at an offset of a replica that was `before` long. There is room for them.
     async fn put_at(&self, before: u64, offset: u64, data: &Bytes, crcs: &[u32]) -> Res<()> {
         let end = offset.saturating_add(data.len() as u64);
-        let file = self.open_for_change().await?;
-        if offset > before {
-            self.extend(&file, offset).await?;
+        let fits_journal = !lock(&self.meta).has_file
+            && offset <= before
+            && chunks_of(end) <= MAX_JOURNALED
+            && self.shared.pending.load(Ordering::Relaxed) <= MAX_PENDING;
+        let file = if fits_journal && !self.shared.room.has_inode().await {
+            None
+        } else {
+            Some(self.open_for_change().await?)
+        };
+        if offset > before
+            && let Some(file) = &file
+        {
+            self.extend(file, offset).await?;
         }
         let length = lock(&self.meta).length;
         let pieces = self.pieces(offset, data, crcs, length).await?;
@@ -132,10 +148,15 @@ impl Replica {
             m.overwritten |= offset < before;
             m.written = Some(m.generation);
         }
-        self.put(&file, pieces, length.max(end)).await
+        if let Some(file) = &file {
+            return self.put(file, pieces, length.max(end)).await;
+        }
+        self.put_journaled(&pieces, end).await?;
+        lock(&self.meta).floor = chunks_of(length.max(end));
+        Ok(())
     }
 
-    async fn open_for_change(&self) -> Res<File> {
+    pub(super) async fn open_for_change(&self) -> Res<File> {
         let opened = self.file_to_change().await;
         opened.map_err(|e| disk("cannot open the replica", self.block, &e))
     }
@@ -199,20 +220,26 @@ impl Replica {
         }
         let fresh = direct.partition_point(|p| p.chunk < chunks_of(before));
         let (existing, fresh) = direct.split_at(fresh);
-        // What is new goes first: if the disk is full, nothing that was there has changed.
-        if let Err(e) = self.put_run(file, fresh).await {
+        // What needs space goes first: if the disk is full, nothing that was there has changed.
+        let grown = async {
+            self.allocate_holes(file, existing).await?;
+            self.write_in_place(file, fresh).await
+        };
+        if let Err(e) = grown.await {
             let now = lock(&self.meta).length;
             self.shrink_back(file, now).await;
             return Err(disk("cannot write to the replica", self.block, &e));
         }
-        if let Err(e) = self.put_run(file, existing).await {
-            self.mark_bad(&format!("a chunk could not be written in place: {e}"))
-                .await;
-            return Err(disk("cannot write to the replica", self.block, &e));
+        // A partial overwrite cannot be undone.
+        let overwrite = || self.write_in_place(file, existing);
+        if let Err(e) = self.shared.persist("overwrite a chunk", overwrite).await {
+            return Err(self.write_failed("cannot write to the replica", &e).await);
         }
         let mut m = lock(&self.meta);
         m.length = m.length.max(length);
-        m.unsynced |= !direct.is_empty();
+        for piece in direct {
+            m.holes.set(piece.chunk, is_zero(&piece.data));
+        }
         self.now_dirty(&mut m);
         Ok(())
     }
@@ -222,45 +249,36 @@ impl Replica {
         record.images = pieces.iter().map(|p| image(p.chunk, &p.data)).collect();
         let lsn = self.shared.append(record).await?;
         let mut m = lock(&self.meta);
-        for p in pieces {
-            let pending = Pending {
-                lsn,
-                data: p.data.clone(),
-                crc: p.crc,
-            };
-            self.shared
-                .pending
-                .fetch_add(p.data.len() as u64, Ordering::Relaxed);
-            if let Some(old) = m.pending.insert(p.chunk, pending) {
-                self.shared
-                    .pending
-                    .fetch_sub(old.data.len() as u64, Ordering::Relaxed);
-            }
-        }
+        self.hold(&mut m, lsn, pieces);
         m.lsn = lsn;
         m.length = m.length.max(length);
         self.now_dirty(&mut m);
         Ok(())
     }
 
-    /// Chunks that follow one another: data, then checksums.
-    async fn put_run(&self, file: &File, run: &[Piece]) -> io::Result<()> {
-        let Some(first) = run.first() else {
-            return Ok(());
+    /// Allocates the holes that are about to get data.
+    async fn allocate_holes(&self, file: &File, pieces: &[Piece]) -> io::Result<()> {
+        let (filled, end) = {
+            let m = lock(&self.meta);
+            let filled = pieces
+                .iter()
+                .filter(|p| m.holes.contains(p.chunk) && !is_zero(&p.data));
+            let filled: Vec<u32> = filled.map(|p| p.chunk).collect();
+            (filled, self.layout.data_at() + m.length)
         };
-        let mut data = Vec::with_capacity(run.iter().map(|p| p.data.len()).sum());
-        run.iter().for_each(|p| data.extend_from_slice(&p.data));
-        let crcs: Vec<u32> = run.iter().map(|p| p.crc).collect();
-        file.write_runs(vec![
-            (self.layout.chunk_at(first.chunk), data),
-            (self.layout.slot_at(first.chunk), encode_slots(&crcs)),
-        ])
-        .await
+        for run in filled.chunk_by(|a, b| a + 1 == *b) {
+            let [first, ..] = run else { continue };
+            let at = self.layout.chunk_at(*first);
+            file.allocate(at, (run.len() as u64 * CHUNK64).min(end - at))
+                .await?;
+        }
+        Ok(())
     }
 
     /// After a write beyond the end failed: the file ends where the replica does again.
     async fn shrink_back(&self, file: &File, length: u64) {
-        if let Err(e) = file.set_len(self.layout.data_at() + length).await {
+        let shrink = || file.set_len(self.layout.data_at() + length);
+        if let Err(e) = self.shared.persist("undo a write", shrink).await {
             self.mark_bad(&format!(
                 "a write failed half-way and could not be undone: {e}"
             ))
@@ -309,6 +327,8 @@ impl Replica {
         }
         let mut m = lock(&self.meta);
         m.length = to;
+        (first..end).for_each(|chunk| m.holes.set(chunk, true));
+        m.writeback.extend((first..end).zip(crcs));
         m.unsynced = true;
         self.now_dirty(&mut m);
         Ok(())
@@ -423,97 +443,6 @@ impl Replica {
         Ok(())
     }
 
-    /// Ends the replica earlier, under a new generation. First in the journal, then in place and
-    /// synced there: chunks appended behind the new end must find nothing of before.
-    async fn cut(&self, generation: Generation, length: u64) -> Res<()> {
-        let before = lock(&self.meta).length;
-        let mut images = Vec::new();
-        let last = chunks_of(length).saturating_sub(1);
-        let left = chunk_len(last, length);
-        if left > 0 && left < CHUNK {
-            let (mut data, _) = self.fetch_verified(last, last + 1, before).await?;
-            data.truncate(left);
-            images.push(Image {
-                chunk: last,
-                data: data.into(),
-            });
-        }
-        let file = self.open_for_change().await?;
-        let mut record = self.record(&lock(&self.meta));
-        record.generation = generation;
-        record.synced = record.synced.min(length);
-        record.cut = Some(length);
-        record.images = images.clone();
-        let lsn = self.shared.append(record).await?;
-        self.shared.sync_journal(self.block, lsn).await?;
-        let header = {
-            let mut m = lock(&self.meta);
-            m.generation = generation;
-            m.lsn = lsn;
-            m.length = length;
-            m.logged = m.logged.min(length);
-            m.synced = m.synced.min(length);
-            let gone = m.pending.split_off(&chunks_of(length));
-            for i in &images {
-                let crc = crc32c::crc32c(&i.data);
-                let data = i.data.clone();
-                self.shared
-                    .pending
-                    .fetch_add(data.len() as u64, Ordering::Relaxed);
-                if let Some(old) = m.pending.insert(i.chunk, Pending { lsn, data, crc }) {
-                    self.shared
-                        .pending
-                        .fetch_sub(old.data.len() as u64, Ordering::Relaxed);
-                }
-            }
-            let bytes: usize = gone.values().map(|p| p.data.len()).sum();
-            self.shared
-                .pending
-                .fetch_sub(bytes as u64, Ordering::Relaxed);
-            self.header_of(&m)
-        };
-        if let Err(e) = self.cut_in_place(&file, header, before, length).await {
-            self.mark_bad(&format!("it could not be cut to {length} bytes: {e}"))
-                .await;
-            return Err(disk("cannot cut the replica", self.block, &e));
-        }
-        let freed = u64::from(chunks_of(before) - chunks_of(length)) * CHUNK64;
-        self.shared.room.give(freed);
-        let record = {
-            let mut m = lock(&self.meta);
-            m.synced = length;
-            m.logged = length;
-            m.floor = chunks_of(length);
-            m.header = Some(header);
-            m.unsynced = false;
-            let mut record = self.record(&m);
-            record.applied = true;
-            record
-        };
-        // Before anything is appended in place, so that a start does not cut it off again.
-        let lsn = self.shared.append(record).await?;
-        lock(&self.meta).lsn = lsn;
-        Ok(())
-    }
-
-    async fn cut_in_place(
-        &self,
-        file: &File,
-        header: Header,
-        before: u64,
-        length: u64,
-    ) -> io::Result<()> {
-        self.settle_alone(file).await?;
-        file.set_len(self.layout.data_at() + length).await?;
-        let (first, end) = (chunks_of(length), chunks_of(before));
-        if first < end {
-            let zeros = vec![0; 4 * (end - first) as usize];
-            file.write_at(self.layout.slot_at(first), zeros).await?;
-        }
-        file.write_at(0, header.encode()).await?;
-        self.sync_file(file).await
-    }
-
     /// The header that says what is on disk.
     pub(super) fn header_of(&self, m: &Meta) -> Header {
         Header {
@@ -522,6 +451,7 @@ impl Replica {
             block_size: self.layout.block_size,
             synced: m.synced,
             bad: m.bad.is_some(),
+            lost_writes: m.may_have_lost_writes(),
         }
     }
 
@@ -537,6 +467,7 @@ impl Replica {
         // The file is as long as the data's start: its length says how long the replica is.
         let len = self.layout.data_at();
         let (io, path) = (&self.shared.io, self.path());
+        self.shared.room.take_inode().await?;
         let mut made = io.make(&path, header.clone(), len).await;
         match (&made, path.parent()) {
             (Err(e), Some(folder)) if e.kind() == io::ErrorKind::NotFound => {
@@ -548,6 +479,9 @@ impl Replica {
                 let aside = self.shared.aside(self.block, Generation(0));
                 io.create_dir_all(&self.shared.names.quarantine()).await?;
                 io.rename(&path, &aside).await?;
+                made = io.make(&path, header, len).await;
+            }
+            (Err(e), _) if boomfs_io::is_full(e) && self.shared.room.reclaim(CHUNK64).await => {
                 made = io.make(&path, header, len).await;
             }
             _ => {}

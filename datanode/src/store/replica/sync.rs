@@ -1,14 +1,15 @@
 //! What brings a replica to the disk.
 
-use super::{Replica, image, is_passing};
-use crate::errno::{Res, disk, is_full};
-use crate::metrics::count;
-use crate::store::layout::{chunk_start, chunks_of, encode_slots};
+use super::{Replica, image};
+use crate::errno::{EIO, Res, disk};
+use crate::store::layout::{chunk_start, chunks_of};
 use crate::store::shared::lock;
+use crate::store::sparse::Piece;
 use boomfs_io::File;
 use bytes::Bytes;
 use std::io;
 use std::sync::atomic::Ordering;
+use tokio::sync::RwLockWriteGuard;
 
 /// Up to this many chunks that are not synced go into the journal at a sync, which serves many
 /// replicas with one sync; beyond, the file is synced itself.
@@ -41,18 +42,17 @@ impl Replica {
             return Ok(());
         }
         let alone = self.gate.write().await;
-        let (length, floor, last, done) = {
+        self.usable(&lock(&self.meta))?;
+        self.finish_cut().await?;
+        let (length, floor, last, done, owed) = {
             let mut m = lock(&self.meta);
-            self.usable(&m)?;
             m.overwritten = false;
-            (m.length, m.floor, m.lsn, m.logged == m.length)
+            (m.length, m.floor, m.lsn, m.logged == m.length, m.sync_owed)
         };
         let end = chunks_of(length);
         let fresh = end.saturating_sub(floor);
-        let lsn = if fresh > MAX_JOURNALED {
-            lock(&self.meta).floor = end;
-            drop(alone);
-            self.sync_to_disk().await?;
+        let lsn = if fresh > MAX_JOURNALED || owed {
+            self.sync_to_disk(end, alone).await?;
             let _alone = self.gate.write().await;
             self.log_synced(length, Vec::new()).await?
         } else if fresh > 0 {
@@ -112,32 +112,22 @@ impl Replica {
         Ok(lsn)
     }
 
-    /// Syncs the file and its name.
-    async fn sync_to_disk(&self) -> Res<()> {
+    /// Raises the floor and syncs the file and its name. Readers and writers go on during the sync itself.
+    async fn sync_to_disk(&self, floor: u32, alone: RwLockWriteGuard<'_, ()>) -> Res<()> {
         let synced = async {
             let file = self.file().await?;
-            lock(&self.meta).unsynced = false;
+            self.redo_writeback(&file).await?;
+            {
+                let mut m = lock(&self.meta);
+                (m.floor, m.sync_owed) = (floor, true);
+            }
+            drop(alone);
             self.sync_file(&file).await
         };
         if let Err(e) = synced.await {
-            // The kernel may have dropped what it could not write: what is there is not known.
-            self.mark_bad(&format!("a sync of its file failed: {e}"))
-                .await;
-            return Err(disk("cannot sync the replica", self.block, &e));
+            return Err(self.write_failed("cannot sync the replica", &e).await);
         }
-        Ok(())
-    }
-
-    pub(super) async fn sync_file(&self, file: &File) -> io::Result<()> {
-        count(&self.shared.metrics.replica_syncs);
-        file.sync_data().await?;
-        if !lock(&self.meta).named {
-            let path = self.path();
-            if let Some(folder) = path.parent() {
-                self.shared.io.sync_dir(folder).await?;
-            }
-            lock(&self.meta).named = true;
-        }
+        lock(&self.meta).sync_owed = false;
         Ok(())
     }
 
@@ -160,41 +150,27 @@ impl Replica {
     pub(super) async fn settle_alone(&self, file: &File) -> io::Result<()> {
         let durable = self.shared.journal.durable();
         loop {
-            let (first, crcs, data, lsns) = {
-                let m = lock(&self.meta);
-                let mut ready = m
-                    .pending
-                    .iter()
-                    .filter(|(_, p)| p.lsn <= durable)
-                    .peekable();
-                let Some((first, _)) = ready.peek().copied() else {
-                    return Ok(());
-                };
-                let mut crcs = Vec::new();
-                let mut data = Vec::new();
-                let mut lsns = Vec::new();
-                for ((chunk, p), expected) in ready.zip(*first..).take(256) {
-                    if *chunk != expected {
-                        break;
-                    }
-                    crcs.push(p.crc);
-                    data.extend_from_slice(&p.data);
-                    lsns.push((*chunk, p.data.len()));
-                }
-                (*first, crcs, data, lsns)
-            };
-            lock(&self.meta).unsynced = true;
-            file.write_runs(vec![
-                (self.layout.chunk_at(first), data),
-                (self.layout.slot_at(first), encode_slots(&crcs)),
-            ])
-            .await?;
+            let pieces: Vec<Piece> = lock(&self.meta)
+                .pending
+                .iter()
+                .filter(|(_, p)| p.lsn <= durable)
+                .take(256)
+                .map(|(chunk, p)| Piece {
+                    chunk: *chunk,
+                    data: p.data.clone(),
+                    crc: p.crc,
+                })
+                .collect();
+            if pieces.is_empty() {
+                return Ok(());
+            }
+            self.write_in_place(file, &pieces).await?;
             let mut m = lock(&self.meta);
-            // A sync of the file that began before the write does not have it.
-            m.unsynced = true;
-            for (chunk, len) in lsns {
-                m.pending.remove(&chunk);
-                self.shared.pending.fetch_sub(len as u64, Ordering::Relaxed);
+            for piece in pieces {
+                m.pending.remove(&piece.chunk);
+                self.shared
+                    .pending
+                    .fetch_sub(piece.data.len() as u64, Ordering::Relaxed);
             }
         }
     }
@@ -219,14 +195,18 @@ impl Replica {
         let record = {
             let m = lock(&self.meta);
             let in_place = m.header == Some(self.header_of(&m)) && !m.unsynced && m.named;
-            if m.deleted || (in_place && m.pending.is_empty()) {
+            if m.deleted || (in_place && m.pending.is_empty() && m.cut_from.is_none()) {
                 return Ok(None);
+            }
+            // A checkpoint that is retried every second must not fill the journal.
+            if m.checkpoint_lsn == m.lsn && self.shared.journal.is_in_newest(m.lsn) {
+                return Ok(Some(m.lsn));
             }
             self.record(&m)
         };
         let lsn = self.shared.append(record).await?;
         let mut m = lock(&self.meta);
-        m.lsn = lsn;
+        (m.lsn, m.checkpoint_lsn) = (lsn, lsn);
         Ok(Some(lsn))
     }
 
@@ -234,53 +214,42 @@ impl Replica {
     /// name is left to whoever does this to many replicas of few folders.
     pub async fn checkpoint(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
-        let bad = {
-            let m = lock(&self.meta);
-            if m.deleted {
-                return Ok(());
-            }
-            m.bad.is_some()
-        };
-        let brought = async {
-            let alone = self.gate.write().await;
-            let file = self.file_to_change().await?;
-            if !bad {
-                self.settle_alone(&file).await?;
-            }
-            let header = {
-                let mut m = lock(&self.meta);
-                m.unsynced = false;
-                self.header_of(&m)
-            };
-            file.write_at(0, header.encode()).await?;
-            drop(alone);
-            Ok::<_, io::Error>((file, header))
-        };
-        let (file, header) = match brought.await {
-            Ok(brought) => brought,
-            Err(e) if is_full(&e) || is_passing(&e) => {
-                return Err(disk("cannot write in place", self.block, &e));
-            }
-            // It is in nobody's way: the journal can be cut. That it is bad will be found again if it is forgotten.
-            Err(e) => {
-                self.mark_bad(&format!("its file cannot be written: {e}"))
-                    .await;
-                return Ok(());
-            }
-        };
-        count(&self.shared.metrics.replica_syncs);
-        if let Err(e) = file.sync_data().await {
-            self.mark_bad(&format!("a sync of its file failed: {e}"))
-                .await;
+        if lock(&self.meta).deleted {
             return Ok(());
         }
+        let alone = self.gate.write().await;
+        let brought = async {
+            self.finish_cut().await?;
+            match self.write_out(alone).await {
+                Ok(()) => Ok(()),
+                Err(e) => Err(self.write_failed("cannot write in place", &e).await),
+            }
+        };
+        match brought.await {
+            // A broken file must not keep the journal from being cut. A shortage must, even for a bad replica.
+            Err(failure) if failure.errno == EIO && self.bad().is_some() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Writes the pending chunks and the header, and syncs them.
+    async fn write_out(&self, alone: RwLockWriteGuard<'_, ()>) -> io::Result<()> {
+        let file = self.file_to_change().await?;
+        let header = self.header_of(&lock(&self.meta));
+        // First, so that a bad mark reaches the file even if the chunks cannot.
+        file.write_at(0, header.encode()).await?;
+        self.settle_alone(&file).await?;
+        self.redo_writeback(&file).await?;
+        drop(alone);
+        self.sync_contents(&file).await?;
         lock(&self.meta).header = Some(header);
         Ok(())
     }
 
     /// The folder was synced after the file was made.
     pub fn named(&self) {
-        lock(&self.meta).named = true;
+        let mut m = lock(&self.meta);
+        m.named = m.has_file;
     }
 }
 
@@ -290,6 +259,7 @@ impl Replica {
         let durable = self.shared.journal.durable();
         let mut m = lock(&self.meta);
         let clean = m.is_in_place()
+            && m.cut_from.is_none()
             && m.synced >= m.length
             && m.floor >= chunks_of(m.length)
             && m.lsn <= durable;

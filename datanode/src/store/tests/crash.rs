@@ -269,7 +269,12 @@ async fn run_ops(io: Io, store: Arc<Store>, models: Models, block: u64, ops: Vec
                     at
                 };
                 let len = len.min((SIZE - at) as usize);
-                let data = pattern(len, fill);
+                // A quarter of the writes make holes.
+                let data = if fill % 4 == 0 {
+                    vec![0; len]
+                } else {
+                    pattern(len, fill)
+                };
                 with(&models, block, |m| m.writing(at as usize, &data));
                 write(&w, at, &data).await.unwrap();
                 with(&models, block, |m| {

@@ -1,0 +1,122 @@
+//! Sparse replica files: a chunk of zeros has a checksum slot but no data on disk.
+
+use super::layout::{CHUNK64, Layout, chunks_of, encode_slots};
+use boomfs_io::File;
+use boomfs_wire::CHUNK;
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+
+/// The contents of one chunk.
+pub(super) struct Piece {
+    pub chunk: u32,
+    pub data: Bytes,
+    pub crc: u32,
+}
+
+impl Piece {
+    pub fn new(chunk: u32, data: Bytes) -> Piece {
+        let crc = crc32c::crc32c(&data);
+        Piece { chunk, data, crc }
+    }
+
+    fn is_followed_by(&self, next: &Piece) -> bool {
+        self.data.len() == CHUNK && self.chunk + 1 == next.chunk
+    }
+}
+
+/// Whether a chunk, or part of one, contains only zeros.
+pub(super) fn is_zero(data: &[u8]) -> bool {
+    static ZEROS: [u8; CHUNK] = [0; CHUNK];
+    ZEROS.starts_with(data)
+}
+
+/// Writes chunks, given in ascending order, and then their checksums. Idempotent.
+pub(super) async fn write_chunks(file: &File, layout: Layout, pieces: &[Piece]) -> io::Result<()> {
+    let Some(last) = pieces.last() else {
+        return Ok(());
+    };
+    let (mut writes, mut holes) = (Vec::new(), Vec::new());
+    for run in pieces.chunk_by(|a, b| a.is_followed_by(b) && is_zero(&a.data) == is_zero(&b.data)) {
+        let [first, ..] = run else { continue };
+        let at = layout.chunk_at(first.chunk);
+        if is_zero(&first.data) {
+            holes.push(at..at + run.len() as u64 * CHUNK64);
+        } else {
+            let data: Vec<&[u8]> = run.iter().map(|p| &*p.data).collect();
+            writes.push((at, data.concat()));
+        }
+    }
+    if !holes.is_empty() {
+        let len = file.len().await?;
+        holes.retain(|hole| hole.start < len);
+        file.punch(holes).await?;
+        let end = layout.chunk_at(last.chunk) + last.data.len() as u64;
+        if len < end && is_zero(&last.data) {
+            file.set_len(end).await?;
+        }
+    }
+    for run in pieces.chunk_by(Piece::is_followed_by) {
+        let [first, ..] = run else { continue };
+        let crcs: Vec<u32> = run.iter().map(|p| p.crc).collect();
+        writes.push((layout.slot_at(first.chunk), encode_slots(&crcs)));
+    }
+    file.write_runs(writes).await
+}
+
+/// The chunks of a replica that take no space: a bitmap, which stays empty for a dense replica.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Holes {
+    words: Vec<u64>,
+    count: u32,
+}
+
+impl Holes {
+    /// Asks the filesystem for the holes of a replica file.
+    pub async fn of(file: &File, layout: Layout) -> io::Result<Holes> {
+        let mut holes = Holes::default();
+        let len = file.len().await?;
+        for Range { start, end } in file.holes(layout.data_at()).await? {
+            // Only the last chunk may be short.
+            let end = if end < len { end - end % CHUNK64 } else { end };
+            let [first, end] =
+                [start, end].map(|at| chunks_of(at.saturating_sub(layout.data_at())));
+            (first..end.min(layout.chunks())).for_each(|chunk| holes.set(chunk, true));
+        }
+        Ok(holes)
+    }
+
+    pub fn contains(&self, chunk: u32) -> bool {
+        self.words
+            .get(chunk as usize / 64)
+            .is_some_and(|word| word >> (chunk % 64) & 1 == 1)
+    }
+
+    pub fn set(&mut self, chunk: u32, hole: bool) {
+        if self.contains(chunk) == hole {
+            return;
+        }
+        let at = chunk as usize / 64;
+        self.words.resize(self.words.len().max(at + 1), 0);
+        if let Some(word) = self.words.get_mut(at) {
+            *word ^= 1 << (chunk % 64);
+        }
+        self.count = if hole { self.count + 1 } else { self.count - 1 };
+    }
+
+    /// Forgets the holes beyond the end of a replica of this length.
+    pub fn truncate(&mut self, length: u64) {
+        let end = u32::try_from(self.words.len() * 64).unwrap_or(u32::MAX);
+        (chunks_of(length)..end).for_each(|chunk| self.set(chunk, false));
+    }
+
+    /// Bytes charged for a replica of this length: its data chunks and one page for the header.
+    pub fn footprint(&self, length: u64) -> u64 {
+        (u64::from(chunks_of(length).saturating_sub(self.count)) + 1) * CHUNK64
+    }
+}
+
+/// Bytes charged for a replica with these contents.
+pub(super) fn footprint_of(data: &[u8]) -> u64 {
+    (data.chunks(CHUNK).filter(|chunk| !is_zero(chunk)).count() as u64 + 1) * CHUNK64
+}
