@@ -110,8 +110,10 @@ impl ClusterFile {
     pub async fn write(&self, io: &Io, data: &Path) -> anyhow::Result<()> {
         let path = data.join(FILE);
         let mut text = serde_json::to_vec_pretty(self)?;
+        // Padded to one sector, so that it can be overwritten in place when the disk is full.
+        text.resize(text.len().max(511), b' ');
         text.push(b'\n');
-        io.write_atomic(&path, &text)
+        io.replace_small(&path, &text)
             .await
             .with_context(|| format!("cannot write {}", path.display()))
     }

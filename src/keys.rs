@@ -399,7 +399,11 @@ impl Founder {
             return Ok(self.io.clone());
         };
         if part == part::NAMENODE {
-            keyring::write(&data.join(AUTHORITY), &authority.to_pem())?;
+            // Written only if it differs, so that a restart needs no free space.
+            let (path, pem) = (data.join(AUTHORITY), authority.to_pem());
+            if !std::fs::read(&path).is_ok_and(|stored| stored == pem.as_bytes()) {
+                keyring::write(&path, &pem)?;
+            }
         }
         with(
             &self.io,

@@ -41,6 +41,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     for fact in facts(&status) {
         output::line(&fact)?;
     }
+    if !room(&status).is_empty() {
+        output::line(
+            "hint: a DataNode that is out of inodes or disk quota also reports little free space; see its log and `df -i`",
+        )?;
+    }
     if insecure {
         output::line(
             "open to whoever reaches it: nobody shows a certificate, nothing is encrypted",
