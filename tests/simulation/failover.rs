@@ -135,7 +135,7 @@ impl Run {
     }
 }
 
-async fn check_histories(world: &World, shared: &Arc<Shared>, group: &Group) -> Result<()> {
+pub async fn check_histories(world: &World, shared: &Arc<Shared>, group: &Group) -> Result<()> {
     let log = &shared.log;
     log.check(shared.io.clone(), group.addrs(), shared.ground)
         .await?;

@@ -484,7 +484,7 @@ impl Group {
     }
 
     /// Nodes that do not run, or no longer.
-    async fn ended(&self) -> Result<Vec<usize>> {
+    pub async fn ended(&self) -> Result<Vec<usize>> {
         let asked = (0..self.count()).map(|at| {
             let group = self.clone();
             let ended = async move { group.has_ended(at).await.then_some(at) };

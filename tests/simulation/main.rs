@@ -17,6 +17,7 @@ mod lent;
 mod locks;
 mod losses;
 mod members;
+mod shortage;
 mod smoke;
 mod space;
 mod trace;

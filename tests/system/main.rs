@@ -26,6 +26,7 @@ mod queries;
 mod ranges;
 mod rot;
 mod shared;
+mod shortage;
 mod sparse_files;
 mod strangers;
 mod together;
