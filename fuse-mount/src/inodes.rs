@@ -53,6 +53,8 @@ struct Inode {
     plain: Option<Instant>,
     /// It may give rights to whoever runs it.
     privileged: bool,
+    /// It was created as a temporary file in an overlayfs work directory and has no name yet.
+    copy_up: bool,
     /// The thread that last removed its file capabilities.
     capability_remover: Option<u32>,
     /// How many writes came from the kernel's pages, where programs change what they have mapped.
@@ -118,6 +120,7 @@ impl Inodes {
             inode.has_pages &= !stale;
             inode.told = Some(version);
             inode.kernel_size = attr.size;
+            inode.copy_up &= attr.nlink == 0;
             inode.plain = (!attr.extended).then(Instant::now);
             inode.privileged = attr.extended || attr.mode & 0o6000 != 0;
             if !matches!(attr.kind, Kind::File | Kind::Symlink) {
@@ -171,6 +174,19 @@ impl Inodes {
                 inode.privileged |= attr.extended || attr.mode & 0o6000 != 0;
             }
         });
+    }
+
+    /// Marks a temporary file into which overlayfs copies a lower file.
+    pub(crate) fn mark_copy_up(&self, ino: Ino) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&ino) {
+                inode.copy_up = true;
+            }
+        });
+    }
+
+    pub(crate) fn is_copy_up(&self, ino: Ino) -> bool {
+        self.with(|table| table.get(&ino).is_some_and(|inode| inode.copy_up))
     }
 
     /// Records which thread removed a file's capabilities, and returns the previous record.

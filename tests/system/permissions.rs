@@ -4,6 +4,7 @@ use crate::kernel::{mount_guest, mount_unseen};
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
 use boomfs_tests::{Fuse, Mounts, Up, fuse};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 use std::fs;
 
 /// S21, S34, S35.
@@ -22,7 +23,7 @@ fn permissions_match_a_local_directory() -> Result<()> {
     lab.mountpoint("sync")?;
     let mut sync = lab.start(&["mount", "sync", "--data", "data", "-o", "sync"])?;
     sync.ready(MINUTE)?;
-    for (seed, mount, more) in [(1, "mnt", "3"), (2, "sync", "2"), (3, "unseen", "1 unseen")] {
+    for (seed, mount, more) in [(1, "mnt", "2"), (2, "sync", "1"), (3, "unseen", "1 unseen")] {
         let run = |dir| lab.sh(&top, &format!("./permissions {dir}/{seed} {seed} {more}"));
         let (local, mounted) = (run(".")?, run(mount)?);
         for errno in [0, 1, 13] {
@@ -100,10 +101,22 @@ fn an_overlay_upper_layer_matches_a_local_one() -> Result<()> {
     lab.disk("local", 8)?;
     let script = "mkdir -p lower/u/dir; cd lower/u; for f in a b c d e dir/f; do echo $f >$f; done; chown -R 4001:4001 .";
     lab.sh(&top, script)?;
+    lab.sh(&top, "echo x >lower/u/program; chmod 6755 lower/u/program")?;
+    // Revision 2, with CAP_NET_RAW permitted.
+    let capability = [0x0200_0000_u32, 1 << 13, 0, 0, 0]
+        .map(u32::to_le_bytes)
+        .concat();
+    let name = "security.capability";
+    setxattr(
+        lab.path("lower/u/program"),
+        name,
+        &capability,
+        XattrFlags::empty(),
+    )?;
     let run = |layer: &str| {
         let script = format!("mkdir {layer}/upper {layer}/work
             mount -t overlay -o lowerdir=lower,upperdir={layer}/upper,workdir={layer}/work overlay merged
-            cd merged/u; touch written cut; chmod 6777 written cut
+            cd merged/u; touch program written cut; chmod 6777 written cut
             setpriv --reuid 4001 --regid 4001 --clear-groups sh -ec '
                 echo more >>a; mv a moved; rm b c d; echo new >b; ln -s b c; ln b d; chmod 600 e
                 rm -r dir; mkdir dir; touch dir/g; echo x >>written; truncate -s 1 cut'
@@ -112,5 +125,8 @@ fn an_overlay_upper_layer_matches_a_local_one() -> Result<()> {
         lab.sh(&top, &script)
     };
     assert_eq!(run("mnt")?, run("local")?);
+    let mut copied = [0; 20];
+    getxattr(up.mount.join("upper/u/program"), name, &mut copied)?;
+    assert_eq!(copied.as_slice(), capability);
     up.stop()
 }

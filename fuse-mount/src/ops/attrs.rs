@@ -1,5 +1,6 @@
 //! Requests that change attributes, and statfs.
 
+use super::set_id::CAPABILITY;
 use crate::caller::Requester;
 use crate::state::{State, failed, failed_inode, inode_at};
 use boomfs_client::{Attr, Caller, Error, Ino, SetAttr, StatFs};
@@ -19,23 +20,31 @@ impl State {
         kill_set_id: bool,
     ) -> Result<FileAttr, Errno> {
         let caller = who.caller(false);
-        if change.size.is_some() {
-            self.written_by(who, ino, Some(kill_set_id)).await?;
-        }
-        if change.mode.is_none() && (change.uid.is_some() || change.gid.is_some()) {
-            self.prepare_chown(who, ino, &mut change).await?;
-        }
+        let (resizes, chowns) = (change.size.is_some(), change.uid.or(change.gid).is_some());
+        let mut restore = None;
         if change == SetAttr::default() {
             self.empty_setattr(who, ino).await?;
+        } else if (resizes || chowns) && self.inodes.is_copy_up(ino) {
+            restore = self.prepare_copy_up(ino, &mut change).await?;
+        } else {
+            if resizes {
+                self.written_by(who, ino, Some(kill_set_id)).await?;
+            }
+            if chowns && change.mode.is_none() {
+                self.prepare_chown(who, ino, &mut change).await?;
+            }
         }
         let result = self
             .setattr_in_parts(&caller, ino, &mut change, by_handle)
             .await;
         self.changed();
-        Ok(self.present(
-            result.map_err(|error| failed_inode("setattr", &error))?,
-            false,
-        ))
+        let attr = result.map_err(|error| failed_inode("setattr", &error))?;
+        let shown = self.present(attr, false);
+        if restore.is_some() {
+            self.put_xattr(&caller, ino, CAPABILITY, restore, None)
+                .await?;
+        }
+        Ok(shown)
     }
 
     async fn setattr_in_parts(

@@ -200,7 +200,12 @@ impl State {
         let made = self.client.tmpfile(&caller, dir, mode).await;
         self.changed();
         let attr = made.map_err(|error| failed_inode("open with O_TMPFILE", &error))?;
-        self.open_made(&caller, attr, opened).await
+        let ino = attr.ino;
+        let made = self.open_made(&caller, attr, opened).await?;
+        if self.inodes.has_no_permissions(dir) {
+            self.inodes.mark_copy_up(ino);
+        }
+        Ok(made)
     }
 
     async fn open_made(

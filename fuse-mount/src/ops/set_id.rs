@@ -2,7 +2,7 @@
 
 use crate::caller::{CAP_FSETID, Requester};
 use crate::state::{State, failed_inode};
-use boomfs_client::{Attr, Caller, Ino, Kind, SetAttr};
+use boomfs_client::{Attr, Caller, Ino, Kind, SetAttr, Xattr};
 use fuser::Errno;
 
 /// The extended attribute that holds file capabilities.
@@ -98,6 +98,21 @@ impl State {
         }
         change.mode = Some(mode);
         Ok(())
+    }
+
+    /// overlayfs sets the size and owner of a copy last and asks for nothing to be cleared, which FUSE does not pass on.
+    /// Makes the change keep the mode, and returns the file capabilities to restore after it.
+    pub(super) async fn prepare_copy_up(
+        &self,
+        ino: Ino,
+        change: &mut SetAttr,
+    ) -> Result<Option<Xattr>, Errno> {
+        let Some(attr) = self.privileged(ino).await? else {
+            return Ok(None);
+        };
+        change.mode.get_or_insert(attr.mode);
+        let mut all = self.xattrs(ino).await?.into_iter();
+        Ok(all.find_map(|(name, value)| (name == CAPABILITY).then_some(value)))
     }
 
     /// Handles a SETATTR that names no attribute. The kernel sends one for `chown(-1, -1)`, and before a write to a file
