@@ -1,6 +1,7 @@
 //! `boomfs check`: checks rule files.
 
 use crate::failure::{Tally, warn};
+use crate::log::note;
 use crate::output;
 use anyhow::{Context, anyhow};
 use overlog::diag::Severity;
@@ -44,7 +45,7 @@ fn check(file: &Path, options: CompileOptions) -> anyhow::Result<()> {
     match compile(name, &sources, &[], options) {
         Ok((program, warnings)) => {
             for warning in &warnings {
-                eprintln!("{}", warning.render(&program.sources));
+                note!("{}", warning.render(&program.sources));
             }
             output::line(&format!("{name}: {}", summary(&program, warnings.len())))
         }
@@ -54,7 +55,7 @@ fn check(file: &Path, options: CompileOptions) -> anyhow::Result<()> {
                 .iter()
                 .filter(|d| d.severity == Severity::Error)
                 .count();
-            eprintln!("{}", diagnostics.render());
+            note!("{}", diagnostics.render());
             Err(anyhow!(
                 "{name}: {errors} error{}",
                 if errors == 1 { "" } else { "s" }

@@ -3,11 +3,9 @@
 use crate::failure::usage;
 use crate::keys::Entry;
 use clap::{ArgAction, Args, Parser, Subcommand};
-use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use tracing_subscriber::EnvFilter;
 
 /// A distributed filesystem whose metadata is Overlog rules.
 #[derive(Debug, Parser)]
@@ -212,29 +210,6 @@ pub fn log_segment(text: &str) -> Result<u64, String> {
         size @ 65_536..=0x4000_0000 => Ok(size),
         _ => Err("must be between 64K and 1G".into()),
     }
-}
-
-/// Starts the log on stderr.
-pub fn log(verbose: u8) {
-    let level = match verbose {
-        0 => "warn",
-        1 => "info",
-        2 => "debug",
-        _ => "trace",
-    };
-    let filter = match std::env::var("BOOMFS_LOG") {
-        Ok(text) if !text.is_empty() => EnvFilter::try_new(&text).unwrap_or_else(|why| {
-            eprintln!("boomfs: BOOMFS_LOG: {why}; logging at {level}");
-            EnvFilter::new(level)
-        }),
-        _ => EnvFilter::new(level),
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(verbose > 0)
-        .with_writer(std::io::stderr)
-        .init();
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::cli::Find;
 use crate::keys::Entry;
+use crate::log::note;
 use crate::signals::Signals;
 use crate::token::Token;
 use crate::{cli, cluster, keys, members, output};
@@ -176,16 +177,16 @@ async fn serve(args: Run) -> anyhow::Result<()> {
 /// Says when it belongs to a cluster, and who is missing before that. Does not end.
 async fn welcome(node: &DataNode, namenodes: &str) -> anyhow::Result<()> {
     while !node.registered(PATIENCE).await {
-        eprintln!(
+        note!(
             "boomfs: DataNode on {}: no NameNode of its cluster has welcomed it yet at {namenodes}; waiting",
             node.addr()
         );
     }
     let (cluster, id) = node.identity().await;
-    output::line(&format!(
+    output::ready(&format!(
         "ready: DataNode {id} of cluster {:016x} on {}",
         cluster.0,
         node.addr()
-    ))?;
+    ));
     std::future::pending().await
 }

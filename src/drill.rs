@@ -1,5 +1,6 @@
 //! `boomfs drill`: starts a cluster, harms it while clients work, and proves that nothing was lost.
 
+use crate::log::note;
 use crate::signals::Signals;
 use crate::{cli, output};
 use anyhow::{Context, bail};
@@ -127,7 +128,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             .with_context(|| format!("cannot remove {}", folder.display()))?;
     } else if std::fs::remove_dir(&folder).is_err() {
         // An empty one, as after a drill with a cluster file, is gone.
-        eprintln!(
+        note!(
             "boomfs: the data folders of the drill are in {}",
             folder.display()
         );
@@ -164,7 +165,7 @@ async fn drill(
         mount: args.mount,
         files: args.files,
     };
-    let report = drill::run(&settings, |line| eprintln!("{line}"), stop).await?;
+    let report = drill::run(&settings, |line| note!("{line}"), stop).await?;
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())
             .with_context(|| format!("cannot write {}", path.display()))?;

@@ -1,5 +1,6 @@
 //! What failures look like: one line on stderr, and an exit code for scripts.
 
+use crate::log::note;
 use std::process::ExitCode;
 
 /// Exit code of a command that failed.
@@ -40,7 +41,7 @@ pub fn report(error: &anyhow::Error) -> ExitCode {
 /// Reports a failure and goes on.
 pub fn warn(error: &anyhow::Error) {
     // Whoever reads the last line of stderr gets all of it.
-    eprintln!("boomfs: {}", line(error));
+    note!("boomfs: {}", line(error));
 }
 
 /// A failure and its causes in one line, each once: some say themselves what caused them.
@@ -121,7 +122,7 @@ pub fn report_panics() {
             .location()
             .map(|at| format!(" ({}:{})", at.file(), at.line()))
             .unwrap_or_default();
-        eprintln!(
+        note!(
             "boomfs: internal error: {}{place}; please report this",
             what.replace('\n', " ")
         );

@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** nothing here decides anything about the filesystem: this is arguments in, text out.
 #![allow(clippy::disallowed_methods)] // The command line is at home on the real machine, never in the simulator.
+#![deny(clippy::print_stderr, clippy::print_stdout)] // They panic when the write fails: use `log` and `output`.
 
 mod bench;
 mod check;
@@ -16,6 +17,7 @@ mod failure;
 mod fs;
 mod helper;
 mod keys;
+mod log;
 mod lost;
 mod members;
 mod mount;
@@ -48,9 +50,11 @@ fn main() -> ExitCode {
         Ok(None) => return ExitCode::SUCCESS,
         Err(error) => return failure::report(&error),
     };
-    cli::log(cli.verbose);
+    log::start(cli.verbose);
     failure::report_panics();
-    match run(cli.command, cli.verbose) {
+    let result = run(cli.command, cli.verbose);
+    log::flush();
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => failure::report(&error),
     }
@@ -64,6 +68,12 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
         Command::Mount(args) if args.is_remount() => return mount::remount(&args),
         Command::Mount(args) if args.background => return mount::background(&args, verbose),
         _ => {}
+    }
+    if matches!(
+        command,
+        Command::Up(_) | Command::Namenode(_) | Command::Datanode(_) | Command::Mount(_)
+    ) {
+        log::write_in_background();
     }
     raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread()

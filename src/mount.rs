@@ -2,12 +2,13 @@
 
 use crate::cli::Find;
 use crate::failure::Unreachable;
+use crate::log::note;
 use crate::signals::Signals;
 use crate::{cluster, failure, keys, mountpoint, output, stats, token};
 use anyhow::{Context, anyhow, bail};
 use boomfs_fuse_mount::Mount;
-use std::fs::{File, OpenOptions};
-use std::io::{BufRead, BufReader};
+use std::fs::OpenOptions;
+use std::io::{BufRead, BufReader, ErrorKind};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -118,11 +119,11 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
         let _ = mount.unmount().await;
         return Err(error);
     }
-    output::line(&format!(
+    output::ready(&format!(
         "ready: {} (process {})",
         path.display(),
         std::process::id()
-    ))?;
+    ));
     let outcome = tokio::select! {
         biased;
         signal = signals.next() => {
@@ -224,7 +225,10 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
 /// What the process in the background said first.
 fn told(line: &str) -> anyhow::Result<()> {
     match line.split_once(' ') {
-        Some(("ready:", _)) => output::line(line),
+        Some(("ready:", _)) => {
+            output::ready(line);
+            Ok(())
+        }
         Some(("unreachable", why)) => Err(Unreachable(why.to_owned()).into()),
         Some(("failed", why)) => bail!("{why}"),
         _ => bail!("the process for the mount said something unexpected: {line}"),
@@ -235,12 +239,22 @@ fn log(path: Option<&Path>) -> anyhow::Result<Stdio> {
     let Some(path) = path else {
         return Ok(Stdio::null());
     };
-    let file: File = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(path)
-        .with_context(|| format!("cannot write the log {}", path.display()))?;
-    Ok(file.into())
+    let unwritable = [
+        ErrorKind::StorageFull,
+        ErrorKind::QuotaExceeded,
+        ErrorKind::ReadOnlyFilesystem,
+    ];
+    match OpenOptions::new().create(true).append(true).open(path) {
+        Ok(file) => Ok(file.into()),
+        Err(why) if unwritable.contains(&why.kind()) => {
+            note!(
+                "boomfs: cannot write the log {}: {why}; mounting without a log",
+                path.display()
+            );
+            Ok(Stdio::null())
+        }
+        Err(why) => Err(why).with_context(|| format!("cannot write the log {}", path.display())),
+    }
 }
 
 #[cfg(test)]

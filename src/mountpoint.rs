@@ -1,6 +1,7 @@
 //! Mount points and mount options, for `up` and `mount`.
 
 use crate::failure::usage;
+use crate::log::note;
 use anyhow::Context;
 use boomfs_fuse_mount::Options;
 use std::io::ErrorKind;
@@ -30,7 +31,7 @@ pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
     if missing && has_parent {
         std::fs::create_dir(path)
             .with_context(|| format!("cannot make mount point {}", path.display()))?;
-        eprintln!("boomfs: made mount point {}", path.display());
+        note!("boomfs: made mount point {}", path.display());
     }
     Ok(boomfs_fuse_mount::check_mountpoint(path)?)
 }

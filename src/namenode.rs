@@ -2,6 +2,7 @@
 
 use crate::cli::Find;
 use crate::keys::Entry;
+use crate::log::note;
 use crate::signals::Signals;
 use crate::token::Token;
 use crate::{cli, cluster, keys, members, output};
@@ -151,11 +152,11 @@ async fn serve(args: Run) -> anyhow::Result<()> {
     let own = vec![config.data.join(CERTIFICATE)];
     let server = Server::start(io.clone(), config).await?;
     keys::keep_good(&io, own, vec![server.addr().to_owned()]);
-    output::line(&format!(
+    output::ready(&format!(
         "ready: NameNode of cluster {:016x} on {}",
         server.cluster().0,
         server.addr()
-    ))?;
+    ));
     tokio::select! {
         biased;
         signal = signals.next() => tracing::info!(signal, "stopping"),
@@ -170,7 +171,7 @@ async fn remind(io: &Io, server: &Server) {
     loop {
         io.sleep(REMIND).await;
         if server.metrics().node.load(Ordering::Relaxed) == 0 {
-            eprintln!(
+            note!(
                 "boomfs: NameNode on {0}: the cluster does not list it, so it has no vote; a new one is admitted by: boomfs namenode add {0}; if this one was a member, its disk is not mounted: stop it, mount the disk, start it again",
                 server.addr()
             );

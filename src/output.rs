@@ -1,5 +1,6 @@
 //! What is printed: lines, tables, sizes, times.
 
+use crate::log::note;
 use anyhow::Context;
 use comfy_table::{Table, presets};
 use std::io::{ErrorKind, Write};
@@ -12,6 +13,14 @@ pub fn line(text: &str) -> anyhow::Result<()> {
     let mut bytes = text.as_bytes().to_vec();
     bytes.push(b'\n');
     raw(&bytes)
+}
+
+/// Prints the `ready` line of a server, which keeps running if stdout cannot be written.
+pub fn ready(text: &str) {
+    crate::log::flush();
+    if let Err(why) = line(text) {
+        note!("boomfs: {why:#}; {text}");
+    }
 }
 
 /// Prints bytes on stdout, at once. A reader that has gone is no failure.

@@ -18,6 +18,10 @@ impl Signals {
     /// The operating system refuses.
     pub fn install() -> anyhow::Result<Signals> {
         let take = |kind| signal(kind).context("cannot take signals over");
+        // With a handler, which stays installed, a log that reaches RLIMIT_FSIZE gets EFBIG and the process survives.
+        drop(take(SignalKind::from_raw(
+            rustix::process::Signal::XFSZ.as_raw(),
+        ))?);
         let hangup = (!ignores_hangup()).then(|| take(SignalKind::hangup()));
         Ok(Signals {
             interrupt: take(SignalKind::interrupt())?,

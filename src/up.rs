@@ -2,6 +2,7 @@
 
 use crate::cluster::{self, ClusterFile, DataFolder};
 use crate::keys::Founder;
+use crate::log::note;
 use crate::signals::Signals;
 use crate::{cli, keys, members, mountpoint, output};
 use anyhow::{Context, anyhow, bail};
@@ -234,7 +235,7 @@ async fn start(
     } else {
         format!("; missing: {}", missing.join("; "))
     };
-    output::line(&format!(
+    output::ready(&format!(
         "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}",
         path.display(),
         parts.datanodes.len(),
@@ -245,7 +246,8 @@ async fn start(
         },
         parts.namenode_addresses().join(","),
         folder.path.display(),
-    ))
+    ));
+    Ok(())
 }
 
 fn namenodes_asked(args: &Args, folder: &DataFolder) -> usize {
@@ -394,7 +396,7 @@ impl Parts {
             why = first_ended(&self.namenodes) => Err(why),
             why = first_failure(&self.datanodes) => Err(why),
             () = mount.wait() => {
-                eprintln!("boomfs: {} was unmounted; stopping", mount.path().display());
+                note!("boomfs: {} was unmounted; stopping", mount.path().display());
                 Ok(())
             }
         }

@@ -165,6 +165,27 @@ impl Lab {
         Process::start(&format!("boomfs {name}"), &mut self.command(args))
     }
 
+    /// A shell script that runs in the lab's directory with the lab's certificates. `$BOOMFS` is the binary.
+    pub fn shell(&self, script: &str) -> Command {
+        let mut command = Command::new("sh");
+        command
+            .args(["-euc", script])
+            .env_remove("BOOMFS_LOG")
+            .env("BOOMFS", &self.binary)
+            .env("LC_ALL", "C")
+            .env("XDG_CONFIG_HOME", self.path("config"))
+            .current_dir(self.path("."));
+        command
+    }
+
+    /// Runs such a script to its end.
+    ///
+    /// # Errors
+    /// It does not end within two minutes.
+    pub fn script(&self, script: &str) -> Result<Ran> {
+        run(script, &mut self.shell(script), COMMAND)
+    }
+
     /// Runs the binary to its end.
     ///
     /// # Errors

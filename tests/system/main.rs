@@ -15,6 +15,7 @@ mod kernel;
 mod lent;
 mod listings;
 mod locks;
+mod logs;
 mod losses;
 mod machines;
 mod mounts;

@@ -357,7 +357,7 @@ async fn write(
     mut lines: mpsc::Receiver<String>,
     waiting: Arc<AtomicUsize>,
 ) {
-    let mut file: Option<(File, u64)> = None;
+    let mut file = None;
     while let Some(first) = lines.recv().await {
         let mut text = first + "\n";
         let mut count = 1;
@@ -370,43 +370,37 @@ async fn write(
         }
         // Each has got its end.
         let length = text.len() - count;
-        let mut written = append(&io, &path, &mut file, &text).await;
-        // Later lines wait in the bounded queue meanwhile.
-        while let Err(why) = &written
-            && boomfs_io::is_shortage(why)
-        {
-            tracing::warn!(
-                "cannot write the audit log {}: {why}; retrying",
-                path.display()
-            );
+        let mut reported = false;
+        while let Err(why) = append(&io, &path, &mut file, &text).await {
+            if lines.is_closed() {
+                tracing::error!("the audit log at {} lacks lines: {why}", path.display());
+                break;
+            }
+            if !std::mem::replace(&mut reported, true) {
+                tracing::error!(
+                    "cannot write the audit log {}: {why}; buffering lines and retrying",
+                    path.display()
+                );
+            }
             io.sleep(super::SHORTAGE_PAUSE).await;
-            written = append(&io, &path, &mut file, &text).await;
-        }
-        if let Err(why) = written {
-            file = None;
-            tracing::error!("the audit log at {} lacks lines: {why}", path.display());
         }
         waiting.fetch_sub(length, Ordering::Relaxed);
     }
 }
 
-async fn append(
-    io: &Io,
-    path: &Path,
-    file: &mut Option<(File, u64)>,
-    text: &str,
-) -> io::Result<()> {
-    if file.is_none() || !io.exists(path).await {
-        let opened = io.open(path, Open::write_create()).await?;
-        let end = opened.len().await?;
-        *file = Some((opened, end));
+/// Appends whole lines or nothing. After an error the file is closed.
+async fn append(io: &Io, path: &Path, open: &mut Option<File>, text: &str) -> io::Result<()> {
+    let file = match open.take() {
+        Some(file) if io.exists(path).await => file,
+        _ => io.open(path, Open::write_create()).await?,
+    };
+    // Not cached: the file may have been truncated to free space.
+    let end = file.len().await?;
+    if let Err(why) = file.write_at(end, text.into()).await {
+        let _ = file.set_len(end).await;
+        return Err(why);
     }
-    if let Some((file, end)) = file {
-        let bytes = text.as_bytes().to_vec();
-        let length = bytes.len() as u64;
-        file.write_at(*end, bytes).await?;
-        *end += length;
-    }
+    *open = Some(file);
     Ok(())
 }
 
