@@ -2,8 +2,9 @@
 
 use crate::failure::usage;
 use crate::keys::Entry;
+use boomfs_io::address;
 use clap::{ArgAction, Args, Parser, Subcommand};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -91,18 +92,24 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 /// Where NameNodes listen unless they are told otherwise.
-const PORT: u16 = 8020;
+const PORT: &str = "8020";
 
 /// Where a NameNode listens: a host or an address, with a port or without.
 ///
 /// # Errors
 /// None: whether there is such a place shows when it is looked for.
 pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
-    Ok(match text.parse::<IpAddr>() {
-        Ok(ip) => SocketAddr::new(ip, PORT).to_string(),
-        Err(_) if text.contains(':') => text.to_owned(),
-        Err(_) => format!("{text}:{PORT}"),
-    })
+    let (host, port) = address::split(text);
+    Ok(address::join(host, port.unwrap_or(PORT)))
+}
+
+/// The address that a DataNode listens on. Without a port, the system picks one.
+///
+/// # Errors
+/// None: the address is checked when it is bound.
+pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
+    let (host, port) = address::split(text);
+    Ok(address::join(host, port.unwrap_or("0")))
 }
 
 /// Checks the address that others are told of a NameNode or DataNode.
@@ -111,11 +118,23 @@ pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
 /// It stands for all addresses of a machine: to others that is their own.
 pub fn check_told(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
     let told = advertise.unwrap_or(listen);
-    let addr = told.parse::<SocketAddr>();
-    if addr.is_ok_and(|addr| addr.ip().is_unspecified()) {
+    let addr = address::split(told).0.parse::<IpAddr>();
+    if addr.is_ok_and(|addr| addr.is_unspecified()) {
         return Err(usage(format!(
             "others cannot reach this machine at {told}: say with --advertise HOST:PORT where they do"
         )));
+    }
+    // Debian maps the machine's own name to 127.0.1.1.
+    let (host, port) = address::split(listen);
+    let is_name = host != "localhost" && host.parse::<IpAddr>().is_err();
+    if is_name
+        && let Ok(mut found) = listen.to_socket_addrs()
+        && found.next().is_some_and(|first| first.ip().is_loopback())
+    {
+        tracing::warn!(
+            "{host} resolves to a loopback address here, so other machines cannot connect; to let them, use --listen 0.0.0.0:{} --advertise {host}",
+            port.unwrap_or("0")
+        );
     }
     Ok(())
 }

@@ -35,9 +35,9 @@ struct Run {
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Where to listen, host:port; port 0 picks a free one. Clients and other DataNodes must reach it by this name
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = cli::datanode)]
     listen: String,
-    /// The address that others are told, where it is not the one listened on
+    /// Address given to peers and clients, host or host:port [default: the host and port of --listen]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
     /// The machine that it fails with, where that is not the one it runs on: replicas of a block go to several

@@ -8,8 +8,8 @@ use crate::token::Token;
 use crate::{cli, cluster, keys, members, output};
 use anyhow::Context;
 use boomfs_client::{Client, NodeId};
-use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
+use boomfs_io::{Io, address};
 use boomfs_namenode::{Config, Founding, Server};
 use boomfs_wire::part;
 use std::path::PathBuf;
@@ -39,14 +39,14 @@ struct Run {
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Where to listen, host:port; port 0 picks a free one
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8020")]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8020", value_parser = cli::namenode)]
     listen: String,
-    /// The address that others are told, where it is not the one listened on
+    /// Address given to peers and clients, host or host:port [default: the host and port of --listen]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
     /// NameNodes of the cluster, host:port: where there is no data folder yet, one is made for this cluster, and the new
     /// NameNode is to be admitted: boomfs namenode add ADDR
-    #[arg(long, value_name = "ADDR", value_delimiter = ',')]
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = cli::namenode)]
     join: Vec<String>,
     /// How a leader makes sure that it leads before it answers a read: by its lease, which trusts that clocks run at
     /// the same speed to a tenth, or by asking the others each time
@@ -88,7 +88,7 @@ enum Admin {
     /// Admit a NameNode that was started with --join
     Add {
         /// Where it listens, host:port
-        #[arg(value_name = "ADDR")]
+        #[arg(value_name = "ADDR", value_parser = cli::namenode)]
         addr: String,
         #[command(flatten)]
         find: Find,
@@ -107,7 +107,7 @@ enum Admin {
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
         /// Where the new one listens, host:port
-        #[arg(value_name = "ADDR")]
+        #[arg(value_name = "ADDR", value_parser = cli::namenode)]
         addr: String,
         #[command(flatten)]
         find: Find,
@@ -150,7 +150,8 @@ async fn serve(args: Run) -> anyhow::Result<()> {
     let io = keys::member(&config.data, part::NAMENODE, &config.join, &entry).await?;
     cluster::close_to_others(&config.data, &cluster::WITH_NAMES);
     let own = vec![config.data.join(CERTIFICATE)];
-    let server = Server::start(io.clone(), config).await?;
+    let server = Server::start(io.clone(), config.clone()).await?;
+    let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
     keys::keep_good(&io, own, vec![server.addr().to_owned()]);
     output::ready(&format!(
         "ready: NameNode of cluster {:016x} on {}",
@@ -161,19 +162,18 @@ async fn serve(args: Run) -> anyhow::Result<()> {
         biased;
         signal = signals.next() => tracing::info!(signal, "stopping"),
         ended = server.ended() => return Ok(ended?),
-        never = remind(&io, &server) => never,
+        never = remind(&io, &server, &addr) => never,
     }
     Ok(server.shutdown().await?)
 }
 
 /// Says while the NameNode has no vote, for it may have had one before its disk was not mounted. Does not end.
-async fn remind(io: &Io, server: &Server) {
+async fn remind(io: &Io, server: &Server, addr: &str) {
     loop {
         io.sleep(REMIND).await;
         if server.metrics().node.load(Ordering::Relaxed) == 0 {
             note!(
-                "boomfs: NameNode on {0}: the cluster does not list it, so it has no vote; a new one is admitted by: boomfs namenode add {0}; if this one was a member, its disk is not mounted: stop it, mount the disk, start it again",
-                server.addr()
+                "boomfs: NameNode on {addr}: the cluster does not list it, so it has no vote; a new one is admitted by: boomfs namenode add {addr}; if this one was a member, its disk is not mounted: stop it, mount the disk, start it again"
             );
         }
     }

@@ -98,10 +98,8 @@ impl DataNode {
         let store = Store::open(&io, options, &metrics, &reporter, failure).await?;
         store.recheck().await;
         let listener = io.listen(&config.listen).await.map_err(Error::Listen)?;
-        let addr = config
-            .advertise
-            .clone()
-            .unwrap_or_else(|| listener.local_addr());
+        let (advertise, bound) = (config.advertise.as_deref(), listener.local_addr());
+        let addr = boomfs_io::address::advertised(&config.listen, advertise, &bound);
         let about = Arc::new(link::About {
             addr: addr.clone(),
             site: config.site,

@@ -8,6 +8,7 @@
 //! draws a random number, or opens a socket or a file.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)] // This is the place that may use the real ones.
 
+pub mod address;
 mod file;
 pub mod keyring;
 mod meet;

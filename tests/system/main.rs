@@ -11,6 +11,7 @@ mod disks;
 mod docs;
 mod failover;
 mod files;
+mod host_names;
 mod kernel;
 mod lent;
 mod listings;

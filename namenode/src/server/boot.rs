@@ -75,10 +75,7 @@ pub async fn boot(
     // The state is another's: this node has no votes for the slots before it.
     let fetched = checkpoint > folder.applied;
     let (identity, durable) = (folder.identity.clone(), folder.next - 1);
-    let addr = config
-        .advertise
-        .clone()
-        .unwrap_or_else(|| listens.to_owned());
+    let addr = boomfs_io::address::advertised(&config.listen, config.advertise.as_deref(), listens);
     let me = Me {
         cluster: identity.cluster,
         nonce: identity.nonce,
