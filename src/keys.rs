@@ -246,9 +246,40 @@ async fn renew_one(
         return Ok(None);
     };
     let given = ask_admission(&io, &[addr], own.badge(), &[], ADMISSION).await?;
+    ensure!(
+        given.credentials.expiry()? >= own.expiry()?,
+        "the new certificate would expire before the current one; check the clocks of this machine and the NameNodes"
+    );
     keyring::write(file, given.credentials.to_pem())?;
     tracing::info!("the certificate in {} is a new one", file.display());
     Ok(Some(given.credentials))
+}
+
+/// Renews the certificate in `file`, even an expired one, with the authority in a NameNode's data directory. Its role and
+/// number stay the same, and so do its limits and any revocation.
+///
+/// # Errors
+/// A file cannot be read or written, or this authority did not issue the certificate.
+pub fn reissue(data: &Path, file: &Path) -> anyhow::Result<Credentials> {
+    let path = data.join(AUTHORITY);
+    let authority = std::fs::read(&path).and_then(|text| Authority::from_pem(&text));
+    let authority = authority.with_context(|| format!("cannot read {}", path.display()))?;
+    let shown = file.display();
+    let old = keyring::read(file)?.with_context(|| format!("{shown} does not exist"))?;
+    ensure!(
+        old.authority() == authority.fingerprint(),
+        "{shown} belongs to another cluster than {}",
+        data.display()
+    );
+    let new = authority.credentials(&Io::real(), old.badge())?;
+    if new.expiry()? < old.expiry().with_context(|| shown.to_string())? {
+        return Ok(old);
+    }
+    let owner = file.metadata()?.uid();
+    keyring::write(file, new.to_pem())?;
+    std::os::unix::fs::lchown(file, Some(owner), None)
+        .with_context(|| format!("cannot return {shown} to user {owner}"))?;
+    Ok(new)
 }
 
 /// The first NameNode that answers; `None`: none does, or they are of another cluster than this process' certificate.
@@ -303,7 +334,10 @@ pub async fn member(
         return Ok(io);
     }
     let path = data.join(CERTIFICATE);
-    if let Some(own) = keyring::read(&path)? {
+    if let Some(mut own) = keyring::read(&path)? {
+        if !is_good(&io, &own) && data.join(AUTHORITY).exists() {
+            own = reissue(data, &path)?;
+        }
         return with(&io, &[own]);
     }
     if data.join("identity").exists() {

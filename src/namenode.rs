@@ -85,6 +85,15 @@ enum Admin {
         #[arg(long)]
         insecure: bool,
     },
+    /// Renew a certificate file in place, even if it has expired; the cluster need not be running
+    Renew {
+        /// Data directory of any NameNode of the cluster
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
+        /// The certificate.pem of a node, or a file from ~/.config/boomfs
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
     /// Admit a NameNode that was started with --join
     Add {
         /// Where it listens, host:port
@@ -201,6 +210,14 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
                 "founded cluster {:016x}; start its NameNode: boomfs namenode --data {}",
                 cluster.0,
                 data.display()
+            ));
+        }
+        Admin::Renew { data, file } => {
+            let own = keys::reissue(&data, &std::path::absolute(file)?)?;
+            let (role, number) = (&own.badge().part, own.badge().number);
+            let until = output::time(i64::try_from(own.expiry()?.as_nanos()).unwrap_or(i64::MAX));
+            return output::line(&format!(
+                "{role} certificate {number} is valid until {until} UTC"
             ));
         }
         Admin::Add { addr, find } => (find, Change::Add(addr, NodeId(0))),

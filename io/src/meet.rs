@@ -30,7 +30,9 @@ fn failed(error: io::Error) -> io::Error {
             | rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             ),
-        ) => denied(&"a certificate has expired: on this side, or on the other"),
+        ) => denied(
+            &"a certificate has expired: on this side, or on the other; check both clocks, then see `boomfs namenode renew --help`",
+        ),
         Some(rustls::Error::AlertReceived(_)) => {
             denied(&"it is of another cluster: this process' certificate is unknown there")
         }

@@ -5,6 +5,10 @@
 //! (TLS 1.3), whoever connects says which part the other side must have, and [`Stream::met`](crate::Stream::met) says
 //! who that is. In a simulated world the two sides tell one another the same in clear.
 
+mod validity;
+
+pub use validity::issue_time_ns;
+
 use crate::Io;
 use crate::seal::SealingKey;
 use pem::Pem;
@@ -12,8 +16,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ED25519, PublicKeyData, SerialNumber, SignatureAlgorithm,
 };
-use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
@@ -28,6 +32,7 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use validity::AnyStartDate;
 
 /// What stands before an Ed25519 key of 32 bytes to make it a PKCS#8 document (RFC 8410).
 const PKCS8: [u8; 16] = [
@@ -236,7 +241,7 @@ impl Authority {
     /// As [`Authority::certify`] and [`Secret::new`].
     pub fn credentials(&self, io: &Io, badge: &Badge) -> io::Result<Credentials> {
         let secret = Secret::new(io)?;
-        let certificate = self.certify(&secret.public(), badge, io.now_ns())?;
+        let certificate = self.certify(&secret.public(), badge, issue_time_ns(io))?;
         Credentials::new(&secret, &certificate)
     }
 
@@ -363,29 +368,35 @@ impl Credentials {
     /// # Errors
     /// They are none.
     pub fn are_good_for(&self, io: &Io, long: Duration) -> io::Result<bool> {
+        let now = Duration::from_nanos(u64::try_from(io.now_ns()).unwrap_or(0));
+        Ok(now.saturating_add(long) <= self.expiry()?)
+    }
+
+    /// When the certificate expires, as time since 1970.
+    ///
+    /// # Errors
+    /// The certificate is malformed, or was not signed by its authority.
+    pub fn expiry(&self) -> io::Result<Duration> {
         let no = |e: webpki::Error| wrong("no credentials", &e);
         let own = self.key.end_entity_cert();
         let own = own.map_err(|e| wrong("no credentials", &e))?;
         let certificate = webpki::EndEntityCert::try_from(own).map_err(no)?;
         let authority = webpki::anchor_from_trusted_cert(&self.authority).map_err(no)?;
-        let then = Duration::from_nanos(u64::try_from(io.now_ns()).unwrap_or(0)) + long;
         let authorities = [authority];
-        let checked = certificate.verify_for_usage(
-            default_provider().signature_verification_algorithms.all,
-            &authorities,
-            &[],
-            UnixTime::since_unix_epoch(then),
-            webpki::KeyUsage::client_auth(),
-            None,
-            None,
-        );
-        match checked {
-            Ok(_) => Ok(true),
-            Err(webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. }) => {
-                Ok(false)
-            }
-            Err(why) => Err(no(why)),
+        let verify = |time| {
+            let algorithms = default_provider().signature_verification_algorithms.all;
+            let usage = webpki::KeyUsage::client_auth();
+            certificate
+                .verify_for_usage(algorithms, &authorities, &[], time, usage, None, None)
+                .map(drop)
+        };
+        // webpki exposes the date only in this error.
+        let mut end = UnixTime::since_unix_epoch(Duration::MAX);
+        if let Err(webpki::Error::CertExpired { not_after, .. }) = verify(end) {
+            end = not_after;
         }
+        verify(end).map_err(no)?;
+        Ok(Duration::from_secs(end.as_secs()))
     }
 
     fn roots(&self) -> io::Result<RootCertStore> {
@@ -434,10 +445,8 @@ impl ServerCertVerifier for Known {
         let mut roots = RootCertStore::empty();
         roots.add(known.clone().into_owned())?;
         let roots = Arc::new(roots);
-        let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
-            roots,
-            Arc::clone(&self.provider),
-        );
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&self.provider));
         let verifier = verifier
             .build()
             .map_err(|_| CertificateError::BadEncoding)?;
@@ -531,11 +540,20 @@ impl Held {
             }
             believed.roots.extend(roots.roots);
         }
-        let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        let believed = Arc::new(believed);
+        let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .map_err(versions)?
-            .with_root_certificates(believed)
+            .with_root_certificates(Arc::clone(&believed))
             .with_client_cert_resolver(Arc::new(Choice(choice)));
+        if !believed.is_empty() {
+            let servers =
+                WebPkiServerVerifier::builder_with_provider(believed, Arc::clone(&provider));
+            let servers = servers.build().map_err(|e| wrong("no authority", &e))?;
+            client
+                .dangerous()
+                .set_certificate_verifier(Arc::new(AnyStartDate(servers)));
+        }
         let server = match all.first() {
             None => None,
             Some(own) => {
@@ -548,7 +566,7 @@ impl Held {
                 let config = ServerConfig::builder_with_provider(provider)
                     .with_protocol_versions(&[&TLS13])
                     .map_err(versions)?
-                    .with_client_cert_verifier(others)
+                    .with_client_cert_verifier(Arc::new(AnyStartDate(others)))
                     .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(
                         Arc::clone(&own.key),
                     )));
@@ -575,7 +593,7 @@ impl Held {
             .with_protocol_versions(&[&TLS13])
             .map_err(|e| wrong("no TLS 1.3", &e))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(known))
+            .with_custom_certificate_verifier(Arc::new(AnyStartDate(Arc::new(known))))
             .with_no_client_auth();
         Ok(Held {
             client: Arc::new(client),

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)] // Tests watch real processes, with real clocks and files.
 
 mod certificates;
+mod clocks;
 mod commands;
 mod crashes;
 mod deaths;

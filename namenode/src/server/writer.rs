@@ -212,7 +212,8 @@ impl Encoder {
         let made = self.conn.newcomer().zip(self.context.authority.as_ref());
         let made = made.ok_or_else(|| "nobody asked for one".to_owned());
         let made = made.and_then(|(new, authority)| {
-            let certificate = authority.certify(&new.key, &new.badge, self.context.io.now_ns());
+            let now_ns = boomfs_io::trust::issue_time_ns(&self.context.io);
+            let certificate = authority.certify(&new.key, &new.badge, now_ns);
             Ok((
                 certificate.map_err(|e| e.to_string())?,
                 authority,
