@@ -1,7 +1,11 @@
 //! Being asked to stop: Ctrl-C, SIGTERM, SIGHUP.
 
 use anyhow::Context;
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Signals this close together are one request, delivered for example by both a service manager and sudo.
+const DUPLICATE: Duration = Duration::from_secs(1);
 
 /// The signals that ask a process to stop. Once installed they no longer end it by themselves.
 pub struct Signals {
@@ -9,6 +13,8 @@ pub struct Signals {
     terminate: Signal,
     /// `None`: this process is to outlive its terminal.
     hangup: Option<Signal>,
+    /// When the first signal arrived.
+    first: Option<Instant>,
 }
 
 impl Signals {
@@ -27,6 +33,7 @@ impl Signals {
             interrupt: take(SignalKind::interrupt())?,
             terminate: take(SignalKind::terminate())?,
             hangup: hangup.transpose()?,
+            first: None,
         })
     }
 
@@ -36,6 +43,7 @@ impl Signals {
             interrupt,
             terminate,
             hangup,
+            first,
         } = self;
         let hung_up = async {
             match hangup {
@@ -43,11 +51,23 @@ impl Signals {
                 None => std::future::pending().await,
             }
         };
-        tokio::select! {
+        let name = tokio::select! {
             biased;
             _ = interrupt.recv() => "SIGINT",
             _ = terminate.recv() => "SIGTERM",
             _ = hung_up => "SIGHUP",
+        };
+        first.get_or_insert_with(Instant::now);
+        name
+    }
+
+    /// Waits for a deliberate second request to stop. SIGHUP never counts: it follows SIGTERM in a system shutdown.
+    pub async fn repeated(&mut self) -> &'static str {
+        loop {
+            let name = self.next().await;
+            if name != "SIGHUP" && self.first.is_some_and(|first| first.elapsed() >= DUPLICATE) {
+                return name;
+            }
         }
     }
 }

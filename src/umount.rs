@@ -1,6 +1,6 @@
 //! `boomfs umount`: unmounts, also what a process that is gone left behind.
 
-use boomfs_fuse_mount::{unmount, unmount_lazy};
+use boomfs_fuse_mount::{Error, unmount, unmount_force, unmount_lazy};
 use rustix::io::Errno;
 use std::path::PathBuf;
 
@@ -13,6 +13,9 @@ pub struct Args {
     /// Take it out of the tree at once, even if programs use it
     #[arg(short, long)]
     lazy: bool,
+    /// Abort the requests of a mount that hangs, and do not wait for closed files to be stored
+    #[arg(short, long)]
+    force: bool,
 }
 
 /// Unmounts.
@@ -20,15 +23,21 @@ pub struct Args {
 /// # Errors
 /// Nothing of ours is mounted there, it is in use, or the kernel refuses.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    // Programs that still use a mount whose process is gone get nothing from it: nobody is harmed.
-    let dead = matches!(
-        rustix::fs::statfs(&args.dir),
-        Err(Errno::NOTCONN | Errno::CONNABORTED)
-    );
-    if args.lazy || dead {
-        unmount_lazy(&args.dir)?
-    } else {
-        unmount(&args.dir)?
-    }
-    Ok(())
+    let dir = &args.dir;
+    let is_dead = || {
+        matches!(
+            rustix::fs::statfs(dir),
+            Err(Errno::NOTCONN | Errno::CONNABORTED)
+        )
+    };
+    let result = match (args.force, args.lazy) {
+        (true, lazy) => unmount_force(dir, lazy),
+        (false, true) => unmount_lazy(dir),
+        (false, false) => unmount(dir),
+    };
+    Ok(match result {
+        // A mount whose process is gone is of no use to the programs that keep it busy.
+        Err(Error::InUse(_)) if is_dead() => unmount_lazy(dir),
+        result => result,
+    }?)
 }

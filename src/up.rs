@@ -443,7 +443,7 @@ async fn within(
 ) -> bool {
     let outcome = tokio::select! {
         biased;
-        signal = signals.next() => Err(anyhow!("cut short by {signal}")),
+        signal = signals.repeated() => Err(anyhow!("cut short by {signal}")),
         outcome = io.timeout(STOPPING, step) => {
             outcome.unwrap_or_else(|_| Err(anyhow!("not done within {} s", STOPPING.as_secs())))
         }

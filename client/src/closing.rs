@@ -47,7 +47,7 @@ impl Closing {
     /// next hears of this one.
     pub fn failed(&self) {
         let until_ns = self.inner.io.mono_ns() + nanos(limits::CLOSING_PAUSE);
-        self.inner.closing.state().pause_until_ns = until_ns;
+        self.inner.closing.pause_until(until_ns);
         let why = format!("bytes of inode {} were lost after it was closed", self.ino);
         self.inner.link.breaks(&why);
     }
@@ -64,6 +64,11 @@ impl Drop for Closing {
 impl Closings {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pause_until(&self, until_ns: u64) {
+        let mut state = self.state();
+        state.pause_until_ns = state.pause_until_ns.max(until_ns);
     }
 
     fn begin(&self, now_ns: u64) -> Begun {
@@ -124,6 +129,17 @@ impl Client {
     pub async fn settle_closed(&self) -> Result<(), Error> {
         self.inner.closing.ended().await;
         self.settle().await
+    }
+
+    /// Waits like [`Client::settle_closed`], but leaves any failure for the next `fsync` to report.
+    pub async fn wait_closed(&self) {
+        self.inner.closing.ended().await;
+        let _ = self.inner.link.wait_decided().await;
+    }
+
+    /// Makes every later `close` wait for its data, because the process is about to exit.
+    pub fn stop_closing_behind(&self) {
+        self.inner.closing.pause_until(u64::MAX);
     }
 
     /// How often the NameNode has decided otherwise than this client had answered. Anything but 0 is a defect.

@@ -6,9 +6,9 @@
 
 use crate::Error;
 use crate::filesystem::Kernel;
-use crate::mountinfo;
 use crate::preflight::{self, FSTYPE, detach, is_root};
 use crate::state::State;
+use crate::{flush, mountinfo};
 use boomfs_client::Client;
 use boomfs_io::watch;
 use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
@@ -151,6 +151,7 @@ impl Mount {
     /// # Errors
     /// [`Error::Unmount`]; [`Error::Unfinished`] when requests do not end.
     pub async fn unmount(self) -> Result<(), Error> {
+        self.state.client.stop_closing_behind();
         let (path, device) = (self.path.clone(), self.device.clone());
         // The kernel writes mapped pages back first, which we must serve meanwhile.
         let outcome = tokio::task::spawn_blocking(move || leave(&path, device.as_deref())).await;
@@ -249,6 +250,7 @@ async fn close_all(state: &Arc<State>) {
     }
     state.release_all().await;
     state.dirs.drain();
+    state.client.wait_closed().await;
 }
 
 /// Mounts. As root without a helper, so that the mount and its end are ours alone: fuser unmounts the path
@@ -391,7 +393,8 @@ fn is(error: &io::Error, number: Errno) -> bool {
     error.raw_os_error() == Some(number.raw_os_error())
 }
 
-/// Unmounts a boomfs that any process mounted, also one whose process is gone.
+/// Unmounts a boomfs that any process mounted, also one whose process is gone, and waits until the files that were
+/// closed in it are stored.
 ///
 /// # Errors
 /// [`Error::NotMounted`], [`Error::NotOurs`], [`Error::InUse`], [`Error::Unmount`].
@@ -405,6 +408,16 @@ pub fn unmount(mountpoint: &Path) -> Result<(), Error> {
 /// As [`unmount`], without [`Error::InUse`].
 pub fn unmount_lazy(mountpoint: &Path) -> Result<(), Error> {
     unmount_with(mountpoint, UnmountFlags::DETACH)
+}
+
+/// Aborts the requests of a mount that hangs and unmounts it without waiting; if `lazy`, even while it is in use.
+///
+/// # Errors
+/// As [`unmount`].
+pub fn unmount_force(mountpoint: &Path, lazy: bool) -> Result<(), Error> {
+    let mut flags = UnmountFlags::FORCE;
+    flags.set(UnmountFlags::DETACH, lazy);
+    unmount_with(mountpoint, flags)
 }
 
 /// Changes what the kernel lets programs do in a mount: whether they write, run programs, use devices and set-id bits, and
@@ -427,7 +440,13 @@ fn unmount_with(mountpoint: &Path, flags: UnmountFlags) -> Result<(), Error> {
         path: mountpoint.to_path_buf(),
         why,
     };
-    match detach(&ours(mountpoint, fail)?, flags) {
+    let path = ours(mountpoint, fail)?;
+    let detached = if flags.contains(UnmountFlags::FORCE) {
+        detach(&path, flags)
+    } else {
+        flush::around(&path, || detach(&path, flags))
+    };
+    match detached {
         Err(why) if is(&why, Errno::BUSY) => Err(Error::InUse(mountpoint.to_path_buf())),
         result => result.map_err(fail),
     }

@@ -177,9 +177,7 @@ impl Link {
     /// # Errors
     /// EIO, once, if something did not come to be that was answered; ETIMEDOUT.
     pub async fn settle(&self) -> Result<(), Error> {
-        let deadline = Deadline::after(&self.io, self.config.deadline);
-        let last = self.state().lent.last();
-        self.decided(last, deadline).await?;
+        self.wait_decided().await?;
         match self.state().take_broken() {
             None => Ok(()),
             Some(why) => Err(Error::Data {
@@ -188,6 +186,13 @@ impl Link {
                 why,
             }),
         }
+    }
+
+    /// Waits until all operations completed under a delegation so far are decided.
+    pub async fn wait_decided(&self) -> Result<(), Error> {
+        let deadline = Deadline::after(&self.io, self.config.deadline);
+        let last = self.state().lent.last();
+        self.decided(last, deadline).await
     }
 
     /// Waits until a command that was answered here is decided, and all before it.

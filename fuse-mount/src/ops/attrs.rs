@@ -118,6 +118,8 @@ impl State {
     }
 
     pub(crate) async fn statfs(&self) -> Result<Space, Errno> {
+        // Given an absolute path, umount(8) calls statfs and then bypasses our helper.
+        self.client.wait_closed().await;
         let answer = self
             .client
             .statfs()

@@ -36,6 +36,9 @@ impl State {
     }
 
     pub(crate) async fn getxattr(&self, ino: Ino, name: &[u8]) -> Result<Vec<u8>, Errno> {
+        if name == crate::flush::NAME.as_bytes() {
+            return self.fsync_names().await.map(|()| Vec::new());
+        }
         let all = self.xattrs(ino).await?;
         let value = all.into_iter().find(|(known, _)| known == name);
         match value.ok_or(Errno::ENODATA)?.1 {
