@@ -20,6 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(45);
 
 /// Arguments of `boomfs mount`.
 #[derive(clap::Args, Debug)]
+#[command(args_override_self = true)] // mount(8) appends its command line to the options in /etc/fstab.
 pub struct Args {
     /// Where to mount; made if only its last component is missing
     #[arg(value_name = "DIR")]
@@ -74,8 +75,9 @@ impl Args {
 /// # Errors
 /// Nothing of ours is mounted there, or the kernel refuses.
 pub fn remount(args: &Args) -> anyhow::Result<()> {
-    let options = mountpoint::options(&args.options)?;
-    Ok(boomfs_fuse_mount::remount(&args.dir, &options)?)
+    mountpoint::options(&args.options)?;
+    let flags = mountpoint::flags(&args.options);
+    Ok(boomfs_fuse_mount::remount_flags(&args.dir, &flags)?)
 }
 
 /// Mounts and serves until it is unmounted or this process is asked to stop.
@@ -113,7 +115,8 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
     let client = cluster::connect_as(io.clone(), &args.find, &purpose, args.clear_data).await?;
     let namenodes = cluster::find(&args.find)?;
     keys::keep_good(&io, keys::files(&args.find)?, namenodes);
-    let mount = Mount::new(client.clone(), &path, options)?;
+    let flags = mountpoint::flags(&args.options);
+    let mount = Mount::with_flags(client.clone(), &path, options, &flags)?;
     let looked = mountpoint::look(&path).await;
     if let Err(error) = looked.and_then(|()| leave_terminal(args)) {
         let _ = mount.unmount().await;

@@ -3,13 +3,34 @@
 use crate::failure::usage;
 use crate::log::note;
 use anyhow::Context;
-use boomfs_fuse_mount::Options;
+use boomfs_fuse_mount::{Flags, Options};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// What `-o` takes.
-const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec, remount, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+
+/// Options that mount(8) interprets itself. It passes the flags that they imply separately.
+const FOR_OTHERS: [&str; 16] = [
+    "defaults", "auto", "noauto", "user", "nouser", "users", "nousers", "owner", "noowner",
+    "group", "nogroup", "nofail", "_netdev", "comment", "helper", "uhelper",
+];
+
+/// Options that always hold, or that mean nothing for a FUSE filesystem.
+const WITHOUT_EFFECT: [&str; 11] = [
+    "default_permissions",
+    "acl",
+    "user_xattr",
+    "nonempty",
+    "seclabel",
+    "iversion",
+    "noiversion",
+    "mand",
+    "nomand",
+    "silent",
+    "loud",
+];
 
 /// The option that changes a mount which is there.
 const REMOUNT: &str = "remount";
@@ -38,9 +59,7 @@ pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
 
 /// Whether the words of `-o` change a mount that is there.
 pub fn is_remount(words: &[String]) -> bool {
-    words
-        .iter()
-        .any(|words| words.split(',').any(|word| word == REMOUNT))
+    split(words).iter().any(|word| word == REMOUNT)
 }
 
 /// Looks at the root of a new mount, through the kernel.
@@ -64,58 +83,79 @@ pub async fn look(path: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Mount options from the words of `-o`, separated by commas.
+/// Splits the arguments of `-o` at commas, except after a backslash or between double quotes.
+pub fn split(lists: &[String]) -> Vec<String> {
+    let mut words = Vec::new();
+    for list in lists {
+        let paired = list.matches('"').count().is_multiple_of(2);
+        let (mut quoted, mut previous) = (false, ',');
+        let parts = list.split(|c| {
+            quoted ^= paired && c == '"';
+            std::mem::replace(&mut previous, c) != '\\' && c == ',' && !quoted
+        });
+        words.extend(parts.filter(|word| !word.is_empty()).map(str::to_owned));
+    }
+    words
+}
+
+/// Whether an option is addressed to mount(8) or to another program that reads /etc/fstab.
+pub fn is_for_others(word: &str) -> bool {
+    let name = word.split('=').next().unwrap_or(word);
+    FOR_OTHERS.contains(&name) || name.starts_with("x-") || name.starts_with("X-")
+}
+
+/// Whether [`options`] accepts a word.
+pub fn is_known(word: &str) -> bool {
+    set(&mut Options::default(), word).is_some()
+}
+
+/// The generic options among the arguments of `-o`.
+pub fn flags(lists: &[String]) -> Flags {
+    let mut flags = Flags::default();
+    for word in split(lists) {
+        flags.add(&word);
+    }
+    flags
+}
+
+/// Mount options from the arguments of `-o`.
 ///
 /// # Errors
 /// An unknown word, or one with a value that it does not take.
-pub fn options(words: &[String]) -> anyhow::Result<Options> {
+pub fn options(lists: &[String]) -> anyhow::Result<Options> {
     let mut options = Options::default();
-    // As for other FUSE filesystems, a comma behind a backslash belongs to a value.
-    let joined = words.join(",").replace("\\,", "\0");
-    for word in joined.split(',').filter(|word| !word.is_empty()) {
-        let word = word.replace('\0', ",");
-        let (name, value) = word
-            .split_once('=')
-            .map_or((word.as_str(), None), |(name, value)| (name, Some(value)));
+    for word in split(lists) {
         let wrong = || {
             usage(format!(
                 "mount option {word} is not known; known are: {KNOWN}"
             ))
         };
-        match (name, value) {
-            ("ro", None) => options.read_only = true,
-            ("rw", None) => options.read_only = false,
-            ("sync", None) => options.sync = true,
-            ("async", None) => options.sync = false,
-            ("dev", None) => options.dev = true,
-            ("nodev", None) => options.dev = false,
-            ("suid", None) => options.suid = true,
-            ("nosuid", None) => options.suid = false,
-            ("exec", None) => options.exec = true,
-            ("noexec", None) => options.exec = false,
-            ("allow_other", None) => options.allow_other = true,
-            ("noallow_other", None) => options.allow_other = false,
-            // What others take and what holds here anyway.
-            ("defaults" | "noatime" | "relatime" | "nofail" | "_netdev" | REMOUNT, None) => {}
-            ("attr_timeout", Some(value)) => {
-                let seconds: f64 = value.parse().map_err(|_| wrong())?;
-                options.attr_timeout = Duration::try_from_secs_f64(seconds).map_err(|_| wrong())?;
-            }
-            ("readahead_kb", Some(value)) => {
-                options.readahead_kb = value.parse().map_err(|_| wrong())?
-            }
-            ("threads", Some(value)) => {
-                options.n_threads = value
-                    .parse()
-                    .ok()
-                    .filter(|n| (1..=64).contains(n))
-                    .ok_or_else(wrong)?;
-            }
-            ("fsname", Some(value)) if !value.is_empty() => value.clone_into(&mut options.fs_name),
-            _ => return Err(wrong()),
-        }
+        set(&mut options, &word).ok_or_else(wrong)?;
     }
+    options.apply(&flags(lists));
     Ok(options)
+}
+
+/// Applies one option; `None` if it is invalid.
+fn set(options: &mut Options, word: &str) -> Option<()> {
+    match word.split_once('=') {
+        None if word == "allow_other" => options.allow_other = true,
+        None if word == "noallow_other" => options.allow_other = false,
+        Some(("attr_timeout", value)) => {
+            options.attr_timeout = Duration::try_from_secs_f64(value.parse().ok()?).ok()?
+        }
+        Some(("readahead_kb", value)) => options.readahead_kb = value.parse().ok()?,
+        Some(("threads", value)) => {
+            options.n_threads = value.parse().ok().filter(|n| (1..=64).contains(n))?
+        }
+        Some(("fsname", value)) if !value.is_empty() => options.fs_name = value.replace("\\,", ","),
+        // The kernel lists these, and mount(8) passes them back on a remount.
+        Some(("user_id" | "group_id", _)) => {}
+        None if word == REMOUNT || WITHOUT_EFFECT.contains(&word) => {}
+        _ if is_for_others(word) || Flags::default().add(word) => {}
+        _ => return None,
+    }
+    Some(())
 }
 
 #[cfg(test)]

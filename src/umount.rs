@@ -1,6 +1,8 @@
 //! `boomfs umount`: unmounts, also what a process that is gone left behind.
 
-use boomfs_fuse_mount::{Error, unmount, unmount_force, unmount_lazy};
+use crate::log::note;
+use crate::mountpoint;
+use boomfs_fuse_mount::{Error, remount_flags, unmount, unmount_force, unmount_lazy};
 use rustix::io::Errno;
 use std::path::PathBuf;
 
@@ -16,6 +18,9 @@ pub struct Args {
     /// Abort the requests of a mount that hangs, and do not wait for closed files to be stored
     #[arg(short, long)]
     force: bool,
+    /// If it is in use, remount it read-only instead
+    #[arg(short, long)]
+    read_only: bool,
 }
 
 /// Unmounts.
@@ -38,6 +43,13 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     Ok(match result {
         // A mount whose process is gone is of no use to the programs that keep it busy.
         Err(Error::InUse(_)) if is_dead() => unmount_lazy(dir),
+        Err(Error::InUse(_)) if args.read_only => {
+            note!(
+                "boomfs: {} is in use; remounting it read-only",
+                dir.display()
+            );
+            remount_flags(dir, &mountpoint::flags(&["ro".to_owned()]))
+        }
         result => result,
     }?)
 }

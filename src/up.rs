@@ -218,7 +218,8 @@ async fn start(
         why = first_failure(&parts.datanodes) => return Err(why),
         missing = assemble(io, &client, parts) => missing?,
     };
-    parts.mount = Some(Mount::new(client.clone(), path, options)?);
+    let flags = mountpoint::flags(&args.options);
+    parts.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
     mountpoint::look(path).await?;
     let file = ClusterFile {
         insecure: args.insecure,

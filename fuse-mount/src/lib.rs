@@ -20,6 +20,7 @@ mod convert;
 mod dirs;
 mod error;
 mod filesystem;
+mod flags;
 mod flush;
 mod handles;
 mod inodes;
@@ -36,7 +37,8 @@ mod state;
 mod stats;
 
 pub use error::Error;
-pub use mount::{Mount, Options, remount, unmount, unmount_force, unmount_lazy};
+pub use flags::Flags;
+pub use mount::{Mount, Options, remount, remount_flags, unmount, unmount_force, unmount_lazy};
 pub use preflight::check as check_mountpoint;
 pub use running::{Call, Served};
 pub use stats::{Stats, stats};

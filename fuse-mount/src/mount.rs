@@ -6,6 +6,7 @@
 
 use crate::Error;
 use crate::filesystem::Kernel;
+use crate::flags::{self, Flags};
 use crate::preflight::{self, FSTYPE, detach, is_root};
 use crate::state::State;
 use crate::{flush, mountinfo};
@@ -76,6 +77,18 @@ impl Default for Options {
     }
 }
 
+impl Options {
+    /// Updates the fields that `flags` names.
+    pub fn apply(&mut self, flags: &Flags) {
+        let flags = flags.apply(mount_flags(self));
+        self.dev = !flags.contains(MountFlags::NODEV);
+        self.suid = !flags.contains(MountFlags::NOSUID);
+        self.exec = !flags.contains(MountFlags::NOEXEC);
+        self.read_only = flags.contains(MountFlags::RDONLY);
+        self.sync = flags.contains(MountFlags::SYNCHRONOUS);
+    }
+}
+
 /// A mounted filesystem. Dropping it unmounts.
 pub struct Mount {
     state: Arc<State>,
@@ -92,6 +105,20 @@ impl Mount {
     /// What [`crate::check_mountpoint`] gives; [`Error::Refused`] with what the kernel or `fusermount3` said;
     /// [`Error::NoRuntime`].
     pub fn new(client: Client, mountpoint: &Path, options: Options) -> Result<Mount, Error> {
+        Mount::with_flags(client, mountpoint, options, &Flags::default())
+    }
+
+    /// As [`Mount::new`], with generic mount options, which override `options`.
+    ///
+    /// # Errors
+    /// As [`Mount::new`].
+    pub fn with_flags(
+        client: Client,
+        mountpoint: &Path,
+        mut options: Options,
+        flags: &Flags,
+    ) -> Result<Mount, Error> {
+        options.apply(flags);
         let runtime = match &options.runtime {
             Some(runtime) => runtime.clone(),
             None => {
@@ -99,7 +126,8 @@ impl Mount {
             }
         };
         let path = preflight::check(mountpoint)?;
-        if !options.sync {
+        let synchronous = MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC;
+        if !flags.apply(mount_flags(&options)).intersects(synchronous) {
             client.borrow_directories();
         }
         client.see_mappings(Box::new(crate::procfs::has_mapped));
@@ -112,7 +140,7 @@ impl Mount {
         let kernel = Kernel {
             state: state.clone(),
         };
-        let session = attach(kernel, &path, &options).map_err(|why| refused(&path, why))?;
+        let session = attach(kernel, &path, &options, flags).map_err(|why| refused(&path, why))?;
         let entry = mountinfo::mounted_at(&path).ok().flatten();
         let device = entry.map(|entry| entry.device);
         if let Some(device) = &device {
@@ -255,7 +283,12 @@ async fn close_all(state: &Arc<State>) {
 
 /// Mounts. As root without a helper, so that the mount and its end are ours alone: fuser unmounts the path
 /// once more when a session has ended, whatever is mounted there by then.
-fn attach(kernel: Kernel, path: &Path, options: &Options) -> io::Result<BackgroundSession> {
+fn attach(
+    kernel: Kernel,
+    path: &Path,
+    options: &Options,
+    flags: &Flags,
+) -> io::Result<BackgroundSession> {
     let mut config = Config::default();
     config.n_threads = Some(options.n_threads.max(1));
     config.clone_fd = true;
@@ -266,6 +299,7 @@ fn attach(kernel: Kernel, path: &Path, options: &Options) -> io::Result<Backgrou
     };
     if !is_root() {
         config.mount_options = helper_options(options);
+        config.mount_options.extend(flags.for_fusermount());
         return Session::new(kernel, path, &config)?.spawn();
     }
     let device = std::fs::OpenOptions::new()
@@ -277,12 +311,12 @@ fn attach(kernel: Kernel, path: &Path, options: &Options) -> io::Result<Backgrou
         std::fs::metadata(path)?.mode(),
         options.allow_other,
     );
-    let data = CString::new(data)?;
+    let data = CString::new([&[data], flags.labels.as_slice()].concat().join(","))?;
     rustix::mount::mount(
         options.fs_name.as_str(),
         path,
         FSTYPE,
-        mount_flags(options),
+        flags.apply(mount_flags(options)),
         Some(data.as_c_str()),
     )?;
     let acl = config.acl;
@@ -426,13 +460,36 @@ pub fn unmount_force(mountpoint: &Path, lazy: bool) -> Result<(), Error> {
 /// # Errors
 /// [`Error::NotMounted`], [`Error::NotOurs`], [`Error::Remount`].
 pub fn remount(mountpoint: &Path, options: &Options) -> Result<(), Error> {
+    let named = MountFlags::NODEV
+        | MountFlags::NOSUID
+        | MountFlags::NOEXEC
+        | MountFlags::RDONLY
+        | MountFlags::SYNCHRONOUS;
+    remount_flags(mountpoint, &Flags::new(named, mount_flags(options)))
+}
+
+/// Changes the named flags of a mount and keeps the others. If it becomes read-only, waits until closed files are stored.
+///
+/// # Errors
+/// As [`remount`].
+pub fn remount_flags(mountpoint: &Path, flags: &Flags) -> Result<(), Error> {
     let fail = |why| Error::Remount {
         path: mountpoint.to_path_buf(),
         why,
     };
     let path = ours(mountpoint, fail)?;
-    let changed = rustix::mount::mount_remount(path, mount_flags(options), "");
-    changed.map_err(|why| fail(why.into()))
+    let before = flags::shown(&mountinfo::options_at(&path).map_err(fail)?);
+    let after = flags.apply(before);
+    if (before ^ after).contains(MountFlags::DIRSYNC) {
+        return Err(fail(io::Error::other(
+            "Linux does not change dirsync on a remount; unmount and mount again",
+        )));
+    }
+    rustix::mount::mount_remount(&path, after, "").map_err(|why| fail(why.into()))?;
+    if after.contains(MountFlags::RDONLY) {
+        flush::flush(&path).map_err(fail)?;
+    }
+    Ok(())
 }
 
 fn unmount_with(mountpoint: &Path, flags: UnmountFlags) -> Result<(), Error> {

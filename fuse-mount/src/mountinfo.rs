@@ -28,6 +28,19 @@ pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
     Ok(topmost(&text, path))
 }
 
+/// The options of the topmost mount at this canonical path, followed by those of its superblock.
+pub(crate) fn options_at(path: &Path) -> io::Result<String> {
+    let text = std::fs::read("/proc/self/mountinfo")?;
+    let line = text
+        .split(|byte| *byte == b'\n')
+        .rfind(|line| topmost(line, path).is_some());
+    let line = String::from_utf8_lossy(line.ok_or(io::ErrorKind::NotFound)?);
+    let mut fields = line.split(' ');
+    Ok([fields.nth(5), fields.next_back()]
+        .map(Option::unwrap_or_default)
+        .join(","))
+}
+
 /// As [`mounted_at`], from the text of the file. Later lines lie over earlier ones. Where autofs waits for somebody to come
 /// nothing is mounted yet.
 fn topmost(text: &[u8], path: &Path) -> Option<MountEntry> {

@@ -20,6 +20,7 @@ mod locks;
 mod logs;
 mod losses;
 mod machines;
+mod mount_options;
 mod mounts;
 mod parts;
 mod permissions;
@@ -34,6 +35,7 @@ mod sparse_files;
 mod strangers;
 mod together;
 mod trees;
+mod unmount;
 mod upgrades;
 mod xattrs;
 

@@ -1,0 +1,93 @@
+//! Generic mount options, compared with what the kernel shows for a tmpfs that is given the same ones.
+
+use crate::lab;
+use anyhow::{Context, Result, ensure};
+use boomfs_tests::{Fuse, Lab, Up, fuse};
+use std::collections::BTreeSet;
+
+fn flags(lab: &Lab, dir: &str) -> Result<BTreeSet<String>> {
+    let shown = lab
+        .script(&format!("findmnt -no OPTIONS $PWD/{dir}"))?
+        .ok()?;
+    let specific = ["default_permissions", "allow_other", "inode64", "seclabel"];
+    let generic = shown
+        .trim()
+        .split(',')
+        .filter(|word| !word.contains('=') && !specific.contains(word));
+    Ok(generic.map(str::to_owned).collect())
+}
+
+#[test]
+fn a_remount_changes_only_the_flags_it_names() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let first = "ro,noexec,nosuid,nodev,dirsync,nosymfollow,lazytime,noatime";
+    let up = Up::start(&lab, &["--datanodes", "1", "-o", first])?;
+    lab.mountpoint("local")?;
+    lab.script(&format!("mount -t tmpfs -o {first} local local"))?
+        .ok()?;
+    for change in [
+        "defaults",
+        "sync",
+        "rw,suid",
+        "nodiratime",
+        "exec,dev",
+        "async,nolazytime",
+        "symfollow,ro",
+    ] {
+        let both =
+            format!("mount -o remount,{change} $PWD/local; $BOOMFS mount -o remount,{change} mnt");
+        lab.script(&both)?.ok()?;
+        assert_eq!(flags(&lab, "mnt")?, flags(&lab, "local")?, "{change}");
+    }
+    up.stop()
+}
+
+#[test]
+fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
+    let status = up.status()?;
+    let addr = status["namenodes"][0]["addr"]
+        .as_str()
+        .context("no address")?;
+    lab.mountpoint("other")?;
+    let options = "insecure,noexec,lazytime,dirsync,nosymfollow,iversion,mand,silent,default_permissions,timeout=50";
+    lab.script(&format!("mkdir sbin; ln -s $BOOMFS sbin/mount.boomfs; echo {addr} $PWD/other boomfs {options} >fstab"))?.ok()?;
+    let shown = |words: &str| words.split(',').map(str::to_owned).collect::<BTreeSet<_>>();
+    let always = "nosuid,nodev,relatime,lazytime,dirsync,nosymfollow";
+
+    // The helper is installed in a private mount namespace.
+    let inside = "mount -n --bind sbin /sbin; trap \"umount -nl other\" EXIT
+        if mount -nT fstab -o unknown $PWD/other; then exit 1; fi
+        mount -snT fstab -o unknown,timeout=60 $PWD/other >&2; findmnt -no OPTIONS $PWD/other
+        mount -nT fstab -o remount,exec,ro $PWD/other; findmnt -no OPTIONS $PWD/other";
+    let said = lab
+        .script(&format!("unshare -m sh -euc '{inside}'"))?
+        .ok()?;
+    let (mounted, remounted) = said.trim().split_once('\n').context("no remount")?;
+    ensure!(
+        shown(mounted).is_superset(&shown(&format!("rw,noexec,{always}"))),
+        "{said}"
+    );
+    ensure!(
+        shown(remounted).is_superset(&shown(&format!("ro,{always}"))),
+        "{said}"
+    );
+    ensure!(!remounted.contains("noexec"), "{said}");
+
+    // With -N the mount appears in this namespace, not in the helper's.
+    let helper = format!("sbin/mount.boomfs {addr} $PWD/other");
+    let here = format!("/proc/{}/ns/mnt", std::process::id());
+    let script =
+        format!("unshare -m {helper} -N {here} -o {options},user=alice; {helper} -o remount,ro");
+    lab.script(&script)?.ok()?;
+    assert_eq!(flags(&lab, "other")?, shown(&format!("ro,noexec,{always}")));
+    lab.boomfs(&["umount", "other"])?.ok()?;
+    up.stop()
+}
