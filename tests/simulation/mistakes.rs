@@ -92,6 +92,10 @@ fn who_has_another_state_than_the_leader_stops() -> Result<()> {
 #[test]
 fn mistakes_in_the_shell_are_found() -> Result<()> {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
+    ensure!(
+        MISTAKES.iter().any(|(name, _)| name.contains(&only)),
+        "BOOMFS_MISTAKE={only} matches nothing"
+    );
     let mut missed = Vec::new();
     for (name, mistake) in MISTAKES.iter().filter(|(name, _)| name.contains(&only)) {
         let how = |seed| shows(*mistake, seed).map(|why| (seed, why));

@@ -97,13 +97,34 @@ fn the_queries_that_are_shown_are_answered() -> Result<()> {
 fn the_commands_that_count_lines_count() -> Result<()> {
     let lab = lab()?;
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for line in commands(README, "## How much of it is rules") {
-        // Sources without their history have nothing to ask git for.
-        if line.starts_with("git ") && !root.join(".git").exists() {
-            continue;
+    let heading = "## How much of it is rules";
+    let (_, section) = README.split_once(heading).context(heading)?;
+    let (prose, _) = section.split_once("```").context("no commands")?;
+    let number = |word: &str| word.replace([',', '.'], "").parse().ok();
+    let stated: Vec<u64> = prose.split_whitespace().filter_map(number).collect();
+    let shown = commands(README, heading);
+    ensure!(
+        stated.len() == 2 && shown.len() == 2,
+        "{stated:?} {shown:?}"
+    );
+    for (line, stated) in shown.into_iter().zip(stated) {
+        let mut line = line.to_owned();
+        if lab
+            .sh(root, "git ls-files --error-unmatch README.md")
+            .is_err()
+        {
+            // A source archive has no index.
+            line = line.replace(
+                "git ls-files '*.rs'",
+                "find * -name target -prune -o -name '*.rs' -print",
+            );
         }
-        let counted: u64 = lab.sh(root, line)?.trim().parse()?;
+        let counted: u64 = lab.sh(root, &line)?.trim().parse()?;
         ensure!(counted > 100, "{line}: {counted}");
+        ensure!(
+            counted.abs_diff(stated) * 20 <= counted,
+            "README.md states {stated} lines, more than 5% off the {counted} of: {line}"
+        );
     }
     Ok(())
 }

@@ -71,8 +71,7 @@ fn a_leader_that_is_told_to_stop_hands_over() -> Result<()> {
 
 #[test]
 fn a_leader_that_is_cut_off_for_a_while_is_replaced_and_comes_back() -> Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: network namespaces need root");
+    if fuse()? == Fuse::Skip {
         return Ok(());
     }
     drill(Scenario::CutLeader, 3, 2)
@@ -80,8 +79,7 @@ fn a_leader_that_is_cut_off_for_a_while_is_replaced_and_comes_back() -> Result<(
 
 #[test]
 fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: mounting small disks needs root");
+    if fuse()? == Fuse::Skip {
         return Ok(());
     }
     drill(Scenario::FillDisk, 3, 1)
@@ -136,11 +134,8 @@ fn a_drill_that_is_interrupted_clears_away() -> Result<()> {
     let temporary = lab.path("tmp");
     std::fs::create_dir(&temporary)?;
     let mut args = vec!["drill", "random", "--rounds", "1000", "--interval", "0.2"];
-    if rustix::process::geteuid().is_root() {
-        args.extend(["--namespaces", "--disks"]);
-    }
     if fuse()? != Fuse::Skip {
-        args.push("--mount");
+        args.extend(["--namespaces", "--disks", "--mount"]);
     }
     let mut command = lab.command(&args);
     let mut drill = Process::start("drill", command.env("TMPDIR", &temporary))?;

@@ -34,10 +34,6 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: network namespaces need root");
-        return Ok(());
-    }
     let lab = lab()?;
     let mut network = Network::make()?;
     network.add()?;

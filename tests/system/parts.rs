@@ -50,11 +50,9 @@ fn a_datanode_killed_during_a_copy_and_during_a_read_is_not_noticed() -> Result<
         number(status, "under_replicated") == Some(0)
     })?;
     // Now one is killed while it is read, past what the kernel has in its cache.
-    lab.sh(
-        &parts.mountpoint,
-        "echo 1 > /proc/sys/vm/drop_caches || true; touch big",
-    )?;
+    lab.sh(&parts.mountpoint, "touch big")?;
     let mut file = std::fs::File::open(&path)?;
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     let mut read = vec![0; content.len()];
     let (first, rest) = read.split_at_mut(1 << 20);
     file.read_exact(first)?;

@@ -173,6 +173,10 @@ fn found(mistake: &Mistake, cases: u32) -> Option<u32> {
 fn mistakes_in_the_rules_are_found() {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
     let mistakes: Vec<&Mistake> = MISTAKES.iter().filter(|m| m.name.contains(&only)).collect();
+    assert!(
+        !mistakes.is_empty(),
+        "BOOMFS_MISTAKE={only} matches nothing"
+    );
     let mut missed = Vec::new();
     for mistake in mistakes {
         match found(mistake, 500) {
