@@ -6,33 +6,43 @@ use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, SetAttr, SetTime};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
+use boomfs_tests::Numbers;
 use bytes::Bytes;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Operations of one run.
 const STEPS: u64 = 400;
 /// Names in a directory.
-const NAMES: u64 = 6;
+const NAMES: usize = 6;
 
 struct Worker {
     io: Io,
     client: Client,
+    /// Separate from the randomness of the world, so that the steps do not depend on timing.
+    numbers: RefCell<Numbers>,
     /// Directories that it knows, the first one ordinary.
     dirs: Vec<Ino>,
 }
 
 impl Worker {
     fn draw(&self, below: usize) -> usize {
-        let drawn = self.io.random_u64() % (below.max(1) as u64);
+        let drawn = self.numbers.borrow_mut().below(below as u64);
         usize::try_from(drawn).unwrap_or(0)
     }
 
     fn place(&self) -> At {
-        let dir = self.dirs.get(self.draw(self.dirs.len())).copied();
+        // Mostly a recent directory: older ones have been recalled.
+        let among = if self.draw(4) == 0 {
+            self.dirs.len()
+        } else {
+            2
+        };
+        let dir = self.dirs.iter().nth_back(self.draw(among)).copied();
         At {
             base: dir.unwrap_or(Ino::ROOT),
-            path: vec![format!("n{}", self.io.random_u64() % NAMES).into_bytes()],
+            path: vec![format!("n{}", self.draw(NAMES)).into_bytes()],
         }
     }
 
@@ -47,6 +57,38 @@ impl Worker {
             gid: uid,
             groups,
         }
+    }
+
+    /// Creates two nested directories with some files. A step that the client cannot decide locally ends its use of a
+    /// delegation, so new ones are needed often.
+    async fn new_tree(&mut self, turn: u64) -> Result<(), Error> {
+        let at = |base, name: &str| At {
+            base,
+            path: vec![name.into()],
+        };
+        let (client, owner) = (&self.client, self.caller());
+        let top = at(Ino::ROOT, &format!("d{turn}"));
+        let top = client.mkdir(&Caller::default(), &top, 0o777).await?.ino;
+        let below = client
+            .mkdir(&Caller::default(), &at(top, "n0"), 0o777)
+            .await?
+            .ino;
+        for file in [at(top, "n1"), at(below, "n1"), at(below, "n2")] {
+            client
+                .create(&Caller::default(), &file, CreateFile::file(0o644))
+                .await?;
+        }
+        let set = SetAttr {
+            uid: Some(owner.uid),
+            ..SetAttr::default()
+        };
+        let itself = At {
+            base: below,
+            path: Vec::new(),
+        };
+        client.setattr(&Caller::default(), &itself, set).await?;
+        self.dirs.extend([top, below]);
+        Ok(())
     }
 
     async fn step(&mut self) -> Result<(), Error> {
@@ -146,20 +188,34 @@ async fn tree(client: &Client, root: Ino) -> Result<BTreeMap<Vec<u8>, Attr>> {
     Ok(all)
 }
 
-async fn work(world: &World) -> Result<()> {
+/// Runs the steps of a seed. Returns the errno of each step and the trees in between, without inode numbers and times.
+async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> {
     // Times that the worker gives are behind those of the NameNode by what a message takes.
     world.set_latency_ms(1, 3);
     let cluster = Cluster::start(world, 3).await?;
     let mut worker = Worker {
         io: world.node("user"),
         client: cluster.client("user").await?,
+        numbers: RefCell::new(Numbers(seed)),
         dirs: vec![Ino::ROOT],
     };
-    worker.client.borrow_directories();
+    if delegated {
+        worker.client.borrow_directories();
+    }
+    let (mut history, mut local) = (Vec::new(), 0);
     let other = cluster.client("other").await?;
     for turn in 1..=STEPS {
-        // What fails does so for a reason that everybody has: names that are there, or are not.
+        if turn % 50 == 1 {
+            // The other client has just recalled all delegations. None is granted for a while.
+            worker.io.sleep(Duration::from_secs(2)).await;
+        }
+        if turn % 5 == 1 {
+            worker.new_tree(turn).await?;
+        }
+        let began_ns = worker.io.mono_ns();
         let outcome = worker.step().await.map_err(|error| error.errno());
+        local += u64::from(worker.io.mono_ns() == began_ns);
+        history.push(format!("step {turn}: {outcome:?}"));
         world.note(&format!("step {turn}: {outcome:?}"));
         if turn % 100 == 50 {
             // What is moved from one quota to another is not for the mount to decide.
@@ -167,9 +223,8 @@ async fn work(world: &World) -> Result<()> {
             let dir = worker.dirs.get(at).context("no directory")?;
             let outcome = other.set_quota(&root, *dir, 9_000, 0).await;
             let outcome = outcome.map_err(|error| error.errno());
+            history.push(format!("quota at step {turn}: {outcome:?}"));
             world.note(&format!("quota: {outcome:?}"));
-            // Until the worker borrows again.
-            worker.io.sleep(Duration::from_secs(2)).await;
         }
         if turn % 100 == 0 {
             let mine = tree(&worker.client, Ino::ROOT).await?;
@@ -178,6 +233,10 @@ async fn work(world: &World) -> Result<()> {
                 let path = String::from_utf8_lossy(path);
                 let here = mine.get(path.as_bytes());
                 ensure!(here == Some(attr), "{path}: {here:?} is {attr:?} elsewhere");
+                let fields = (
+                    attr.kind, attr.mode, attr.uid, attr.gid, attr.size, attr.nlink,
+                );
+                history.push(format!("{path} at step {turn}: {fields:?}"));
             }
             ensure!(mine.len() == theirs.len(), "{mine:?} and {theirs:?}");
         }
@@ -187,7 +246,16 @@ async fn work(world: &World) -> Result<()> {
     ensure!(broken == 0, "{broken} answers were not what was decided");
     other.close().await?;
     worker.client.close().await?;
-    cluster.stop().await
+    cluster.stop().await?;
+    ensure!(
+        if delegated {
+            local >= STEPS / 10
+        } else {
+            local == 0
+        },
+        "{local} steps took no round trip"
+    );
+    Ok(history)
 }
 
 /// A new file, open for writing.
@@ -331,9 +399,19 @@ fn who_goes_on_making_directories_does_not_keep_them_from_others() -> Result<()>
 #[test]
 fn what_is_answered_in_lent_directories_is_what_is_decided() -> Result<()> {
     for seed in 1..=20 {
-        let world = World::new(seed);
-        let done = world.run(work(&world));
-        done.with_context(|| format!("with seed {seed}"))?;
+        let run = |delegated| {
+            let world = World::new(seed);
+            let done = world.run(work(&world, seed, delegated));
+            done.with_context(|| format!("with seed {seed}, delegated: {delegated}"))
+        };
+        let (with, without) = (run(true)?, run(false)?);
+        for (with, without) in with.iter().zip(&without) {
+            ensure!(
+                with == without,
+                "seed {seed}: {with} with delegation, {without} without"
+            );
+        }
+        ensure!(with.len() == without.len(), "seed {seed}: the trees differ");
     }
     Ok(())
 }
