@@ -247,7 +247,7 @@ impl Link {
                 let state = self.state();
                 if let ReadOp::Lookup { at, follow } = &op
                     && state.lends(self.io.mono_ns())
-                    && let Some(found) = state.lent.look(at, *follow)
+                    && let Some(found) = state.lent.look(caller, at, *follow)
                 {
                     return Ok(found.map(Answer::Attr)?);
                 }

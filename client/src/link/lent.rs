@@ -145,9 +145,10 @@ impl Lent {
     }
 
     /// Attributes of a place, where they are known; an error where there is nothing.
-    pub fn look(&self, at: &At, follow: bool) -> Option<Result<Attr, Failure>> {
+    pub fn look(&self, caller: &Caller, at: &At, follow: bool) -> Option<Result<Attr, Failure>> {
         let ino = match at.path.as_slice() {
             [] => at.base,
+            [_] if !plain::may_search(caller, self.attr(at.base)?) => return None,
             [name] => match self.dirs.get(&at.base)?.names.get(name) {
                 Some((_, Kind::Symlink)) if follow => return None,
                 Some((ino, _)) => *ino,

@@ -38,6 +38,11 @@ fn may_change(caller: &Caller, dir: &Attr) -> bool {
     caller.uid == 0 || (caller.uid == dir.uid && dir.mode & 0o300 == 0o300)
 }
 
+/// Whether the caller certainly has search permission. Other cases are left to the NameNode.
+pub fn may_search(caller: &Caller, dir: &Attr) -> bool {
+    *caller == Caller::CHECKED || may_change(caller, dir) || dir.mode & 0o111 == 0o111
+}
+
 /// What is to be made.
 struct New<'a> {
     kind: Kind,
@@ -290,7 +295,9 @@ impl Lent {
         if kind == Kind::Dir {
             return Some(refused(errno::EPERM, name, ": a directory has one name"));
         }
-        if !self.count_together(*dirs.first()?, at.base) {
+        // The NameNode applies fs.protected_hardlinks to another user's file.
+        let may_link = [0, attr.uid].contains(&caller.uid) || caller.is_authorized();
+        if !may_link || !self.count_together(*dirs.first()?, at.base) {
             return None;
         }
         let at_ns = self.clock.next(mono_ns);
