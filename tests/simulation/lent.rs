@@ -415,3 +415,27 @@ fn what_is_answered_in_lent_directories_is_what_is_decided() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn renaming_a_delegated_subdirectory_updates_its_ctime() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let cluster = Cluster::start(&world, 1).await?;
+        let (client, root) = (cluster.client("user").await?, Caller::default());
+        client.borrow_directories();
+        let at = |base, name: &str| At {
+            base,
+            path: vec![name.into()],
+        };
+        let top = client.mkdir(&root, &at(Ino::ROOT, "top"), 0o755).await?.ino;
+        let before = client.mkdir(&root, &at(top, "a"), 0o755).await?;
+        world.node("user").sleep(Duration::from_millis(100)).await;
+        client
+            .rename(&root, &at(top, "a"), &at(top, "b"), false, false)
+            .await?;
+        let after = client.getattr(&root, before.ino).await?;
+        ensure!(after.ctime_ns > before.ctime_ns, "{after:?}");
+        client.close().await?;
+        cluster.stop().await
+    })
+}

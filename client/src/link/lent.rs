@@ -298,10 +298,11 @@ impl Lent {
         match at.path.as_slice() {
             [] => self.forget(at.base),
             [name] => {
+                // The parent first: that enters its subdirectories in `tops`.
+                self.forget(at.base);
                 if let Some(dir) = self.tops.get(&(at.base, name.clone())) {
                     self.forget(*dir);
                 }
-                self.forget(at.base);
             }
             // Where that leads, only the NameNode knows.
             _ => self.forget_all(),
