@@ -22,6 +22,7 @@ mod losses;
 mod machines;
 mod mount_options;
 mod mounts;
+mod open_files;
 mod parts;
 mod permissions;
 mod placement;
