@@ -15,6 +15,7 @@ mod replica;
 mod room;
 mod shared;
 mod sparse;
+mod stall;
 #[cfg(test)]
 mod tests;
 
@@ -92,6 +93,15 @@ pub(crate) async fn detached<T: Send + 'static>(
 }
 
 impl Store {
+    /// The errno for a write that timed out: the shortage that holds it up, which clients retry, or else EIO.
+    pub fn timeout_errno(&self) -> i32 {
+        self.shared
+            .journal
+            .stall
+            .errno(&self.shared.io)
+            .unwrap_or(EIO)
+    }
+
     /// Opens a data folder: locks it, recovers what a crash left. A folder that is refused is
     /// unchanged.
     pub async fn open(

@@ -3,7 +3,7 @@
 use super::pipeline::{PACKET, check_packet, unexpected, within};
 use crate::context::Context;
 use crate::downstream::Downstream;
-use crate::errno::{EHOSTUNREACH, EINVAL, EIO, ETIMEDOUT, Res, fail};
+use crate::errno::{EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
 use crate::metrics::add;
 use crate::store::{Filled, detached};
 use boomfs_wire::{
@@ -98,7 +98,10 @@ pub(crate) async fn store(
         Ok(Err(failure)) => failed.extend(request.all_failed(me, &failure)),
         Err(e) => {
             // Not ETIMEDOUT: for that, clients leave a DataNode out for a while.
-            let failure = fail(EIO, format!("the disk did not answer: {e}"));
+            let failure = fail(
+                context.store.timeout_errno(),
+                format!("the disk did not answer: {e}"),
+            );
             failed.extend(request.all_failed(me, &failure));
         }
     }

@@ -127,7 +127,7 @@ impl Pipeline {
         let late = |e| {
             let why = format!("block {}: opening it: {e}", request.block);
             // Not ETIMEDOUT: for that, clients leave a DataNode out for a while, and this one answers.
-            fail(EIO, why)
+            fail(context.store.timeout_errno(), why)
         };
         let writer = here.map_err(late)??;
         count(&context.metrics.pipelines);
@@ -234,7 +234,10 @@ impl Pipeline {
         match here {
             Ok(Ok(())) => {}
             Ok(Err(failure)) => failed.push((self.me, failure)),
-            Err(e) => failed.push((self.me, fail(EIO, format!("the disk did not answer: {e}")))),
+            Err(e) => {
+                let why = format!("the disk did not answer: {e}");
+                failed.push((self.me, fail(self.context.store.timeout_errno(), why)));
+            }
         }
         if !behind.is_empty() {
             self.next = None;

@@ -9,6 +9,7 @@ mod record;
 pub(crate) use record::{Contents, Image, JOURNAL_VERSION, ParsedJournal, Record, parse};
 
 use super::layout::Names;
+use super::stall::Stall;
 use crate::error::Error;
 use crate::metrics::{Metrics, add, count};
 use boomfs_io::{File, Io, Open, is_full, is_shortage};
@@ -67,6 +68,7 @@ pub(crate) struct Journal {
     /// Records from this number on are in the newest file.
     first: AtomicU64,
     failed: OnceLock<String>,
+    pub stall: Stall,
 }
 
 /// Makes a file with [`SPARE`] bytes allocated.
@@ -197,6 +199,7 @@ impl Journal {
             durable: AtomicU64::new(writer.last),
             bytes: AtomicU64::new(writer.offset - record::FILE_HEADER as u64),
             first: AtomicU64::new(writer.next_lsn),
+            stall: Stall::default(),
             failed: OnceLock::new(),
             writer: Mutex::new(writer),
         }
@@ -339,7 +342,7 @@ impl Journal {
                 rewrite().await?;
                 file.sync_data().await
             };
-            synced = self.io.retry_shortage("sync the journal", again).await;
+            synced = self.stall.retry(&self.io, "sync the journal", again).await;
         }
         synced.map_err(|e| self.fail("a sync of the journal failed", e))?;
         self.durable.store(written, Ordering::Release);

@@ -161,7 +161,7 @@ impl Shared {
             }
             outcome
         };
-        self.io.retry_shortage(what, attempt).await
+        self.journal.stall.retry(&self.io, what, attempt).await
     }
 
     /// Waits until a record is on disk.
