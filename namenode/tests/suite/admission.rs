@@ -333,3 +333,19 @@ fn a_session_goes_on_with_the_certificate_that_it_began_with() {
         assert_eq!(c.got(conn, "welcome_client"), 0);
     }
 }
+
+#[test]
+fn a_token_expires_while_the_time_of_the_log_is_ahead() {
+    let mut c = Real::new(3);
+    let mut a = c.client("a");
+    c.decide(list([i(c.wall + 100 * 86_400 * SECOND), none()]));
+    c.ok(&mut a, make_token("early", "mount"));
+    c.ok(&mut a, make_token("late", "mount"));
+    c.pass(59);
+    assert!(asks(&mut c, "x", guest("early", "mount", 10, "k1")).is_empty());
+    c.pass(3);
+    assert_eq!(
+        asks(&mut c, "y", guest("late", "mount", 20, "k2")),
+        ["EACCES"]
+    );
+}
