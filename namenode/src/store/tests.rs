@@ -261,7 +261,7 @@ fn a_folder_of_another_release_is_refused_and_stays_as_it_was() {
         let e = open(&io).await.unwrap_err();
         assert_eq!(
             e.to_string(),
-            "/nn/identity has format 4, this build knows up to 3; use the release that wrote it, or a newer one"
+            "/nn/identity has format 5, this build knows up to 4; use the release that wrote it, or a newer one"
         );
         assert_eq!(files(&io).await, before);
     });

@@ -36,6 +36,12 @@ async fn filled(world: &World) -> u64 {
         raw.create(seq, &format!("f{seq}")).await.unwrap();
     }
     assert!(server.metrics().checkpoints.load(Ordering::Relaxed) > 10);
+    // Otherwise the crash may bring back a pruned checkpoint.
+    world
+        .node("nn")
+        .sync_dir(Path::new("/nn/checkpoints"))
+        .await
+        .unwrap();
     world.crash("nn");
     raw.session
 }
