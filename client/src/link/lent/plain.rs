@@ -168,13 +168,13 @@ impl Lent {
         mono_ns: u64,
     ) -> Option<Here> {
         let (name, dir) = self.place(caller, at)?;
-        if self.entry(at).is_some() {
-            return Some(refused(errno::EEXIST, name, " exists"));
-        }
         // The result depends on the caller's privileges, which only the NameNode can judge at its rule level.
         let is_device = new.rdev != 0 && caller.uid != 0;
         if is_device || new.mode & SET_GID != 0 && caller.is_authorized() {
             return None;
+        }
+        if self.entry(at).is_some() {
+            return Some(refused(errno::EEXIST, name, " exists"));
         }
         let hands_on = dir.mode & SET_GID != 0;
         let bits = match new.kind {
@@ -287,9 +287,6 @@ impl Lent {
 
     fn link(&mut self, caller: &Caller, ino: Ino, at: &At, op: &Op, mono_ns: u64) -> Option<Here> {
         let (name, _) = self.place(caller, at)?;
-        if self.entry(at).is_some() {
-            return Some(refused(errno::EEXIST, name, " exists"));
-        }
         let Known { attr, dirs } = self.inodes.get(&ino)?;
         let kind = attr.kind;
         if kind == Kind::Dir {
@@ -299,6 +296,9 @@ impl Lent {
         let may_link = [0, attr.uid].contains(&caller.uid) || caller.is_authorized();
         if !may_link || !self.count_together(*dirs.first()?, at.base) {
             return None;
+        }
+        if self.entry(at).is_some() {
+            return Some(refused(errno::EEXIST, name, " exists"));
         }
         let at_ns = self.clock.next(mono_ns);
         let dir = self.dirs.get_mut(&at.base)?;
