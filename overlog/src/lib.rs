@@ -26,10 +26,12 @@ pub mod oracle;
 pub mod packed;
 pub mod parser;
 pub mod plan;
+mod prepared;
 pub mod value;
 
 pub use check::{CompileOptions, CompiledQuery, Dialect, Sources, compile, compile_query};
 pub use digest::Digest;
 pub use format::format;
 pub use packed::Row;
+pub use prepared::Prepared;
 pub use value::Value;

@@ -1,0 +1,29 @@
+//! A checked query together with the program that it runs against.
+
+use crate::check::CompiledQuery;
+use crate::ir::{Program, Rule};
+use std::sync::Arc;
+
+/// A query that is ready to be planned.
+#[derive(Clone, Debug)]
+pub struct Prepared {
+    /// The node's program, followed by the views, edges, facts and functions that the query adds.
+    pub program: Arc<Program>,
+    /// The rule that derives the result. The relation of its head is not part of the program.
+    pub rule: Rule,
+    /// The names of the result's columns.
+    pub columns: Vec<String>,
+}
+
+impl Prepared {
+    /// Prepares a query that has no helper rules.
+    pub fn of(program: &Program, query: CompiledQuery) -> Prepared {
+        let mut program = program.clone();
+        (program.functions, program.sources) = (query.functions, query.sources);
+        Prepared {
+            program: Arc::new(program),
+            rule: query.rule,
+            columns: query.columns,
+        }
+    }
+}
