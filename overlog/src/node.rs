@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 mod heads;
 mod tick;
+pub mod trace;
 
 pub use crate::engine::query::{Budget, Progress, Query, Snapshot};
 
@@ -41,6 +42,7 @@ pub struct Node {
     arena: Bump,
     /// Room for what a rule finds.
     found: heads::Found,
+    tracer: Option<trace::Tracer>,
     runs: u64,
     ticks: u64,
     /// Rows of the invariants at the last rest.
@@ -115,6 +117,7 @@ struct Done {
     violations: BTreeSet<(String, Row)>,
     watch: Vec<String>,
     fired: BTreeSet<RuleId>,
+    capture: tick::Capture,
     rows: u64,
 }
 
@@ -150,6 +153,7 @@ impl Node {
             machine: Machine::default(),
             arena: Bump::new(),
             found: heads::Found::default(),
+            tracer: None,
             runs: 0,
             ticks: 0,
             violated: BTreeMap::new(),

@@ -16,6 +16,8 @@ pub struct Effects<'e> {
     pub passed_on: Vec<(RelId, Action, &'e [u8])>,
     /// Rows of the events that the host observes.
     pub observed: Vec<(RelId, Row)>,
+    /// How many rows each rule produced, if the node is traced.
+    pub(crate) firings: Option<Vec<(RuleId, u64)>>,
 }
 
 impl<'e> Effects<'e> {
@@ -27,6 +29,7 @@ impl<'e> Effects<'e> {
             changes: Changes::with_room(16),
             passed_on: Vec::new(),
             observed: Vec::new(),
+            firings: None,
         }
     }
 
@@ -88,6 +91,21 @@ impl<'e> Effects<'e> {
     #[inline]
     pub fn send(&mut self, rel: u32, row: Writer<'e>) {
         self.passed_on.push((RelId(rel), Action::Send, row.end()));
+    }
+
+    /// Counts the rows that a rule produced.
+    #[inline]
+    pub fn fired(&mut self, rule: u32, rows: u64) {
+        if self.firings.is_some() && rows > 0 {
+            self.record_firings(rule, rows);
+        }
+    }
+
+    #[cold]
+    fn record_firings(&mut self, rule: u32, rows: u64) {
+        if let Some(firings) = &mut self.firings {
+            firings.push((RuleId(rule), rows));
+        }
     }
 
     /// The events whose rows the host observes.

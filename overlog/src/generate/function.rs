@@ -106,7 +106,10 @@ impl<'g> Function<'g> {
             let r = rel.0;
             all += &format!("    e.i{r}_{x}.follow(&e.r{r}, |r| ({key}), t);\n");
         }
-        all + &before + "    let events = &*e;\n" + &self.out + &after + "    Some(())\n"
+        let (loops, rule) = (&self.out, self.plan.rule.0);
+        format!(
+            "{all}{before}    let events = &*e;\n    let mut fired = 0;\n{loops}{after}    out.fired({rule}, fired);\n    Some(())\n"
+        )
     }
 
     /// Adds a line.

@@ -29,7 +29,7 @@ impl Function<'_> {
             let key = self.key_of(&values);
             self.line(&key);
             self.line(&format!("out.delete({}, w);", rel.0));
-            self.line("t.count(1)?;");
+            self.line("fired += 1; t.count(1)?;");
             self.leave(0);
             return Default::default();
         }
@@ -87,6 +87,7 @@ impl Function<'_> {
                 .enumerate()
                 .filter_map(|(c, v)| Some((c, v.as_ref()?)))
         };
+        self.line("fired += 1;");
         match self.rule.head.action {
             Action::Emit => {
                 let columns: String = given().map(|(c, v)| format!("c{c}: {v}, ")).collect();

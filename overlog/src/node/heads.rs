@@ -2,8 +2,7 @@
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::RowBuf;
-use crate::engine::machine::{Machine, Stop};
-use crate::engine::state::State;
+use crate::engine::machine::{Machine, Stop, World};
 use crate::engine::tables::{check_column, columns_of};
 use crate::eval::{Slots, eval_into};
 use crate::ir::{Action, HeadArg, Program, Rule};
@@ -55,7 +54,7 @@ impl Found {
 
 #[allow(clippy::too_many_arguments)] // the parts of a node, borrowed one by one
 pub(super) fn drive(
-    state: &State,
+    state: &impl World,
     machine: &mut Machine,
     program: &Program,
     plan: &EventRule,
@@ -64,7 +63,7 @@ pub(super) fn drive(
     (from, to): (usize, usize),
     found: &mut Found,
 ) -> Result<(), Stop> {
-    let Some(events) = state.event(driven.rel) else {
+    let Some(events) = state.events(driven.rel) else {
         return Ok(());
     };
     machine.prepare(plan.slots);
@@ -94,7 +93,7 @@ pub(super) fn drive(
 
 /// Finds the stored rows that a `delete` head means.
 fn delete(
-    state: &State,
+    state: &impl World,
     program: &Program,
     rule: &Rule,
     m: &mut Machine,

@@ -23,6 +23,15 @@ struct Agenda {
     last: BTreeSet<usize>,
 }
 
+/// What a tick collects for observers other than the host's fixed list of events.
+#[derive(Default)]
+pub(super) struct Capture {
+    events: BTreeSet<RelId>,
+    rows: Vec<(RelId, Row)>,
+    /// `None` unless the node is traced.
+    firings: Option<Vec<(RuleId, u64)>>,
+}
+
 impl Node {
     /// Runs one tick. `undo` gets what it changed. `last`: no other may follow in this run.
     pub(super) fn tick(
@@ -63,6 +72,10 @@ impl Node {
         done: &mut Done,
         undo: &mut Vec<Delta>,
     ) -> Result<(), RunError> {
+        if let Some(tracer) = &self.tracer {
+            done.capture.events.extend(tracer.events());
+            done.capture.firings = Some(Vec::new());
+        }
         // The interpreter tells which rules kept a run going.
         let compiled = self
             .rules
@@ -77,6 +90,10 @@ impl Node {
                 changes
             }
         };
+        let Capture { rows, firings, .. } = std::mem::take(&mut done.capture);
+        if let (Some(tracer), Some(firings)) = (&mut self.tracer, firings) {
+            tracer.tick(&mut self.state, self.ticks, &rows, firings);
+        }
         self.change_tables(changes, done, undo)?;
         self.tell_restless(done);
         Ok(())
@@ -94,8 +111,15 @@ impl Node {
         if self.state.flows().has_off() {
             return None;
         }
-        let wanted = arena.alloc_slice_copy(&self.options.observe);
+        let (observe, capture) = (&self.options.observe, &mut done.capture);
+        let wanted = if capture.events.is_empty() {
+            arena.alloc_slice_copy(observe)
+        } else {
+            let more = capture.events.iter().filter(|rel| !observe.contains(rel));
+            arena.alloc_slice_copy(&observe.iter().chain(more).copied().collect::<Vec<_>>())
+        };
         let mut effects = Effects::new(arena, wanted);
+        effects.firings.clone_from(&capture.firings);
         let tables = Tables::new(&self.state, arena, tick, &self.taken, self.options.max_rows);
         let outcome = rules.tick(&tables, events, &mut effects);
         if let Some(rule) = tables.gave_up() {
@@ -107,6 +131,17 @@ impl Node {
         self.state.clear_lazy();
         // A view that was brought up to date may have come to no rest.
         outcome.filter(|()| !self.state.flows().has_off())?;
+        capture.firings = effects.firings;
+        if !capture.events.is_empty() {
+            for (rel, row) in std::mem::take(&mut effects.observed) {
+                if observe.contains(&rel) {
+                    effects.observed.push((rel, row.clone()));
+                }
+                if capture.events.contains(&rel) {
+                    capture.rows.push((rel, row));
+                }
+            }
+        }
         effects.observed.sort_unstable();
         done.observed = effects.observed;
         for (rel, action, row) in effects.passed_on {
@@ -352,6 +387,10 @@ impl Node {
         if found.count > 0 {
             done.fired.insert(plan.rule);
         }
+        if let Some(firings) = &mut done.capture.firings {
+            let rows = found.rows.len() + found.keys.len() + found.sets.len();
+            firings.extend((rows > 0).then_some((plan.rule, rows as u64)));
+        }
         done.rows += found.count;
         if outcome == Err(Stop::Limit) || done.rows > self.options.max_rows {
             done.fired.insert(plan.rule);
@@ -511,6 +550,13 @@ impl Node {
     }
 
     fn observe(&self, done: &mut Done) {
+        for rel in &done.capture.events {
+            let events = self.state.event(*rel).into_iter();
+            for row in events.flat_map(|events| events.rows().iter()) {
+                let row = Row::from_bytes(row.to_vec());
+                done.capture.rows.push((*rel, row));
+            }
+        }
         let mut wanted = self.options.observe.clone();
         wanted.sort_unstable();
         for rel in wanted {
