@@ -10,7 +10,7 @@ use std::ops::Range;
 pub enum Tok {
     /// A name, `_` included.
     Ident(String),
-    /// An int, decimal or `0o755`, up to 2^63 (for `-9223372036854775808`).
+    /// An int, decimal, `0o755` or `4KiB`, up to 2^63 (for `-9223372036854775808`).
     Int(u64),
     /// A number with a unit, in ns.
     Duration(u64),
@@ -135,6 +135,8 @@ pub struct Token {
 /// The greatest magnitude of an int, that of the least one.
 const MAX_MAGNITUDE: u64 = 1 << 63;
 
+const UNITS: &str = "durations have ns, us, ms, s, m, h, d or w; sizes have B, KB, MB, GB, TB or PB (or KiB, MiB, ...)";
+
 /// Splits a text. The last token is [`Tok::Eof`].
 pub fn lex(source: u32, text: &str) -> (Vec<Token>, Vec<Diagnostic>) {
     let mut lexer = Lexer {
@@ -242,8 +244,8 @@ impl<'a> Lexer<'a> {
             self.push(Tok::Ident(word.to_owned()), start);
         } else if c.is_ascii_digit() {
             self.number(start, rest);
-        } else if c == '"' {
-            self.string(start, rest);
+        } else if c == '"' || c == '\'' {
+            self.string(start, rest, c);
         } else if let Some((text, tok)) =
             PUNCTUATION.iter().find(|(text, _)| rest.starts_with(text))
         {
@@ -282,6 +284,24 @@ impl<'a> Lexer<'a> {
         let unit = word_at(rest, len);
         self.at += len + unit.len();
         let range = start..self.at;
+        if let Some(scale) = unit_bytes(unit) {
+            let bytes = match float {
+                true => text
+                    .parse()
+                    .ok()
+                    .map(|x: f64| (x * scale as f64).round() as u64),
+                false => text.parse().ok().and_then(|n: u64| n.checked_mul(scale)),
+            };
+            let bytes = bytes.filter(|bytes| *bytes < MAX_MAGNITUDE);
+            if bytes.is_none() {
+                self.error(
+                    code::BAD_NUMBER,
+                    range,
+                    format!("`{text}{unit}` does not fit 64 bits"),
+                );
+            }
+            return self.push(Tok::Int(bytes.unwrap_or(0)), start);
+        }
         if float {
             if !unit.is_empty() {
                 self.error(
@@ -289,7 +309,8 @@ impl<'a> Lexer<'a> {
                     range,
                     format!("`{text}{unit}` is no number"),
                 )
-                .hint = Some("durations are whole numbers of ns, us, ms, s, m or h".to_owned());
+                .hint =
+                    Some("durations are whole numbers of ns, us, ms, s, m, h, d or w".to_owned());
             }
             return self.push(Tok::Float(text.parse().unwrap_or(f64::INFINITY)), start);
         }
@@ -317,7 +338,7 @@ impl<'a> Lexer<'a> {
             }
             (Some(_), None) => {
                 self.error(code::BAD_UNIT, range, format!("unknown unit `{unit}`"))
-                    .hint = Some("units are ns, us, ms, s, m and h".to_owned());
+                    .hint = Some(UNITS.to_owned());
                 None
             }
         };
@@ -360,7 +381,7 @@ impl<'a> Lexer<'a> {
         self.push(Tok::Bytes(parsed.unwrap_or_default()), start);
     }
 
-    fn string(&mut self, start: usize, rest: &str) {
+    fn string(&mut self, start: usize, rest: &str, quote: char) {
         let mut out = Vec::new();
         let mut skip_to = 0;
         for (i, c) in rest.char_indices().skip(1) {
@@ -368,13 +389,13 @@ impl<'a> Lexer<'a> {
                 continue;
             }
             match c {
-                '"' => {
+                c if c == quote => {
                     self.at = start + i + 1;
                     return self.push(Tok::Str(out), start);
                 }
                 '\n' => {
                     self.at = start + i;
-                    return self.open_string(start, out);
+                    return self.open_string(start, out, quote);
                 }
                 '\\' => {
                     let after = rest.get(i + 1..).unwrap_or_default();
@@ -401,16 +422,18 @@ impl<'a> Lexer<'a> {
             }
         }
         self.at = self.text.len();
-        self.open_string(start, out);
+        self.open_string(start, out, quote);
     }
 
-    fn open_string(&mut self, start: usize, out: Vec<u8>) {
+    fn open_string(&mut self, start: usize, out: Vec<u8>, quote: char) {
         self.error(
             code::OPEN_STRING,
             start..start + 1,
             "string is not closed on its line".to_owned(),
         )
-        .hint = Some("close it with \", and write a line feed as \\n".to_owned());
+        .hint = Some(format!(
+            "close it with {quote}, and write a line feed as \\n"
+        ));
         self.push(Tok::Str(out), start);
     }
 }
@@ -428,6 +451,7 @@ fn escape(after: &str, out: &mut Vec<u8>) -> Option<usize> {
         '0' => byte(out, 0),
         '\\' => byte(out, b'\\'),
         '"' => byte(out, b'"'),
+        '\'' => byte(out, b'\''),
         'x' => {
             let digits = after.get(1..3)?.as_bytes();
             out.push(hex_digit(*digits.first()?)? << 4 | hex_digit(*digits.get(1)?)?);
@@ -473,6 +497,20 @@ fn hex_digit(b: u8) -> Option<u8> {
         .and_then(|d| u8::try_from(d).ok())
 }
 
+/// Size units are powers of 1024. Without the `B` they must be capitals, because `m` is a minute.
+fn unit_bytes(unit: &str) -> Option<u64> {
+    if unit == "B" {
+        return Some(1);
+    }
+    let (prefix, rest) = unit.split_at_checked(1)?;
+    let power = match rest.to_ascii_lowercase().as_str() {
+        "" => "KMGTP".find(prefix)?,
+        "b" | "ib" => "KMGTP".find(&prefix.to_ascii_uppercase())?,
+        _ => return None,
+    };
+    Some(1024 << (10 * power))
+}
+
 fn unit_ns(unit: &str) -> Option<u64> {
     Some(match unit {
         "ns" => 1,
@@ -481,6 +519,8 @@ fn unit_ns(unit: &str) -> Option<u64> {
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
+        "d" => 86_400_000_000_000,
+        "w" => 604_800_000_000_000,
         _ => return None,
     })
 }

@@ -207,13 +207,20 @@ impl Parser {
                 );
                 self.fail(diag.hint("compare with ==, bind a variable with :="))
             }
-            Tok::Dot => self.java_call(self.here()),
+            Tok::Dot if self.is_ident(1) => self.java_call(self.here()),
+            Tok::Ident(word) if ["and", "or"].contains(&word.to_ascii_lowercase().as_str()) => {
+                let message = format!("`{word}` is not an operator");
+                let diag = Diagnostic::error(code::SYNTAX, &self.token_span(), message);
+                self.fail(diag.hint(
+                    "a comma means \"and\"; for \"or\", use || or two rules with the same head",
+                ))
+            }
             _ => self.expected("`,` or the end of the body"),
         }
     }
 
     fn term(&mut self) -> Parse<Term> {
-        if self.is_word(0, "notin") && self.is_ident(1) {
+        if (self.is_word(0, "notin") || self.is_word(0, "not")) && self.is_ident(1) {
             self.advance();
             return self.atom().map(Term::Not);
         }
