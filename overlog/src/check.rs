@@ -5,15 +5,18 @@
 //! `patterns`, types in `types` and `named`, heads in `heads`); and then what only the whole program shows: who keeps views (`kept`),
 //! recursion (`strata`), replicated tables (`replicated`), warnings (`warn`).
 
+mod constants;
 mod declare;
 mod definitions;
 mod expand;
 mod heads;
+mod helpers;
 mod kept;
 mod load;
 mod named;
 mod patterns;
 mod prefix;
+mod prepare;
 mod query;
 mod replicated;
 mod rules;
@@ -33,6 +36,7 @@ use std::sync::Arc;
 
 pub use definitions::Definitions;
 pub use load::Sources;
+pub use prepare::{Host, prepare_query};
 pub use query::{CompiledQuery, compile_query};
 
 /// Which of the original languages `define` without keys is read as.
@@ -87,6 +91,8 @@ struct Info {
     keyed: bool,
     /// Only the system, the host or an invariant's own rule fills it.
     read_only: bool,
+    /// A helper relation of a query that has no declaration.
+    inferred: bool,
     /// For each column the words or the record that it holds. Empty where none does.
     named: Vec<Option<definitions::Named>>,
 }
@@ -103,8 +109,10 @@ struct Checker<'a> {
     broken: BTreeSet<String>,
     /// Names that rules gave themselves, and those made up so far.
     rule_names: BTreeSet<String>,
-    /// No new edges: a query reads those that are there.
+    /// A query is being checked, not a program.
     query: bool,
+    /// Present if the query may add relations to the program.
+    additions: Option<prepare::Additions>,
 }
 
 impl<'a> Checker<'a> {
@@ -120,6 +128,7 @@ impl<'a> Checker<'a> {
             broken: BTreeSet::new(),
             rule_names: BTreeSet::new(),
             query: false,
+            additions: None,
         }
     }
 
@@ -231,10 +240,10 @@ impl<'a> Checker<'a> {
     }
 
     fn resolve_name(&mut self, name: &ast::Ident) -> Option<RelId> {
-        if let Some(id) = self.names.get(&name.text) {
+        if let Some(id) = self.shadowed(name).or(self.names.get(&name.text)) {
             return Some(*id);
         }
-        if !self.broken.contains(&name.text) {
+        if !self.broken.contains(&name.text) && !self.has_enough_errors() {
             let mut diag = Diagnostic::error(
                 code::UNKNOWN_RELATION,
                 &name.span,
@@ -244,7 +253,9 @@ impl<'a> Checker<'a> {
                 .names
                 .keys()
                 .filter(|k| !k.starts_with('$') && !k.contains('#'));
-            if let Some(near) = nearest(&name.text, known.map(String::as_str)) {
+            if name.text == "not" {
+                diag = diag.hint("negation has no parentheses: not relation(X)");
+            } else if let Some(near) = nearest(&name.text, known.map(String::as_str)) {
                 diag = diag.hint(format!("did you mean {near}?"));
             }
             self.report(diag);
@@ -269,7 +280,16 @@ impl<'a> Checker<'a> {
             );
             return None;
         }
-        if self.query {
+        if self.additions.is_some() && matches!(base.kind, RelKind::View { kept: false, .. }) {
+            let message = format!(
+                "{} is computed on demand, so {name} does not exist",
+                base.name
+            );
+            let hint = format!("subscribe to the changes of ? {}(..); instead", base.name);
+            self.hinted(code::NO_EDGE, span, message, hint);
+            return None;
+        }
+        if self.query && self.additions.is_none() {
             self.error(
                 code::NO_EDGE,
                 span,
@@ -335,7 +355,9 @@ impl<'a> Checker<'a> {
                         format!("unknown function {}", name.text),
                     );
                     let names = self.host.iter().chain(builtins()).map(|f| f.name.as_str());
-                    if let Some(near) = nearest(&name.text, names) {
+                    if self.query && self.names.contains_key(&name.text) {
+                        diag = diag.hint(format!("a relation cannot be part of an expression; to negate it, write: not {}(..)", name.text));
+                    } else if let Some(near) = nearest(&name.text, names) {
                         diag = diag.hint(format!("did you mean {near}?"));
                     }
                     self.report(diag);
@@ -366,6 +388,7 @@ impl<'a> Checker<'a> {
 fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
     let most = if name.len() < 4 { 1 } else { 2 };
     known
+        .filter(|k| k.len().abs_diff(name.len()) <= most)
         .map(|k| (edits(name, k), k))
         .filter(|(d, _)| *d <= most)
         .min()

@@ -5,6 +5,7 @@
 
 pub mod api;
 pub mod ast;
+pub mod catalog;
 pub mod check;
 #[cfg(feature = "engine")]
 pub mod compiled;
@@ -29,7 +30,9 @@ pub mod plan;
 mod prepared;
 pub mod value;
 
-pub use check::{CompileOptions, CompiledQuery, Dialect, Sources, compile, compile_query};
+pub use check::{
+    CompileOptions, CompiledQuery, Dialect, Host, Sources, compile, compile_query, prepare_query,
+};
 pub use digest::Digest;
 pub use format::format;
 pub use packed::Row;

@@ -5,13 +5,16 @@
 
 mod decl;
 mod expr;
+mod query;
 mod rule;
 
 pub use decl::is_type;
 pub use expr::{is_constant, is_variable};
+pub use query::{Query, Statement, StatementKind, parse_query, statements};
+pub(crate) use query::{Script, parse_script};
 pub use rule::aggregate_named;
 
-use crate::ast::{Atom, Ident, Item, Rule, Term};
+use crate::ast::{Ident, Item};
 use crate::diag::{Diagnostic, code};
 use crate::ir::Span;
 use crate::lexer::{Tok, Token, lex};
@@ -54,16 +57,6 @@ pub struct Parsed {
     pub broken: BTreeSet<String>,
 }
 
-/// A parsed query.
-pub enum Query {
-    /// `head(A, B) :- body`
-    Rule(Box<Rule>),
-    /// `rel(X, 3)`: all matching rows.
-    Atom(Atom),
-    /// Terms without a head.
-    Body(Vec<Term>),
-}
-
 /// Parses a source.
 pub fn parse(source: u32, text: &str) -> Parsed {
     let mut parser = Parser::new(source, text);
@@ -80,13 +73,6 @@ pub fn parse(source: u32, text: &str) -> Parsed {
         diags: parser.diags,
         broken: parser.broken,
     }
-}
-
-/// Parses a query: the leading `?` and the trailing `;` are optional.
-pub fn parse_query(source: u32, text: &str) -> (Option<Query>, Vec<Diagnostic>) {
-    let mut parser = Parser::new(source, text);
-    let query = parser.query().ok();
-    (query.filter(|_| parser.diags.is_empty()), parser.diags)
 }
 
 /// The paths that a source includes, in its order, for hosts that load sources.
@@ -278,46 +264,6 @@ impl Parser {
                 _ => {}
             }
             self.advance();
-        }
-    }
-
-    fn query(&mut self) -> Parse<Query> {
-        self.eat(&Tok::Question);
-        let start = self.here();
-        let mut body = self.body()?;
-        let query = if *self.peek() == Tok::If {
-            // What looked like a body was a head.
-            self.at = self
-                .tokens
-                .iter()
-                .position(|t| t.range.start == start)
-                .unwrap_or(0);
-            let head = self.atom()?;
-            self.expect(&Tok::If)?;
-            let body = self.body()?;
-            let span = self.span_from(start);
-            let modifier = crate::ast::Modifier::None;
-            Query::Rule(Box::new(Rule {
-                name: None,
-                bare_name: false,
-                modifier,
-                head,
-                body,
-                span,
-            }))
-        } else if let [Term::Atom(_)] = body.as_slice() {
-            match body.pop() {
-                Some(Term::Atom(atom)) => Query::Atom(atom),
-                _ => return Err(Failed),
-            }
-        } else {
-            Query::Body(body)
-        };
-        self.eat(&Tok::Semi);
-        if *self.peek() == Tok::Eof {
-            Ok(query)
-        } else {
-            self.expected("the end of the query")
         }
     }
 }

@@ -99,10 +99,10 @@ impl Checker<'_> {
     }
 
     /// False, with a report, if the name cannot be declared.
-    fn may_declare(&mut self, name: &Ident) -> bool {
+    pub(super) fn may_declare(&mut self, name: &Ident) -> bool {
         let text = name.text.as_str();
         let reserved = STATEMENTS.contains(&text) || WORDS.contains(&text) || text == "_";
-        if reserved || text.starts_with("sys_") {
+        if reserved || text.starts_with("sys_") && !self.is_host(&name.span) {
             let hint = if reserved {
                 "it is a word of the language"
             } else {
@@ -168,6 +168,7 @@ impl Checker<'_> {
             lazy: flag("lazy"),
             keyed: decl.keys.is_some(),
             read_only: matches!(decl.kind, DeclKind::Timer(_)),
+            inferred: false,
             named,
         };
         let relation = Relation {

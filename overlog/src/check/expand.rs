@@ -4,6 +4,7 @@
 //! replaced by the arguments, its other variables renamed (`M.3` in the third call; no source can write that).
 
 use super::Checker;
+use super::constants::weight;
 use super::definitions::Function;
 use super::scope::Builder;
 use crate::ast::{self, Agg, Arg, ArgValue, Atom, Expr, ExprKind, FunctionBody, Ident, Item, Term};
@@ -17,6 +18,8 @@ use std::sync::Arc;
 /// The most expressions that one statement may grow to, and that calls may copy in a whole program.
 const MAX_SIZE: usize = 20_000;
 const MAX_COPIED: usize = 1_000_000;
+/// The limit on copies for a query, which is checked while a node waits.
+const MAX_COPIED_IN_QUERY: usize = 40_000;
 
 pub(super) struct Expander<'c, 'a, 'i> {
     c: &'c mut Checker<'a>,
@@ -80,7 +83,10 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     }
 
     fn item(&mut self, item: &Item) -> Option<Item> {
-        (self.size, self.stopped) = (0, false);
+        // The helpers of a query share one limit.
+        if !self.c.query {
+            (self.size, self.stopped) = (0, false);
+        }
         Some(match item {
             Item::Const { .. } | Item::Function(_) | Item::Words { .. } | Item::Record { .. } => {
                 return None;
@@ -201,6 +207,9 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             return Some(ExprKind::Bad);
         }
         let value = self.c.defs.constants.get(name)?;
+        if self.c.query {
+            self.copied += value.as_ref().map_or(0, weight);
+        }
         Some(value.clone().map_or(ExprKind::Bad, ExprKind::Const))
     }
 
@@ -234,7 +243,12 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     /// Counts an expression. False if there are too many, or it is too deep.
     fn grows(&mut self, size: usize, depth: u32, span: &Span) -> bool {
         self.size = self.size.saturating_add(size);
-        let full = self.size > MAX_SIZE || self.copied > MAX_COPIED;
+        let max_copied = if self.c.query {
+            MAX_COPIED_IN_QUERY
+        } else {
+            MAX_COPIED
+        };
+        let full = self.size > MAX_SIZE || self.copied > max_copied;
         if !self.stopped && (full || depth > MAX_DEPTH) {
             self.stopped = true;
             let message = "this grows too large when functions and constants are put in";
@@ -541,19 +555,36 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         let out = match &e.kind {
             ExprKind::Var(name) => match call.args.get(name.as_str()) {
                 Some(arg) => {
-                    let size = size(arg);
+                    let size = self.size_of(arg);
                     self.size += size;
                     self.copied += size;
                     arg.clone()
                 }
                 None => Expr::new(ExprKind::Var(format!("{name}.{}", call.number)), &e.span),
             },
+            ExprKind::Const(_) => {
+                self.copied += self.size_of(e) - 1;
+                e.clone()
+            }
             _ => e.map(|x| self.put(x, call)),
         };
         if self.grows(0, out.depth, &call.span) {
             out
         } else {
             Self::bad(&e.span)
+        }
+    }
+
+    fn size_of(&self, e: &Expr) -> usize {
+        match &e.kind {
+            ExprKind::Const(value) if self.c.query => weight(value),
+            _ => {
+                1 + e
+                    .children()
+                    .into_iter()
+                    .map(|x| self.size_of(x))
+                    .sum::<usize>()
+            }
         }
     }
 
@@ -669,8 +700,4 @@ fn nesting(terms: &[Term]) -> u32 {
         _ => 0,
     });
     inner.max().unwrap_or(0)
-}
-
-fn size(e: &Expr) -> usize {
-    1 + e.children().into_iter().map(size).sum::<usize>()
 }

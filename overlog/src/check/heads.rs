@@ -159,12 +159,14 @@ impl Builder<'_, '_> {
                     let event = c.relation(*event).name.clone();
                     let message =
                         format!("{name} is a view, and this rule reads the event {event}");
-                    c.hinted(
-                        code::VIEW_CHANGED,
-                        span,
-                        message,
-                        format!("what an event leaves behind is a table: table {name}(..)"),
-                    );
+                    let hint = match c.query {
+                        true => "helper rules cannot read events; move the event to the query"
+                            .to_owned(),
+                        false => {
+                            format!("what an event leaves behind is a table: table {name}(..)")
+                        }
+                    };
+                    c.hinted(code::VIEW_CHANGED, span, message, hint);
                     return None;
                 }
                 Some(Action::Derive)
@@ -343,7 +345,12 @@ impl Builder<'_, '_> {
             if let (RHead::Expr(e), Some(named)) = (&*arg, self.named_column(head.rel, at)) {
                 self.fit(e, named);
             }
+            let declared = match &*arg {
+                RHead::Expr(e) => self.named_of(e),
+                _ => None,
+            };
             let ty = self.type_of_head(arg);
+            self.c.note_type(head.rel, at, ty, declared);
             if join(ty, column.ty).is_some() {
                 continue;
             }

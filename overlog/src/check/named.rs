@@ -95,7 +95,7 @@ impl Builder<'_, '_> {
         self.c.hinted(code::TYPE_OF_VARIABLE, span, message, hint);
     }
 
-    fn named_of(&self, e: &RExpr) -> Option<Named> {
+    pub(super) fn named_of(&self, e: &RExpr) -> Option<Named> {
         match &e.kind {
             RKind::Var(var) => self.vars.get(var.0 as usize)?.named,
             RKind::Record(id, _) => Some(Named::Record(*id)),

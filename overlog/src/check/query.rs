@@ -9,7 +9,7 @@ use crate::diag::{Diagnostics, Severity, code, sort};
 use crate::functions::Function;
 use crate::ir::{self, Action, Head, Program, RelId, RelKind, Source, Span};
 use crate::parser::{Query, parse_query};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A checked query.
 #[derive(Clone, Debug)]
@@ -34,37 +34,8 @@ const ANSWER: RelId = RelId(u32::MAX);
 /// All that is wrong with it.
 pub fn compile_query(program: &Program, text: &str) -> Result<CompiledQuery, Diagnostics> {
     // What the program calls is what the host registered, as far as a query can know.
-    let mut checker = Checker::new(&program.functions, CompileOptions::default());
-    checker.query = true;
-    checker.program = Program {
-        relations: program.relations.clone(),
-        functions: program.functions.clone(),
-        sources: program.sources.clone(),
-        ..Program::default()
-    };
-    checker.defs = program.definitions.clone();
-    let info = |at| Info {
-        named: program
-            .definitions
-            .columns
-            .get(at)
-            .cloned()
-            .unwrap_or_default(),
-        ..Info::default()
-    };
-    checker.infos = (0..program.relations.len()).map(info).collect();
-    let ids = (0..program.relations.len()).filter_map(|at| u32::try_from(at).ok());
-    checker.names = program
-        .relations
-        .iter()
-        .map(|r| r.name.clone())
-        .zip(ids.map(RelId))
-        .collect::<BTreeMap<_, _>>();
-    let source = u32::try_from(program.sources.len()).unwrap_or(u32::MAX);
-    checker.program.sources.push(Source {
-        name: "query".to_owned(),
-        text: text.to_owned(),
-    });
+    let mut checker = Checker::over(program, &program.functions);
+    let source = checker.add_source("query", text);
     let (query, diags) = parse_query(source, text);
     checker.diags = diags;
     let compiled = query.and_then(|q| {
@@ -97,8 +68,40 @@ pub fn compile_query(program: &Program, text: &str) -> Result<CompiledQuery, Dia
     }
 }
 
-impl Checker<'_> {
-    fn query(&mut self, query: Query, span: &Span) -> Option<(Vec<String>, ir::Rule)> {
+impl<'a> Checker<'a> {
+    /// A checker for a query. It knows the program's declarations but none of its rules.
+    pub(super) fn over(program: &Program, functions: &'a [Function]) -> Checker<'a> {
+        let mut checker = Checker::new(functions, CompileOptions::default());
+        checker.query = true;
+        checker.program.functions = program.functions.clone();
+        checker.program.sources = program.sources.clone();
+        checker.defs = program.definitions.clone();
+        for (at, relation) in program.relations.iter().enumerate() {
+            let named = program
+                .definitions
+                .columns
+                .get(at)
+                .cloned()
+                .unwrap_or_default();
+            checker.add_relation(
+                relation.clone(),
+                Info {
+                    named,
+                    ..Info::default()
+                },
+            );
+        }
+        checker
+    }
+
+    pub(super) fn add_source(&mut self, name: &str, text: &str) -> u32 {
+        let id = u32::try_from(self.program.sources.len()).unwrap_or(u32::MAX);
+        let (name, text) = (name.to_owned(), text.to_owned());
+        self.program.sources.push(Source { name, text });
+        id
+    }
+
+    pub(super) fn query(&mut self, query: Query, span: &Span) -> Option<(Vec<String>, ir::Rule)> {
         let mut expander = Expander::new(self);
         let rule = match query {
             Query::Rule(rule) => expander.rule(&rule),
@@ -115,6 +118,9 @@ impl Checker<'_> {
                 &rule.head.span,
                 "the head of a query names its answer, not an edge",
             );
+            return None;
+        }
+        if !self.within_limits(rule.head.args.len(), &rule.body, span) {
             return None;
         }
         let columns = self.answer_columns(&rule.head.args);
@@ -212,12 +218,15 @@ impl Checker<'_> {
                     |a| ast::Arg { name: None, ..a },
                 ),
             };
+            // The column names of an undeclared helper are guesses, so the query's variables take precedence.
+            let own_name = self.info(rel).inferred
+                && matches!(&given.value, ArgValue::Expr(e) if matches!(&e.kind, ExprKind::Var(v) if !v.starts_with('$')));
             let name = Ident {
                 text: column.name.clone(),
                 span: span.clone(),
             };
             head.push(ast::Arg {
-                name: Some(name),
+                name: (!own_name).then_some(name),
                 ..given.clone()
             });
             body.push(given);
@@ -241,7 +250,7 @@ impl Checker<'_> {
         })
     }
 
-    fn answer_columns(&mut self, args: &[ast::Arg]) -> Vec<String> {
+    pub(super) fn answer_columns(&mut self, args: &[ast::Arg]) -> Vec<String> {
         let mut columns: Vec<String> = Vec::new();
         for (at, arg) in args.iter().enumerate() {
             let name = match (&arg.name, &arg.value) {

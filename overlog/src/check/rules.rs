@@ -169,6 +169,7 @@ impl Checker<'_> {
             if let Some(named) = b.named_column(rel, at) {
                 b.fit_value(&value, named, &arg.span);
             }
+            b.c.note_type(rel, at, super::types::of(&value), None);
             if column.ty.admits(&value) {
                 row.push(if column.lattice == Some(Lattice::Set) {
                     as_set(value)

@@ -82,7 +82,7 @@ impl RExpr {
     }
 
     /// Whether functions are called in it.
-    fn calls(&self) -> bool {
+    pub(super) fn calls(&self) -> bool {
         matches!(self.kind, RKind::Call(..)) || self.children().into_iter().any(RExpr::calls)
     }
 
@@ -567,6 +567,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         let mut e = e.clone();
         self.check_named(&e);
         self.settle(&mut e);
+        self.evaluate_calls(&mut e)?;
         match eval(&e.lower(), &NoVars, &self.c.program.functions) {
             Ok(value) => Some(value),
             Err(why) => {
@@ -654,7 +655,7 @@ impl<'c, 'a> Builder<'c, 'a> {
             return args.pop().map_or(RKind::Bad, |x| RKind::Order(Box::new(x)));
         }
         match self.c.function(name, args.len(), span) {
-            Some(id) => RKind::Call(id, args),
+            Some(id) => self.fold(name, RExpr::new(RKind::Call(id, args), span)),
             None => RKind::Bad,
         }
     }

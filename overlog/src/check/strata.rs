@@ -68,17 +68,18 @@ impl Checker<'_> {
                     .hint(format!("the cycle:\n{cycle}{help}")),
             );
         }
-        let mut endless = BTreeSet::new();
+        let (mut endless, mut checked) = (BTreeSet::new(), BTreeSet::new());
         for edge in edges.iter().filter(|e| same(e)) {
             let Some(rule) = rules.get(edge.rule) else {
                 continue;
             };
             let own = components.get(&edge.head);
             let recursive = |rel: RelId| components.get(&rel) == own;
-            if self.relation(edge.body).has_lattice() && !edge.strict {
+            if self.relation(edge.body).has_lattice() && !edge.strict && checked.insert(edge.rule) {
                 self.monotone(rule, &recursive);
             }
-            if endless.insert(edge.rule)
+            if !self.query
+                && endless.insert(edge.rule)
                 && computes(rule, self.relation(edge.head).has_lattice(), &recursive)
             {
                 let message = format!(

@@ -1,0 +1,157 @@
+//! Checks a query with helper statements, and builds the program that it runs against.
+
+use super::Checker;
+use super::definitions::Named;
+use crate::Prepared;
+use crate::ast::{Ident, Item, Term};
+use crate::diag::{Diagnostic, Diagnostics, code, sort};
+use crate::functions::Function;
+use crate::ir::{Action, Program, RelId, Rule, Span, Type};
+use crate::parser::{parse, parse_script};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Bytes of query text.
+const MAX_TEXT: usize = 256 << 10;
+/// Terms of a rule, columns of a relation, and helper rules of a query.
+pub(super) const MAX_PARTS: usize = 256;
+/// Errors that are reported for one query.
+const MAX_ERRORS: usize = 10;
+
+/// What a host offers to queries in addition to the running program.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Host<'a> {
+    /// `view` declarations, whose names may start with `sys_`. The host adds their rows to the result as facts.
+    pub declarations: &'a str,
+    /// Functions. Calls with constant arguments are evaluated once, when the query is checked.
+    pub functions: &'a [Function],
+}
+
+/// The checker's state for what a query adds to the program.
+#[derive(Default)]
+pub(super) struct Additions {
+    /// The source with the host's declarations. The program's sources precede it.
+    host_source: u32,
+    /// Names of the host's functions.
+    pub(super) functions: Vec<String>,
+    /// Relations whose names were taken by helpers.
+    pub(super) shadowed: BTreeMap<String, RelId>,
+    /// The common type of the values that rules and facts have put in each column so far.
+    pub(super) types: BTreeMap<(RelId, usize), (Type, Option<Named>)>,
+    /// The weight of the constants computed so far.
+    pub(super) computed: usize,
+}
+
+/// Checks helper statements (rules, facts, `view`, `const`, `fn`) followed by one query.
+///
+/// The resulting program keeps the ids of relations, functions and sources. Of `program`'s rules it has only those of
+/// views. Its last source is `text`, and the one before it holds the host's declarations.
+///
+/// # Errors
+/// The first errors in the text.
+pub fn prepare_query(
+    program: &Program,
+    text: &str,
+    host: &Host<'_>,
+) -> Result<Prepared, Diagnostics> {
+    if text.len() > MAX_TEXT {
+        let message = format!(
+            "the query has {} bytes; the limit is {MAX_TEXT}",
+            text.len()
+        );
+        return Err(Diagnostics {
+            list: vec![Diagnostic::error(code::TOO_DEEP, &Span::default(), message)],
+            sources: Vec::new(),
+        });
+    }
+    let functions = [&program.functions, host.functions].concat();
+    let mut checker = Checker::over(program, &functions);
+    checker.declare_host(host);
+    let Some((columns, rule)) = checker.script(text).filter(|_| !checker.failed()) else {
+        sort(&mut checker.diags);
+        checker.diags.truncate(MAX_ERRORS);
+        return Err(Diagnostics {
+            list: checker.diags,
+            sources: checker.program.sources,
+        });
+    };
+    let mut extended = checker.program;
+    let views = program
+        .rules
+        .iter()
+        .filter(|r| r.head.action == Action::Derive);
+    extended.rules.splice(..0, views.cloned());
+    extended.facts.splice(..0, program.facts.iter().cloned());
+    extended.definitions = checker.defs;
+    Ok(Prepared {
+        program: Arc::new(extended),
+        rule,
+        columns,
+    })
+}
+
+impl Checker<'_> {
+    fn declare_host(&mut self, host: &Host<'_>) {
+        let host_source = self.add_source("catalog", host.declarations);
+        self.additions = Some(Additions {
+            host_source,
+            functions: host.functions.iter().map(|f| f.name.clone()).collect(),
+            ..Additions::default()
+        });
+        let mut parsed = parse(host_source, host.declarations);
+        // The program's own relations take precedence.
+        let is_new = |item: &Item| matches!(item, Item::Relation(decl) if !self.names.contains_key(&decl.name.text));
+        parsed.items.retain(is_new);
+        self.diags = parsed.diags;
+        self.declare_all(&parsed.items);
+    }
+
+    fn script(&mut self, text: &str) -> Option<(Vec<String>, Rule)> {
+        let source = self.add_source("query", text);
+        let mut script = parse_script(source, text)
+            .map_err(|diags| self.diags.extend(diags))
+            .ok()?;
+        self.helpers(&mut script);
+        if self.failed() {
+            return None;
+        }
+        self.query(script.query, &script.span)
+    }
+
+    pub(super) fn is_host(&self, span: &Span) -> bool {
+        self.additions
+            .as_ref()
+            .is_some_and(|a| a.host_source == span.source)
+    }
+
+    /// The relation that a name in one of the program's functions meant before a helper took the name.
+    pub(super) fn shadowed(&self, name: &Ident) -> Option<&RelId> {
+        let additions = self.additions.as_ref()?;
+        let in_program = name.span.source < additions.host_source;
+        additions.shadowed.get(&name.text).filter(|_| in_program)
+    }
+
+    pub(super) fn has_enough_errors(&self) -> bool {
+        self.additions.is_some() && self.diags.len() >= MAX_ERRORS
+    }
+
+    /// Reports a statement that is too large to check and plan quickly.
+    pub(super) fn within_limits(&mut self, columns: usize, body: &[Term], span: &Span) -> bool {
+        let within = self.additions.is_none() || columns.max(count_terms(body)) <= MAX_PARTS;
+        if !within {
+            let message = format!(
+                "a statement of a query can have at most {MAX_PARTS} terms and {MAX_PARTS} columns"
+            );
+            self.hinted(code::TOO_DEEP, span, message, "split it into helper rules");
+        }
+        within
+    }
+}
+
+fn count_terms(body: &[Term]) -> usize {
+    let count = |term: &Term| match term {
+        Term::Agg { body, .. } => 1 + count_terms(body),
+        _ => 1,
+    };
+    body.iter().map(count).sum()
+}
