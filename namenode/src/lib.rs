@@ -4,6 +4,7 @@
 pub mod codec;
 pub mod metrics;
 pub mod planted;
+pub mod queries;
 pub mod rules;
 pub mod server;
 pub mod store;

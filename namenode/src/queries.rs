@@ -1,0 +1,71 @@
+//! The front end for queries: checks a text against the running program, the catalog and the query functions.
+
+mod descriptions;
+mod functions;
+mod glob;
+
+use overlog::catalog::{self, Catalog};
+use overlog::ir::{Fact, Relation};
+use overlog::node::Node;
+use overlog::plan::graph::reads_through;
+use overlog::{Host, Prepared, Value, prepare_query};
+use std::sync::Arc;
+
+/// The rows of a relation.
+pub type Rows = Vec<Vec<Value>>;
+
+/// Checks a query and its helper rules, and fills the catalog relations that it reads.
+///
+/// `now_ns` is the value of `now()`. `extra` returns the rows of a relation in `queries/host.olg` that the server owns.
+///
+/// # Errors
+/// The rendered diagnostics, which have several lines.
+pub fn prepare(
+    node: &mut Node,
+    text: &str,
+    now_ns: i64,
+    extra: &dyn Fn(&str) -> Option<Rows>,
+) -> Result<Prepared, String> {
+    let running = Arc::clone(node.program());
+    let host = Host {
+        declarations: &[catalog::DECLARATIONS, include_str!("queries/host.olg")].concat(),
+        functions: &functions::all(now_ns),
+    };
+    let mut prepared = prepare_query(&running, text, &host).map_err(|errors| errors.render())?;
+    let program = Arc::make_mut(&mut prepared.program);
+    let is_host = |relation: &Relation| relation.span.source as usize == running.sources.len();
+    let host_relations: Vec<Relation> = program
+        .relations
+        .iter()
+        .filter(|r| is_host(r))
+        .cloned()
+        .collect();
+    let catalog = Catalog {
+        program: &running,
+        host_relations: &host_relations,
+        host_functions: host.functions,
+        descriptions: descriptions::all(),
+    };
+    for rel in reads_through(program, &prepared.rule.body) {
+        let relation = program.relation(rel);
+        if is_host(relation) {
+            let rows = catalog
+                .rows(&relation.name)
+                .or_else(|| extra(&relation.name));
+            let rows = rows.ok_or_else(|| unavailable(&relation.name))?;
+            program
+                .facts
+                .extend(rows.into_iter().map(|row| Fact { rel, row }));
+        }
+    }
+    Ok(prepared)
+}
+
+fn unavailable(name: &str) -> String {
+    match name.starts_with("trace_") {
+        true => format!(
+            "{name} is not available: tracing is off on this NameNode; start it with --trace"
+        ),
+        false => format!("{name} is not available on this NameNode"),
+    }
+}
