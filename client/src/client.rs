@@ -12,7 +12,7 @@ use crate::pool::{Pool, nanos};
 use crate::retry::Deadline;
 use crate::writeback::{Writeback, flush_many};
 use crate::writer::{done, turn};
-use crate::{Error, FileReader, FileWriter, Rows, Turn, Watch, describe, limits};
+use crate::{Error, FileReader, FileWriter, Turn, describe, limits};
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{
     Answer, At, Attr, Caller, ClusterId, Entry, Ino, Kind, Mode, Name, Op, ReadOp, SessionId,
@@ -590,22 +590,6 @@ impl Client {
             Answer::StatFs(statfs) => Ok(statfs),
             other => Err(unexpected("statfs", &other)),
         }
-    }
-
-    /// Runs an Overlog query once. `limit`: at most this many rows.
-    ///
-    /// # Errors
-    /// EINVAL with the errors of the query's text; ETIMEDOUT.
-    pub async fn query(&self, text: &str, limit: u64) -> Result<Rows, Error> {
-        self.inner.link.query(text, limit).await
-    }
-
-    /// Runs an Overlog query that stays. Its first [`crate::Change`] holds all rows.
-    ///
-    /// # Errors
-    /// ETIMEDOUT when the NameNode cannot be reached.
-    pub async fn watch(&self, text: &str) -> Result<Watch, Error> {
-        self.inner.link.watch(text).await
     }
 
     /// Another client may have changed a file: where its bytes are is asked anew.

@@ -133,8 +133,7 @@ impl Client {
 
     /// Waits like [`Client::settle_closed`], but leaves any failure for the next `fsync` to report.
     pub async fn wait_closed(&self) {
-        self.inner.closing.ended().await;
-        let _ = self.inner.link.wait_decided().await;
+        flush(&self.inner).await;
     }
 
     /// Makes every later `close` wait for its data, because the process is about to exit.
@@ -195,6 +194,12 @@ impl Client {
         }
         is_roomy
     }
+}
+
+/// Waits until the files closed and the operations completed so far are committed. Later work does not prolong the wait.
+pub async fn flush(inner: &Inner) {
+    inner.closing.ended().await;
+    let _ = inner.link.wait_decided().await;
 }
 
 /// Returns everything that is lent to this client, for somebody looks at this directory: first what was closed is brought

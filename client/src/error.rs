@@ -45,6 +45,8 @@ pub mod errno {
     pub const ENOTEMPTY: i32 = 39;
     /// Protocol error.
     pub const EPROTO: i32 = 71;
+    /// Connection reset by peer.
+    pub const ECONNRESET: i32 = 104;
     /// No buffer space available.
     pub const ENOBUFS: i32 = 105;
     /// Transport endpoint is not connected.

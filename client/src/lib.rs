@@ -46,6 +46,7 @@ pub use admission::{Admission, ask_admission};
 pub use client::{Client, Config, CreateFile, SetAttr};
 pub use closing::Closing;
 pub use error::{Error, errno};
+pub use link::QueryStream;
 pub use locks::{Held, IsMapped, Locker, Locking};
 pub use query::{Change, Rows, Watch};
 pub use reader::FileReader;
@@ -54,8 +55,8 @@ pub use writer::{FileWriter, Original, StillComes, Turn, Wrote};
 
 pub use boomfs_wire::{
     Acl, Answer, At, Attr, Caller, ClusterId, Entry, FileLock, Identity, Ino, Kind, Mode, Name,
-    NameNodeStatus, NodeId, NodeStatus, Op, ReadOp, Seek, SessionId, SetTime, StatFs, Status,
-    Xattr,
+    NameNodeStatus, NodeId, NodeStatus, Op, QueryMode, QueryPage, QueryRequest, ReadOp, Seek,
+    SessionId, SetTime, StatFs, Status, Xattr,
 };
 
 #[cfg(test)]

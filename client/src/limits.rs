@@ -34,10 +34,10 @@ pub const COMMANDS_IN_FLIGHT: usize = 1024;
 pub const READS_IN_FLIGHT: usize = 1024;
 /// Bytes of messages that go into one write to the socket.
 pub const BATCH_BYTES: usize = 256 << 10;
-/// Rows that one query without a limit of its own may bring.
-pub const QUERY_ROWS: u64 = 1_000_000;
-/// Changes of a watched query that wait for their consumer.
-pub const WATCH_QUEUE: usize = 1024;
+/// Bytes of one query's pages that may be in transit or unread.
+pub const QUERY_WINDOW: u64 = 2 << 20;
+/// How often a query that collects its whole result is repeated after a lost connection.
+pub const QUERY_RETRIES: usize = 8;
 /// With more open inodes than this, a renewal is too expensive to send ahead of its time.
 pub const CHEAP_RENEWAL: usize = 1024;
 /// Open inodes that one message of a renewal names.
@@ -67,8 +67,6 @@ pub const BORROW_PAUSE: Duration = Duration::from_secs(1);
 pub const LENT_INODES: usize = 200_000;
 /// Inode numbers that are taken at a time.
 pub const NUMBERS: u32 = 65_536;
-/// Who asks for what is lent to be called back waits no longer than this.
-pub const CALL_BACK: Duration = Duration::from_secs(3);
 /// Bytes of a page of the kernel, as most processors have them.
 pub const PAGE: u64 = 4096;
 /// Closed files of lent directories whose last page is remembered.

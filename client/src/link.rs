@@ -4,18 +4,20 @@
 //! them leads. The connection stays until another one does, for a slow leader is not to be left for nothing.
 
 mod command;
+mod flushes;
 pub(crate) mod greet;
 mod here;
 mod leases;
 mod lent;
+mod query;
 mod recall;
 mod search;
 mod silence;
 mod state;
+mod streams;
 
 use crate::describe::Subject;
 use crate::limits;
-use crate::query::{Rows, Watch};
 use crate::retry::{Backoff, Deadline};
 use crate::traffic::Traffic;
 use crate::{Config, Error, errno};
@@ -28,16 +30,17 @@ use boomfs_wire::{
 use bytes::{Buf, Bytes};
 use command::{Ended, Queued, Reply};
 use greet::Connection;
+pub use query::QueryStream;
 pub use recall::Called;
 use search::{Above, Search};
 use silence::{Look, Silence, nanos};
-use state::{Effect, State, Waiting};
+use state::{Effect, State};
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Whether there has been a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -380,47 +383,6 @@ impl Link {
         })
     }
 
-    /// Runs a query once.
-    pub async fn query(self: &Arc<Link>, text: &str, limit: u64) -> Result<Rows, Error> {
-        self.call_back().await;
-        let subject = Subject::query();
-        let deadline = Deadline::after(&self.io, self.config.deadline);
-        let place = self.place(&subject, deadline).await?;
-        let (reply, rows) = oneshot::channel();
-        let asked = self.state().query(
-            text,
-            limit,
-            Waiting::Query {
-                gathered: Rows::default(),
-                limit,
-                reply,
-            },
-        );
-        let _asking = self.asking(&subject, asked, place)?;
-        match self.within(deadline, rows).await {
-            None => Err(self.timed_out(subject, deadline)),
-            Some(Err(_)) => Err(self.closed(subject)),
-            Some(Ok(rows)) => Ok(rows?),
-        }
-    }
-
-    /// Runs a query that stays.
-    pub async fn watch(self: &Arc<Link>, text: &str) -> Result<Watch, Error> {
-        self.call_back().await;
-        let subject = Subject::query();
-        let deadline = Deadline::after(&self.io, self.config.deadline);
-        let place = self.place(&subject, deadline).await?;
-        let (told, hears) = mpsc::channel(limits::WATCH_QUEUE);
-        let waiting = Waiting::Watch {
-            told,
-            began: false,
-            columns: Vec::new(),
-        };
-        let asked = self.state().query(text, limits::QUERY_ROWS, waiting);
-        let asking = self.asking(&subject, asked, place)?;
-        Ok(Watch::new(hears, asking))
-    }
-
     fn note_trouble(&self, addr: &str, why: &str) {
         self.state().note_trouble(addr, why, &self.config.namenodes);
     }
@@ -584,6 +546,7 @@ impl Link {
                     self.lose_session(&failure);
                 }
                 if is_out {
+                    self.state().streams.refuse(&failure);
                     self.standing.set(Standing::Refused(failure.clone()));
                 }
                 failure.message
@@ -645,6 +608,10 @@ impl Link {
                 let mut batch = Vec::new();
                 let asked = {
                     let mut state = self.state();
+                    // Before the first renewal, or the NameNode concludes that this client cannot flush.
+                    if let Some(flushed) = state.flushes.next_message() {
+                        batch.extend_from_slice(&encode_message(&flushed, 0).unwrap_or_default());
+                    }
                     std::mem::take(&mut state.renew_now) && state.is_renewal_cheap()
                 };
                 if !self.observer && (asked || now_ns >= renew_ns) {

@@ -1,9 +1,8 @@
 //! Overlog queries: once, or as a subscription.
 
-use crate::link::Asking;
-use crate::{Error, errno};
-use boomfs_wire::Failure;
-use tokio::sync::mpsc;
+use crate::{Client, Error, QueryStream, errno, limits};
+use boomfs_wire::{Failure, QueryMode, QueryRequest};
+use std::collections::HashMap;
 
 /// The rows of a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,52 +31,116 @@ pub struct Change {
     pub columns: Vec<String>,
 }
 
-/// What the link tells a [`Watch`].
-#[derive(Debug)]
-pub(crate) enum Told {
-    Change(Change),
-    Ended(Option<Failure>),
+impl Change {
+    /// Drops rows that one page added and another removed.
+    fn consolidate(&mut self) {
+        let mut unmatched: HashMap<String, usize> = HashMap::new();
+        for row in &self.removed {
+            *unmatched.entry(row.clone()).or_default() += 1;
+        }
+        let mut take = |row: &String| {
+            let count = unmatched.get_mut(row).filter(|count| **count > 0);
+            count.map(|count| *count -= 1).is_some()
+        };
+        self.added.retain(|row| !take(row));
+        self.removed.retain(take);
+    }
 }
 
-/// A query that stays. Dropping it ends it.
+impl Client {
+    /// Starts a query whose result is read page by page. Errors in its text are reported by [`QueryStream::next`].
+    ///
+    /// # Errors
+    /// ENOTCONN if the client is closed; ETIMEDOUT if too many of its requests stay open.
+    pub async fn open_query(&self, request: QueryRequest) -> Result<QueryStream, Error> {
+        self.inner.link.open_query(request).await
+    }
+
+    /// Runs a query and returns all of its rows, sorted.
+    ///
+    /// # Errors
+    /// EINVAL if the result has more than `limit` rows; otherwise as [`QueryStream::next`].
+    pub async fn query(&self, text: &str, limit: u64) -> Result<Rows, Error> {
+        for _ in 0..limits::QUERY_RETRIES {
+            match self.collect_rows(text, limit).await {
+                Err(error) if error.errno() == errno::ECONNRESET => {}
+                result => return result,
+            }
+        }
+        self.collect_rows(text, limit).await
+    }
+
+    async fn collect_rows(&self, text: &str, limit: u64) -> Result<Rows, Error> {
+        let request = QueryRequest {
+            order: vec![("1".to_owned(), false)],
+            limit: limit.checked_add(1),
+            ..QueryRequest::new(text)
+        };
+        let mut stream = self.open_query(request).await?;
+        let mut all = Rows::default();
+        while let Some(page) = stream.next().await? {
+            (all.columns, all.run) = (page.columns, page.run);
+            all.rows.extend(page.added);
+        }
+        if all.rows.len() as u64 > limit {
+            return Err(Error::Refused(Failure {
+                errno: errno::EINVAL,
+                message: format!(
+                    "the answer has more than {limit} rows: narrow the query, or raise its limit"
+                ),
+            }));
+        }
+        Ok(all)
+    }
+
+    /// Subscribes to a query. The first [`Change`] holds all rows.
+    ///
+    /// # Errors
+    /// As [`Client::open_query`].
+    pub async fn watch(&self, text: &str) -> Result<Watch, Error> {
+        let request = QueryRequest {
+            mode: QueryMode::Watch,
+            ..QueryRequest::new(text)
+        };
+        Ok(Watch {
+            stream: self.open_query(request).await?,
+            partial: Change::default(),
+            failure: None,
+        })
+    }
+}
+
+/// A subscription that delivers each update as a whole. Dropping it cancels it.
 pub struct Watch {
-    told: mpsc::Receiver<Told>,
+    stream: QueryStream,
+    partial: Change,
     failure: Option<Error>,
-    /// Takes the query back when the watch is dropped.
-    _asking: Asking,
 }
 
 impl Watch {
-    pub(crate) fn new(told: mpsc::Receiver<Told>, asking: Asking) -> Watch {
-        Watch {
-            told,
-            failure: None,
-            _asking: asking,
-        }
-    }
-
     /// Waits for the next change, without a deadline; the first holds all rows. `None`: the query has ended, and
     /// [`Watch::failure`] says why.
     pub async fn next(&mut self) -> Option<Change> {
-        if self.failure.is_some() {
-            return None;
-        }
-        match self.told.recv().await {
-            Some(Told::Change(change)) => Some(change),
-            Some(Told::Ended(failure)) => {
-                self.failure = failure.map(Error::from);
-                self.told.close();
+        loop {
+            let page = self.stream.next().await.unwrap_or_else(|error| {
+                self.failure = Some(error);
                 None
+            })?;
+            if page.restarted {
+                self.partial = Change {
+                    restarted: true,
+                    ..Change::default()
+                };
             }
-            None => {
-                self.failure = Some(Error::Data {
-                    errno: errno::ENOBUFS,
-                    what: "watched query".to_owned(),
-                    why: "it was ended, for its changes came faster than they were taken, or the client was closed; \
-                          ask again"
-                        .to_owned(),
+            self.partial.added.extend(page.added);
+            self.partial.removed.extend(page.removed);
+            if page.up_to_date {
+                self.partial.consolidate();
+                return Some(Change {
+                    run: page.run,
+                    columns: page.columns,
+                    ..std::mem::take(&mut self.partial)
                 });
-                None
             }
         }
     }

@@ -7,6 +7,7 @@ pub mod blob;
 pub mod frame;
 pub mod ids;
 pub mod messages;
+pub mod text;
 
 pub use blob::Blob;
 pub use frame::{

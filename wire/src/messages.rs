@@ -4,6 +4,7 @@ mod caller;
 mod datanode;
 mod grant;
 mod namenode;
+mod query;
 
 pub use caller::{Caller, Limits, Whom};
 pub use datanode::{
@@ -13,6 +14,7 @@ pub use grant::{GRANT_EXPIRED, Grant, GrantKeys};
 pub use namenode::{
     DiskState, FromNameNode, OTHER_CLUSTER, Order, Peer, PeerRow, ReplicaInfo, ToNameNode, part,
 };
+pub use query::{QueryMode, QueryPage, QueryRequest};
 
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId};
 use serde::{Deserialize, Serialize};

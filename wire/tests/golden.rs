@@ -20,6 +20,8 @@ const GOLDEN: &str = include_str!("golden.txt");
 
 #[path = "golden/level1.rs"]
 mod level1;
+#[path = "golden/queries.rs"]
+mod queries;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, b| {
@@ -869,6 +871,7 @@ fn bytes_of_every_message() {
     from_name_node(&mut book);
     data_node(&mut book);
     level1::messages(&mut book);
+    queries::messages(&mut book);
     let text = book
         .lines
         .iter()

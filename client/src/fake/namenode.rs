@@ -156,7 +156,7 @@ impl Fake {
             ToNameNode::Renew { .. } if expired => FromNameNode::Refused {
                 failure: failure(errno::ESTALE, "session expired"),
             },
-            ToNameNode::Bringing { .. } => return Some(Vec::new()),
+            ToNameNode::Bringing { .. } | ToNameNode::Flushed { .. } => return Some(Vec::new()),
             ToNameNode::Renew { open, number, ends } => {
                 let known = state.sessions.entry(*session).or_default();
                 if std::mem::replace(&mut known.renewal, number) != number {
@@ -224,9 +224,9 @@ impl Fake {
                 req,
                 result: state.read(&op),
             },
-            query @ (ToNameNode::Query { .. } | ToNameNode::Cancel { .. }) => {
+            query @ (ToNameNode::OpenQuery { .. } | ToNameNode::Cancel { .. }) => {
                 let req = match &query {
-                    ToNameNode::Query { req, .. } => Some(*req),
+                    ToNameNode::OpenQuery { req, .. } => Some(*req),
                     _ => None,
                 };
                 state.queries.push(query);
@@ -235,7 +235,7 @@ impl Fake {
                 };
                 let mut rows = state.rows.clone();
                 for row in &mut rows {
-                    if let FromNameNode::Rows { req, .. } = row {
+                    if let FromNameNode::QueryPage { req, .. } = row {
                         *req = this;
                     }
                 }

@@ -26,7 +26,9 @@ impl Link {
         if !self.io.badges().iter().all(speaks_for_all) {
             return;
         }
+        self.state().flushes.enable();
         self.state().lent.borrow();
+        self.work.notify_one();
     }
 
     /// Others look at what is lent to this client: it decides nothing there by itself any more, nor has it more lent to it
@@ -272,19 +274,6 @@ impl Link {
                 }
                 answer => return answer,
             }
-        }
-    }
-
-    /// Calls back everything that is lent to anybody, for who is about to look at the tables. Who does not return it soon
-    /// is not waited for.
-    pub(super) async fn call_back(self: &Arc<Link>) {
-        if self.observer && self.config.stale {
-            return;
-        }
-        let deadline = Deadline::after(&self.io, limits::CALL_BACK);
-        let caller = Caller::CHECKED;
-        if let Err(error) = self.read_within(&caller, ReadOp::CallBack, deadline).await {
-            tracing::warn!("the answer may lack what a mount has just done: {error}");
         }
     }
 }

@@ -13,6 +13,8 @@ pub enum Called {
     Back(Ino),
     /// Others want to lock the file, or have changed their locks of it.
     Locks { ino: Ino, are_wanted: bool },
+    /// A query waits for delegated work. [`Link::flushed`] must follow.
+    Flush,
 }
 
 /// What was called back did not come in time.
@@ -131,6 +133,11 @@ impl Link {
                 if let Some((ino, are_wanted)) = state.locks_told.pop_first() {
                     return Some(Called::Locks { ino, are_wanted });
                 }
+                if state.flushes.start() {
+                    state.hurry();
+                    self.work.notify_one();
+                    return Some(Called::Flush);
+                }
                 if let Some(ino) = state.leases.next_called(self.io.mono_ns()) {
                     return Some(Called::Back(ino));
                 }
@@ -141,6 +148,13 @@ impl Link {
                 () = self.called.notified() => {}
             }
         }
+    }
+
+    /// Acknowledges [`Called::Flush`].
+    pub fn flushed(&self) {
+        self.state().flushes.finish();
+        self.work.notify_one();
+        self.called.notify_one();
     }
 
     /// Gives back a lease that no writer of this client has, if there is one.

@@ -6,49 +6,25 @@
 mod promised;
 
 use super::command::{Ended, InLine, Lease, Queued, Reply};
+use super::flushes::Flushes;
 use super::leases::Leases;
 use super::lent::Lent;
+use super::streams::Streams;
 use crate::limits;
 use crate::pool::nanos;
-use crate::query::{Change, Rows, Told};
 use crate::traffic::Traffic;
 use boomfs_wire::frame::{FrameError, encode_message};
 use boomfs_wire::{
-    Answer, Attr, Caller, ClusterId, Failure, FromNameNode, Ino, Kind, Op, ReadOp, SessionId,
-    ToNameNode,
+    Answer, Attr, Caller, ClusterId, Failure, FromNameNode, Ino, Kind, Op, QueryRequest, ReadOp,
+    SessionId, ToNameNode,
 };
 use promised::First;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
-use tokio::sync::{mpsc, oneshot};
-
-/// Who waits for the answer to a question.
-pub enum Waiting {
-    /// A question.
-    Read(oneshot::Sender<Ended>),
-    /// A query; its rows are gathered up to the limit.
-    Query {
-        gathered: Rows,
-        limit: u64,
-        reply: oneshot::Sender<Result<Rows, Failure>>,
-    },
-    /// A query that stays.
-    Watch {
-        told: mpsc::Sender<Told>,
-        began: bool,
-        columns: Vec<String>,
-    },
-}
+use tokio::sync::oneshot;
 
 struct Asked {
     frame: Vec<u8>,
-    waiting: Waiting,
-}
-
-impl Asked {
-    /// Something has to come for it.
-    fn is_owed(&self) -> bool {
-        !matches!(self.waiting, Waiting::Watch { began: true, .. })
-    }
+    reply: oneshot::Sender<Ended>,
 }
 
 #[derive(Debug, Default)]
@@ -120,7 +96,8 @@ pub struct State {
     next_req: u64,
     asked: BTreeMap<u64, Asked>,
     to_ask: VecDeque<u64>,
-    to_cancel: VecDeque<u64>,
+    pub streams: Streams,
+    pub flushes: Flushes,
     opened: HashMap<Ino, Opened>,
     /// What the last renewal named as open.
     named: HashSet<Ino>,
@@ -170,7 +147,8 @@ impl State {
             next_req: 1,
             asked: BTreeMap::new(),
             to_ask: VecDeque::new(),
-            to_cancel: VecDeque::new(),
+            streams: Streams::default(),
+            flushes: Flushes::default(),
             opened: HashMap::new(),
             named: HashSet::new(),
             leases: Leases::default(),
@@ -211,44 +189,31 @@ impl State {
     ) -> Result<u64, FrameError> {
         let req = self.next_req;
         let frame = encode_message(&ToNameNode::Read { req, caller, op }, 0)?;
-        Ok(self.put_asked(frame, Waiting::Read(reply)))
+        self.next_req += 1;
+        self.asked.insert(req, Asked { frame, reply });
+        self.to_ask.push_back(req);
+        Ok(req)
     }
 
     /// Queues a query and gives its number.
-    pub fn query(&mut self, text: &str, limit: u64, waiting: Waiting) -> Result<u64, FrameError> {
-        let watch = matches!(waiting, Waiting::Watch { .. });
-        let query = ToNameNode::Query {
-            req: self.next_req,
-            text: text.to_owned(),
-            limit,
-            watch,
-        };
-        let frame = encode_message(&query, 0)?;
-        Ok(self.put_asked(frame, waiting))
-    }
-
-    fn put_asked(&mut self, frame: Vec<u8>, waiting: Waiting) -> u64 {
+    pub fn query(&mut self, request: QueryRequest) -> Result<u64, FrameError> {
         let req = self.next_req;
+        // A request that does not fit a frame must fail here, where the caller is told.
+        let opening = ToNameNode::OpenQuery {
+            req,
+            request: request.clone(),
+            credit: 0,
+        };
+        encode_message(&opening, 0)?;
         self.next_req += 1;
-        self.asked.insert(req, Asked { frame, waiting });
-        self.to_ask.push_back(req);
-        req
+        self.streams.open(req, request);
+        Ok(req)
     }
 
     /// Nobody waits for this question any more. True when there is something to tell the NameNode.
     pub fn forget(&mut self, req: u64) -> bool {
-        match self.asked.remove(&req).map(|asked| asked.waiting) {
-            Some(Waiting::Query { .. } | Waiting::Watch { .. }) => {
-                // One that was never sent needs no end.
-                if let Some(at) = self.to_ask.iter().position(|waiting| *waiting == req) {
-                    self.to_ask.remove(at);
-                    return false;
-                }
-                self.to_cancel.push_back(req);
-                true
-            }
-            _ => false,
-        }
+        self.asked.remove(&req);
+        self.streams.cancel(req)
     }
 
     /// What was asked and commanded so far.
@@ -286,8 +251,8 @@ impl State {
     pub fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
         let held = self.held_for(mono_ns) > 0;
         while out.len() < limit {
-            if let Some(req) = self.to_cancel.pop_front() {
-                if let Ok(frame) = encode_message(&ToNameNode::Cancel { req }, 0) {
+            if let Some(message) = self.streams.next_message() {
+                if let Ok(frame) = encode_message(&message, 0) {
                     out.extend_from_slice(&frame);
                 }
             } else if let Some(seq) = self.resend.pop_front() {
@@ -389,7 +354,10 @@ impl State {
 
     /// Whether the NameNode has to say something.
     pub fn is_owed(&self) -> bool {
-        self.renewal_owed || !self.sent.is_empty() || self.asked.values().any(Asked::is_owed)
+        self.renewal_owed
+            || !self.sent.is_empty()
+            || !self.asked.is_empty()
+            || self.streams.are_waiting()
     }
 
     /// A connection stands: takes what `Welcome` said. Everything unanswered is sent again.
@@ -404,15 +372,9 @@ impl State {
             self.session = session;
         }
         self.resend = self.sent.keys().copied().collect();
-        self.to_cancel.clear();
         self.to_ask = self.asked.keys().copied().collect();
-        for asked in self.asked.values_mut() {
-            match &mut asked.waiting {
-                Waiting::Read(_) => {}
-                Waiting::Query { gathered, .. } => *gathered = Rows::default(),
-                Waiting::Watch { began, .. } => *began = false,
-            }
-        }
+        self.streams.reconnect();
+        self.flushes.reconnect();
     }
 
     /// The session ended: what was sent under it has no answer, what was not goes to the next one.
@@ -461,6 +423,7 @@ impl State {
         self.queue.clear();
         self.sent.clear();
         self.asked.clear();
+        self.streams.close();
         self.first_blocks.clear();
     }
 
@@ -469,23 +432,41 @@ impl State {
         match message {
             FromNameNode::Answered { seq, result } => return self.answered(seq, result, mono_ns),
             FromNameNode::ReadAnswered { req, result } => {
-                match self.asked.remove(&req).map(|asked| asked.waiting) {
-                    Some(Waiting::Read(reply)) => {
-                        let _ = reply.send(Ended::Answered(result));
-                    }
-                    // The NameNode may refuse a query this way.
-                    Some(Waiting::Query {
-                        reply, gathered, ..
-                    }) => {
-                        let _ = reply.send(result.map(|_| gathered));
-                    }
-                    Some(Waiting::Watch { told, .. }) => {
-                        let _ = told.try_send(Told::Ended(result.err()));
-                    }
-                    None => {}
+                if let Some(asked) = self.asked.remove(&req) {
+                    let _ = asked.reply.send(Ended::Answered(result));
                 }
             }
-            rows @ FromNameNode::Rows { .. } => self.rows(rows),
+            FromNameNode::QueryPage { req, page } => self.streams.receive(req, Some(page)),
+            FromNameNode::QueryProgress { req, warning } => {
+                if let Some(warning) = warning {
+                    tracing::warn!("{warning}");
+                }
+                self.streams.receive(req, None);
+            }
+            FromNameNode::Rows {
+                req,
+                columns,
+                run,
+                added,
+                removed,
+                end,
+                failure: None,
+            } => {
+                let page = boomfs_wire::QueryPage {
+                    columns,
+                    run,
+                    added,
+                    removed,
+                    restarted: false,
+                    up_to_date: end,
+                };
+                self.streams.receive_rows(req, page);
+            }
+            FromNameNode::Rows { req, failure, .. } => self.streams.finish(req, failure),
+            FromNameNode::Flush { number } => {
+                self.flushes.request(number);
+                return Effect::Recall;
+            }
             FromNameNode::Refused { failure } => return Effect::Refused(failure),
             FromNameNode::Renewed => {
                 self.renewal_owed = false;
@@ -588,80 +569,6 @@ impl State {
     fn note_names(&mut self, attr: &Attr) {
         if let Some(opened) = self.opened.get_mut(&attr.ino) {
             opened.unlinked = attr.nlink == 0;
-        }
-    }
-
-    fn rows(&mut self, message: FromNameNode) {
-        let FromNameNode::Rows {
-            req,
-            columns,
-            run,
-            added,
-            removed,
-            end,
-            failure,
-        } = message
-        else {
-            return;
-        };
-        let Some(asked) = self.asked.get_mut(&req) else {
-            return;
-        };
-        let (keep, cancel) = match &mut asked.waiting {
-            Waiting::Read(_) => (true, false),
-            Waiting::Query {
-                gathered, limit, ..
-            } => {
-                if !columns.is_empty() {
-                    gathered.columns = columns;
-                }
-                gathered.run = run;
-                let room = usize::try_from(*limit)
-                    .unwrap_or(usize::MAX)
-                    .saturating_sub(gathered.rows.len());
-                let full = added.len() > room;
-                gathered.rows.extend(added.into_iter().take(room));
-                (!end && !full, full && !end)
-            }
-            Waiting::Watch {
-                told,
-                began,
-                columns: known,
-            } => {
-                if !columns.is_empty() {
-                    *known = columns;
-                }
-                let restarted = !*began;
-                *began = true;
-                let change = Change {
-                    added,
-                    removed,
-                    run,
-                    restarted,
-                    columns: known.clone(),
-                };
-                // The consumer finds the channel closed after what it holds, and says so.
-                let full = told.try_send(Told::Change(change)).is_err();
-                if end {
-                    let _ = told.try_send(Told::Ended(failure.clone()));
-                }
-                (!end && !full, full && !end)
-            }
-        };
-        if keep {
-            return;
-        }
-        if let Some(Asked {
-            waiting: Waiting::Query {
-                gathered, reply, ..
-            },
-            ..
-        }) = self.asked.remove(&req)
-        {
-            let _ = reply.send(failure.map_or(Ok(gathered), Err));
-        }
-        if cancel {
-            self.to_cancel.push_back(req);
         }
     }
 

@@ -220,15 +220,13 @@ fn a_watched_query_starts_again_at_the_next_leader() {
     fake.world.run(async {
         start_three(&fake).await;
         let client = fake.client_of_three().await;
-        fake.state().rows = vec![boomfs_wire::FromNameNode::Rows {
-            req: 0,
-            columns: vec!["x".to_owned()],
-            run: 1,
+        let page = crate::QueryPage {
             added: vec!["[1]".to_owned()],
-            removed: Vec::new(),
-            end: false,
-            failure: None,
-        }];
+            restarted: true,
+            up_to_date: true,
+            ..Default::default()
+        };
+        fake.state().rows = vec![boomfs_wire::FromNameNode::QueryPage { req: 0, page }];
         let mut watch = client.watch("? q(X) :- inode(X);").await.unwrap();
         assert!(watch.next().await.unwrap().restarted);
         fake.elect("nn3");

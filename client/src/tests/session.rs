@@ -274,18 +274,18 @@ fn session_that_is_renewed_outlives_its_idle_time_and_names_open_inodes() {
     nothing_wrong(&fake);
 }
 
-fn rows(added: &[&str], removed: &[&str], run: u64, end: bool) -> FromNameNode {
+fn rows(added: &[&str], removed: &[&str], run: u64, up_to_date: bool) -> FromNameNode {
     let own = |rows: &[&str]| rows.iter().map(|row| (*row).to_owned()).collect();
     let columns = vec!["x".to_owned()];
-    FromNameNode::Rows {
-        req: 0,
+    let page = crate::QueryPage {
         columns,
         run,
         added: own(added),
         removed: own(removed),
-        end,
-        failure: None,
-    }
+        restarted: run == 1,
+        up_to_date,
+    };
+    FromNameNode::QueryPage { req: 0, page }
 }
 
 #[test]
@@ -310,8 +310,8 @@ fn query_gathers_rows_up_to_its_limit() {
                 9
             )
         );
-        let two = client.query("? q(X) :- inode(X);", 2).await.unwrap();
-        assert_eq!(two.rows, ["[1]", "[2]"]);
+        let two = client.query("? q(X) :- inode(X);", 2).await;
+        assert!(two.unwrap_err().to_string().contains("more than 2 rows"));
         assert_eq!(
             client
                 .unlink(&root(), &named("x"))
@@ -330,8 +330,9 @@ fn watch_starts_again_after_a_reconnect_and_is_cancelled_when_dropped() {
         fake.start().await;
         let client = fake.client().await;
         fake.state().rows = vec![
-            rows(&["[1]"], &[], 1, false),
-            rows(&["[2]"], &["[1]"], 2, false),
+            rows(&["[1]"], &[], 1, true),
+            rows(&["[3]"], &["[1]"], 2, false),
+            rows(&["[2]"], &["[3]"], 2, true),
         ];
         let mut watch = client.watch("? q(X) :- inode(X);").await.unwrap();
         let first = watch.next().await.unwrap();

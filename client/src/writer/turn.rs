@@ -205,6 +205,12 @@ pub async fn give_back_called(inner: Weak<Inner>, link: Arc<crate::link::Link>) 
                     });
                 }
             }
+            Called::Flush => {
+                tokio::spawn(async move {
+                    crate::closing::flush(&inner).await;
+                    inner.link.flushed();
+                });
+            }
             Called::Back(ino) => {
                 tokio::spawn(async move {
                     give_back(&inner, ino).await;

@@ -626,6 +626,16 @@ impl Reader {
 
     /// What clients and observers may send.
     async fn reading(&mut self, message: ToNameNode, who: &'static str) -> Result<(), Gone> {
+        let message = match message {
+            ToNameNode::OpenQuery { req, request, .. } => ToNameNode::Query {
+                req,
+                watch: request.mode.is_subscription(),
+                text: request.text,
+                limit: MAX_QUERY_ROWS,
+            },
+            ToNameNode::QueryCredit { .. } | ToNameNode::Flushed { .. } => return Ok(()),
+            other => other,
+        };
         match message {
             ToNameNode::Read { req, caller, op } => self.read(req, caller, op).await,
             ToNameNode::Query {

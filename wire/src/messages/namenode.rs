@@ -1,6 +1,8 @@
 //! To a NameNode and back.
 
-use super::{Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, ReadOp, Site};
+use super::{
+    Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, QueryPage, QueryRequest, ReadOp, Site,
+};
 use crate::blob::Blob;
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -134,7 +136,7 @@ pub enum ToNameNode {
         /// Stay, and send changes.
         watch: bool,
     },
-    /// Ends a query that stays.
+    /// Cancels a query.
     Cancel {
         /// Its number.
         req: u64,
@@ -180,6 +182,28 @@ pub enum ToNameNode {
     Bringing {
         /// Files whose write leases it gives back.
         inodes: Vec<Ino>,
+    },
+    /// Starts a query with flow control. Answered by [`FromNameNode::QueryPage`]s; unless it is a subscription, the page
+    /// that is up to date is the last. A failure arrives as [`FromNameNode::Rows`].
+    OpenQuery {
+        /// Chosen by the sender.
+        req: u64,
+        /// The query.
+        request: QueryRequest,
+        /// Initial credit. Pages are sent while their total [`QueryPage::cost`] is below the credit granted.
+        credit: u64,
+    },
+    /// Grants a query more credit.
+    QueryCredit {
+        /// The query.
+        req: u64,
+        /// The amount to add.
+        credit: u64,
+    },
+    /// Acknowledges every [`FromNameNode::Flush`] of this connection up to a number.
+    Flushed {
+        /// The number. A client that uses delegations first sends 0, to announce that it understands `Flush`.
+        number: u64,
     },
 }
 
@@ -341,6 +365,25 @@ pub enum FromNameNode {
     Revoked {
         /// Their numbers; of a DataNode's that was removed, its number without the last bit.
         numbers: Vec<u64>,
+    },
+    /// Part of the result of [`ToNameNode::OpenQuery`].
+    QueryPage {
+        /// The query.
+        req: u64,
+        /// The rows.
+        page: QueryPage,
+    },
+    /// A query from [`ToNameNode::OpenQuery`] is still running.
+    QueryProgress {
+        /// The query.
+        req: u64,
+        /// A message for the user.
+        warning: Option<String>,
+    },
+    /// Asks a client to commit what it has completed under its delegations so far. It keeps the delegations.
+    Flush {
+        /// Returned in [`ToNameNode::Flushed`].
+        number: u64,
     },
 }
 
