@@ -26,6 +26,7 @@ mod namenode;
 mod olg;
 mod output;
 mod query;
+mod query_options;
 mod quota;
 mod signals;
 mod stats;

@@ -30,6 +30,8 @@ pub struct Args {
     admin: Option<Admin>,
     #[command(flatten)]
     run: Option<Run>,
+    #[command(flatten)]
+    queries: crate::query_options::QueryFlags,
 }
 
 /// One NameNode as a process.
@@ -138,12 +140,12 @@ enum Admin {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(admin), _) => administer(admin).await,
-        (None, Some(run)) => serve(run).await,
+        (None, Some(run)) => serve(run, args.queries.options()).await,
         (None, None) => Err(crate::failure::usage("--data DIR is missing")),
     }
 }
 
-async fn serve(args: Run) -> anyhow::Result<()> {
+async fn serve(args: Run, queries: boomfs_namenode::server::QueryOptions) -> anyhow::Result<()> {
     cli::check_told(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let mut config = Config::new(args.data, args.listen);
@@ -159,7 +161,7 @@ async fn serve(args: Run) -> anyhow::Result<()> {
     let io = keys::member(&config.data, part::NAMENODE, &config.join, &entry).await?;
     cluster::close_to_others(&config.data, &cluster::WITH_NAMES);
     let own = vec![config.data.join(CERTIFICATE)];
-    let server = Server::start(io.clone(), config.clone()).await?;
+    let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
     let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
     keys::keep_good(&io, own, vec![server.addr().to_owned()]);
     output::ready(&format!(

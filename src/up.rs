@@ -53,6 +53,8 @@ pub struct Args {
     /// Let in whoever reaches it: no certificates, and nothing is encrypted
     #[arg(long)]
     insecure: bool,
+    #[command(flatten)]
+    queries: crate::query_options::QueryFlags,
     /// Mount options, as in -o ro,sync
     #[arg(short, value_name = "OPTIONS")]
     options: Vec<String>,
@@ -166,7 +168,7 @@ async fn start(
         // The others join the first, or tell those before them where they are now.
         config.join = parts.namenode_addresses();
         let own = vec![config.data.join(CERTIFICATE)];
-        let namenode = Server::start(io.clone(), config).await;
+        let namenode = Server::start_with_options(io.clone(), config, args.queries.options()).await;
         let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
         keys::keep_good(&io, own, vec![namenode.addr().to_owned()]);
         parts.namenodes.push(namenode);

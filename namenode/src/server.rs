@@ -111,6 +111,18 @@ impl Config {
     }
 }
 
+/// How a NameNode serves queries.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct QueryOptions {
+    /// Steps for one query or one update of a subscription. The default grows with the metadata.
+    pub steps: Option<u64>,
+    /// Bytes of memory for the queries of one certificate. The default grows with the metadata.
+    pub memory: Option<u64>,
+    /// The capacity of the trace; `None` disables tracing.
+    pub trace: Option<std::num::NonZeroUsize>,
+}
+
 /// Why a NameNode did not start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
@@ -170,6 +182,7 @@ pub(crate) struct Rulebook {
     planned: Planned,
     /// Of their text.
     hash: u64,
+    queries: QueryOptions,
 }
 
 /// FNV-1a, 64 bits.
@@ -204,6 +217,7 @@ impl Rulebook {
         Ok(Rulebook {
             planned: rules::planned(program).map_err(|e| ServerError::Rules(e.to_string()))?,
             hash: hash(text),
+            queries: QueryOptions::default(),
         })
     }
 
@@ -264,7 +278,21 @@ impl Server {
     /// # Errors
     /// Every [`ServerError`]; a data folder that is refused stays as it was.
     pub async fn start(io: Io, config: Config) -> Result<Server, ServerError> {
-        Server::start_with(io, config, Rulebook::own()?).await
+        Server::start_with_options(io, config, QueryOptions::default()).await
+    }
+
+    /// Like [`Server::start`], with options for queries.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_with_options(
+        io: Io,
+        config: Config,
+        queries: QueryOptions,
+    ) -> Result<Server, ServerError> {
+        let mut rulebook = Rulebook::own()?;
+        rulebook.queries = queries;
+        Server::start_with(io, config, rulebook).await
     }
 
     async fn start_with(io: Io, config: Config, rulebook: Rulebook) -> Result<Server, ServerError> {
