@@ -1,6 +1,7 @@
 //! The flags that configure how a NameNode serves queries.
 
 use boomfs_namenode::server::QueryOptions;
+use std::num::NonZeroUsize;
 
 /// Shared by `boomfs namenode` and `boomfs up`.
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -12,6 +13,11 @@ pub struct QueryFlags {
     /// Memory allowed for the queries of one certificate [default: 128MiB plus 256 bytes per stored row]
     #[arg(long, value_name = "BYTES", value_parser = memory)]
     query_memory: Option<u64>,
+    /// Count rule firings, and keep the last ENTRIES removals and elections (50000 if omitted) in memory for queries on
+    /// trace_firing, trace_removal and trace_election
+    #[arg(long, value_name = "ENTRIES", num_args = 0..=1, default_missing_value = "50000")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=200_000))]
+    trace: Option<u32>,
 }
 
 fn memory(text: &str) -> Result<u64, String> {
@@ -27,6 +33,7 @@ impl QueryFlags {
         let mut options = QueryOptions::default();
         options.steps = self.query_steps;
         options.memory = self.query_memory;
+        options.trace = self.trace.and_then(|n| NonZeroUsize::new(n as usize));
         options
     }
 }

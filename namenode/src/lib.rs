@@ -8,6 +8,7 @@ pub mod queries;
 pub mod rules;
 pub mod server;
 pub mod store;
+pub mod trace;
 
 pub use metrics::Metrics;
 pub use server::{Config, Reads, Server, ServerError, check_new, format};

@@ -93,6 +93,9 @@ mod quotas;
 #[path = "suite/tree.rs"]
 mod tree;
 
+#[path = "suite/trace.rs"]
+mod trace;
+
 #[path = "suite/model.rs"]
 mod model;
 

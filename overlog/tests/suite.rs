@@ -22,5 +22,6 @@ mod suite {
     mod shrink;
     mod subject;
     mod time;
+    mod trace;
     mod unknown;
 }

@@ -17,6 +17,7 @@ use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;
 use crate::store::record::Founding;
 use crate::store::{Folder, Options, Purpose, StoreError};
+use crate::trace::Trace;
 use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::trust::Authority;
 use boomfs_io::{Io, watch};
@@ -227,6 +228,9 @@ async fn load_from(
     folder: &mut Folder,
 ) -> Result<(Rules, Output), ServerError> {
     let mut rules = Rules::new(&rulebook.planned, folder.identity.nonce, metrics.clone())?;
+    if let Some(entries) = rulebook.queries.trace {
+        rules.trace = Some(Trace::start(&mut rules.node, entries).map_err(ServerError::Rules)?);
+    }
     let digests = LoggedDigests::extract(&mut folder.entries, rulebook.hash);
     let local = local_rows(&rules.program, folder).await?;
     restore(&mut rules, folder).await?;
@@ -309,6 +313,7 @@ impl Rules {
             timers,
             metrics,
             limiter: Default::default(),
+            trace: None,
         })
     }
 

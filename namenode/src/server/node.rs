@@ -3,6 +3,7 @@
 use crate::codec::output::Outputs;
 use crate::codec::{Inputs, Observed, PeerEvents};
 use crate::metrics::Metrics;
+use crate::trace::Trace;
 use overlog::api::{Output, RunError, Time};
 use overlog::check::compile_query;
 use overlog::ir::{Program, RelId, Relation};
@@ -73,6 +74,8 @@ pub struct Rules {
     pub metrics: Arc<Metrics>,
     /// For what the rules report.
     pub limiter: Limiter,
+    /// Present if tracing is on.
+    pub trace: Option<Trace>,
 }
 
 impl Rules {
@@ -156,6 +159,9 @@ impl Rules {
 
     /// Counts and logs what a run reports.
     pub fn note(&mut self, output: &Output, time: Time) {
+        if let Some(trace) = &mut self.trace {
+            trace.collect(&mut self.node, time.wall_ns);
+        }
         let metrics = &self.metrics;
         Metrics::add(&metrics.runs, 1);
         Metrics::add(&metrics.ticks, output.ticks);
