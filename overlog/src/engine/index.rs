@@ -42,6 +42,48 @@ impl Snapshot {
         newest_first.find_map(|b| find(b, key, point)).flatten()
     }
 
+    /// The number of stored updates, which is at least the number of rows.
+    pub(crate) fn updates(&self) -> usize {
+        self.recent.rows()
+            + self
+                .batches
+                .iter()
+                .map(|b| b.storage.vals.vals.len())
+                .sum::<usize>()
+    }
+
+    /// The approximate memory in use.
+    pub(crate) fn bytes(&self) -> usize {
+        let sizes = self
+            .batches
+            .iter()
+            .map(|b| b.storage.keys.size() + b.storage.vals.vals.size());
+        self.recent.size() + sizes.sum::<usize>()
+    }
+
+    /// Up to `count` rows from all over the arrangement, retracted ones included.
+    pub(crate) fn sample(&self, count: usize) -> Vec<Vec<u8>> {
+        let (updates, count) = (self.updates(), count.min(self.updates()));
+        let place = |mut at: usize| {
+            for (number, batch) in self.batches.iter().enumerate() {
+                let (keys, vals) = (batch.storage.keys.len(), &batch.storage.vals);
+                if at < vals.vals.len() {
+                    return (number, partition(0, keys, |k| vals.bounds(k).1 <= at), at);
+                }
+                at -= vals.vals.len();
+            }
+            (RECENT, at, 0)
+        };
+        // The irregular offset keeps periodic data from matching the stride.
+        let rows = (0..count).map(|i| {
+            self.row(place(
+                i * updates / count + (i + 1) * 2_654_435_761 % (updates / count),
+            ))
+        });
+        rows.map(|(key, val)| [key, val].concat()).collect()
+    }
+
+    #[inline]
     fn row(&self, (batch, key, val): Place) -> (&[u8], &[u8]) {
         match self.batches.get(batch) {
             Some(b) => (b.storage.keys.index(key), b.storage.vals.get_abs(val)),
@@ -150,6 +192,12 @@ struct Part {
     val_end: usize,
 }
 
+impl Part {
+    fn place(&self) -> Place {
+        (self.batch, self.key, self.val)
+    }
+}
+
 /// Merges the rows of an arrangement: in order, each once, those that add up to nothing left out. All its methods are
 /// given the same snapshot.
 #[derive(Default)]
@@ -159,6 +207,8 @@ pub struct Cursor {
     seek: Seek,
     /// The row last returned.
     at: Place,
+    /// The keys of the first part before this one precede all rows of the other parts.
+    alone_until: usize,
 }
 
 impl Cursor {
@@ -171,8 +221,10 @@ impl Cursor {
     pub fn start(&mut self, snapshot: &Snapshot, key_columns: usize) {
         self.parts.clear();
         self.key_columns = key_columns;
+        self.alone_until = 0;
         for (at, batch) in snapshot.batches.iter().enumerate() {
-            if let Some(part) = position(batch, at, key_columns, &self.seek) {
+            let last = (self.at.0 == at).then_some(self.at.1);
+            if let Some(part) = position(batch, at, key_columns, &self.seek, last) {
                 self.parts.push(part);
             }
         }
@@ -192,43 +244,77 @@ impl Cursor {
     #[inline]
     pub fn advance(&mut self, snapshot: &Snapshot) -> bool {
         loop {
-            let Some(first) = self.parts.first() else {
-                return false;
-            };
-            let mut least = (first.batch, first.key, first.val);
-            let mut tied = false;
-            for part in self.parts.iter().skip(1) {
-                let here = (part.batch, part.key, part.val);
-                match snapshot.row(here).cmp(&snapshot.row(least)) {
-                    Ordering::Less => {
-                        least = here;
-                        tied = false;
-                    }
-                    Ordering::Equal => tied = true,
-                    Ordering::Greater => {}
-                }
-            }
-            let mut total = 0;
-            let mut at = 0;
-            while let Some(part) = self.parts.get(at) {
-                let here = (part.batch, part.key, part.val);
-                let same = here == least || (tied && snapshot.row(here) == snapshot.row(least));
-                if !same {
-                    at += 1;
-                    continue;
-                }
-                total += snapshot.multiplicity(here);
-                if self.step(snapshot, at) {
-                    at += 1;
-                } else {
-                    self.parts.remove(at);
-                }
-            }
-            self.at = least;
-            if total > 0 {
-                return true;
+            match self.advance_once(snapshot) {
+                Some(false) => {}
+                other => return other.is_some(),
             }
         }
+    }
+
+    /// Steps to the next row, and returns whether it exists or has been retracted. `None` at the end.
+    #[inline]
+    pub(crate) fn advance_once(&mut self, snapshot: &Snapshot) -> Option<bool> {
+        let first = self.parts.first()?;
+        if first.key >= self.alone_until && self.parts.len() > 1 {
+            return self.merge(snapshot);
+        }
+        self.at = first.place();
+        self.step_or_remove(snapshot, 0);
+        Some(snapshot.multiplicity(self.at) > 0)
+    }
+
+    /// Takes the least row of all parts, and moves its part to the front.
+    fn merge(&mut self, snapshot: &Snapshot) -> Option<bool> {
+        let (mut least, mut row, mut tied) = (0, snapshot.row(self.parts.first()?.place()), false);
+        for (at, part) in self.parts.iter().enumerate().skip(1) {
+            let here = snapshot.row(part.place());
+            match here.cmp(&row) {
+                Ordering::Less => (least, row, tied) = (at, here, false),
+                Ordering::Equal => tied = true,
+                Ordering::Greater => {}
+            }
+        }
+        self.parts.swap(0, least);
+        let (first, others) = self.parts.split_first()?;
+        self.at = first.place();
+        self.alone_until = 0;
+        // Batches often hold long runs of keys that no other batch has. These need no comparisons.
+        if least == 0 && !tied {
+            let limit = others
+                .iter()
+                .map(|part| snapshot.row(part.place()).0)
+                .min()?;
+            self.alone_until = gallop(first.key, first.key_end, |k| {
+                snapshot.row((first.batch, k, 0)).0 < limit
+            });
+        }
+        let mut total = 0;
+        for at in (0..if tied { self.parts.len() } else { 1 }).rev() {
+            let here = self.parts.get(at)?.place();
+            if at == 0 || snapshot.row(here) == row {
+                total += snapshot.multiplicity(here);
+                self.step_or_remove(snapshot, at);
+            }
+        }
+        Some(total > 0)
+    }
+
+    #[inline]
+    fn step_or_remove(&mut self, snapshot: &Snapshot, at: usize) {
+        if !self.step(snapshot, at) {
+            self.parts.remove(at);
+            self.alone_until = 0;
+        }
+    }
+
+    /// The number of updates ahead, ignoring the upper bound.
+    pub(crate) fn remaining(&self, snapshot: &Snapshot) -> usize {
+        let of = |part: &Part| match snapshot.batches.get(part.batch) {
+            Some(_) if part.key + 1 == part.key_end => part.val_end - part.val,
+            Some(batch) => batch.storage.vals.bounds(part.key_end - 1).1 - part.val,
+            None => part.key_end - part.key,
+        };
+        self.parts.iter().map(of).sum()
     }
 
     /// The row last stepped to: its key's and its value's bytes.
@@ -319,6 +405,16 @@ fn partition(from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
     low
 }
 
+/// As [`partition`], but faster when the result is near `from`.
+fn gallop(mut from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
+    let mut reach = 0;
+    while from + reach < to && less(from + reach) {
+        from += reach + 1;
+        reach = 2 * reach + 1;
+    }
+    partition(from, to.min(from + reach), less)
+}
+
 /// Compares a row's leading bytes with a bound: `Equal` means that the row starts with it.
 fn against(row: &[u8], bound: &[u8]) -> Ordering {
     match row.get(..bound.len()) {
@@ -327,9 +423,16 @@ fn against(row: &[u8], bound: &[u8]) -> Ordering {
     }
 }
 
-fn position(batch: &Batch<Tick>, at: usize, key_columns: usize, seek: &Seek) -> Option<Part> {
+/// `last` is the key of this batch that the cursor returned last.
+fn position(
+    batch: &Batch<Tick>,
+    at: usize,
+    key_columns: usize,
+    seek: &Seek,
+    last: Option<usize>,
+) -> Option<Part> {
     if seek.columns < key_columns {
-        position_keys(batch, at, seek)
+        position_keys(batch, at, seek, last)
     } else {
         position_vals(batch, at, key_columns, seek)
     }
@@ -360,40 +463,36 @@ fn position_recent(recent: &Recent, key_columns: usize, seek: &Seek) -> (usize, 
             _ => order((k, v)) == Ordering::Less,
         }
     };
-    let start = partition(0, recent.rows(), before);
-    let end = partition(start, recent.rows(), |at| {
+    let start = match recent.rows() {
+        rows if rows > 0 && before(0) => partition(1, rows, before),
+        _ => 0,
+    };
+    let end = gallop(start, recent.rows(), |at| {
         order(recent.row(at)) == Ordering::Equal
     });
     (start, end)
 }
 
 /// The prefix and the range lie within the key.
-fn position_keys(batch: &Batch<Tick>, at: usize, seek: &Seek) -> Option<Part> {
+fn position_keys(batch: &Batch<Tick>, at: usize, seek: &Seek, last: Option<usize>) -> Option<Part> {
     let keys = &batch.storage.keys;
     let prefix = seek.prefix.as_slice();
-    let start = match &seek.low {
-        None => partition(0, keys.len(), |k| {
-            against(keys.index(k), prefix) == Ordering::Less
-        }),
-        Some((low, excluded)) => partition(0, keys.len(), |k| {
-            before_low(keys.index(k), prefix, low, *excluded)
-        }),
+    if !keys.may_have(prefix) {
+        return None;
+    }
+    let before = |k| match &seek.low {
+        None => against(keys.index(k), prefix) == Ordering::Less,
+        Some((low, excluded)) => before_low(keys.index(k), prefix, low, *excluded),
+    };
+    // Joins often seek ascending keys.
+    let start = match last.filter(|k| *k < keys.len() && before(*k)) {
+        Some(last) => gallop(last + 1, keys.len(), before),
+        None => partition(0, keys.len(), before),
     };
     let end = if prefix.is_empty() {
         keys.len()
     } else {
-        // Mostly few keys match: look from the start on in growing steps.
-        let mut reach = 1;
-        let mut low = start;
-        while start + reach < keys.len()
-            && against(keys.index(start + reach), prefix) == Ordering::Equal
-        {
-            low = start + reach;
-            reach *= 2;
-        }
-        partition(low, keys.len().min(start + reach), |k| {
-            against(keys.index(k), prefix) == Ordering::Equal
-        })
+        gallop(start, keys.len(), |k| keys.index(k).starts_with(prefix))
     };
     if start >= end {
         return None;

@@ -155,6 +155,11 @@ impl Recent {
         }
     }
 
+    /// The approximate memory in use.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len() + self.changed.len() * size_of::<Changed>()
+    }
+
     /// How many rows changed.
     pub fn rows(&self) -> usize {
         self.live

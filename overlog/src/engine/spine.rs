@@ -50,6 +50,16 @@ fn begin(key: &[u8]) -> u64 {
 const FEW: usize = 32;
 
 impl Slab<true> {
+    /// False if no key starts with `prefix`.
+    #[inline]
+    pub(crate) fn may_have(&self, prefix: &[u8]) -> bool {
+        let rest = u64::MAX
+            .checked_shr(8 * prefix.len().min(8) as u32)
+            .unwrap_or(0);
+        let least = begin(prefix);
+        least <= self.range.1 && self.range.0 <= least | rest
+    }
+
     /// The place of a key.
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
@@ -66,6 +76,11 @@ impl Slab<true> {
 }
 
 impl<const KEYS: bool> Slab<KEYS> {
+    /// The approximate memory in use.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len() + 4 * (self.len() + self.places.slots.len())
+    }
+
     fn bounds(&self, index: usize) -> (usize, usize) {
         let start = if index == 0 {
             0
