@@ -28,6 +28,8 @@ pub mod packed;
 pub mod parser;
 pub mod plan;
 mod prepared;
+#[cfg(feature = "engine")]
+pub mod query;
 pub mod value;
 
 pub use check::{

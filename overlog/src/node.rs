@@ -13,6 +13,7 @@ use crate::functions::Function;
 use crate::ir::{Program, RelId, RelKind, Rule, RuleId, TableClass};
 use crate::packed::Row;
 use crate::plan::{EventRule, Indexes, Schedule, fingerprint};
+use crate::query::{Feeds, Garbage, Tree};
 use crate::value::Value;
 use bumpalo::Bump;
 use std::cell::OnceCell;
@@ -34,7 +35,10 @@ pub struct Node {
     rules: Option<&'static dyn Rules>,
     /// How many ticks each of these left to the interpreter.
     given_up: BTreeMap<RuleId, u64>,
-    state: State,
+    pub(crate) state: State,
+    /// The view of paths that the host has declared.
+    pub(crate) tree: Option<Tree>,
+    pub(crate) garbage: Garbage,
     /// Arrangements as compiled rules found them in a tick.
     taken: Vec<OnceCell<index::Snapshot>>,
     machine: Machine,
@@ -43,7 +47,7 @@ pub struct Node {
     /// Room for what a rule finds.
     found: heads::Found,
     tracer: Option<trace::Tracer>,
-    runs: u64,
+    pub(crate) runs: u64,
     ticks: u64,
     /// Rows of the invariants at the last rest.
     violated: BTreeMap<RelId, BTreeSet<Row>>,
@@ -149,6 +153,8 @@ impl Node {
             rules: planned.rules,
             given_up: BTreeMap::new(),
             state,
+            tree: None,
+            garbage: Garbage::default(),
             taken: vec![OnceCell::new(); planned.indexes.len()],
             machine: Machine::default(),
             arena: Bump::new(),
@@ -285,11 +291,14 @@ impl Node {
                 .map(|(rel, row, came)| (rel, row, !came))
                 .collect();
             self.state.flows_mut().change(&back);
+            Feeds::roll_back(&self.state, output.run);
             self.take_watched();
             self.ticks = ticks;
             self.restless = restless;
             return Err(error);
         }
+        // Edges from the last tick have no later tick to occur in.
+        Feeds::tick(&self.state, &[], output.run);
         self.runs += 1;
         output.changes = net(&self.program, undo, self.options.replicated_changes);
         Ok(output)

@@ -12,6 +12,7 @@ use crate::functions::Function;
 use crate::ir::{Program, RelId, RelKind, Rule, TableClass, Term};
 use crate::packed::Row;
 use crate::plan::{self, IndexDef, IndexId, Indexes};
+use crate::query::Feeds;
 use differential_dataflow::trace::TraceReader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -67,6 +68,7 @@ pub struct Flows {
     touched: BTreeSet<RelId>,
     /// The views of each query that is kept.
     watched: BTreeMap<RelId, Vec<RelId>>,
+    pub(crate) feeds: Feeds,
 }
 
 impl Flows {
@@ -131,6 +133,7 @@ impl Flows {
                 .filter(|r| program.relation(*r).is_view())
                 .collect(),
             watched: BTreeMap::new(),
+            feeds: Feeds::default(),
             program,
         };
         // Views of nothing have rows too: facts, `notin`, sums of nothing.
@@ -156,6 +159,10 @@ impl Flows {
             };
             self.touched.insert(*rel);
             self.behind.insert(*rel);
+            let signed = changes
+                .iter()
+                .map(|(_, row, came)| (row, if *came { 1 } else { -1 }));
+            self.feeds.changed(*rel, signed);
             if let Some(seed) = self.seeds.get(rel) {
                 for (_, row, came) in changes {
                     match came {
@@ -250,10 +257,26 @@ impl Flows {
                 table.advance(now, &mut self.recent);
             }
         }
+        let reported = self.sink.changes.borrow().len();
         // It ends: only views that depend on themselves could go on, and their rounds are counted.
         let behind = |flow: &ViewFlow| !flow.done(now);
         while views.iter().any(|v| self.views.get(*v).is_some_and(behind)) {
             self.worker.step();
+        }
+        for changes in self
+            .sink
+            .changes
+            .borrow()
+            .get(reported..)
+            .unwrap_or_default()
+            .chunk_by(|a, b| a.0 == b.0)
+        {
+            if let Some((rel, ..)) = changes.first() {
+                self.feeds.changed(
+                    *rel,
+                    changes.iter().map(|(_, row, diff)| (row, *diff as i64)),
+                );
+            }
         }
         self.find_off();
         self.compact(tables, views, now);

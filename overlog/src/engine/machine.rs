@@ -671,7 +671,7 @@ fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> (b
 
 /// Binds and checks the columns of a row that is in two pieces.
 #[inline]
-fn apply(cols: &[Col], first: &[u8], second: &[u8], slots: &mut Values) -> bool {
+pub(crate) fn apply(cols: &[Col], first: &[u8], second: &[u8], slots: &mut Values) -> bool {
     let mut rest = first;
     let mut after = second;
     for col in cols {

@@ -11,6 +11,7 @@ use crate::engine::tables::{columns_of, end_of, key_of};
 use crate::ir::{Action, Program, RelId, Rule, RuleId};
 use crate::packed::{self, Row};
 use crate::plan::{Driven, Guard, Schedule};
+use crate::query::Feeds;
 use crate::value::Value;
 use bumpalo::Bump;
 use std::cell::OnceCell;
@@ -72,6 +73,7 @@ impl Node {
         done: &mut Done,
         undo: &mut Vec<Delta>,
     ) -> Result<(), RunError> {
+        done.capture.events.extend(Feeds::wanted(&self.state));
         if let Some(tracer) = &self.tracer {
             done.capture.events.extend(tracer.events());
             done.capture.firings = Some(Vec::new());
@@ -94,6 +96,7 @@ impl Node {
         if let (Some(tracer), Some(firings)) = (&mut self.tracer, firings) {
             tracer.tick(&mut self.state, self.ticks, &rows, firings);
         }
+        Feeds::tick(&self.state, &rows, self.runs + 1);
         self.change_tables(changes, done, undo)?;
         self.tell_restless(done);
         Ok(())

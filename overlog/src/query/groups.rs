@@ -1,0 +1,353 @@
+//! Aggregation by group. Contributions can be retracted, so a subscription updates a group without reading it again.
+
+use super::clause::Clause;
+use super::collections::{Key, Least, Map, invert};
+use super::context::Context;
+use super::meter::{Meter, Reservation};
+use super::runner::Runner;
+use crate::engine::agg::{Acc, int_total};
+use crate::engine::tables::end_of;
+use crate::functions::MAX_BYTES;
+use crate::ir::{AggOp, Aggregate, Expr, HeadArg};
+use crate::oracle::exact::ExactSum;
+use crate::packed::{self, Row};
+use crate::value::Value;
+use hashbrown::HashMap;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Groups that are also found by hash. The bound keeps rehashing short.
+const HASHED: usize = 1 << 14;
+
+/// Runners-up that a subscription keeps for an ungrouped ranking, to replace retracted values.
+const RUNNERS_UP: usize = 4_096;
+
+/// For an aggregate that selects extreme values: how many, and whether the greatest.
+pub(super) fn rank(agg: &Aggregate) -> Option<(usize, bool)> {
+    match (agg.op, agg.args.first()) {
+        (AggOp::Min | AggOp::Any | AggOp::ArgMin, _) => Some((1, false)),
+        (AggOp::Max | AggOp::ArgMax, _) => Some((1, true)),
+        (AggOp::Top | AggOp::Least, Some(Expr::Const(n))) => {
+            Some((n.value().as_int()?.max(1) as usize, agg.op == AggOp::Top))
+        }
+        _ => None,
+    }
+}
+
+/// One aggregate of one group.
+struct State {
+    ints: i128,
+    /// The number and the sum of finite floats.
+    floats: Option<Box<(i64, ExactSum)>>,
+    /// The arguments that are not in a total; inverted if the greatest are wanted.
+    values: Least,
+}
+
+struct Group {
+    contributions: i64,
+    states: Vec<State>,
+    memory: Reservation,
+}
+
+struct Column {
+    agg: Aggregate,
+    /// The number of values that the result needs, and the number that are kept.
+    needed: usize,
+    capacity: usize,
+    inverted: bool,
+}
+
+/// The groups of a clause. A contribution is a group's key followed by the arguments of all aggregates.
+pub(super) struct Groups {
+    clause: Rc<Clause>,
+    key_columns: usize,
+    columns: Vec<Column>,
+    all: Map<Rc<RefCell<Group>>>,
+    hashed: HashMap<Key, Rc<RefCell<Group>>>,
+    scratch: Vec<u8>,
+    meter: Rc<Meter>,
+}
+
+impl Groups {
+    pub fn new(clause: &Rc<Clause>, meter: &Rc<Meter>, retractable: bool) -> Groups {
+        let key_columns = clause.plain().count();
+        let spare = match (retractable, key_columns) {
+            (false, _) => 0,
+            (true, 0) => RUNNERS_UP,
+            (true, _) => usize::MAX,
+        };
+        let columns = clause.aggregates().map(|agg| {
+            let (needed, inverted) = rank(agg).unwrap_or((usize::MAX, false));
+            Column {
+                agg: agg.clone(),
+                needed,
+                capacity: needed.saturating_add(spare),
+                inverted,
+            }
+        });
+        Groups {
+            clause: Rc::clone(clause),
+            key_columns,
+            columns: columns.collect(),
+            all: Map::new(meter),
+            hashed: HashMap::new(),
+            scratch: Vec::new(),
+            meter: Rc::clone(meter),
+        }
+    }
+
+    fn empty_group(&self) -> Rc<RefCell<Group>> {
+        let state = |_| State {
+            ints: 0,
+            floats: None,
+            values: Least::new(&self.meter),
+        };
+        let mut memory = Reservation::new(&self.meter);
+        let size = |column: &Column| match column.agg.op {
+            AggOp::CountAll | AggOp::Sum | AggOp::Avg => size_of::<State>(),
+            // With the first node of its map.
+            _ => size_of::<State>() + 224,
+        };
+        memory.grow(size_of::<Group>() + 24 + self.columns.iter().map(size).sum::<usize>());
+        Rc::new(RefCell::new(Group {
+            contributions: 0,
+            states: self.columns.iter().map(state).collect(),
+            memory,
+        }))
+    }
+
+    fn group(&mut self, key: &[u8]) -> Rc<RefCell<Group>> {
+        if let Some(group) = self.hashed.get(key) {
+            return Rc::clone(group);
+        }
+        self.meter.charge(6);
+        let Some(group) = self.all.get(key).cloned() else {
+            let group = self.empty_group();
+            self.all.insert(key, Rc::clone(&group));
+            return group;
+        };
+        if self.hashed.len() == HASHED {
+            self.hashed.clear();
+        }
+        self.hashed.insert(key.into(), Rc::clone(&group));
+        group
+    }
+
+    pub fn key_of<'c>(&self, contribution: &'c [u8]) -> &'c [u8] {
+        contribution
+            .split_at(end_of(contribution, self.key_columns))
+            .0
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.all.keys()
+    }
+
+    /// Adds the bindings of a run.
+    pub async fn load(&mut self, context: &Context, runner: &mut Runner) -> Result<(), String> {
+        let (clause, mut contribution) = (Rc::clone(&self.clause), Vec::new());
+        runner
+            .run(context, &mut |slots| {
+                if context.head(&clause, slots, &mut contribution)? {
+                    self.add(&contribution, 1);
+                }
+                Ok(true)
+            })
+            .await
+            .map(drop)
+    }
+
+    pub fn add(&mut self, contribution: &[u8], diff: i64) {
+        let (key, mut rest) = contribution.split_at(end_of(contribution, self.key_columns));
+        let group = self.group(key);
+        let Group {
+            contributions,
+            states,
+            memory,
+        } = &mut *group.borrow_mut();
+        *contributions += diff;
+        for (column, state) in self.columns.iter().zip(states) {
+            let args;
+            (args, rest) = rest.split_at(end_of(rest, column.agg.args.len()));
+            match column.agg.op {
+                AggOp::CountAll => {}
+                AggOp::Sum | AggOp::Avg => state.add_number(args, diff, memory),
+                _ if column.inverted => {
+                    args.clone_into(&mut self.scratch);
+                    invert(&mut self.scratch);
+                    state.values.add(&self.scratch, diff, column.capacity);
+                }
+                _ => state.values.add(args, diff, column.capacity),
+            }
+        }
+        if *contributions == 0 {
+            self.all.remove(key);
+            self.hashed.remove(key);
+        }
+    }
+
+    /// If an ungrouped ranking has enough values, accepts that the worse ones are not read, and returns true.
+    pub fn close_ranking(&mut self) -> bool {
+        let (Some(group), [column]) = (self.all.values().next(), self.columns.as_slice()) else {
+            return false;
+        };
+        let group = &mut *group.borrow_mut();
+        let Some(state) = group
+            .states
+            .first_mut()
+            .filter(|state| state.values.keys.len() >= column.needed)
+        else {
+            return false;
+        };
+        state.values.truncate();
+        // Contributions that were never counted can be retracted.
+        group.contributions += i64::MAX / 2;
+        true
+    }
+
+    /// Whether retractions have left a group enough values for its result.
+    pub fn is_known(&self, key: &[u8]) -> bool {
+        self.all.get(key).is_none_or(|group| {
+            group
+                .borrow()
+                .states
+                .iter()
+                .zip(&self.columns)
+                .all(|(state, column)| state.values.covers(column.needed))
+        })
+    }
+
+    /// The row of a group. An empty group has none unless `even_empty`. With `marks_failure`, an aggregate that fails
+    /// has the value `false`.
+    pub fn row(
+        &self,
+        key: &[u8],
+        even_empty: bool,
+        marks_failure: bool,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let Some(group) = self
+            .all
+            .get(key)
+            .cloned()
+            .or_else(|| even_empty.then(|| self.empty_group()))
+        else {
+            return Ok(None);
+        };
+        let group = group.borrow();
+        let (mut row, mut key, mut states) =
+            (Vec::new(), key, group.states.iter().zip(&self.columns));
+        for arg in &self.clause.head {
+            let Some((state, column)) = matches!(arg, HeadArg::Agg(_))
+                .then(|| states.next())
+                .flatten()
+            else {
+                let value;
+                (value, key) = packed::split_first(key);
+                row.extend_from_slice(value);
+                continue;
+            };
+            match state.result(column, group.contributions, &self.meter) {
+                Ok(Some(value)) => row.extend(value),
+                Err(_) if marks_failure => row.push(packed::FALSE),
+                other => return other,
+            }
+        }
+        Ok(Some(row))
+    }
+}
+
+impl State {
+    #[inline]
+    fn add_number(&mut self, value: &[u8], diff: i64, memory: &mut Reservation) {
+        if let Some(int) = packed::unpack_int(value) {
+            self.ints += i128::from(int) * i128::from(diff);
+        } else if let Some((Value::Float(x), _)) = packed::unpack(value, 0)
+            && x.is_finite()
+        {
+            let floats = self.floats.get_or_insert_with(|| {
+                memory.grow(size_of::<ExactSum>());
+                Box::default()
+            });
+            floats.0 += diff;
+            (0..diff.abs()).for_each(|_| floats.1.add(x * diff.signum() as f64));
+        } else {
+            self.values.keys.add(value, diff);
+        }
+    }
+
+    fn result(
+        &self,
+        column: &Column,
+        contributions: i64,
+        meter: &Meter,
+    ) -> Result<Option<Vec<u8>>, String> {
+        match column.agg.op {
+            AggOp::CountAll => Ok(pack(Value::Int(contributions))),
+            AggOp::Count => Ok(pack(Value::Int(self.values.keys.len() as i64))),
+            AggOp::Sum | AggOp::Avg => self.total(column.agg.op == AggOp::Avg, contributions),
+            op => {
+                let (mut acc, mut bytes) = (Acc::new(&column.agg), 0);
+                let mut list = vec![packed::LIST];
+                for (args, count) in self.values.keys.iter().take(column.needed) {
+                    let times = if op == AggOp::List {
+                        *count as usize
+                    } else {
+                        1
+                    };
+                    bytes += times * args.len();
+                    if bytes > MAX_BYTES {
+                        return Err(format!(
+                            "an aggregate collects more than {} MiB in one list; return the values as rows",
+                            MAX_BYTES >> 20
+                        ));
+                    }
+                    meter.charge(times);
+                    if matches!(op, AggOp::List | AggOp::Set) {
+                        (0..times).for_each(|_| list.extend_from_slice(args));
+                        continue;
+                    }
+                    let mut args = args.to_vec();
+                    if column.inverted {
+                        invert(&mut args);
+                    }
+                    acc.add(&args, packed::skip(&args));
+                }
+                list.push(packed::LIST_END);
+                match op {
+                    AggOp::List | AggOp::Set => Ok(Some(list)),
+                    _ => acc.finish().map_err(|e| e.0),
+                }
+            }
+        }
+    }
+
+    fn total(&self, mean: bool, contributions: i64) -> Result<Option<Vec<u8>>, String> {
+        let mut floats = self.floats.as_ref().map_or(0, |floats| floats.0);
+        let mut infinite = None;
+        for (value, count) in self.values.keys.iter() {
+            let Some((Value::Float(x), _)) = packed::unpack(value, 0) else {
+                return Err("sum and avg take only numbers".to_owned());
+            };
+            floats += count;
+            *infinite.get_or_insert(0.0) += x;
+        }
+        if floats == 0 {
+            return int_total(mean, contributions, self.ints).map_err(|e| e.0);
+        }
+        if floats != contributions {
+            return Err("sum and avg cannot mix ints and floats; convert with float()".to_owned());
+        }
+        let sum = infinite
+            .or_else(|| Some(self.floats.as_ref()?.1.round()))
+            .unwrap_or(0.0);
+        Ok(pack(Value::float(if mean {
+            sum / floats as f64
+        } else {
+            sum
+        })))
+    }
+}
+
+fn pack(value: Value) -> Option<Vec<u8>> {
+    Some(Row::new(&[value]).as_bytes().to_vec())
+}

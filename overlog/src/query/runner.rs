@@ -1,0 +1,472 @@
+//! Executes a plan as nested loops. The runner is a coroutine that yields whenever its slice is used up.
+
+use super::access::{Access, INSERT, Limit, Lookup, PathKey};
+use super::clause::Clause;
+use super::collections::Map;
+use super::context::{Context, Scope, Task, boxed};
+use super::groups::Groups;
+use super::meter::Reservation;
+use super::paths::{PathReader, text};
+use super::planner::{Op, Plan, Step};
+use super::table::{Index, Next, Reader, Table, Version, after};
+use crate::engine::machine::apply;
+use crate::engine::slots::Values;
+use crate::eval::{Slots, eval_into, take_handled, test};
+use crate::ir::Expr;
+use crate::packed;
+use crate::plan::{Col, Operand};
+use std::rc::Rc;
+
+/// Receives each binding, and returns whether to continue.
+pub(super) type Sink<'a> = dyn FnMut(&Values) -> Result<bool, String> + 'a;
+
+/// A lookup may read this many rows in vain without counting towards a temporary index.
+const TOLERATED: usize = 8;
+/// The most results of a nested aggregate that are remembered.
+const REMEMBERED: usize = 1 << 16;
+/// Bytes that the variables of one binding may take.
+pub(super) const MAX_BINDING: usize = 64 << 20;
+
+pub(super) fn too_large() -> String {
+    format!(
+        "the values of one row take more than {} MiB; use smaller values",
+        MAX_BINDING >> 20
+    )
+}
+
+/// The state of one step.
+#[derive(Default)]
+struct Frame {
+    /// The size of the slots when the step was entered.
+    mark: usize,
+    /// The relation that is read, and whether it is complete rather than evaluated for one demand.
+    table: Option<(Rc<Table>, bool)>,
+    temporary: Option<Rc<Index>>,
+    /// Whether `reader` is on the temporary index.
+    indexed: bool,
+    reader: Reader,
+    /// Rows rejected since the step was entered, or list elements returned.
+    count: usize,
+    paths: Option<Box<PathReader>>,
+    /// A value or a list, and the offset of the list's next element.
+    value: Vec<u8>,
+    offset: usize,
+    memory: Option<Reservation>,
+    nested: Option<Box<Nested>>,
+}
+
+struct Nested {
+    runner: Runner,
+    /// Results by the values of the outer variables. A missing result is empty.
+    results: Map<Vec<u8>>,
+}
+
+/// What entering a step led to.
+enum Entered {
+    /// The step has no further rows; whether it holds.
+    Decided(bool),
+    Loop,
+}
+
+pub(super) struct Runner {
+    plan: Rc<Plan>,
+    scope: Scope,
+    /// Terms before this position read the new version, the others the old one.
+    split: usize,
+    /// The caller sets the plan's given variables here.
+    pub slots: Values,
+    frames: Vec<Frame>,
+    /// The steps that may have more rows.
+    loops: Vec<usize>,
+}
+
+impl Runner {
+    /// A runner on the new version.
+    pub fn new(plan: Rc<Plan>, scope: &Scope) -> Runner {
+        let mut slots = Values::default();
+        slots.reset(plan.clause.names.len());
+        Runner {
+            frames: plan.steps.iter().map(|_| Frame::default()).collect(),
+            plan,
+            scope: scope.clone(),
+            split: usize::MAX,
+            slots,
+            loops: Vec::new(),
+        }
+    }
+
+    pub fn clause(&self) -> Rc<Clause> {
+        Rc::clone(&self.plan.clause)
+    }
+
+    /// Reads the old version in the terms from a position on.
+    pub fn old_from(self, split: usize) -> Runner {
+        Runner { split, ..self }
+    }
+
+    /// Sets the given variables from a row. Returns false if the row does not match.
+    pub fn bind(&mut self, cols: &[Col], row: &[u8]) -> bool {
+        self.slots.release(0);
+        apply(cols, row, &[], &mut self.slots)
+    }
+
+    fn inherit(&mut self, outer: &Values) {
+        self.slots.release(0);
+        for slot in self.plan.given.iter().map(|var| var.0 as usize) {
+            self.slots.set(slot, outer.slot(slot));
+        }
+    }
+
+    /// Passes all bindings to `sink`. Returns false if the sink stopped the run.
+    pub async fn run(&mut self, context: &Context, sink: &mut Sink<'_>) -> Result<bool, String> {
+        let (plan, meter) = (Rc::clone(&self.plan), &*context.meter);
+        self.loops.clear();
+        // The step to enter, or `None` to continue the innermost loop.
+        let mut next = Some(0);
+        loop {
+            if meter.is_due() {
+                meter.tick(0).await;
+            }
+            let Some(at) = next.or_else(|| self.loops.last().copied()) else {
+                return Ok(true);
+            };
+            let (Some(step), Some(frame)) = (plan.steps.get(at), self.frames.get_mut(at)) else {
+                if !sink(&self.slots)? {
+                    return Ok(false);
+                }
+                meter.charge(1 + take_handled() / 16 + self.slots.mark() / 256);
+                next = None;
+                continue;
+            };
+            let negated = matches!(step.op, Op::Read { negated: true, .. });
+            if next.is_none() {
+                meter.charge(1);
+                let found = frame.advance(&step.op, &mut self.slots);
+                if found == Next::End || (negated && found == Next::Row) {
+                    self.loops.pop();
+                }
+                next = (found == if negated { Next::End } else { Next::Row }).then_some(at + 1);
+                continue;
+            }
+            let version = if step.term < self.split {
+                Version::New
+            } else {
+                Version::Old
+            };
+            frame.mark = self.slots.mark();
+            let entered = match &step.op {
+                Op::Read {
+                    access: Access::Lookup(lookup),
+                    ..
+                } => {
+                    if !frame.is_prepared() {
+                        frame
+                            .prepare(context, &self.scope, lookup, &self.slots)
+                            .await?;
+                    }
+                    Ok(frame.open(context, lookup, version, &mut self.slots))
+                }
+                Op::Read {
+                    access: Access::Paths(key, _),
+                    ..
+                } => Ok(frame.open_paths(context, key, version, &self.slots)),
+                Op::Test(e) => test(e, &self.slots, context.functions())
+                    .map(Entered::Decided)
+                    .map_err(|e| e.0),
+                Op::Assign(col, e) => frame
+                    .evaluate(context, e, &self.slots)
+                    .map(|()| Entered::Decided(self.slots.store(col, &frame.value))),
+                Op::Unnest(list, _) => frame.open_list(context, list, &self.slots),
+                Op::Aggregate(col, nested) => {
+                    let result = frame.aggregate(context, nested, version, &self.slots).await;
+                    result.map(|value| {
+                        Entered::Decided(!value.is_empty() && self.slots.store(col, &value))
+                    })
+                }
+            };
+            meter.charge(1 + take_handled() / 16);
+            if self.slots.mark() > MAX_BINDING {
+                return Err(too_large());
+            }
+            next = match entered {
+                Ok(Entered::Decided(holds)) => (holds != negated).then_some(at + 1),
+                Ok(Entered::Loop) => {
+                    self.loops.push(at);
+                    None
+                }
+                Err(error)
+                    if context.is_strict(&plan.clause, step.term)
+                        && self.rest_holds(context, at, step).await? =>
+                {
+                    return Err(error);
+                }
+                Err(_) => None,
+            };
+        }
+    }
+
+    /// Whether the terms after a failed one hold, as far as they do not depend on it. Only then is the failure an
+    /// error, so that the order of terms does not matter.
+    fn rest_holds<'a>(&'a self, context: &'a Context, at: usize, failed: &Step) -> Task<'a, bool> {
+        let done = self.plan.steps.iter().take(at + 1).map(|step| step.term);
+        let omitted: Vec<_> = done.chain(self.plan.omitted.iter().copied()).collect();
+        let mut rest = Runner::new(
+            context.plan(&self.plan.clause, &failed.bound, &omitted),
+            &self.scope,
+        );
+        rest.inherit(&self.slots);
+        context.meter.charge(20);
+        boxed(async move { Ok(!rest.run(context, &mut |_| Ok(false)).await?) })
+    }
+}
+
+fn concat(operands: &[Operand], slots: &Values, out: &mut Vec<u8>) {
+    out.clear();
+    operands
+        .iter()
+        .for_each(|operand| out.extend_from_slice(slots.operand(operand)));
+}
+
+impl Frame {
+    /// The temporary index, once the rows read in vain have cost about as much as building it.
+    fn index_to_build(&self) -> Option<(&Table, &Index)> {
+        let (index, (table, _)) = (self.temporary.as_ref()?, self.table.as_ref()?);
+        (!index.built.get() && index.wasted.get() > INSERT as usize * table.len())
+            .then_some((table, index))
+    }
+
+    fn is_prepared(&self) -> bool {
+        matches!(self.table, Some((_, true))) && self.index_to_build().is_none()
+    }
+
+    /// Evaluates the relation as far as the lookup needs it.
+    fn prepare<'a>(
+        &'a mut self,
+        context: &'a Context,
+        scope: &'a Scope,
+        lookup: &'a Lookup,
+        slots: &'a Values,
+    ) -> Task<'a, ()> {
+        boxed(async move {
+            concat(&lookup.demand.1, slots, &mut self.value);
+            let (table, complete) = match scope.iter().find(|(rel, _)| *rel == lookup.rel) {
+                Some((_, table)) => (Rc::clone(table), true),
+                None => {
+                    context
+                        .demand(lookup.rel, &lookup.demand.0, &self.value)
+                        .await?
+                }
+            };
+            self.temporary = lookup
+                .indexed
+                .as_ref()
+                .map(|route| table.temporary(&route.order));
+            self.table = Some((table, complete));
+            if let Some((table, index)) = self.index_to_build() {
+                table.build(index).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn open(
+        &mut self,
+        context: &Context,
+        lookup: &Lookup,
+        version: Version,
+        slots: &mut Values,
+    ) -> Entered {
+        let Some((table, _)) = &self.table else {
+            return Entered::Decided(false);
+        };
+        context.meter.charge(2);
+        let index = self.temporary.as_ref().filter(|index| index.built.get());
+        let route = index.and(lookup.indexed.as_ref()).unwrap_or(&lookup.route);
+        let seek = self.reader.cursor.seek_mut();
+        concat(&route.prefix, slots, &mut seek.prefix);
+        if let Some(arrangement) = table
+            .arrangements
+            .get(lookup.arrangement)
+            .filter(|_| lookup.unique)
+        {
+            let matched = arrangement.point(version, &seek.prefix, |a, b| {
+                apply(&route.cols, a, b, slots)
+            });
+            return Entered::Decided(matched == Some(true));
+        }
+        let limit = |limit: &Limit| {
+            let ((e, excluded), mut value) = (limit.as_ref()?, Vec::new());
+            eval_into(e, slots, context.functions(), &mut value).ok()?;
+            Some((value, *excluded))
+        };
+        (seek.columns, seek.low, seek.high) =
+            (route.prefix.len(), limit(&route.low), limit(&route.high));
+        (self.offset, self.count, self.indexed) = (seek.prefix.len(), 0, index.is_some());
+        match index {
+            Some(index) => self.reader.open_index(index, version),
+            None => self.reader.open(table, lookup.arrangement, version),
+        }
+        Entered::Loop
+    }
+
+    fn open_paths(
+        &mut self,
+        context: &Context,
+        key: &PathKey,
+        version: Version,
+        slots: &Values,
+    ) -> Entered {
+        let Some(paths) = &context.paths else {
+            return Entered::Decided(false);
+        };
+        // Without a usable prefix all paths are read, and the condition reports the failure.
+        let has_prefix =
+            matches!(key, PathKey::Prefix(Some(e)) if self.evaluate(context, e, slots).is_ok());
+        let reader = self
+            .paths
+            .get_or_insert_with(|| Box::new(PathReader::new(paths, version)));
+        match key {
+            PathKey::Path(path) => reader.open_path(slots.operand(path)),
+            PathKey::Node(node) => reader.open_node(slots.operand(node)),
+            PathKey::Prefix(_) => {
+                reader.open_prefix(text(&self.value).filter(|_| has_prefix).unwrap_or_default())
+            }
+        }
+        Entered::Loop
+    }
+
+    fn evaluate(&mut self, context: &Context, e: &Expr, slots: &Values) -> Result<(), String> {
+        self.value.clear();
+        let before = self.value.capacity();
+        let outcome = eval_into(e, slots, context.functions(), &mut self.value);
+        if self.value.capacity() > before {
+            let memory = self
+                .memory
+                .get_or_insert_with(|| Reservation::new(&context.meter));
+            memory.grow(self.value.capacity() - before);
+        }
+        context.meter.charge(self.value.len() / 64);
+        outcome.map_err(|e| e.0)
+    }
+
+    fn open_list(
+        &mut self,
+        context: &Context,
+        list: &Expr,
+        slots: &Values,
+    ) -> Result<Entered, String> {
+        self.evaluate(context, list, slots)?;
+        (self.offset, self.count) = (1, 0);
+        match packed::is_list(&self.value) {
+            true => Ok(Entered::Loop),
+            false => Err("the right side of `in` must be a list".to_owned()),
+        }
+    }
+
+    /// The value of a nested aggregate; empty if it has none.
+    fn aggregate<'a>(
+        &'a mut self,
+        context: &'a Context,
+        plan: &'a Rc<Plan>,
+        version: Version,
+        slots: &'a Values,
+    ) -> Task<'a, Vec<u8>> {
+        boxed(async move {
+            let nested = self.nested.get_or_insert_with(|| {
+                let split = if version == Version::Old {
+                    0
+                } else {
+                    usize::MAX
+                };
+                let runner = Runner::new(Rc::clone(plan), &Scope::default()).old_from(split);
+                Box::new(Nested {
+                    runner,
+                    results: Map::new(&context.meter),
+                })
+            });
+            let key: Vec<u8> = plan
+                .given
+                .iter()
+                .flat_map(|var| slots.slot(var.0 as usize))
+                .copied()
+                .collect();
+            context.meter.charge(8);
+            if let Some(result) = nested.results.get(key.as_slice()) {
+                return Ok(result.clone());
+            }
+            let before = context.meter.steps();
+            let mut groups = Groups::new(&plan.clause, &context.meter, false);
+            nested.runner.inherit(slots);
+            groups.load(context, &mut nested.runner).await?;
+            let result = groups.row(&[], true, false)?.unwrap_or_default();
+            if context.meter.steps() - before > 100
+                && result.len() < 256
+                && nested.results.len() < REMEMBERED
+            {
+                nested.results.insert(&key, result.clone());
+            }
+            Ok(result)
+        })
+    }
+
+    /// Moves a loop on by one row, and binds the row if it matches.
+    #[inline]
+    fn advance(&mut self, op: &Op, slots: &mut Values) -> Next {
+        slots.release(self.mark);
+        let matched = match (op, &mut self.paths) {
+            (
+                Op::Read {
+                    access: Access::Lookup(lookup),
+                    ..
+                },
+                _,
+            ) => {
+                let next = self.reader.advance();
+                if next != Next::Row {
+                    return next;
+                }
+                let route = lookup
+                    .indexed
+                    .as_ref()
+                    .filter(|_| self.indexed)
+                    .unwrap_or(&lookup.route);
+                let (first, second) = after(self.reader.row(), self.offset);
+                let matched = apply(&route.cols, first, second, slots);
+                if !matched && let Some(index) = &self.temporary {
+                    self.count += 1;
+                    index
+                        .wasted
+                        .set(index.wasted.get() + usize::from(self.count > TOLERATED));
+                }
+                matched
+            }
+            (
+                Op::Read {
+                    access: Access::Paths(_, cols),
+                    ..
+                },
+                Some(reader),
+            ) => match reader.advance() {
+                Next::Row => apply(cols, &reader.row, &[], slots),
+                other => return other,
+            },
+            (Op::Unnest(_, cols), _) => {
+                let (element, _) =
+                    packed::split_first(self.value.get(self.offset..).unwrap_or_default());
+                if element.is_empty() {
+                    return Next::End;
+                }
+                let (position, length) = packed::int_bytes(self.count as i64);
+                (self.offset, self.count) = (self.offset + element.len(), self.count + 1);
+                apply(
+                    cols,
+                    position.get(..length).unwrap_or_default(),
+                    element,
+                    slots,
+                )
+            }
+            _ => return Next::End,
+        };
+        if matched { Next::Row } else { Next::Skip }
+    }
+}

@@ -1,0 +1,108 @@
+//! Produces the result of a query: duplicate elimination, order and limit.
+
+use super::Selection;
+use super::clause::Clause;
+use super::collections::{Least, Map, invert};
+use super::context::Context;
+use crate::engine::tables::columns_of;
+use crate::ir::HeadArg;
+use std::rc::Rc;
+
+impl Selection {
+    fn count(&self) -> usize {
+        self.limit
+            .and_then(|n| usize::try_from(n).ok())
+            .unwrap_or(usize::MAX)
+    }
+
+    /// Writes the sort key of a row: the ordering columns, the row itself, and the row's offset.
+    fn sort_key(&self, row: &[u8], key: &mut Vec<u8>) {
+        key.clear();
+        // Rows are already ordered by their own columns.
+        if self
+            .order
+            .iter()
+            .enumerate()
+            .any(|(at, by)| *by != (at, false))
+        {
+            let values = columns_of(row);
+            for (column, descending) in &self.order {
+                let start = key.len();
+                key.extend_from_slice(values.get(*column).copied().unwrap_or_default());
+                key.get_mut(start..)
+                    .filter(|_| *descending)
+                    .into_iter()
+                    .for_each(invert);
+            }
+        }
+        let offset = key.len() as u32;
+        key.extend_from_slice(row);
+        key.extend(offset.to_le_bytes());
+    }
+}
+
+fn row_of(key: &[u8]) -> Option<&[u8]> {
+    let (rest, offset) = key.split_last_chunk()?;
+    rest.get(u32::from_le_bytes(*offset) as usize..)
+}
+
+impl Context {
+    /// Passes each selected row of a clause to `sink` once.
+    pub(super) async fn select(
+        &self,
+        clause: &Rc<Clause>,
+        selection: &Selection,
+        sink: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), String> {
+        let mut count = selection.count();
+        if count == 0 {
+            return Ok(());
+        }
+        if selection.order.is_empty() {
+            let distinct = clause.is_grouped() || self.catalog.is_distinct(clause);
+            let mut seen = Map::new(&self.meter);
+            let mut stream = |row: &[u8]| {
+                if distinct || seen.insert(row, ()) {
+                    sink(row);
+                    count -= 1;
+                }
+                count > 0
+            };
+            return self
+                .derive(clause, (&[], &[]), false, &mut stream)
+                .await
+                .map(drop);
+        }
+        let (mut best, mut key) = (Least::new(&self.meter), Vec::new());
+        for band in self.selection_bands(clause, selection) {
+            if best.keys.len() >= count {
+                break;
+            }
+            let mut rank = |row: &[u8]| {
+                selection.sort_key(row, &mut key);
+                best.add(&key, 1, count);
+                true
+            };
+            self.derive(&band, (&[], &[]), false, &mut rank).await?;
+        }
+        while let Some((key, _)) = best.keys.pop_first() {
+            sink(row_of(&key).unwrap_or_default());
+            self.meter.tick(1).await;
+        }
+        Ok(())
+    }
+
+    /// The parts in which an ordered and limited result is computed.
+    pub(super) fn selection_bands(
+        &self,
+        clause: &Rc<Clause>,
+        selection: &Selection,
+    ) -> Vec<Rc<Clause>> {
+        if let (Some((column, descending)), Some(_)) = (selection.order.first(), selection.limit)
+            && let Some(HeadArg::Expr(key)) = clause.head.get(*column)
+        {
+            return self.bands(clause, key, selection.count(), *descending);
+        }
+        vec![Rc::clone(clause)]
+    }
+}

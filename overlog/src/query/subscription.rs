@@ -1,0 +1,146 @@
+//! The coroutines of subscriptions: to the changes of a result, and to events.
+
+use super::Selection;
+use super::catalog::relations;
+use super::clause::Clause;
+use super::collections::Log;
+use super::context::{Context, Snapshots, Task, boxed};
+use super::delta::{Changes, opaque};
+use super::feed::Feed;
+use super::maintain::Component;
+use super::table::Table;
+use crate::ir::RelId;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+impl Context {
+    /// Emits the result of a clause if `initial`, and then its changes.
+    pub(super) async fn follow_changes(
+        &self,
+        mut clause: Rc<Clause>,
+        feed: &Feed,
+        initial: bool,
+    ) -> Result<(), String> {
+        // If every binding is a row of its own, the result need not be stored.
+        if !self.catalog.is_distinct(&clause) || opaque(&clause).next().is_some() {
+            let columns = clause.head.len();
+            clause = Rc::new(Clause::copy_of(self.catalog.define(clause, false), columns));
+        }
+        let mut components = Vec::new();
+        self.load_views(&clause, &[], &mut components).await?;
+        if initial {
+            self.select(&clause, &Selection::default(), &mut |row| {
+                self.emit(row, true)
+            })
+            .await?;
+        }
+        self.strict.set(false);
+        let is_read =
+            |rel| relations(&clause.body).contains(&rel) || components.iter().any(|c| c.reads(rel));
+        let paths = self.paths.as_ref().filter(|paths| is_read(paths.rel));
+        loop {
+            let moment = feed.next().await;
+            let mut changes = self.advance(moment.snapshots, moment.changes).await;
+            self.refresh_plans();
+            if let Some(paths) = paths {
+                changes.extend(paths.changes().await.map(|log| (paths.rel, log)));
+            }
+            for component in &mut components {
+                component.update(self, &mut changes).await?;
+            }
+            let net = self.net_delta(&clause, &changes).await?;
+            // Removals come first, so that a consumer that stores rows by key sees a replacement in order.
+            for added in [false, true] {
+                for (row, diff) in net.iter() {
+                    if (*diff > 0) == added {
+                        self.emit(row, added);
+                    }
+                    self.meter.tick(1).await;
+                }
+            }
+            self.commit().await;
+        }
+    }
+
+    /// Evaluates the views that a clause reads, each after those that it reads. `own` is the clause's component.
+    fn load_views<'a>(
+        &'a self,
+        clause: &'a Clause,
+        own: &'a [RelId],
+        components: &'a mut Vec<Component>,
+    ) -> Task<'a, ()> {
+        boxed(async move {
+            for rel in relations(&clause.body) {
+                let Some(view) = self
+                    .catalog
+                    .view(rel)
+                    .filter(|_| self.existing(rel).is_none() && !own.contains(&rel))
+                else {
+                    continue;
+                };
+                for member in self.members(rel)?.values() {
+                    for clause in &member.view.clauses {
+                        self.load_views(clause, &view.component, components).await?;
+                    }
+                }
+                components.push(Component::new(self.materialize(rel).await?));
+            }
+            Ok(())
+        })
+    }
+
+    /// Emits the rows of a clause for each tick that has its events.
+    pub(super) async fn follow_events(
+        &self,
+        clause: Rc<Clause>,
+        feed: &Feed,
+    ) -> Result<(), String> {
+        self.strict.set(false);
+        loop {
+            let moment = feed.next().await;
+            self.advance(moment.snapshots, moment.changes).await;
+            self.commit().await;
+            for (rel, rows) in moment.events {
+                let table = Table::derived(&self.meter);
+                for (row, diff) in rows.iter() {
+                    table.add(row, diff);
+                    self.meter.tick(1).await;
+                }
+                self.tables.borrow_mut().insert(rel, table);
+            }
+            self.refresh_plans();
+            self.select(&clause, &Selection::default(), &mut |row| {
+                self.emit(row, true)
+            })
+            .await?;
+            self.tables
+                .borrow_mut()
+                .retain(|_, table| !table.arrangements.is_empty());
+            self.demanded.take();
+        }
+    }
+
+    /// Installs the new version of the stored relations.
+    async fn advance(&self, snapshots: Snapshots, mut logs: BTreeMap<RelId, Log>) -> Changes {
+        let mut changes = Changes::new();
+        for (rel, snapshots) in snapshots {
+            if let Some(table) = self.existing(rel) {
+                table
+                    .advance(
+                        snapshots,
+                        logs.remove(&rel).unwrap_or_else(|| Log::new(&self.meter)),
+                    )
+                    .await;
+                changes.extend(table.changes().map(|log| (rel, log)));
+            }
+        }
+        changes
+    }
+
+    async fn commit(&self) {
+        let tables: Vec<_> = self.tables.borrow().values().cloned().collect();
+        for table in tables {
+            table.commit().await;
+        }
+    }
+}
