@@ -13,6 +13,8 @@ pub type Fast = for<'a> fn(&[Ev<'a>]) -> Option<Ev<'a>>;
 pub fn of(name: &str) -> Option<Fast> {
     Some(match name {
         "contains" => contains,
+        "starts_with" => starts_with,
+        "ends_with" => ends_with,
         "size" => size,
         "head" => head,
         "tail" => tail,
@@ -87,6 +89,22 @@ pub fn pieces<'b>(a: &'b [u8], b: &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
 fn contains<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
     let [l, x] = args else { return None };
     x.with(|x| has(l.packed()?, x)).map(Ev::Bool)
+}
+
+fn starts_with<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
+    strings(args, <[u8]>::starts_with)
+}
+
+fn ends_with<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
+    strings(args, <[u8]>::ends_with)
+}
+
+fn strings<'a>(args: &[Ev<'a>], test: fn(&[u8], &[u8]) -> bool) -> Option<Ev<'a>> {
+    let [text, part] = args else { return None };
+    Some(Ev::Bool(test(
+        plain(text.packed()?)?,
+        plain(part.packed()?)?,
+    )))
 }
 
 fn size<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
