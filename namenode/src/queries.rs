@@ -27,37 +27,36 @@ pub fn prepare(
     extra: &dyn Fn(&str) -> Option<Rows>,
 ) -> Result<Prepared, String> {
     let running = Arc::clone(node.program());
+    let mut sources = vec![
+        ("catalog", catalog::DECLARATIONS),
+        ("queries/host.olg", include_str!("queries/host.olg")),
+    ];
+    // A server can run other rules than the filesystem's.
+    if running.find("dirstat").is_some() {
+        sources.push(("queries/usage.olg", include_str!("queries/usage.olg")));
+    }
     let host = Host {
-        declarations: &[catalog::DECLARATIONS, include_str!("queries/host.olg")].concat(),
+        sources: &sources,
         functions: &functions::all(now_ns),
     };
     let mut prepared = prepare_query(&running, text, &host).map_err(|errors| errors.render())?;
-    let program = Arc::make_mut(&mut prepared.program);
-    let is_host = |relation: &Relation| relation.span.source as usize == running.sources.len();
-    let host_relations: Vec<Relation> = program
-        .relations
-        .iter()
-        .filter(|r| is_host(r))
-        .cloned()
-        .collect();
+    let program = &prepared.program;
     let catalog = Catalog {
         program: &running,
-        host_relations: &host_relations,
+        prepared: program,
         host_functions: host.functions,
         descriptions: descriptions::all(),
     };
+    let mut facts = Vec::new();
     for rel in reads_through(program, &prepared.rule.body) {
-        let relation = program.relation(rel);
-        if is_host(relation) {
-            let rows = catalog
-                .rows(&relation.name)
-                .or_else(|| extra(&relation.name));
-            let rows = rows.ok_or_else(|| unavailable(&relation.name))?;
-            program
-                .facts
-                .extend(rows.into_iter().map(|row| Fact { rel, row }));
+        let Relation { name, span, .. } = program.relation(rel);
+        if catalog.is_host(span) && program.rules.iter().all(|rule| rule.head.rel != rel) {
+            let rows = catalog.rows(name).or_else(|| extra(name));
+            let rows = rows.ok_or_else(|| unavailable(name))?;
+            facts.extend(rows.into_iter().map(|row| Fact { rel, row }));
         }
     }
+    Arc::make_mut(&mut prepared.program).facts.extend(facts);
     Ok(prepared)
 }
 

@@ -6,7 +6,7 @@ use crate::plan::graph::{event_strata, view_strata};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The catalog's relations, for [`Host::declarations`](crate::Host::declarations).
+/// The catalog's relations, for [`Host::sources`](crate::Host::sources).
 pub const DECLARATIONS: &str = "\
 view sys_relation(Name: string, Kind: string, Storage: string, Stable: bool, Description: string, Source: string);
 view sys_column(Relation: string, Position: int, Name: string, Type: string, Description: string);
@@ -32,8 +32,8 @@ pub struct Description {
 pub struct Catalog<'a> {
     /// The running program.
     pub program: &'a Program,
-    /// The relations that the host adds for queries.
-    pub host_relations: &'a [Relation],
+    /// The program of a prepared query. The catalog lists what the host added to it, but not the query's helpers.
+    pub prepared: &'a Program,
     /// The functions that the host adds for queries.
     pub host_functions: &'a [Function],
     /// Descriptions by relation name.
@@ -45,9 +45,14 @@ type Rows = Vec<Vec<Value>>;
 impl Catalog<'_> {
     /// The rows of one of the relations in [`DECLARATIONS`].
     pub fn rows(&self, name: &str) -> Option<Rows> {
-        let relations = self.program.relations.iter().chain(self.host_relations);
+        let relations = self
+            .prepared
+            .relations
+            .iter()
+            .filter(|r| !self.is_helper(&r.span));
         let relations = relations.filter(|r| !r.name.contains(['$', '#']));
-        let rules = self.program.rules.iter();
+        let added = self.prepared.rules.iter().filter(|r| self.is_host(&r.span));
+        let rules = self.program.rules.iter().chain(added);
         Some(match name {
             "sys_relation" => relations.map(|r| self.relation(r)).collect(),
             "sys_column" => relations.flat_map(|r| self.columns(r)).collect(),
@@ -64,13 +69,22 @@ impl Catalog<'_> {
         })
     }
 
+    /// Whether a declaration or rule is in one of the host's sources.
+    pub fn is_host(&self, span: &Span) -> bool {
+        span.source as usize >= self.program.sources.len() && !self.is_helper(span)
+    }
+
+    fn is_helper(&self, span: &Span) -> bool {
+        span.source as usize + 1 == self.prepared.sources.len()
+    }
+
     fn name(&self, rel: RelId) -> Value {
-        Value::str(&self.program.relation(rel).name)
+        Value::str(&self.prepared.relation(rel).name)
     }
 
     /// `file:line`, or an empty string for what is built in.
     fn source(&self, span: &Span) -> Value {
-        let source = self.program.sources.get(span.source as usize);
+        let source = self.prepared.sources.get(span.source as usize);
         let Some(source) = source.filter(|_| !span.range.is_empty()) else {
             return Value::str("");
         };
@@ -128,7 +142,7 @@ impl Catalog<'_> {
             Action::Delete => "delete",
             Action::Update => "update",
         };
-        let source = self.program.sources.get(rule.span.source as usize);
+        let source = self.prepared.sources.get(rule.span.source as usize);
         let text = source.and_then(|source| source.text.get(rule.span.range.clone()));
         let lines = text.unwrap_or_default().lines().map(str::trim);
         let lines: Vec<&str> = lines.filter(|line| !line.starts_with("//")).collect();
@@ -154,12 +168,13 @@ impl Catalog<'_> {
     /// Views come before events, which can read them.
     fn strata(&self) -> Rows {
         let (mut rows, mut stratum) = (Vec::new(), 0);
-        for strata in [view_strata(self.program), event_strata(self.program)] {
+        for strata in [view_strata(self.prepared), event_strata(self.program)] {
             for (at, component) in strata.components.iter().enumerate() {
                 let recursive = strata.recursive.contains(&at);
                 let row =
                     |rel: &RelId| vec![self.name(*rel), Value::Int(stratum), recursive.into()];
-                rows.extend(component.iter().map(row));
+                let listed = |rel: &&RelId| !self.is_helper(&self.prepared.relation(**rel).span);
+                rows.extend(component.iter().filter(listed).map(row));
                 stratum += 1;
             }
         }

@@ -17,6 +17,7 @@ mod suite {
     mod errors;
     mod format;
     mod generator;
+    mod helpers;
     mod properties;
     mod rules;
     mod shrink;

@@ -14,11 +14,13 @@ impl Checker<'_> {
     /// Declares and checks the helpers of a query.
     pub(super) fn helpers(&mut self, script: &mut Script) {
         complete_last_helper(script);
-        script.helpers.iter().for_each(|item| self.admit(item));
-        let mut rules = script
-            .helpers
-            .iter()
-            .filter(|item| matches!(item, Item::Rule(_)));
+        self.add_views(&script.helpers);
+    }
+
+    /// Declares and checks the views of a query or of the host.
+    pub(super) fn add_views(&mut self, items: &[Item]) {
+        items.iter().for_each(|item| self.admit(item));
+        let mut rules = items.iter().filter(|item| matches!(item, Item::Rule(_)));
         if let Some(Item::Rule(rule)) = rules.nth(MAX_PARTS) {
             let message = format!("a query can have at most {MAX_PARTS} helper rules");
             self.error(code::TOO_DEEP, &rule.span, message);
@@ -26,8 +28,10 @@ impl Checker<'_> {
         if self.failed() {
             return;
         }
-        let mut items = Expander::new(self).program(&script.helpers);
+        let mut items = Expander::new(self).program(items);
         self.declare_all(&items);
+        // A query may reuse the name of one of the host's rules.
+        self.rule_names.clear();
         self.name_rules(&items);
         // Rules come first, because their variables make better column names than the values of facts.
         let (rules, facts): (Vec<&Item>, Vec<&Item>) =

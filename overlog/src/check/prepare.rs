@@ -3,12 +3,13 @@
 use super::Checker;
 use super::definitions::Named;
 use crate::Prepared;
-use crate::ast::{Ident, Item, Term};
+use crate::ast::{Ident, Term};
 use crate::diag::{Diagnostic, Diagnostics, code, sort};
 use crate::functions::Function;
 use crate::ir::{Action, Program, RelId, Rule, Span, Type};
 use crate::parser::{parse, parse_script};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes of query text.
@@ -21,8 +22,9 @@ const MAX_ERRORS: usize = 10;
 /// What a host offers to queries in addition to the running program.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Host<'a> {
-    /// `view` declarations, whose names may start with `sys_`. The host adds their rows to the result as facts.
-    pub declarations: &'a str,
+    /// Names and texts of sources with views and their rules. A view's name may start with `sys_`. The host can fill a
+    /// view by adding facts to the prepared program.
+    pub sources: &'a [(&'a str, &'a str)],
     /// Functions. Calls with constant arguments are evaluated once, when the query is checked.
     pub functions: &'a [Function],
 }
@@ -30,8 +32,8 @@ pub struct Host<'a> {
 /// The checker's state for what a query adds to the program.
 #[derive(Default)]
 pub(super) struct Additions {
-    /// The source with the host's declarations. The program's sources precede it.
-    host_source: u32,
+    /// The host's sources. The program's precede them.
+    host_sources: Range<usize>,
     /// Names of the host's functions.
     pub(super) functions: Vec<String>,
     /// Relations whose names were taken by helpers.
@@ -45,7 +47,7 @@ pub(super) struct Additions {
 /// Checks helper statements (rules, facts, `view`, `const`, `fn`) followed by one query.
 ///
 /// The resulting program keeps the ids of relations, functions and sources. Of `program`'s rules it has only those of
-/// views. Its last source is `text`, and the one before it holds the host's declarations.
+/// views. The host's sources follow the program's, and the last source is `text`.
 ///
 /// # Errors
 /// The first errors in the text.
@@ -92,18 +94,19 @@ pub fn prepare_query(
 
 impl Checker<'_> {
     fn declare_host(&mut self, host: &Host<'_>) {
-        let host_source = self.add_source("catalog", host.declarations);
+        let first = self.program.sources.len();
         self.additions = Some(Additions {
-            host_source,
+            host_sources: first..first + host.sources.len(),
             functions: host.functions.iter().map(|f| f.name.clone()).collect(),
             ..Additions::default()
         });
-        let mut parsed = parse(host_source, host.declarations);
-        // The program's own relations take precedence.
-        let is_new = |item: &Item| matches!(item, Item::Relation(decl) if !self.names.contains_key(&decl.name.text));
-        parsed.items.retain(is_new);
-        self.diags = parsed.diags;
-        self.declare_all(&parsed.items);
+        let mut items = Vec::new();
+        for (name, text) in host.sources {
+            let parsed = parse(self.add_source(name, text), text);
+            items.extend(parsed.items);
+            self.diags.extend(parsed.diags);
+        }
+        self.add_views(&items);
     }
 
     fn script(&mut self, text: &str) -> Option<(Vec<String>, Rule)> {
@@ -121,13 +124,13 @@ impl Checker<'_> {
     pub(super) fn is_host(&self, span: &Span) -> bool {
         self.additions
             .as_ref()
-            .is_some_and(|a| a.host_source == span.source)
+            .is_some_and(|a| a.host_sources.contains(&(span.source as usize)))
     }
 
     /// The relation that a name in one of the program's functions meant before a helper took the name.
     pub(super) fn shadowed(&self, name: &Ident) -> Option<&RelId> {
         let additions = self.additions.as_ref()?;
-        let in_program = name.span.source < additions.host_source;
+        let in_program = (name.span.source as usize) < additions.host_sources.end;
         additions.shadowed.get(&name.text).filter(|_| in_program)
     }
 
