@@ -40,7 +40,7 @@ pub enum Command {
     Bench(crate::bench::Args),
     /// Work with files without a mount
     Fs(crate::fs::Args),
-    /// Ask the metadata an Overlog query
+    /// Query the metadata in Overlog, or open a query prompt
     Query(crate::query::Args),
     /// Show nodes, capacity and health
     Status(crate::status::Args),

@@ -20,6 +20,11 @@ pub struct Usage(pub String);
 #[error("{0}")]
 pub struct Unreachable(pub String);
 
+/// The errors in a query's text. They are printed as they are, so that the carets line up.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Diagnostics(pub String);
+
 /// Some of several things failed; each has been reported by [`warn`].
 #[derive(Debug, thiserror::Error)]
 #[error("some of it failed")]
@@ -40,6 +45,10 @@ pub fn report(error: &anyhow::Error) -> ExitCode {
 
 /// Reports a failure and goes on.
 pub fn warn(error: &anyhow::Error) {
+    if let Some(Diagnostics(text)) = error.downcast_ref() {
+        let lines: Vec<String> = text.lines().map(crate::output::plain).collect();
+        return note!("boomfs: {}", lines.join("\n"));
+    }
     // Whoever reads the last line of stderr gets all of it.
     note!("boomfs: {}", line(error));
 }
