@@ -40,5 +40,5 @@ pub use error::Error;
 pub use flags::Flags;
 pub use mount::{Mount, Options, remount, remount_flags, unmount, unmount_force, unmount_lazy};
 pub use preflight::check as check_mountpoint;
-pub use running::{Call, Served};
+pub use running::{Call, Monitor, Served};
 pub use stats::{Stats, stats};

@@ -108,6 +108,11 @@ impl Mount {
         Mount::with_flags(client, mountpoint, options, &Flags::default())
     }
 
+    /// A handle to the request counters.
+    pub fn monitor(&self) -> crate::Monitor {
+        crate::Monitor(self.state.running.clone())
+    }
+
     /// As [`Mount::new`], with generic mount options, which override `options`.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 macro_rules! calls {
@@ -82,6 +82,7 @@ impl Served {
 struct Counter {
     begun: AtomicU64,
     spans: [AtomicU64; SPANS],
+    total_us: AtomicU64,
 }
 
 /// See the module.
@@ -90,6 +91,23 @@ pub(crate) struct Running {
     count: AtomicUsize,
     fewer: Notify,
     counters: [Counter; KINDS],
+}
+
+/// Reads a mount's request counters without going through the kernel, so it works while the mount hangs.
+#[derive(Clone, Debug)]
+pub struct Monitor(pub(crate) Arc<Running>);
+
+impl Monitor {
+    /// The counts for each kind of request that has occurred.
+    pub fn calls(&self) -> BTreeMap<Call, Served> {
+        self.0.served()
+    }
+
+    /// The total time taken by answered requests of one kind.
+    pub fn time_in(&self, call: Call) -> Duration {
+        let counter = self.0.counters.get(call as usize);
+        Duration::from_micros(counter.map_or(0, |counter| counter.total_us.load(Ordering::Relaxed)))
+    }
 }
 
 /// One request that is being served, until dropped.
@@ -149,6 +167,9 @@ impl Drop for Serving {
         let us = u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX);
         let slot = (u64::BITS - us.leading_zeros()) as usize;
         let counter = self.running.counters.get(self.call as usize);
+        if let Some(counter) = counter {
+            counter.total_us.fetch_add(us, Ordering::Relaxed);
+        }
         if let Some(span) = counter.and_then(|counter| counter.spans.get(slot.min(SPANS - 1))) {
             span.fetch_add(1, Ordering::Relaxed);
         }
@@ -161,7 +182,6 @@ impl Drop for Serving {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[tokio::test]
     async fn the_last_request_to_end_wakes_who_waits() {
