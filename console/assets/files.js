@@ -1,0 +1,158 @@
+// The file browser. Directory entries and blocks are paged by key, so a page stays small at any size.
+
+import { named } from "./api.js";
+import { badge, bar, button, facts, h, href, placeholder, svg } from "./dom.js";
+import { count, fraction, plural, printable, size, time } from "./format.js";
+import { literal } from "./overlog.js";
+import { panel } from "./panel.js";
+import { openProof } from "./proof.js";
+import { table } from "./table.js";
+
+/** @import { Row, Value } from "./api.js" */
+/** @import { Context } from "./main.js" */
+/** @typedef {{path: string, prefix: string, from: string, offset: bigint, count: bigint}} Position */
+
+const PAGE_ROWS = 100;
+
+/** @type {(path: string, label?: string) => HTMLElement} */
+export const fileLink = (path, label = path) => h("a", { href: href("files", { path }) }, printable(label));
+
+/** @type {(directory: string, name: string) => HTMLElement} */
+const entryLink = (directory, name) => fileLink(`${directory === "/" ? "" : directory}/${name}`, name);
+
+/** @param {string} kind */
+function icon(kind) {
+  const d = kind === "dir" ? "M1.5 3h4.5l1.5 2h7v8.5h-13z" : "M3.5 1.5h6l3 3v10h-9zM9.5 1.5v3h3";
+  return svg("svg", { class: `icon ${kind}`, viewBox: "0 0 16 16", "aria-hidden": "true" }, svg("path", { d }));
+}
+
+/**
+ * @param {Position} position
+ * @param {Value | undefined} next The first key of the next page.
+ */
+function pager({ path, prefix, from }, next) {
+  const links = [];
+  if (from !== prefix) links.push(h("a", { href: href("files", { path, prefix }) }, "First page"));
+  if (next !== undefined) links.push(h("a", { href: href("files", { path, prefix, from: next }) }, "Next page"));
+  return links.length ? [h("footer", {}, ...links)] : [];
+}
+
+/** @param {Position} position */
+function directoryPanels(position) {
+  const { path, prefix, from } = position;
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const entries = table([
+    ["Name", (row) => h("span", "entry", icon(row.Kind), entryLink(path, row.Name)), "name"],
+    ["Size", ({ Kind, Size }) => (Kind === "file" ? size(Size) : Kind === "dir" ? "" : Kind), "numeric"],
+    ["Mode", (row) => h("code", {}, row.Permissions), "muted"],
+    ["Owner", (row) => `${row.Uid}:${row.Gid}`, "muted"],
+    ["Modified", (row) => time(row.Modified), "muted"],
+  ]);
+  /** @type {(empty: string) => (rows: Row[]) => Element[]} */
+  const ranking = (empty) => (rows) => {
+    if (rows.length === 0) return [placeholder(empty)];
+    return rows.map(({ Name, Files, Bytes }) => {
+      const amount = h("span", "muted", Files === undefined ? "" : `${plural(Files, "file")}, `, size(Bytes));
+      return h("div", "rank", entryLink(path, Name), amount, bar(fraction(Bytes, rows[0].Bytes)));
+    });
+  };
+  const listing = panel("Entries", named("entries", position), (rows) => [
+    rows.length
+      ? entries(rows.slice(0, PAGE_ROWS))
+      : placeholder(from ? "No name matches." : "This directory is empty."),
+    ...pager(position, rows[PAGE_ROWS]?.Name),
+  ]);
+  const label = "Names starting with";
+  const filter = h("input", { type: "search", value: prefix, placeholder: `${label}\u2026`, ariaLabel: label });
+  filter.onkeydown = (event) => {
+    if (event.key === "Enter") location.hash = href("files", { path, prefix: filter.value });
+  };
+  listing.element.querySelector("h2")?.after(filter);
+  return [
+    listing,
+    panel("Space usage", named("totals", position), (rows) =>
+      rows.map((row) =>
+        facts([
+          ["Total size", size(row.Bytes)],
+          ["Allocated", size(row.Allocated)],
+          ["Files", count(row.Files)],
+          ["Directories", count(row.Dirs)],
+        ]),
+      ),
+    ),
+    panel("Largest subdirectories", named("subdirectories", position), ranking("No subdirectories.")),
+    panel("Largest files here", named("largest", position), ranking("No files.")),
+  ];
+}
+
+/** @param {Position} position */
+function blocksPanel(position) {
+  /** @type {(replica: Value[]) => HTMLElement} */
+  const replica = ([node, address]) => badge(`${node} at ${printable(address)}`);
+  /** @type {(have: number, want: Value) => HTMLElement} */
+  const health = (have, want) => badge(`${have} of ${want}`, have >= want ? "good" : have ? "warn" : "bad");
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const blocks = table([
+    ["Offset", (row) => size(row.Offset), "numeric"],
+    ["Length", (row) => size(row.Length), "numeric"],
+    ["Block", (row) => String(row.Block)],
+    ["Replicas", (row) => health(row.Replicas.length, row.Want)],
+    ["DataNodes", (row) => h("span", "badges", ...row.Replicas.map(replica))],
+    ["", (row) => button("Why?", () => openProof(`? replicas(${row.Block}, Have, Want);`), "link"), "action"],
+  ]);
+  return panel("Blocks", named("blocks", position), (rows) => [
+    rows.length ? blocks(rows.slice(0, PAGE_ROWS)) : placeholder("This file has no blocks."),
+    ...pager(position, rows[PAGE_ROWS]?.Offset),
+  ]);
+}
+
+/** @param {Row} inode */
+function describe(inode) {
+  /** @type {[string, string][]} */
+  const pairs = [
+    ["Type", inode.Kind === "dir" ? "directory" : inode.Kind],
+    ["Inode", String(inode.Ino)],
+    ["Mode", inode.Permissions],
+    ["Owner", `${inode.Uid}:${inode.Gid}`],
+  ];
+  if (inode.Kind === "file") pairs.push(["Size", plural(inode.Size, "byte")], ["Allocated", size(inode.Allocated)]);
+  if (inode.Kind !== "dir") pairs.push(["Modified", time(inode.Modified)], ["Links", count(inode.Nlink)]);
+  for (const target of inode.Target) pairs.push(["Target", printable(target)]);
+  return facts(pairs);
+}
+
+/** @param {Context} context */
+export function filesPage({ feed, parameters }) {
+  const names = (parameters.get("path") ?? "").split("/").filter(Boolean);
+  const path = `/${names.join("/")}`;
+  const prefix = parameters.get("prefix") ?? "";
+  const from = parameters.get("from") ?? prefix;
+  const position = { path, prefix, from, offset: BigInt(/^\d+$/.test(from) ? from : 0), count: BigInt(PAGE_ROWS + 1) };
+
+  const content = h("div");
+  /** @type {string | undefined} */
+  let shownKind;
+  const attributes = panel("Attributes", named("attributes", position), ([inode]) => {
+    if (inode?.Kind !== shownKind) layOut(inode?.Kind);
+    if (inode) return [describe(inode)];
+    const whyNot = button("Why not?", () => openProof(`? fqpath(${literal(path)}, Ino);`), "link");
+    return [h("p", "placeholder", "No such file or directory. ", whyNot)];
+  });
+  /** @param {string | undefined} kind */
+  function layOut(kind) {
+    shownKind = kind;
+    const specific = kind === "dir" ? directoryPanels(position) : kind === "file" ? [blocksPanel(position)] : [];
+    const panels = [...specific, attributes];
+    const [main, ...side] = panels.map(({ element }) => element);
+    content.replaceChildren(side.length ? h("div", "split", main, h("div", "stack", ...side)) : main);
+    feed.set(panels);
+  }
+  layOut(undefined);
+
+  const crumbs = names.map((name, index) => fileLink(`/${names.slice(0, index + 1).join("/")}`, name));
+  const jump = h("input", { placeholder: "Go to path\u2026", ariaLabel: "Go to path", spellcheck: false });
+  jump.onkeydown = (event) => {
+    if (event.key === "Enter") location.hash = href("files", { path: jump.value });
+  };
+  return [h("div", "title", h("h1", "crumbs", fileLink("/", "Files"), ...crumbs), jump), content];
+}

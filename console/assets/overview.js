@@ -1,0 +1,153 @@
+// The cluster health page.
+
+import { named } from "./api.js";
+import { Chart } from "./chart.js";
+import { badge, bar, button, h, placeholder, update } from "./dom.js";
+import { fileLink } from "./files.js";
+import { count, fraction, plural, printable, size } from "./format.js";
+import { compare, literal } from "./overlog.js";
+import { panel, tablePanel } from "./panel.js";
+import { openProof } from "./proof.js";
+import { table } from "./table.js";
+
+/** @import { Row, Value } from "./api.js" */
+/** @import { Context } from "./main.js" */
+/** @typedef {(topic: string, problem: string | false, tone?: string) => void} Report */
+
+const NEARLY_FULL = 0.9;
+
+// These outlive the page, so that the history is still there after a visit to another one.
+const charts = {
+  activity: new Chart(count),
+  namespace: new Chart(count),
+  capacity: new Chart(size),
+  replication: new Chart(count),
+};
+
+/** @type {(value: string, caption: string) => HTMLElement} */
+const headline = (value, caption) => h("p", "headline", h("strong", {}, value), h("span", {}, caption));
+
+/** @type {(used: Value, limit: Value, format: (value: Value) => string) => HTMLElement} */
+function gauge(used, limit, format) {
+  if (limit <= 0) return h("span", {}, format(used));
+  const share = fraction(used, limit);
+  return h("span", "gauge", bar(share, share > NEARLY_FULL ? "bad" : ""), `${format(used)} of ${format(limit)}`);
+}
+
+/** @param {Report} report */
+function chartPanels(report) {
+  /** @type {{at: number, commands: Value} | undefined} */
+  let before;
+  return [
+    panel("Activity", named("activity"), ([{ Commands }]) => {
+      const [previous, at] = [before, performance.now()];
+      before = { at, commands: Commands };
+      if (!previous) return [placeholder("Measuring\u2026")];
+      const rate = Math.round((Number(Commands - previous.commands) * 1000) / Math.max(1, at - previous.at));
+      return [headline(count(rate), "metadata writes per second"), charts.activity.plot(rate)];
+    }),
+    panel("Namespace", named("namespace"), ([{ Inodes, Blocks }]) => [
+      headline(count(Inodes), `files and directories, ${plural(Blocks, "block")}`),
+      charts.namespace.plot(Number(Inodes)),
+    ]),
+    panel("Capacity", named("capacity"), ([{ Capacity, Free }]) => {
+      const full = fraction(Capacity - Free, Capacity) > NEARLY_FULL;
+      report("capacity", full && "Low on space");
+      return [
+        headline(size(Capacity - Free), `of raw disk used, ${size(Free)} free`),
+        charts.capacity.plot(Number(Capacity - Free), full ? "warn" : "", Number(Capacity)),
+      ];
+    }),
+    panel("Replication", named("replication"), ([{ UnderReplicated, Missing, Losses }]) => {
+      report("replication", UnderReplicated > 0 && plural(UnderReplicated, "under-replicated block"));
+      report("missing", Missing > 0 && plural(Missing, "missing block"), "bad");
+      report("losses", Losses > 0 && "Data was lost: see boomfs lost", "bad");
+      return [
+        headline(count(UnderReplicated), `under-replicated blocks, ${count(Missing)} missing`),
+        charts.replication.plot(Number(UnderReplicated), Missing ? "bad" : UnderReplicated ? "warn" : "good"),
+      ];
+    }),
+  ];
+}
+
+/** @param {Report} report */
+function nodePanels(report) {
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const namenodes = table([
+    ["Node", (row) => String(row.Node)],
+    ["Role", ({ Role }) => badge(Role, Role === "down" ? "bad" : Role === "leader" ? "info" : "good")],
+    ["Address", (row) => printable(row.Address)],
+    ["Lag", (row) => (row.Role === "follower" ? plural(row.Lag, "slot") : ""), "numeric"],
+  ]);
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const datanodes = table([
+    ["Node", (row) => String(row.Node)],
+    ["State", (row) => (row.Live ? badge("live", "good") : badge("dead", "bad"))],
+    ["Address", (row) => printable(row.Address)],
+    ["Host", (row) => printable(row.Host)],
+    ["Disk", (row) => (row.Live ? gauge(row.Capacity - row.Free, row.Capacity, size) : "")],
+    ["Replicas", (row) => count(row.Replicas), "numeric"],
+  ]);
+  return [
+    panel("NameNodes", named("namenodes"), (rows) => {
+      const down = rows.filter((row) => row.Role === "down").length;
+      report("namenodes", down > 0 && `${plural(down, "NameNode")} down`);
+      return [namenodes(rows.sort((a, b) => compare(a.Node, b.Node)))];
+    }),
+    panel("DataNodes", named("datanodes"), (rows) => {
+      const dead = rows.filter((row) => !row.Live).length;
+      if (dead === rows.length) report("datanodes", "No live DataNode", "bad");
+      else report("datanodes", dead > 0 && `${plural(dead, "DataNode")} dead`);
+      if (rows.length === 0) return [placeholder("No DataNode has joined. Start one with boomfs datanode.")];
+      return [datanodes(rows.sort((a, b) => compare([a.Live, a.Node], [b.Live, b.Node])))];
+    }),
+  ];
+}
+
+function detailPanels() {
+  /** @type {(row: Row) => void} */
+  const why = ({ Path }) =>
+    openProof(`? fqpath(${literal(Path)}, Ino), fileblock(Ino, _, Block), under_replicated(Block, Have, Want);`);
+  return [
+    tablePanel("Quotas", named("quotas"), "No directory has a quota.", [
+      ["Directory", (row) => fileLink(row.Path), "name"],
+      ["Files", (row) => gauge(row.Files, row.MaxFiles, count)],
+      ["Space", (row) => gauge(row.Bytes, row.MaxBytes, size)],
+    ]),
+    tablePanel("Files at risk", named("at_risk"), "Every closed file is fully replicated.", [
+      ["File", (row) => fileLink(row.Path), "name"],
+      ["Replicas", (row) => badge(`${row.Have} of ${row.Want}`, row.Have ? "warn" : "bad")],
+      ["", (row) => button("Why?", () => why(row), "link"), "action"],
+    ]),
+    tablePanel("Clients", named("clients"), "No client is connected.", [
+      ["Session", (row) => String(row.Session)],
+      ["Client", (row) => printable(row.Name), "name"],
+      ["Writes", (row) => count(row.Commands), "numeric"],
+    ]),
+    tablePanel("Open for writing", named("writers"), "No file is being written.", [
+      ["File", (row) => fileLink(row.Path), "name"],
+      ["Session", (row) => String(row.Session), "numeric"],
+    ]),
+  ];
+}
+
+/** @param {Context} context */
+export function overviewPage({ feed }) {
+  const verdict = h("div", { className: "verdict", ariaLabel: "Health", role: "group" });
+  /** @type {Map<string, HTMLElement[]>} */
+  const problems = new Map();
+  /** @type {Report} */
+  const report = (topic, problem, tone = "warn") => {
+    problems.set(topic, problem ? [badge(problem, tone)] : []);
+    const badges = [...problems.values()].flat();
+    const complete = ["capacity", "losses", "namenodes", "datanodes"].every((topic) => problems.has(topic));
+    update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
+  };
+  const [top, rest] = [chartPanels(report), [...nodePanels(report), ...detailPanels()]];
+  feed.set([...top, ...rest]);
+  return [
+    h("div", "title", h("h1", {}, "Cluster"), verdict),
+    h("div", "tiles", ...top.map(({ element }) => element)),
+    h("div", "dashboard", ...rest.map(({ element }) => element)),
+  ];
+}
