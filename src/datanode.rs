@@ -5,7 +5,7 @@ use crate::keys::Entry;
 use crate::log::note;
 use crate::signals::Signals;
 use crate::token::Token;
-use crate::{cli, cluster, keys, members, output};
+use crate::{cli, cluster, http, keys, members, output};
 use anyhow::{Context, ensure};
 use boomfs_client::NodeId;
 use boomfs_datanode::{Config, DEFAULT_RACK, DataNode, Scrub, Site};
@@ -26,6 +26,8 @@ pub struct Args {
     admin: Option<Admin>,
     #[command(flatten)]
     run: Option<Run>,
+    #[command(flatten)]
+    endpoint: http::Endpoint,
 }
 
 /// One DataNode as a process.
@@ -102,7 +104,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(Admin::Remove { node, force, find }), _) => remove(NodeId(node), force, &find).await,
         (Some(Admin::Scrub { nodes, find }), _) => scrub(&nodes, &find).await,
-        (None, Some(run)) => serve(run).await,
+        (None, Some(run)) => serve(run, &args.endpoint).await,
         (None, None) => Err(crate::failure::usage("--data DIR is missing")),
     }
 }
@@ -134,7 +136,7 @@ async fn remove(node: NodeId, force: bool, find: &Find) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-async fn serve(args: Run) -> anyhow::Result<()> {
+async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     cli::check_told(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let namenodes = args.namenodes.join(", ");
@@ -160,7 +162,14 @@ async fn serve(args: Run) -> anyhow::Result<()> {
     cluster::close_to_others(&config.data, &cluster::WITH_BYTES);
     let own = vec![config.data.join(CERTIFICATE)];
     keys::keep_good(&io, own, config.namenodes.clone());
+    let data = config.data.clone();
     let node = DataNode::start(io, config).await?;
+    let serving = async {
+        let web = endpoint
+            .start(&data, http::metrics::datanode(&node))
+            .await?;
+        welcome(&node, &namenodes, &http::announcement(web.as_ref())).await
+    };
     let outcome = tokio::select! {
         biased;
         signal = signals.next() => {
@@ -168,14 +177,14 @@ async fn serve(args: Run) -> anyhow::Result<()> {
             Ok(())
         }
         why = node.failed() => Err(why.into()),
-        never = welcome(&node, &namenodes) => never,
+        failed = serving => failed,
     };
     node.shutdown().await;
     outcome
 }
 
 /// Says when it belongs to a cluster, and who is missing before that. Does not end.
-async fn welcome(node: &DataNode, namenodes: &str) -> anyhow::Result<()> {
+async fn welcome(node: &DataNode, namenodes: &str, announcement: &str) -> anyhow::Result<()> {
     while !node.registered(PATIENCE).await {
         note!(
             "boomfs: DataNode on {}: no NameNode of its cluster has welcomed it yet at {namenodes}; waiting",
@@ -184,7 +193,7 @@ async fn welcome(node: &DataNode, namenodes: &str) -> anyhow::Result<()> {
     }
     let (cluster, id) = node.identity().await;
     output::ready(&format!(
-        "ready: DataNode {id} of cluster {:016x} on {}",
+        "ready: DataNode {id} of cluster {:016x} on {}{announcement}",
         cluster.0,
         node.addr()
     ));

@@ -109,6 +109,9 @@ impl Helper {
                     out.push(format!("--{word}").into())
                 }
                 Some(("log" | "timeout" | "token", _)) => out.push(format!("--{word}").into()),
+                Some(("http" | "http-cert" | "http-key" | "metrics-token-file", _)) => {
+                    out.push(format!("--{word}").into())
+                }
                 None if PROPAGATION.contains(&word.strip_prefix('r').unwrap_or(word)) => {}
                 _ if mountpoint::is_for_others(word) => {}
                 _ if self.sloppy && !mountpoint::is_known(word) => {}

@@ -16,6 +16,7 @@ mod drill;
 mod failure;
 mod fs;
 mod helper;
+mod http;
 mod keys;
 mod log;
 mod lost;

@@ -4,9 +4,10 @@ use crate::cli::Find;
 use crate::failure::Unreachable;
 use crate::log::note;
 use crate::signals::Signals;
-use crate::{cluster, failure, keys, mountpoint, output, stats, token};
+use crate::{cluster, failure, http, keys, mountpoint, output, stats, token};
 use anyhow::{Context, anyhow, bail};
 use boomfs_fuse_mount::Mount;
+use boomfs_io::keyring;
 use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::os::unix::process::CommandExt;
@@ -40,7 +41,7 @@ pub struct Args {
     #[arg(short, value_name = "OPTIONS")]
     options: Vec<String>,
     /// Show what the mount at DIR does, every second: its calls, how long they take, and what it exchanges with the cluster
-    #[arg(long, conflicts_with_all = ["background", "options", "namenodes"])]
+    #[arg(long, conflicts_with_all = ["background", "options", "namenodes", "http"])]
     stats: bool,
     /// With --stats: one JSON object a line
     #[arg(long, requires = "stats")]
@@ -48,6 +49,8 @@ pub struct Args {
     /// This is the process in the background.
     #[arg(long, hide = true)]
     detached: bool,
+    #[command(flatten)]
+    endpoint: http::Endpoint,
 }
 
 impl Args {
@@ -117,15 +120,24 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
     keys::keep_good(&io, keys::files(&args.find)?, namenodes);
     let flags = mountpoint::flags(&args.options);
     let mount = Mount::with_flags(client.clone(), &path, options, &flags)?;
-    let looked = mountpoint::look(&path).await;
-    if let Err(error) = looked.and_then(|()| leave_terminal(args)) {
-        let _ = mount.unmount().await;
-        return Err(error);
-    }
+    let starting = async {
+        mountpoint::look(&path).await?;
+        leave_terminal(args)?;
+        let metrics = http::metrics::mount(&mount, &client);
+        args.endpoint.start(&keyring::folder(), metrics).await
+    };
+    let web = match starting.await {
+        Ok(web) => web,
+        Err(error) => {
+            let _ = mount.unmount().await;
+            return Err(error);
+        }
+    };
     output::ready(&format!(
-        "ready: {} (process {})",
+        "ready: {} (process {}){}",
         path.display(),
-        std::process::id()
+        std::process::id(),
+        http::announcement(web.as_ref())
     ));
     let outcome = tokio::select! {
         biased;
@@ -183,6 +195,7 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
     for words in &args.options {
         command.arg("-o").arg(words);
     }
+    args.endpoint.forward(&mut command)?;
     command.arg("--").arg(dir);
     command
         .current_dir("/")
@@ -205,7 +218,15 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
         }
     });
     match lines.recv_timeout(args.find.timeout + PATIENCE) {
-        Ok(line) => told(&line),
+        Ok(line) => {
+            told(&line)?;
+            if args.endpoint.is_on()
+                && let Ok(announcement) = lines.recv_timeout(PATIENCE)
+            {
+                output::ready(&announcement);
+            }
+            Ok(())
+        }
         Err(mpsc::RecvTimeoutError::Disconnected) => {
             let status = child
                 .wait()

@@ -5,7 +5,7 @@ use crate::keys::Entry;
 use crate::log::note;
 use crate::signals::Signals;
 use crate::token::Token;
-use crate::{cli, cluster, keys, members, output};
+use crate::{cli, cluster, http, keys, members, output};
 use anyhow::Context;
 use boomfs_client::{Client, NodeId};
 use boomfs_io::keyring::CERTIFICATE;
@@ -32,6 +32,8 @@ pub struct Args {
     run: Option<Run>,
     #[command(flatten)]
     queries: crate::query_options::QueryFlags,
+    #[command(flatten)]
+    console: http::Console,
 }
 
 /// One NameNode as a process.
@@ -140,12 +142,16 @@ enum Admin {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(admin), _) => administer(admin).await,
-        (None, Some(run)) => serve(run, args.queries.options()).await,
+        (None, Some(run)) => serve(run, args.queries.options(), &args.console).await,
         (None, None) => Err(crate::failure::usage("--data DIR is missing")),
     }
 }
 
-async fn serve(args: Run, queries: boomfs_namenode::server::QueryOptions) -> anyhow::Result<()> {
+async fn serve(
+    args: Run,
+    queries: boomfs_namenode::server::QueryOptions,
+    console: &http::Console,
+) -> anyhow::Result<()> {
     cli::check_told(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let mut config = Config::new(args.data, args.listen);
@@ -164,10 +170,20 @@ async fn serve(args: Run, queries: boomfs_namenode::server::QueryOptions) -> any
     let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
     let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
     keys::keep_good(&io, own, vec![server.addr().to_owned()]);
+    let cluster = boomfs_console::Cluster::new(io.clone(), vec![server.addr().to_owned()]);
+    let metrics = vec![http::metrics::namenode(&server)];
+    let web = match console.start(None, &config.data, cluster, metrics).await {
+        Ok(web) => web,
+        Err(error) => {
+            server.shutdown().await?;
+            return Err(error);
+        }
+    };
     output::ready(&format!(
-        "ready: NameNode of cluster {:016x} on {}",
+        "ready: NameNode of cluster {:016x} on {}{}",
         server.cluster().0,
-        server.addr()
+        server.addr(),
+        http::announcement(web.as_ref())
     ));
     tokio::select! {
         biased;

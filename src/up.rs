@@ -4,9 +4,10 @@ use crate::cluster::{self, ClusterFile, DataFolder};
 use crate::keys::Founder;
 use crate::log::note;
 use crate::signals::Signals;
-use crate::{cli, keys, members, mountpoint, output};
+use crate::{cli, http, keys, members, mountpoint, output};
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{Client, Config, Status};
+use boomfs_console::Cluster;
 use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::Mount;
 use boomfs_io::Io;
@@ -28,6 +29,9 @@ const STOPPING: Duration = Duration::from_secs(30);
 /// What DataNodes leave free, bytes: the NameNode's log is on the same disk, and without room there no file could be
 /// removed either.
 const RESERVE: u64 = 64 << 20;
+
+/// Where the console listens by default.
+const CONSOLE: &str = "127.0.0.1:8420";
 
 /// Arguments of `boomfs up`.
 #[derive(clap::Args, Debug)]
@@ -58,6 +62,11 @@ pub struct Args {
     /// Mount options, as in -o ro,sync
     #[arg(short, value_name = "OPTIONS")]
     options: Vec<String>,
+    #[command(flatten)]
+    console: http::Console,
+    /// Serve neither the web console nor metrics [default: on 127.0.0.1:8420, or on a free port if that is taken]
+    #[arg(long, conflicts_with = "http", help_heading = http::HEADING)]
+    no_http: bool,
 }
 
 /// Runs the cluster until this process is asked to stop, or its mount is unmounted.
@@ -121,6 +130,7 @@ struct Parts {
     datanodes: Vec<DataNode>,
     client: Option<Client>,
     mount: Option<Mount>,
+    http: Option<boomfs_console::Server>,
 }
 
 async fn start(
@@ -152,6 +162,7 @@ async fn start(
         folder.check_new()?;
     }
     let founder = Founder::open(&folder.namenode(1), args.insecure)?;
+    let mut console_io = io.clone();
     for number in 1..=namenodes_asked(args, folder) {
         let listen = folder.namenode_address(number);
         let mut config = boomfs_namenode::Config::new(folder.namenode(number), listen);
@@ -172,6 +183,8 @@ async fn start(
         let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
         keys::keep_good(&io, own, vec![namenode.addr().to_owned()]);
         parts.namenodes.push(namenode);
+        // With a NameNode's certificate, the console does not use up the query budget of the command line.
+        console_io = io;
     }
     let namenodes = parts.namenode_addresses();
     // All at once: each has to look through its replicas first.
@@ -223,6 +236,12 @@ async fn start(
     let flags = mountpoint::flags(&args.options);
     parts.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
     mountpoint::look(path).await?;
+    let default = (!args.no_http).then_some(CONSOLE);
+    let cluster = Cluster::new(console_io, parts.namenode_addresses());
+    let (data, metrics) = (folder.namenode(1), parts.metrics(&client));
+    parts.http = args.console.start(default, &data, cluster, metrics).await?;
+    let link = parts.http.as_ref().and_then(|server| server.login_link());
+    let link = link.map_or_else(String::new, |link| format!("\nconsole: {link}"));
     let file = ClusterFile {
         insecure: args.insecure,
         ..ClusterFile::new(
@@ -239,7 +258,7 @@ async fn start(
         format!("; missing: {}", missing.join("; "))
     };
     output::ready(&format!(
-        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}",
+        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}",
         path.display(),
         parts.datanodes.len(),
         client.replication(),
@@ -385,6 +404,13 @@ impl Parts {
         self.datanodes.iter().map(DataNode::addr).collect()
     }
 
+    fn metrics(&self, client: &Client) -> Vec<boomfs_console::metrics::Source> {
+        let namenodes = self.namenodes.iter().map(http::metrics::namenode);
+        let datanodes = self.datanodes.iter().map(http::metrics::datanode);
+        let mount = self.mount.iter().map(|m| http::metrics::mount(m, client));
+        namenodes.chain(datanodes).chain(mount).collect()
+    }
+
     /// Waits until it is to end.
     async fn run(&self, signals: &mut Signals) -> anyhow::Result<()> {
         let Some(mount) = &self.mount else {
@@ -407,6 +433,7 @@ impl Parts {
 
     /// Stops everything: the mount first, for its last writes need all the others. A second signal ends the waiting.
     async fn stop(&mut self, io: &Io, signals: &mut Signals) -> bool {
+        self.http = None;
         let mut clean = true;
         if let Some(mount) = self.mount.take() {
             clean &= within(io, signals, "unmounting", async move {

@@ -13,6 +13,7 @@ mod docs;
 mod failover;
 mod files;
 mod host_names;
+mod http;
 mod kernel;
 mod lent;
 mod listings;

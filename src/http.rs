@@ -1,0 +1,144 @@
+//! The `--http` options that `up`, `namenode`, `datanode` and `mount` share.
+
+pub mod metrics;
+
+use crate::{cli, cluster, failure};
+use boomfs_console::metrics::Source;
+use boomfs_console::{Certificate, Cluster, Config, Server};
+use boomfs_io::address;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+/// The section of `--help` that lists these options.
+pub const HEADING: &str = "Monitoring";
+
+/// Where and how to serve HTTP.
+#[derive(clap::Args, Debug)]
+pub struct Endpoint {
+    /// Serve Prometheus metrics on host:port; `namenode` and `up` also serve the web console. Port 0 picks a free one.
+    /// Addresses other than loopback use TLS
+    #[arg(long, value_name = "ADDR", value_parser = parse_address, help_heading = HEADING)]
+    http: Option<String>,
+    /// PEM certificate chain for HTTPS [default: self-signed; none on loopback]
+    #[arg(long, value_name = "FILE", requires = "http", help_heading = HEADING)]
+    http_cert: Option<PathBuf>,
+    /// PEM private key for HTTPS [default: the file of --http-cert]
+    #[arg(long, value_name = "FILE", requires = "http_cert", help_heading = HEADING)]
+    http_key: Option<PathBuf>,
+    /// File with the bearer token for /metrics; created if missing [default: http/metrics.token in the node's data
+    /// directory; for a mount, in ~/.config/boomfs]
+    #[arg(long, value_name = "FILE", requires = "http", help_heading = HEADING)]
+    metrics_token_file: Option<PathBuf>,
+}
+
+/// The options of a process that also serves the console.
+#[derive(clap::Args, Debug)]
+pub struct Console {
+    #[command(flatten)]
+    endpoint: Endpoint,
+    /// Export each query NAME.olg in this directory as the metric boomfs_query_NAME
+    #[arg(long, value_name = "DIR", requires = "http", help_heading = HEADING)]
+    metrics_queries: Option<PathBuf>,
+    /// Pause between evaluations of those queries
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = cli::seconds, requires = "metrics_queries", help_heading = HEADING)]
+    metrics_interval: Duration,
+}
+
+fn parse_address(text: &str) -> Result<String, String> {
+    match address::split(text) {
+        (host, Some(port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
+        _ => Err("must be host:port, such as 127.0.0.1:8420 or 0.0.0.0:8420".into()),
+    }
+}
+
+impl Endpoint {
+    /// Whether `--http` was given.
+    pub fn is_on(&self) -> bool {
+        self.http.is_some()
+    }
+
+    fn config(&self, listen: &str, data: &Path, sources: Vec<Source>) -> Config {
+        let mut config = Config::new(listen.to_owned(), data.join("http"));
+        config.host_name = cluster::host_name();
+        config.certificate = self.http_cert.clone().map(|chain| Certificate {
+            key: self.http_key.clone().unwrap_or_else(|| chain.clone()),
+            chain,
+        });
+        config.metrics_token.clone_from(&self.metrics_token_file);
+        config.sources = sources;
+        config.sources.push(metrics::process());
+        config
+    }
+
+    /// Serves `/metrics` if `--http` was given. Generated secrets are stored under `data`.
+    pub async fn start(&self, data: &Path, source: Source) -> anyhow::Result<Option<Server>> {
+        let Some(listen) = &self.http else {
+            return Ok(None);
+        };
+        let config = self.config(listen, data, vec![source]);
+        Ok(Some(Server::start(config).await?))
+    }
+
+    /// Passes the options to a process that runs in another working directory.
+    pub fn forward(&self, command: &mut Command) -> std::io::Result<()> {
+        command.args(self.http.iter().flat_map(|listen| ["--http", listen]));
+        for (flag, file) in [
+            ("--http-cert", &self.http_cert),
+            ("--http-key", &self.http_key),
+            ("--metrics-token-file", &self.metrics_token_file),
+        ] {
+            if let Some(file) = file {
+                command.arg(flag).arg(std::path::absolute(file)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Console {
+    /// Serves the console and `/metrics` on `--http`, or else on `default`.
+    ///
+    /// The default never keeps a cluster from starting: a taken port is replaced by a free one, and other failures,
+    /// such as a full disk, are only reported.
+    pub async fn start(
+        &self,
+        default: Option<&str>,
+        data: &Path,
+        cluster: Cluster,
+        sources: Vec<Source>,
+    ) -> anyhow::Result<Option<Server>> {
+        let asked = self.endpoint.http.as_deref();
+        let Some(listen) = asked.or(default) else {
+            return Ok(None);
+        };
+        let mut config = self.endpoint.config(listen, data, sources);
+        config.any_port = asked.is_none();
+        config.cluster = Some(cluster);
+        config.saved_queries = self
+            .metrics_queries
+            .clone()
+            .zip(Some(self.metrics_interval));
+        match Server::start(config).await {
+            Err(error) if asked.is_none() => {
+                failure::warn(&anyhow::Error::new(error).context("the web console is off"));
+                Ok(None)
+            }
+            started => Ok(Some(started?)),
+        }
+    }
+}
+
+/// The line that follows `ready`, with its leading newline. It shows the token only on a terminal, not in a log.
+pub fn announcement(server: Option<&Server>) -> String {
+    let Some(server) = server else {
+        return String::new();
+    };
+    let (url, file) = (server.url(), server.token_file().display());
+    match server.login_link() {
+        Some(link) if std::io::stdout().is_terminal() => format!("\nconsole: {link}"),
+        Some(_) => format!("\nconsole: {url}/ (token in {file})"),
+        None => format!("\nmetrics: {url}/metrics (token in {file})"),
+    }
+}
