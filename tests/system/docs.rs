@@ -40,8 +40,9 @@ fn continuous_integration_runs_the_two_commands() {
     assert_eq!(shown.len(), 2, "{shown:?}");
     let run = shown[0].split("&& ").last().unwrap();
     let run = run.strip_suffix("/mnt/boomfs").unwrap();
-    let starts = |line: &str, command: &str| line.starts_with(command);
-    assert!(CI.lines().any(|line| starts(line, run)), "{run}");
+    // CI reuses the binary of the tests instead of making a release build.
+    let run = run.replace("cargo run --release --", "target/debug/boomfs");
+    assert!(CI.lines().any(|line| line.starts_with(&run)), "{run}");
     assert!(CI.lines().any(|line| line == shown[1]), "{}", shown[1]);
 }
 

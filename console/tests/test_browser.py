@@ -1,0 +1,193 @@
+"""Drives the console in headless Chromium. Screenshots go to target/screenshots."""
+
+import os
+import shutil
+import signal
+import unittest
+from contextlib import ExitStack
+
+from cluster import DEADLINE_SECONDS, ROOT, Cluster
+from playwright.sync_api import Browser, Locator, expect, sync_playwright
+
+
+class BrowserTest(unittest.TestCase):
+    browser: Browser
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        expect.set_options(timeout=DEADLINE_SECONDS * 1000)
+        playwright = cls.enterClassContext(sync_playwright())
+        cls.browser = playwright.chromium.launch(
+            executable_path=shutil.which("chromium"), args=["--disable-gpu"]
+        )
+        cls.addClassCleanup(cls.browser.close)
+
+    def setUp(self) -> None:
+        self.cluster = Cluster(self.enterContext(ExitStack()))
+        self.page = self.browser.new_page(viewport={"width": 1360, "height": 860})
+        self.addCleanup(self.page.close)
+        self.proof = self.page.get_by_role("dialog", name="Proof")
+        self.errors: list[str] = []
+        self.page.on("pageerror", lambda error: self.errors.append(str(error)))
+        self.page.on("console", lambda message: self.errors.append(message.text))
+        namenode = self.cluster.namenode
+        self.page.goto(f"{namenode.url}/#token={namenode.token}")
+        expect(self.page.get_by_role("status")).to_contain_text("Leader")
+
+    def tearDown(self) -> None:
+        self.screenshot(self.id().rpartition(".")[2])
+        self.assertEqual(self.errors, [])
+
+    def screenshot(self, name: str) -> None:
+        self.page.screenshot(path=ROOT / f"target/screenshots/{name}.png")
+
+    def panel(self, name: str) -> Locator:
+        return self.page.get_by_role("region", name=name, exact=True)
+
+    def follow(self, name: str) -> None:
+        self.page.get_by_role("link", name=name, exact=True).first.click()
+
+    def run_query(self, text: str) -> Locator:
+        self.page.get_by_label("Query text").fill(text)
+        self.page.keyboard.press("Control+Enter")
+        return self.panel("Results")
+
+    def test_a_datanode_dies_and_a_proof_opens(self) -> None:
+        with (self.cluster.root / "report.csv").open("wb", buffering=0) as file:
+            file.write(b"x" * 100_000)
+            os.fsync(file)
+        expect(self.page.get_by_label("Health")).to_have_text("Healthy")
+        victim = self.cluster.datanodes[1]
+        row = self.panel("DataNodes").get_by_role("row", name=victim.address)
+        expect(row).to_contain_text("live")
+        victim.process.kill()
+        expect(row).to_contain_text("dead")
+        expect(self.page.get_by_label("Health")).to_contain_text("2 under-replicated")
+        at_risk = self.panel("Files at risk").get_by_role("row", name="/report.csv")
+        expect(at_risk).to_contain_text("2 of 3")
+        expect(self.page.get_by_role("alert")).to_have_count(0)
+        self.screenshot("overview")
+
+        at_risk.get_by_role("button", name="Why?").click()
+        expect(self.proof).to_contain_text("has_too_few")
+        self.screenshot("proof")
+        step = self.proof.locator("summary", has_text="counts_replicas").first
+        step.get_by_role("button").click()
+        expect(self.proof).not_to_contain_text("has_too_few")
+        expect(self.proof).to_contain_text("is_valid")
+        self.page.keyboard.press("Escape")
+
+        self.panel("DataNodes").get_by_role("link", name="Query").click()
+        expect(self.panel("Results")).to_contain_text("3 rows")
+        self.page.go_back()
+        self.follow("/report.csv")
+        survivor = self.cluster.datanodes[0].address
+        expect(self.panel("Blocks").get_by_role("row", name=survivor)).to_have_count(2)
+        expect(self.panel("Blocks")).not_to_contain_text(victim.address)
+
+    def test_new_files_appear_as_text_and_in_pages(self) -> None:
+        self.follow("Files")
+        entries = self.panel("Entries")
+        expect(entries).to_contain_text("This directory is empty")
+        names = {
+            b"<img src=x onerror=alert(1)>": "<img src=x onerror=alert(1)>",
+            b'"); $path $& #?%41+': '"); $path $& #?%41+',
+            b"a\xff": r"a\xff",
+            b"a\xfe": r"a\xfe",
+            rb"a\xff": r"a\\xff",
+            "\u202eb\n\u00e9".encode(): "\\u{202e}b\\n\u00e9",
+        }
+        for size, name in enumerate(names, 10):
+            (self.cluster.root / os.fsdecode(name)).write_bytes(b"x" * size)
+        many = self.cluster.root / "many"
+        many.mkdir()
+        for number in range(130):
+            (many / f"f{number:03}").touch()
+        expect(entries.locator("tbody tr")).to_have_count(len(names) + 1)
+        expect(self.panel("Space usage")).to_contain_text("75 B")
+        expect(self.panel("Largest subdirectories")).to_contain_text("130 files")
+        self.screenshot("files")
+        for size, shown in enumerate(names.values(), 10):
+            self.follow(shown)
+            expect(self.panel("Attributes")).to_contain_text(f"{size} bytes")
+            self.page.go_back()
+
+        self.follow("many")
+        listed = entries.locator("tbody a")
+        expect(listed).to_have_text([f"f{n:03}" for n in range(100)])
+        self.follow("Next page")
+        expect(listed).to_have_text([f"f{n:03}" for n in range(100, 130)])
+        self.page.get_by_label("Names starting with").fill("f07")
+        self.page.keyboard.press("Enter")
+        expect(listed).to_have_text([f"f{n:03}" for n in range(70, 80)])
+        shutil.rmtree(many)
+        expect(self.panel("Attributes")).to_contain_text("No such file")
+
+    def test_the_editor_follows_explains_and_diagnoses(self) -> None:
+        self.page.emulate_media(color_scheme="dark")
+        self.follow("Query")
+        expect(self.panel("Schema")).to_contain_text("fqpath")
+        self.page.keyboard.type("? fqp")
+        self.page.keyboard.press("Tab")
+        expect(self.page.get_by_label("Query text")).to_have_value(
+            "? fqpath(Path, Ino)"
+        )
+        results = self.run_query("? sized(Path, Size) :- file(Path, _, Size);")
+        expect(results).to_contain_text("No rows")
+        for name in ("one", "two", "three"):
+            (self.cluster.root / name).write_text(name)
+        expect(results.locator("tbody a")).to_have_text(["/one", "/three", "/two"])
+        self.screenshot("editor")
+        (self.cluster.root / "three").unlink()
+        expect(results.locator("tbody a")).to_have_text(["/one", "/two"])
+
+        for text, proved in (
+            ("? file(Path, Size) :- fqpath(Path, I), inode(I, Size: Size);", '"/two"'),
+            ("dentry(1, Name, I), inode(I, Size: S) // a comment", '"two"'),
+            ("? n(Uid, Bytes: sum<S>) :- inode(_, file, _, Uid, Size: S);", "(0, 6)"),
+            ("? namenode(Node: 1);", self.cluster.namenode.address),
+            ("? big(N) :- usage(_), N := 9007199254740993;", "9007199254740993"),
+        ):
+            self.run_query(text).get_by_role("button", name="Why?").last.click()
+            expect(self.proof.get_by_text("result", exact=True)).to_have_count(1)
+            expect(self.proof).to_contain_text(proved)
+            self.page.keyboard.press("Escape")
+
+        self.run_query("? n(N) :- defaults(_), N in range(0, 3000);")
+        expect(results).to_contain_text("Limited to 1,000 rows")
+        results.locator("th button").click()
+        expect(results.locator("td").first).to_have_text("2999")
+        self.run_query("? dentry(1, Name);")
+        self.page.get_by_label("Explain").check()
+        expect(results.locator(".plan")).to_contain_text("dentry")
+        self.page.get_by_label("Changes").check()
+        expect(results).to_contain_text("Newest first")
+        (self.cluster.root / "one").unlink()
+        expect(results.get_by_role("row", name="removed")).to_contain_text("one")
+        self.run_query("? inod(I);")
+        expect(results.get_by_role("alert")).to_contain_text("unknown relation inod")
+
+    def test_sign_in_and_outages(self) -> None:
+        namenode, status = self.cluster.namenode, self.page.get_by_role("status")
+        self.assertNotIn(namenode.token, self.page.url)
+        self.page.get_by_role("button", name="Sign out").click()
+        self.page.get_by_label("Token").fill(self.cluster.mount.token)
+        self.page.keyboard.press("Enter")
+        expect(self.page.get_by_role("alert")).to_contain_text("not the console token")
+        self.screenshot("login")
+        self.page.get_by_label("Token").fill(namenode.token)
+        self.page.keyboard.press("Enter")
+        expect(status).to_contain_text("Leader")
+
+        # A server that hangs is noticed by its missing heartbeats.
+        self.page.clock.install()
+        self.page.reload()
+        expect(self.page.get_by_label("Health")).to_have_text("Healthy")
+        namenode.process.send_signal(signal.SIGSTOP)
+        self.page.clock.fast_forward(20_000)
+        expect(status).to_have_text("Disconnected")
+        expect(self.page.get_by_label("Health")).to_be_hidden()
+        self.screenshot("disconnected")
+        namenode.process.send_signal(signal.SIGCONT)
+        expect(status).to_contain_text("Leader")
+        self.errors = [e for e in self.errors if "401" not in e and "Abort" not in e]
