@@ -173,3 +173,31 @@ fn what_was_answered_before_it_was_decided_has_its_own_time() {
     ];
     assert!(c.batch(&mut a, &more).iter().all(Result::is_ok));
 }
+
+/// S31.
+#[test]
+fn a_query_recalls_only_from_a_mount_that_cannot_flush() {
+    for can_flush in [true, false] {
+        let (mut c, mut a, _, _) = lent();
+        let (conn, session) = (overlog::Value::addr("a"), i(a.session));
+        let ack = |query| vec![conn.clone(), session.clone(), i(query)];
+        if can_flush {
+            c.feed("flush_ack", ack(0));
+        }
+        c.feed(
+            "renew",
+            vec![conn.clone(), session.clone(), none(), i(1), b(true)],
+        );
+        for (query, relation) in [(1, "datanode"), (2, "dentry"), (3, "inode")] {
+            c.feed("query_reads", vec![i(query), list([s(relation)])]);
+        }
+        assert_eq!(c.column("flush_wait", 0), [2, 3]);
+        assert_eq!(c.got("a", "recall"), usize::from(!can_flush));
+        if can_flush {
+            c.feed("flush_ack", ack(2));
+            assert_eq!(c.column("flush_wait", 0), [3]);
+        }
+        c.ok(&mut a, cmd("return_loans", 0, "", []));
+        assert!(c.rows("flush_wait").is_empty());
+    }
+}
