@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Block size of the cluster, bytes: small, so that a small file has several blocks.
 pub const BLOCK: usize = 64 << 10;
 
-const NAMENODE: &str = "nn:9000";
+pub const NAMENODE: &str = "nn:9000";
 
 /// How long something that was set going may take, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -506,7 +506,7 @@ fn one_certificate_has_few_queries_at_a_time() -> Result<()> {
         let (mut all, mut refused) = (Vec::new(), 0);
         for _ in 0..2 {
             let mut stream = look_on(&io, &group.addr(0)).await?;
-            for req in 1..=40 {
+            for req in 1..=130 {
                 let query = ToNameNode::Query {
                     req,
                     text: "? all(I) :- inode(I);".to_owned(),
@@ -523,7 +523,7 @@ fn one_certificate_has_few_queries_at_a_time() -> Result<()> {
             }
             all.push(stream);
         }
-        ensure!(refused == 80 - 64, "{refused}");
+        ensure!(refused == 260 - 256, "{refused}");
         Ok(())
     })
 }

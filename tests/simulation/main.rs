@@ -18,6 +18,7 @@ mod lent;
 mod locks;
 mod losses;
 mod members;
+mod queries;
 mod shortage;
 mod smoke;
 mod space;

@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Mounts, eventually, fuse};
+use boomfs_tests::{Fuse, Mounts, Up, eventually, fuse};
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -67,4 +67,25 @@ fn the_last_page_of_what_was_just_written_needs_no_datanode() -> Result<()> {
     mounts.kill_datanodes()?;
     ensure!(fs::read_to_string(&file)? == written);
     mounts.stop()
+}
+
+/// S31.
+#[test]
+fn observers_see_closed_files_and_leave_the_delegation() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    fs::create_dir(up.mount.join("d"))?;
+    let rows = |query| anyhow::Ok(up.boomfs(&["query", "--json", query])?.lines().count());
+    for (round, observer) in ["status", "lost", "quota"].into_iter().enumerate() {
+        for n in 0..100 {
+            fs::write(up.mount.join(format!("d/{observer}{n}")), "bytes")?;
+        }
+        assert_eq!(rows("? file(Path, _, 5);")?, 100 * (round + 1));
+        up.boomfs(&[observer])?;
+        assert_eq!(rows("? loan(Dir, _);")?, 1, "after {observer}");
+    }
+    up.stop()
 }

@@ -3,7 +3,10 @@
 use crate::lab;
 use anyhow::Result;
 use boomfs_tests::{Fuse, Up, fuse};
+use boomfs_wire::text;
 use serde_json::{Value, json};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 fn rows(text: &str) -> Result<Vec<Value>> {
@@ -105,7 +108,17 @@ fn a_query_that_would_take_everything_is_ended() -> Result<()> {
         return Ok(());
     }
     let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let up = Up::start(
+        &lab,
+        &[
+            "--datanodes",
+            "1",
+            "--query-steps",
+            "5000000",
+            "--query-memory",
+            "4MiB",
+        ],
+    )?;
     lab.sh(&up.mount, "mkdir d; cd d; touch $(seq 700)")?;
     let data = up.data.display().to_string();
     let ends = |query: &[&str], why: &str| -> Result<()> {
@@ -114,14 +127,40 @@ fn a_query_that_would_take_everything_is_ended() -> Result<()> {
         assert!(ran.stderr.contains(why), "{ran}");
         Ok(())
     };
-    // Every name beside every other one: 490,000.
-    let all = "? pairs(A, B) :- dentry(_, A, _, _), dentry(_, B, _, _);";
-    ends(&["--watch", all], "it cannot be watched")?;
-    let counted = "? pairs(count<*>) :- dentry(_, _, _, _), dentry(_, _, _, _);";
-    ends(&["--watch", counted], "it cannot be watched")?;
-    let listed =
-        "? pairs(list<[A, B, C]>) :- dentry(_, A, _, _), dentry(_, B, _, _), dentry(_, C, _, _);";
-    ends(&[listed], "MiB of memory")?;
-    assert_eq!(up.boomfs(&["query", counted, "--json"])?.lines().count(), 1);
+    let triples = "dentry(_, A, _, _), dentry(_, B, _, _), dentry(_, C, _, _)";
+    let filtered = format!("? r(A, B, C) :- {triples}, size(A + B + C) > 100;");
+    let listed = format!("? r(list<[A, B, C]>) :- {triples};");
+    for (query, flag) in [(filtered, "--query-steps"), (listed, "--query-memory")] {
+        ends(&[&query], flag)?;
+        ends(&["--watch", &query], flag)?;
+    }
+    assert_eq!(
+        up.boomfs(&["query", "? file(P, _, _);", "--json"])?
+            .lines()
+            .count(),
+        700
+    );
+    up.stop()
+}
+
+#[test]
+fn names_that_are_not_utf8_stay_distinct() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let names: [&[u8]; 4] = [b"\"\\\n", b"\xef\xbf\xbdff", b"\xfe", b"\xff"];
+    for name in names {
+        std::fs::write(up.mount.join(OsStr::from_bytes(name)), "")?;
+    }
+    for name in names {
+        let query = format!(
+            "? r(N) :- dentry(1, N, _, _), N == {};",
+            text::literal(name)
+        );
+        let found = rows(&up.boomfs(&["query", &query, "--json"])?)?;
+        assert_eq!(found, [json!({"N": text::escape(name)})]);
+    }
     up.stop()
 }

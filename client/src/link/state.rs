@@ -443,25 +443,6 @@ impl State {
                 }
                 self.streams.receive(req, None);
             }
-            FromNameNode::Rows {
-                req,
-                columns,
-                run,
-                added,
-                removed,
-                end,
-                failure: None,
-            } => {
-                let page = boomfs_wire::QueryPage {
-                    columns,
-                    run,
-                    added,
-                    removed,
-                    restarted: false,
-                    up_to_date: end,
-                };
-                self.streams.receive_rows(req, page);
-            }
             FromNameNode::Rows { req, failure, .. } => self.streams.finish(req, failure),
             FromNameNode::Flush { number } => {
                 self.flushes.request(number);

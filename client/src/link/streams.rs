@@ -98,15 +98,6 @@ impl Streams {
         }
     }
 
-    /// Records rows that were sent without flow control.
-    pub fn receive_rows(&mut self, req: u64, mut page: QueryPage) {
-        if let Some(stream) = self.open.get(&req) {
-            page.restarted = !stream.delivered && stream.pages.is_empty();
-            page.up_to_date |= stream.request.mode.is_subscription();
-        }
-        self.receive(req, Some(page));
-    }
-
     pub fn finish(&mut self, req: u64, failure: Option<Failure>) {
         if let Some(stream) = self.open.get_mut(&req) {
             stream.finish(failure.map_or(Ok(()), Err));

@@ -841,13 +841,13 @@ fn rows_as_json() {
         Value::float(1.5),
         Value::float(f64::NAN),
         Value::str("a\"b\n"),
-        Value::str([b'x', 0xff]),
+        Value::str([b'x', 0, 0xff]),
         Value::bytes([0, 0xab]),
         Value::addr("c1"),
         Value::list([Value::Int(1), Value::list([])]),
     ];
     assert_eq!(
         json::row(&values),
-        "[-3,true,1.5,\"nan\",\"a\\\"b\\n\",\"x\u{fffd}\",\"00ab\",\"c1\",[1,[]]]"
+        "[-3,true,1.5,\"nan\",\"a\\\"b\\n\",\"x\\u0000\u{fffd}ff\",\"00ab\",\"c1\",[1,[]]]"
     );
 }

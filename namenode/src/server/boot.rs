@@ -8,6 +8,7 @@ use super::inbox::Inbox;
 use super::node::Rules;
 use super::outbox::Outbox;
 use super::peers::{Me, Peers};
+use super::query::{FlushEvents, Queries};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
@@ -131,7 +132,16 @@ pub async fn boot(
         queue,
         config: config.clone(),
     });
-    let mut engine = Engine::new(rules, store, context.clone(), queued, applied, ready);
+    let queries = Queries::new(io.clone(), rulebook.queries, &rules.program);
+    let mut engine = Engine::new(
+        rules,
+        store,
+        context.clone(),
+        queued,
+        applied,
+        ready,
+        queries,
+    );
     engine.take_start(started);
     if fetched {
         // Before the log says that all up to there is known: votes for these slots that were not chosen must be gone.
@@ -296,13 +306,29 @@ impl Rules {
         let observed = Observed::find(&program)?;
         let peer_events = PeerEvents::find(&program)?;
         let timers = timers(&program);
+        let mut observe = observed.all();
+        observe.extend(
+            FlushEvents::find(&program)
+                .into_iter()
+                .flat_map(FlushEvents::observed),
+        );
         let options = api::Options {
-            observe: observed.all(),
+            observe,
             // The log has them already, as votes.
             replicated_changes: false,
             ..api::Options::new(Value::addr(input::peer_addr(nonce)))
         };
-        let node = Node::of(planned, options).map_err(|e| ServerError::Rules(e.to_string()))?;
+        let mut node = Node::of(planned, options).map_err(|e| ServerError::Rules(e.to_string()))?;
+        if let [Some(paths), Some(entries), Some(branches)] =
+            ["fqpath", "dentry", "dirstat"].map(|name| program.find(name))
+        {
+            node.set_tree(overlog::query::Tree {
+                paths,
+                entries,
+                branches,
+                root: Value::Int(1),
+            });
+        }
         Ok(Rules {
             node,
             program,

@@ -57,6 +57,7 @@ impl Item {
                             .map(|row| row.len() + 16)
                             .sum::<usize>()
                 }
+                FromNameNode::QueryPage { page, .. } => page.cost() as usize,
                 FromNameNode::State { rows, .. } => MESSAGE_SIZE + rows.0.len(),
                 _ => MESSAGE_SIZE,
             },
@@ -199,6 +200,11 @@ impl Conn {
             }
         }
         self.work.notify_one();
+    }
+
+    /// Bytes that wait to be written.
+    pub fn unwritten(&self) -> usize {
+        self.out().bytes
     }
 
     /// Less than the soft limit waits to be written.

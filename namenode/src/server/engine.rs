@@ -46,9 +46,6 @@ const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// How long it sleeps when a query waits for its reader.
-const READER_PAUSE: Duration = Duration::from_millis(10);
-
 /// A timer of the rules.
 struct Timer {
     rel: RelId,
@@ -126,6 +123,7 @@ impl Engine {
         queue: mpsc::Receiver<Vec<Queued>>,
         applied: u64,
         ready: oneshot::Sender<()>,
+        queries: Queries,
     ) -> Engine {
         let io = context.io.clone();
         let mono_ns = now(&io).mono_ns;
@@ -154,7 +152,7 @@ impl Engine {
             fault: None,
             standing: Standing::default(),
             transfer: None,
-            queries: Queries::default(),
+            queries,
             checkpointer,
             metrics,
             ready: Some(ready),
@@ -239,18 +237,14 @@ impl Engine {
         (self.backlog.len() > 0 && !self.held)
             || !self.decisions.is_empty()
             || self.context.inbox.has_work()
-            || self.queries.has_work()
+            || self.queries.wait_ns(&self.rules.node) == 0
             || self.checkpointer.has_work()
     }
 
     /// Until the next timer is due.
-    fn pause(&mut self) -> Duration {
+    fn pause(&self) -> Duration {
         let mono_ns = now(&self.io).mono_ns;
-        let idle = if self.queries.waits() {
-            READER_PAUSE
-        } else {
-            IDLE
-        };
+        let idle = Duration::from_nanos(self.queries.wait_ns(&self.rules.node)).min(IDLE);
         let next = self
             .timers
             .iter()
@@ -264,9 +258,11 @@ impl Engine {
     /// One run on what is queued and due, then one for each slot that is known.
     async fn cycle(&mut self) -> Result<(), ServerError> {
         let feed = self.gather();
+        let has_requests = !feed.commands.is_empty() || !feed.reads.is_empty();
         if !feed.inputs.is_empty() {
             self.run_feed(feed);
         }
+        let is_loaded = has_requests || !self.decisions.is_empty();
         for _ in 0..MAX_FOLLOW_UPS {
             let Some(row) = self.decisions.pop_front() else {
                 break;
@@ -280,9 +276,12 @@ impl Engine {
         if let Some(slot) = kept {
             self.feed_one(self.rules.inputs.truncate, input::truncate(slot));
         }
-        let now_ns = self.io.mono_ns();
-        self.queries
-            .step(&mut self.rules, &self.context.outbox, now_ns);
+        if is_loaded {
+            self.queries.note_load();
+        }
+        for (rel, row) in self.queries.step(&mut self.rules) {
+            self.feed_one(rel, row);
+        }
         self.tell_ready();
         Ok(())
     }
@@ -393,6 +392,8 @@ impl Engine {
         for (rel, row) in output.observed {
             if let Some(said) = self.rules.observed.get(rel) {
                 self.heed(said, row);
+            } else {
+                self.queries.observe(rel, &row, &self.context.outbox);
             }
         }
         let (mut eager, mut held) = (Mail::default(), Mail::default());
@@ -403,12 +404,6 @@ impl Engine {
             };
             self.address(message, mail);
         }
-        self.queries.note(
-            &mut self.rules,
-            output.run,
-            &self.context.outbox,
-            &mut eager,
-        );
         self.context.outbox.deliver(eager);
         self.context.outbox.push(entry, held);
     }
@@ -574,7 +569,6 @@ impl Engine {
     async fn close(&mut self) -> Result<(), ServerError> {
         let nonce = self.context.peers.me().nonce;
         self.feed_one(self.rules.inputs.quits, input::quits(nonce));
-        self.queries.close_all(&mut self.rules);
         while let Some(row) = self.decisions.pop_front() {
             self.apply(row);
         }

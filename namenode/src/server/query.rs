@@ -1,472 +1,341 @@
-//! Queries of clients and observers: in slices between runs.
+//! Schedules queries and subscriptions on the engine thread, in slices between runs of the rules.
+//!
+//! An idle NameNode gives queries all of its time. Under filesystem load, scans and subscription updates each have
+//! their own bounded share, so an update does not wait for a scan.
 
-use super::conn::Item;
+mod budget;
+mod delivery;
+mod flush;
+mod job;
+mod share;
+mod start;
+
+use super::QueryOptions;
+use super::conn::{Conn, Item};
 use super::node::Rules;
 use super::outbox::{Mail, Outbox};
-use crate::codec::{ConnId, errno, json};
-use boomfs_wire::{Failure, FromNameNode};
+use crate::codec::{ConnId, errno};
+use boomfs_io::Io;
+use boomfs_wire::{FromNameNode, QueryRequest};
+use budget::{Budget, QUERIES_IN_TOTAL, QUERIES_PER_CERTIFICATE, Usage};
+use delivery::Delivery;
+pub use delivery::{Protocol, failed};
+use flush::Decision;
+pub use flush::FlushEvents;
+use job::{Job, Outcome};
 use overlog::Row;
-use overlog::check::compile_query;
-use overlog::node::{Budget, Progress, Query, Subscription};
-use std::collections::{BTreeMap, VecDeque};
+use overlog::ir::{Program, RelId};
+use overlog::node::Node;
+use share::Share;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-/// Rows looked at between two runs.
-const SLICE_STEPS: u64 = 2_000;
+const MS: u64 = 1_000_000;
+/// Slices of one class between two runs, at most.
+const SLICES_PER_TURN: usize = 16;
+/// Entries of dropped results that are freed between two runs.
+const RECLAIM_STEPS: u64 = 4_096;
+/// How often budgets are refreshed and progress is reported.
+const REVIEW_NS: u64 = 500 * MS;
+/// How often a full socket is checked for space.
+const SOCKET_POLL_NS: u64 = 2 * MS;
+/// A query whose reader takes nothing for this long is cancelled, which releases its snapshot.
+const STALL_MINUTES: u64 = 10;
 
-/// Rows looked at by one query, at most.
-const MAX_STEPS: u64 = 1_000_000_000;
-
-/// Rows looked at by a query that stays, at most: they are looked at in one go, and nobody else is served meanwhile.
-const WATCHED_STEPS: u64 = 100_000;
-
-/// So often what a query that stays would look at is counted anew, ns; it may have become twice as much.
-const CHECK_NS: u64 = 10_000_000_000;
-
-/// Bytes that the queries of one line may keep for their answers, about.
-const MAX_BYTES: usize = 128 << 20;
-
-/// Bytes that all queries may keep.
-const MAX_BYTES_IN_ALL: usize = 1 << 30;
-
-/// Rows in one message.
-const PAGE: usize = 500;
-
-/// Queries and subscriptions of one line, at most: of a certificate, or of a connection where there are none.
-const MAX_QUERIES: usize = 64;
-
-/// A query as it came.
-#[derive(Clone)]
-pub struct Asked {
-    /// Who asks.
-    pub conn: ConnId,
-    /// Its number.
-    pub req: u64,
-    /// Its text.
-    pub text: String,
-    /// The most rows.
-    pub limit: u64,
-    /// It stays.
-    pub watch: bool,
+/// The kinds of work that have separate shares.
+#[derive(Clone, Copy)]
+enum Class {
+    Updates,
+    /// One-shot queries and the initial results of subscriptions.
+    Scans,
 }
 
-/// A query on its way.
-struct Running {
-    conn: ConnId,
-    /// The line of its connection: all those of one certificate have the same.
-    line: u64,
-    req: u64,
-    /// Bytes that it keeps for its answer.
-    kept: usize,
-    columns: Vec<String>,
-    run: u64,
-    state: State,
-}
+const CLASSES: [Class; 2] = [Class::Updates, Class::Scans];
 
-enum State {
-    Working(Box<Query>),
-    Sending(VecDeque<Row>),
-    /// It is to stay: first it is tried out how much it looks at.
-    Trying(Box<Query>, Asked),
-}
-
-/// A query that stays.
-struct Watching {
-    /// As in one that runs.
-    line: u64,
-    subscription: Subscription,
-    columns: Vec<String>,
-    asked: Asked,
-    /// Bytes that it kept for its answer when they were last counted.
-    kept: usize,
-    /// When it was last counted what it looks at, monotonic clock, ns.
-    counted_ns: u64,
-    /// Rows of its answer; `None` until the first were sent.
-    rows: Option<u64>,
-}
-
-/// All queries.
-#[derive(Default)]
+/// The open queries.
 pub struct Queries {
-    running: VecDeque<Running>,
-    watching: BTreeMap<(ConnId, u64), Watching>,
-    run: u64,
-    /// So many of those that run have nothing to do but wait for their reader.
-    stalled: usize,
-}
-
-/// The message that a query failed.
-pub fn failed(req: u64, failure: Failure) -> Item {
-    rows(
-        req,
-        Vec::new(),
-        0,
-        Vec::new(),
-        Vec::new(),
-        true,
-        Some(failure),
-    )
-}
-
-fn rows(
-    req: u64,
-    columns: Vec<String>,
-    run: u64,
-    added: Vec<String>,
-    removed: Vec<String>,
-    end: bool,
-    failure: Option<Failure>,
-) -> Item {
-    Item::message(FromNameNode::Rows {
-        req,
-        columns,
-        run,
-        added,
-        removed,
-        end,
-        failure,
-    })
-}
-
-fn to_json(rows: impl IntoIterator<Item = Row>) -> Vec<String> {
-    rows.into_iter()
-        .map(|row| json::row(&row.values()))
-        .collect()
-}
-
-/// Works a little on a query that may keep so many bytes. `kept`: how many it does.
-fn work(query: &mut Query, room: usize, kept: &mut usize) -> Progress {
-    query.may_keep(room);
-    let progress = query.step(SLICE_STEPS);
-    *kept = query.kept();
-    progress
+    io: Io,
+    options: QueryOptions,
+    flush: Option<FlushEvents>,
+    /// By a number that ascends with their arrival. A flush requested for one therefore covers all earlier ones.
+    jobs: BTreeMap<u64, Job>,
+    arrivals: u64,
+    slices: u64,
+    updates: Share,
+    scans: Share,
+    review_ns: u64,
+    stored_rows: u64,
+    has_garbage: bool,
 }
 
 impl Queries {
-    /// A query has something to do at once.
-    pub fn has_work(&self) -> bool {
-        self.running.len() > self.stalled
-    }
-
-    /// A query waits for its reader: look again soon.
-    pub fn waits(&mut self) -> bool {
-        let waits = !self.running.is_empty();
-        self.stalled = 0;
-        waits
-    }
-
-    /// Starts a query. What it says is sent with the outbox's next messages.
-    pub fn start(&mut self, rules: &mut Rules, outbox: &Outbox, asked: Asked) {
-        let (conn, req) = (asked.conn, asked.req);
-        // Who has gone needs no answer.
-        let Some(line) = outbox.conn(conn).map(|conn| conn.line) else {
-            return;
-        };
-        if let Err(message) = self.try_start(rules, asked, line) {
-            let item = failed(req, errno::failure(errno::EINVAL, message));
-            outbox.deliver(Mail::one(conn, item));
+    pub fn new(io: Io, options: QueryOptions, program: &Program) -> Queries {
+        Queries {
+            io,
+            options,
+            flush: FlushEvents::find(program),
+            jobs: BTreeMap::new(),
+            arrivals: 0,
+            slices: 0,
+            // Updates never end, so their limit also spans the 20 ms between the batches of a mount.
+            updates: Share::new(6, 25 * MS),
+            scans: Share::new(25, 5 * MS),
+            review_ns: 0,
+            stored_rows: 0,
+            has_garbage: false,
         }
     }
 
-    /// Bytes that one more query of a line may keep.
-    fn room(&self, line: u64) -> usize {
-        // What is counted anew is among those that stay.
-        let passes = |r: &&Running| !self.watching.contains_key(&(r.conn, r.req));
-        let running = self.running.iter().filter(passes);
-        let running = running.map(|r| (r.line, r.kept));
-        let watching = self.watching.values().map(|w| (w.line, w.kept));
-        let (mut own, mut all) = (0, 0);
-        for (other, kept) in running.chain(watching) {
-            all += kept;
-            if other == line {
-                own += kept;
-            }
-        }
-        let of_all = MAX_BYTES_IN_ALL.saturating_sub(all);
-        MAX_BYTES.saturating_sub(own).min(of_all)
-    }
-
-    /// Bytes that a query which stays may keep when it is counted anew. Only others of its line that stay as well leave
-    /// it less: what passes does not end it, nor what other lines do.
-    fn room_to_stay(&self, line: u64, key: (ConnId, u64)) -> usize {
-        let others = self.watching.iter();
-        let others = others.filter(|(other, w)| **other != key && w.line == line);
-        MAX_BYTES.saturating_sub(others.map(|(_, w)| w.kept).sum())
-    }
-
-    fn try_start(&mut self, rules: &mut Rules, asked: Asked, line: u64) -> Result<(), String> {
-        let key = (asked.conn, asked.req);
-        let of_line = self.running.iter().filter(|r| r.line == line).count()
-            + self.watching.values().filter(|w| w.line == line).count();
-        if of_line >= MAX_QUERIES {
-            return Err(format!(
-                "you have {MAX_QUERIES} queries, which is the limit; end some first"
-            ));
-        }
-        if self.watching.contains_key(&key) || self.running.iter().any(|r| (r.conn, r.req) == key) {
-            return Err(format!("this connection has a query {} already", key.1));
-        }
-        let steps = if asked.watch {
-            WATCHED_STEPS
+    /// Admits a query, or tells its sender why not.
+    pub fn open(&mut self, conn: Arc<Conn>, req: u64, request: QueryRequest, protocol: Protocol) {
+        let own = self
+            .jobs
+            .values()
+            .filter(|job| job.delivery.conn.line == conn.line)
+            .count();
+        let delivery = Delivery::new(conn, req, protocol);
+        let refusal = if own >= QUERIES_PER_CERTIFICATE {
+            format!("this certificate has {own} open queries, which is the limit; end some first")
+        } else if self.jobs.len() >= QUERIES_IN_TOTAL {
+            format!(
+                "the NameNode has {QUERIES_IN_TOTAL} open queries, which is the limit; try again later"
+            )
+        } else if self.find(delivery.conn.id, req).is_some() {
+            format!("this connection already has a query {req}")
         } else {
-            MAX_STEPS
+            self.arrivals += 1;
+            self.jobs.insert(
+                self.arrivals,
+                Job::new(request, delivery, self.io.mono_ns()),
+            );
+            return;
         };
-        self.begin(rules, asked, line, steps)
+        delivery.fail(errno::EINVAL, refusal);
     }
 
-    /// Begins to work on a query that looks at no more than so many rows. One that is to stay is only tried out.
-    fn begin(
-        &mut self,
-        rules: &mut Rules,
-        asked: Asked,
-        line: u64,
-        steps: u64,
-    ) -> Result<(), String> {
-        let compiled = compile_query(&rules.program, &asked.text).map_err(|e| e.render())?;
-        let budget = Budget {
-            rows: asked.limit,
-            steps,
-            bytes: MAX_BYTES,
-        };
-        let query = rules
-            .node
-            .query(&compiled.rule, &compiled.functions, budget)?;
-        self.running.push_back(Running {
-            conn: asked.conn,
-            line,
-            req: asked.req,
-            kept: query.kept(),
-            columns: compiled.columns,
-            run: self.run,
-            state: match asked.watch {
-                true => State::Trying(Box::new(query), asked),
-                false => State::Working(Box::new(query)),
-            },
+    fn find(&mut self, conn: ConnId, req: u64) -> Option<&mut Delivery> {
+        let mut all = self.jobs.values_mut().map(|job| &mut job.delivery);
+        all.find(|delivery| (delivery.conn.id, delivery.req) == (conn, req))
+    }
+
+    pub fn grant(&mut self, conn: ConnId, req: u64, credit: u64) {
+        if let Some(delivery) = self.find(conn, req) {
+            delivery.grant(credit);
+        }
+    }
+
+    /// Cancels one query of a connection, or all of them.
+    pub fn cancel(&mut self, conn: ConnId, req: Option<u64>) {
+        self.jobs.retain(|_, job| {
+            job.delivery.conn.id != conn || req.is_some_and(|req| req != job.delivery.req)
         });
-        Ok(())
     }
 
-    /// Keeps a query from now on, or goes on keeping it. Its answer goes out with the first changes.
-    fn keep(
-        &mut self,
-        rules: &mut Rules,
-        asked: Asked,
-        line: u64,
-        kept: usize,
-        now_ns: u64,
-    ) -> Result<(), String> {
-        let key = (asked.conn, asked.req);
-        if let Some(watching) = self.watching.get_mut(&key) {
-            watching.kept = kept;
-            watching.counted_ns = now_ns;
-            return Ok(());
-        }
-        let query = compile_query(&rules.program, &asked.text).map_err(|e| e.render())?;
-        let watching = Watching {
-            line,
-            subscription: rules.node.subscribe(&query.rule, &query.functions)?,
-            columns: query.columns,
-            asked,
-            kept,
-            counted_ns: now_ns,
-            rows: None,
-        };
-        self.watching.insert(key, watching);
-        Ok(())
+    /// The rules' input for a client's acknowledgement of a flush.
+    pub fn flushed(&self, conn: ConnId, session: u64, number: u64) -> Option<(RelId, Row)> {
+        Some(self.flush?.ack(conn, session, number))
     }
 
-    /// Has what queries look at that stay counted anew, one at a time.
-    fn count_again(&mut self, rules: &mut Rules, now_ns: u64) {
-        let counts = |r: &Running| self.watching.contains_key(&(r.conn, r.req));
-        if self.running.iter().any(counts) {
-            return;
-        }
-        let is_due = |w: &&mut Watching| now_ns.saturating_sub(w.counted_ns) >= CHECK_NS;
-        let Some(due) = self.watching.values_mut().find(is_due) else {
-            return;
-        };
-        due.counted_ns = now_ns;
-        let (asked, line) = (due.asked.clone(), due.line);
-        // One that cannot be tried out says so itself with its next changes.
-        let _ = self.begin(rules, asked, line, 2 * WATCHED_STEPS);
-    }
-
-    /// Works a little on the query whose turn it is, and sends what subscriptions have to say. `now_ns`: monotonic clock.
-    pub fn step(&mut self, rules: &mut Rules, outbox: &Outbox, now_ns: u64) {
-        let mut mail = Mail::default();
-        self.changes(rules, outbox, &mut mail);
-        outbox.deliver(mail);
-        self.count_again(rules, now_ns);
-        let Some(mut running) = self.running.pop_front() else {
-            return;
-        };
-        let Some(conn) = outbox.conn(running.conn) else {
-            return;
-        };
-        let mut mail = Mail::default();
-        let key = (running.conn, running.req);
-        let room = match self.watching.contains_key(&key) {
-            true => self.room_to_stay(running.line, key),
-            false => self.room(running.line),
-        };
-        let done = match &mut running.state {
-            State::Working(query) => match work(query, room, &mut running.kept) {
-                Progress::Pending => false,
-                Progress::Done(rows) => {
-                    running.state = State::Sending(rows.into());
-                    false
-                }
-                Progress::Failed(message) => {
-                    let failure = errno::failure(errno::EINVAL, message);
-                    mail.conns
-                        .push((running.conn, failed(running.req, failure)));
-                    true
-                }
-            },
-            State::Trying(query, asked) => {
-                let outcome = match work(query, room, &mut running.kept) {
-                    Progress::Pending => None,
-                    Progress::Done(_) => {
-                        let (line, kept) = (running.line, running.kept);
-                        Some(self.keep(rules, asked.clone(), line, kept, now_ns))
-                    }
-                    Progress::Failed(message) => {
-                        self.cancel(rules, running.conn, running.req);
-                        Some(Err(format!("it cannot be watched: {message}")))
-                    }
-                };
-                if let Some(Err(message)) = &outcome {
-                    let failure = errno::failure(errno::EINVAL, message.as_str());
-                    mail.conns
-                        .push((running.conn, failed(running.req, failure)));
-                }
-                outcome.is_some()
-            }
-            State::Sending(left) if conn.has_room() => {
-                let before = left.len();
-                let page = to_json(left.drain(..before.min(PAGE)));
-                // What was sent is kept no longer.
-                running.kept = running.kept * left.len() / before.max(1);
-                let end = left.is_empty();
-                let columns = running.columns.clone();
-                mail.conns.push((
-                    running.conn,
-                    rows(
-                        running.req,
-                        columns,
-                        running.run,
-                        page,
-                        Vec::new(),
-                        end,
-                        None,
-                    ),
+    /// Carries out an observed event of the rules, if it concerns a flush.
+    pub fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox) {
+        match self.flush.and_then(|events| events.decision(rel, row)) {
+            Some(Decision::Request { conn, number }) => {
+                outbox.deliver(Mail::one(
+                    conn,
+                    Item::message(FromNameNode::Flush { number }),
                 ));
-                end
             }
-            State::Sending(_) => {
-                self.stalled += 1;
-                self.running.push_back(running);
-                return;
+            Some(Decision::Start { number, late }) => {
+                if let Some(job) = self.jobs.get_mut(&number) {
+                    job.release(&late);
+                }
             }
-        };
-        self.stalled = 0;
-        outbox.deliver(mail);
-        if !done {
-            self.running.push_back(running);
+            None => {}
         }
     }
 
-    /// A run is over: what subscriptions have to say goes with what it says.
-    pub fn note(&mut self, rules: &mut Rules, run: u64, outbox: &Outbox, mail: &mut Mail) {
-        self.run = run;
-        self.changes(rules, outbox, mail);
+    /// Records that the engine has just served the filesystem.
+    pub fn note_load(&mut self) {
+        let now_ns = self.io.mono_ns();
+        self.updates.note_load(now_ns);
+        self.scans.note_load(now_ns);
     }
 
-    fn changes(&mut self, rules: &mut Rules, outbox: &Outbox, mail: &mut Mail) {
-        let mut over = Vec::new();
-        for ((conn, req), watching) in &mut self.watching {
-            let (added, removed) = match rules.node.changes(watching.subscription) {
-                Ok(changes) => changes,
-                Err(why) => {
-                    let failure = errno::failure(errno::ECANCELED, why);
-                    mail.conns.push((*conn, failed(*req, failure)));
-                    over.push((*conn, *req));
-                    continue;
+    fn share(&mut self, class: Class) -> &mut Share {
+        match class {
+            Class::Updates => &mut self.updates,
+            Class::Scans => &mut self.scans,
+        }
+    }
+
+    /// The time until [`Queries::step`] has work, unless a message or a change comes first.
+    pub fn wait_ns(&self, node: &Node) -> u64 {
+        if self.jobs.is_empty() && !self.has_garbage {
+            return u64::MAX;
+        }
+        let now_ns = self.io.mono_ns();
+        let mut first_ns = if self.has_garbage {
+            self.scans.due_ns()
+        } else {
+            self.review_ns
+        };
+        for (class, share) in CLASSES.into_iter().zip([&self.updates, &self.scans]) {
+            for job in self.jobs.values() {
+                if let Some(due_ns) = job.due_ns(node, class) {
+                    let socket_ns = if job.delivery.may_send() {
+                        0
+                    } else {
+                        now_ns + SOCKET_POLL_NS
+                    };
+                    first_ns = first_ns.min(due_ns.max(share.due_ns()).max(socket_ns));
                 }
+            }
+        }
+        first_ns.saturating_sub(now_ns)
+    }
+
+    /// Runs the slices that are due. Returns inputs for the rules.
+    pub fn step(&mut self, rules: &mut Rules) -> Vec<(RelId, Row)> {
+        let mut inputs = Vec::new();
+        let now_ns = self.io.mono_ns();
+        // Decided first, so that scans cannot use up the share before any memory is freed.
+        let reclaims = self.has_garbage && self.scans.due_ns() <= now_ns;
+        if !self.jobs.is_empty() {
+            if now_ns >= self.review_ns {
+                self.review(&mut rules.node, now_ns);
+            }
+            for class in CLASSES {
+                self.run_class(rules, class, &mut inputs);
+            }
+        }
+        let start_ns = self.io.mono_ns();
+        self.has_garbage = rules.node.reclaim(if reclaims { RECLAIM_STEPS } else { 0 });
+        if reclaims {
+            self.scans.charge(start_ns, self.io.mono_ns());
+        }
+        inputs
+    }
+
+    fn run_class(&mut self, rules: &mut Rules, class: Class, inputs: &mut Vec<(RelId, Row)>) {
+        let mut now_ns = self.io.mono_ns();
+        // Under load a turn may spend what the share has saved. Otherwise the next request must not wait long.
+        let until_ns = now_ns
+            + if self.share(class).is_limited(now_ns) {
+                4 * MS
+            } else {
+                MS
             };
-            if added.is_empty() && removed.is_empty() && watching.rows.is_some() {
-                continue;
+        for _ in 0..SLICES_PER_TURN {
+            if now_ns >= until_ns || self.share(class).due_ns() > now_ns {
+                break;
             }
-            let held = (watching.rows.unwrap_or(0) + added.len() as u64)
-                .saturating_sub(removed.len() as u64);
-            watching.rows = Some(held);
-            let slow = outbox.conn(*conn).is_none_or(|c| !c.has_room());
-            if slow || held > watching.asked.limit {
-                let why = match slow {
-                    true => "the watcher does not read fast enough".to_owned(),
-                    false => format!(
-                        "the answer has more than {} rows: narrow the query, or raise its limit",
-                        watching.asked.limit
-                    ),
-                };
-                mail.conns
-                    .push((*conn, failed(*req, errno::failure(errno::ECANCELED, why))));
-                over.push((*conn, *req));
-                continue;
+            let is_due = |job: &Job| {
+                job.due_ns(&rules.node, class)
+                    .is_some_and(|due_ns| due_ns <= now_ns)
+            };
+            let ready = self
+                .jobs
+                .iter()
+                .filter(|(_, job)| is_due(job) && job.delivery.may_send());
+            // Round-robin, but new updates go first: most need only one slice.
+            let Some((&number, _)) =
+                ready.min_by_key(|(_, job)| (!job.is_between_updates(), job.turn))
+            else {
+                break;
+            };
+            inputs.extend(self.run_slice(rules, number));
+            let end_ns = self.io.mono_ns();
+            self.share(class).charge(now_ns, end_ns);
+            now_ns = end_ns;
+        }
+    }
+
+    fn run_slice(&mut self, rules: &mut Rules, number: u64) -> Option<(RelId, Row)> {
+        let mut job = self.jobs.remove(&number)?;
+        self.slices += 1;
+        job.turn = self.slices;
+        job.stored_rows = job.stored_rows.max(self.stored_rows);
+        let (budget, others) = (
+            Budget::new(self.options, job.stored_rows),
+            self.usage_beside(&job),
+        );
+        let flush = self.flush.map(|events| (events, number));
+        let input = match job.work(rules, &self.io, budget.limits(others), flush) {
+            Ok(Outcome::Continues) => None,
+            Ok(Outcome::Asks(input)) => Some(input),
+            Ok(Outcome::Finished) => return None,
+            Err(error) => {
+                job.delivery
+                    .fail(errno::EINVAL, budget.with_remedy(error, others));
+                return None;
             }
-            let (mut added, mut removed) = (VecDeque::from(added), VecDeque::from(removed));
-            loop {
-                let came = to_json(added.drain(..added.len().min(PAGE)));
-                let went = to_json(removed.drain(..removed.len().min(PAGE)));
-                mail.conns.push((
-                    *conn,
-                    rows(
-                        *req,
-                        watching.columns.clone(),
-                        self.run,
-                        came,
-                        went,
-                        false,
-                        None,
-                    ),
-                ));
-                if added.is_empty() && removed.is_empty() {
-                    break;
+        };
+        self.jobs.insert(number, job);
+        input
+    }
+
+    /// The memory that counts against a job. A live subscription competes only with other live subscriptions, so a
+    /// runaway query cannot end it.
+    fn usage_beside(&self, job: &Job) -> Usage {
+        let mut usage = Usage::default();
+        for other in self
+            .jobs
+            .values()
+            .filter(|other| other.is_live() || !job.is_live())
+        {
+            usage.total += other.bytes();
+            if other.delivery.conn.line == job.delivery.conn.line {
+                usage.certificate += other.bytes();
+            }
+        }
+        usage
+    }
+
+    /// Refreshes budgets, reports progress, and cancels queries whose readers have stalled.
+    fn review(&mut self, node: &mut Node, now_ns: u64) {
+        self.review_ns = now_ns + REVIEW_NS;
+        self.stored_rows = node.stored_rows();
+        self.limit_queued_changes();
+        self.jobs.retain(|_, job| {
+            if job.delivery.may_send() {
+                job.unblocked_ns = now_ns;
+                if !job.is_live() {
+                    job.delivery.report_progress(None);
                 }
             }
-        }
-        // Also where it is being counted anew, or it would begin again.
-        for (conn, req) in over {
-            self.cancel(rules, conn, req);
-        }
+            let has_stalled = now_ns.saturating_sub(job.unblocked_ns) >= STALL_MINUTES * 60_000 * MS;
+            if has_stalled {
+                let why = format!("the query was cancelled because its result was not read for {STALL_MINUTES} minutes; run it again");
+                job.delivery.fail(errno::ECANCELED, why);
+            }
+            !has_stalled
+        });
     }
 
-    /// Ends a query.
-    pub fn cancel(&mut self, rules: &mut Rules, conn: ConnId, req: u64) {
-        self.running.retain(|r| (r.conn, r.req) != (conn, req));
-        if let Some(watching) = self.watching.remove(&(conn, req)) {
-            rules.node.unsubscribe(watching.subscription);
+    /// Subscriptions queue changes while they do not run, so their limits must follow the others' growth meanwhile.
+    fn limit_queued_changes(&mut self) {
+        // Bytes by certificate (`None`: all), and by whether only live subscriptions count.
+        let mut held: BTreeMap<(Option<u64>, bool), u64> = BTreeMap::new();
+        for job in self.jobs.values() {
+            for line in [None, Some(job.delivery.conn.line)] {
+                *held.entry((line, false)).or_default() += job.bytes();
+                *held.entry((line, true)).or_default() +=
+                    if job.is_live() { job.bytes() } else { 0 };
+            }
         }
-    }
-
-    /// Ends all queries of a connection.
-    pub fn close(&mut self, rules: &mut Rules, conn: ConnId) {
-        self.running.retain(|r| r.conn != conn);
-        let all: Vec<u64> = self
-            .watching
-            .keys()
-            .filter(|(c, _)| *c == conn)
-            .map(|(_, req)| *req)
-            .collect();
-        for req in all {
-            self.cancel(rules, conn, req);
-        }
-    }
-
-    /// Ends all queries.
-    pub fn close_all(&mut self, rules: &mut Rules) {
-        self.running.clear();
-        for (_, watching) in std::mem::take(&mut self.watching) {
-            rules.node.unsubscribe(watching.subscription);
+        for job in self.jobs.values_mut() {
+            job.stored_rows = job.stored_rows.max(self.stored_rows);
+            let beside = |line| {
+                held.get(&(line, job.is_live()))
+                    .map_or(0, |bytes| bytes - job.bytes())
+            };
+            let others = Usage {
+                certificate: beside(Some(job.delivery.conn.line)),
+                total: beside(None),
+            };
+            if let Some(stream) = job.stream() {
+                stream.set_limits(Budget::new(self.options, job.stored_rows).limits(others));
+            }
         }
     }
 }

@@ -1,6 +1,8 @@
 //! What readers have for the engine, and whose turn it is.
 
+use super::query::Protocol;
 use crate::codec::ConnId;
+use boomfs_wire::QueryRequest;
 use overlog::Row;
 use overlog::ir::RelId;
 use std::collections::{HashMap, VecDeque};
@@ -72,15 +74,17 @@ pub enum What {
     Query {
         /// Its number.
         req: u64,
-        /// Its text.
-        text: String,
-        /// The most rows.
-        limit: u64,
-        /// It stays.
-        watch: bool,
+        /// Its text and options.
+        request: Box<QueryRequest>,
+        /// How it is answered.
+        protocol: Protocol,
         /// As in a question.
         stale: bool,
     },
+    /// More credit for a query.
+    Credit { req: u64, credit: u64 },
+    /// A session has flushed its delegated work for the queries up to a number.
+    Flushed { session: u64, number: u64 },
     /// Ends a query.
     Cancel {
         /// Its number.
@@ -106,10 +110,20 @@ impl What {
             | What::Read { row, .. }
             | What::Event(_, row)
             | What::Register(_, row) => row.as_bytes().len() + 64,
-            What::Query { text, .. } => text.len() + 64,
-            What::Cancel { .. } | What::Closed => 64,
+            What::Query { request, .. } => query_size(request) + 64,
+            What::Cancel { .. } | What::Credit { .. } | What::Flushed { .. } | What::Closed => 64,
         }
     }
+}
+
+/// Bytes of a query's text and sort keys.
+pub fn query_size(request: &QueryRequest) -> usize {
+    request.text.len()
+        + request
+            .order
+            .iter()
+            .map(|(key, _)| key.len() + 32)
+            .sum::<usize>()
 }
 
 /// The line of one certificate, or of one connection where there are none. All lines come up in turn, so who asks for

@@ -1,11 +1,13 @@
 //! Reading from connections: messages become events in the engine's queue.
 
+mod query;
+
 use super::conn::{Conn, Greeting, Item, Newcomer};
 use super::context::{Context, Role, now};
 use super::inbox::Rows;
 use super::queue::{Closed, Line, Queued, What};
 use super::transfer;
-use super::veil::{self, Veil};
+use super::veil;
 use crate::codec::errno;
 use crate::codec::hello;
 use crate::codec::input::{self, Numbers};
@@ -50,12 +52,6 @@ const BURST: usize = 256;
 
 /// Replicas in one event.
 const REPORT_PIECE: usize = 4_096;
-
-/// The most rows that a query is asked to give.
-const MAX_QUERY_ROWS: u64 = 10_000_000;
-
-/// The longest query, bytes.
-const MAX_QUERY: usize = 64 << 10;
 
 /// Bytes that another NameNode's rules may say in one run.
 const MAX_TOLD: usize = 256 << 20;
@@ -603,6 +599,9 @@ impl Reader {
                     self.queue(What::Event(event, row.map_err(Gone::Refused)?))
                         .await?;
                 }
+                ToNameNode::Flushed { number } => {
+                    self.queue(What::Flushed { session, number }).await?
+                }
                 other => self.reading(other, "client").await?,
             }
         }
@@ -626,50 +625,9 @@ impl Reader {
 
     /// What clients and observers may send.
     async fn reading(&mut self, message: ToNameNode, who: &'static str) -> Result<(), Gone> {
-        let message = match message {
-            ToNameNode::OpenQuery { req, request, .. } => ToNameNode::Query {
-                req,
-                watch: request.mode.is_subscription(),
-                text: request.text,
-                limit: MAX_QUERY_ROWS,
-            },
-            ToNameNode::QueryCredit { .. } | ToNameNode::Flushed { .. } => return Ok(()),
-            other => other,
-        };
         match message {
             ToNameNode::Read { req, caller, op } => self.read(req, caller, op).await,
-            ToNameNode::Query {
-                req,
-                text,
-                limit,
-                watch,
-            } => {
-                if let Some(Err(failure)) = self.conn.veil().map(Veil::query) {
-                    self.conn.push(super::query::failed(req, failure));
-                    return Ok(());
-                }
-                if text.len() > MAX_QUERY {
-                    let why = format!(
-                        "the query has {} bytes, the limit is {MAX_QUERY}",
-                        text.len()
-                    );
-                    self.conn.push(super::query::failed(
-                        req,
-                        errno::failure(errno::EMSGSIZE, why),
-                    ));
-                    return Ok(());
-                }
-                self.queue(What::Query {
-                    req,
-                    text,
-                    limit: limit.min(MAX_QUERY_ROWS),
-                    watch,
-                    stale: self.stale,
-                })
-                .await
-            }
-            ToNameNode::Cancel { req } => self.queue(What::Cancel { req }).await,
-            _ => Err(Gone::Unexpected(who)),
+            other => self.query_message(other, who).await,
         }
     }
 

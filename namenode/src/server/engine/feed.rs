@@ -9,7 +9,6 @@ use crate::server::Reads;
 use crate::server::conn::Item;
 use crate::server::context::now;
 use crate::server::outbox::Mail;
-use crate::server::query::Asked;
 use crate::server::queue::{Queued, What};
 use crate::store::log::Room;
 use boomfs_wire::FromNameNode;
@@ -188,25 +187,22 @@ impl Engine {
             What::Event(rel, row) | What::Register(rel, row) => feed.inputs.push((rel, row)),
             What::Query {
                 req,
-                text,
-                limit,
-                watch,
+                request,
+                protocol,
                 ..
             } => {
                 Metrics::add(&self.metrics.queries, 1);
-                let asked = Asked {
-                    conn,
-                    req,
-                    text,
-                    limit,
-                    watch,
-                };
-                self.queries
-                    .start(&mut self.rules, &self.context.outbox, asked);
+                if let Some(conn) = self.context.outbox.conn(conn) {
+                    self.queries.open(conn, req, *request, protocol);
+                }
             }
-            What::Cancel { req } => self.queries.cancel(&mut self.rules, conn, req),
+            What::Credit { req, credit } => self.queries.grant(conn, req, credit),
+            What::Flushed { session, number } => feed
+                .inputs
+                .extend(self.queries.flushed(conn, session, number)),
+            What::Cancel { req } => self.queries.cancel(conn, Some(req)),
             What::Closed => {
-                self.queries.close(&mut self.rules, conn);
+                self.queries.cancel(conn, None);
                 feed.inputs.push((inputs.closed, input::closed(conn)));
             }
         }

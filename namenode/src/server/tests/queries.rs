@@ -325,8 +325,17 @@ fn what_was_sent_of_an_answer_takes_no_room() {
         make_pairs(&mut raw).await;
         raw.send(query(1, PAIRS, false)).await;
         // More than half of it.
-        for _ in 0..12 {
-            raw.receive().await.unwrap();
+        let mut rows = 0;
+        while rows < 6_000 {
+            let Some(FromNameNode::Rows {
+                added,
+                failure: None,
+                ..
+            }) = raw.receive().await
+            else {
+                panic!()
+            };
+            rows += added.len();
         }
         raw.send(query(2, PAIRS, false)).await;
         // The second is worked out while nobody reads.
@@ -365,7 +374,7 @@ fn what_is_watched_takes_room_from_other_queries_and_stays() {
         raw.send(query(2, counted, false)).await;
         let why = heard(&mut raw).await.1.expect("there is no room for it");
         assert!(why.message.contains("other queries"), "{why}");
-        // It is counted anew meanwhile.
+        // Its budget is refreshed meanwhile.
         io.sleep(Duration::from_secs(15)).await;
         raw.send(ToNameNode::Cancel { req: 1 }).await;
         raw.send(query(3, counted, false)).await;

@@ -1,0 +1,84 @@
+//! The messages that open, pace and cancel queries.
+
+use super::{Gone, Reader};
+use crate::codec::errno;
+use crate::server::query::{Protocol, failed};
+use crate::server::queue::{What, query_size};
+use crate::server::veil::Veil;
+use boomfs_wire::{Failure, QueryMode, QueryRequest, ToNameNode};
+
+/// The longest query, in bytes.
+const MAX_QUERY: usize = 64 << 10;
+
+impl Reader {
+    /// Queues a message about a query. Any other message is a protocol error of `who`.
+    pub(super) async fn query_message(
+        &mut self,
+        message: ToNameNode,
+        who: &'static str,
+    ) -> Result<(), Gone> {
+        let (req, mut request, protocol) = match message {
+            ToNameNode::OpenQuery {
+                req,
+                request,
+                credit,
+            } => (
+                req,
+                request,
+                Protocol::Pages {
+                    credit: credit.into(),
+                },
+            ),
+            ToNameNode::Query {
+                req,
+                text,
+                limit,
+                watch,
+            } => {
+                let request = QueryRequest {
+                    mode: if watch {
+                        QueryMode::Watch
+                    } else {
+                        QueryMode::Rows
+                    },
+                    order: vec![("1".to_owned(), false)],
+                    // One more row shows that the limit is exceeded.
+                    limit: limit.checked_add(1),
+                    // Senders of this message recall delegations themselves.
+                    flush: false,
+                    ..QueryRequest::new(text)
+                };
+                (req, request, Protocol::Rows { limit })
+            }
+            ToNameNode::QueryCredit { req, credit } => {
+                return self.queue(What::Credit { req, credit }).await;
+            }
+            ToNameNode::Cancel { req } => return self.queue(What::Cancel { req }).await,
+            _ => return Err(Gone::Unexpected(who)),
+        };
+        if let Err(failure) = self.check_query(&request) {
+            self.conn.push(failed(req, failure));
+            return Ok(());
+        }
+        request.flush &= !self.stale && request.mode != QueryMode::Explain;
+        self.queue(What::Query {
+            req,
+            request: Box::new(request),
+            protocol,
+            stale: self.stale,
+        })
+        .await
+    }
+
+    fn check_query(&self, request: &QueryRequest) -> Result<(), Failure> {
+        self.conn.veil().map_or(Ok(()), Veil::query)?;
+        let text = request.text.len();
+        for (part, bytes) in [("query", text), ("sort order", query_size(request) - text)] {
+            if bytes > MAX_QUERY {
+                let why = format!("the {part} has {bytes} bytes, the limit is {MAX_QUERY}");
+                return Err(errno::failure(errno::EMSGSIZE, why));
+            }
+        }
+        Ok(())
+    }
+}
