@@ -5,7 +5,7 @@ mod functions;
 mod glob;
 
 use overlog::catalog::{self, Catalog};
-use overlog::ir::{Fact, Relation};
+use overlog::ir::{Fact, RelId, RelKind, Relation};
 use overlog::node::Node;
 use overlog::plan::graph::reads_through;
 use overlog::{Host, Prepared, Value, prepare_query};
@@ -51,13 +51,32 @@ pub fn prepare(
     for rel in reads_through(program, &prepared.rule.body) {
         let Relation { name, span, .. } = program.relation(rel);
         if catalog.is_host(span) && program.rules.iter().all(|rule| rule.head.rel != rel) {
-            let rows = catalog.rows(name).or_else(|| extra(name));
+            let rows = match name.as_str() {
+                "sys_memory" => Some(memory(node)),
+                _ => catalog.rows(name).or_else(|| extra(name)),
+            };
             let rows = rows.ok_or_else(|| unavailable(name))?;
             facts.extend(rows.into_iter().map(|row| Fact { rel, row }));
         }
     }
     Arc::make_mut(&mut prepared.program).facts.extend(facts);
     Ok(prepared)
+}
+
+fn memory(node: &mut Node) -> Rows {
+    let program = Arc::clone(node.program());
+    let int = |n: u64| Value::Int(i64::try_from(n).unwrap_or(i64::MAX));
+    let mut rows = Vec::new();
+    for (rel, relation) in (0..).map(RelId).zip(&program.relations) {
+        if matches!(
+            relation.kind,
+            RelKind::Table(_) | RelKind::View { kept: true, .. }
+        ) {
+            let (count, bytes) = (node.estimated_rows(rel), node.stored_bytes(rel));
+            rows.push(vec![Value::str(&relation.name), int(count), int(bytes)]);
+        }
+    }
+    rows
 }
 
 fn unavailable(name: &str) -> String {
