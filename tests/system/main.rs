@@ -29,6 +29,8 @@ mod permissions;
 mod placement;
 mod promises;
 mod queries;
+mod query_guide;
+mod query_tool;
 mod ranges;
 mod rot;
 mod shared;

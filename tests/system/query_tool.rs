@@ -1,0 +1,256 @@
+//! `boomfs query`: formats, functions, scripts and the prompt.
+
+use crate::{MINUTE, lab};
+use anyhow::{Result, ensure};
+use boomfs_tests::{Fuse, Lab, Numbers, Process, Ran, Up, eventually, fuse};
+use std::collections::BTreeSet;
+use std::io::Write;
+
+struct Tool<'a> {
+    lab: &'a Lab,
+    up: &'a Up<'a>,
+}
+
+impl Tool<'_> {
+    fn query(&self, args: &[&str]) -> Result<String> {
+        self.up.boomfs(&[&["query"], args].concat())
+    }
+
+    fn csv(&self, query: &str) -> Result<String> {
+        self.query(&["--format", "csv", query])
+    }
+
+    /// Runs a shell script in which `q` is `boomfs query`.
+    fn shell(&self, script: &str) -> Result<Ran> {
+        let data = self.up.data.display();
+        self.lab.script(&format!(
+            "q() {{ \"$BOOMFS\" query --data '{data}' \"$@\"; }}; {script}"
+        ))
+    }
+}
+
+fn with_tool(test: impl FnOnce(Tool) -> Result<()>) -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    test(Tool { lab: &lab, up: &up })?;
+    up.stop()
+}
+
+#[test]
+fn names_stay_distinct_and_stay_text() -> Result<()> {
+    with_tool(|tool| {
+        let names = r#"for n in 'a\376' 'a\377' 'a\\xfe' 'a\357\277\275fe' '=1' "'=1" '\033[2J'; do touch "$(printf "$n")"; done"#;
+        tool.lab.sh(&tool.up.mount, names)?;
+        for (format, frame) in [("json", 0), ("csv", 1), ("table", 4)] {
+            let text = tool.query(&["--format", format, "? r(N) :- dentry(_, N);"])?;
+            assert_eq!(
+                text.lines().collect::<BTreeSet<_>>().len(),
+                7 + frame,
+                "{text}"
+            );
+            assert_eq!(text.contains('\x1b'), format == "csv");
+        }
+        assert_eq!(
+            tool.csv(r"? r(P) :- file(P), P == '/a\xfe';")?,
+            "P\n/a\u{fffd}fe\n"
+        );
+        assert_eq!(
+            tool.csv(r#"? A := '=1', B := -1, C := 'a,"\n';"#)?,
+            "A,B,C\n'=1,-1,\"a,\"\"\n\"\n"
+        );
+
+        let mut table = comfy_table::Table::new();
+        table
+            .load_preset(comfy_table::presets::UTF8_FULL_CONDENSED)
+            .set_header(["A", "B"]);
+        assert_eq!(tool.query(&["? [A, B] in [];"])?, format!("{table}\n"));
+        table.add_rows([["9", "日本語"], ["10", ""], ["10", "[1,\"é\"]"]]);
+        assert_eq!(
+            tool.query(&["? [A, B] in [[10, [1, 'é']], [9, '日本語'], [10, '']];"])?,
+            format!("{table}\n")
+        );
+        let human = tool.query(&["-H", "? Size := 1536, Mtime := 1d, Mode := 420, N := 2048;"])?;
+        ensure!(
+            human.contains("│ 1.5 KiB ┆ 1970-01-02 00:00:00 ┆ 0644 ┆ 2048 │"),
+            "{human}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn large_results_are_streamed_completely() -> Result<()> {
+    with_tool(|tool| {
+        let query = "? r(N) :- A in range(0, 110), B in range(0, 1000), N := A * 1000 + B;";
+        for format in ["json", "csv", "table"] {
+            let text = tool.query(&["--format", format, query])?;
+            let number = |line: &str| {
+                line.trim_matches(|c: char| !c.is_ascii_digit())
+                    .parse()
+                    .ok()
+            };
+            let mut numbers: Vec<u32> = text.lines().filter_map(number).collect();
+            numbers.sort_unstable();
+            ensure!(numbers.into_iter().eq(0..110_000), "{format}");
+        }
+        assert_eq!(
+            tool.query(&["--format", "csv", "--sort", "-N", "--limit", "2", query])?,
+            "N\n109999\n109998\n"
+        );
+        assert_eq!(
+            tool.query(&["--json", "--limit", "3", query])?
+                .lines()
+                .count(),
+            3
+        );
+        for (args, first) in [
+            (format!("'{query}'"), "N\n"),
+            ("--watch 'up(N)'".into(), "change,run,Node\n"),
+        ] {
+            let ran = tool.shell(&format!(
+                "{{ q --format csv {args}; echo exit $? >&2; }} | head -n 1"
+            ))?;
+            assert_eq!(
+                (ran.stdout.as_str(), ran.stderr.as_str()),
+                (first, "exit 0\n")
+            );
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn functions_agree_with_the_shell() -> Result<()> {
+    with_tool(|tool| {
+        let mut numbers = Numbers(1);
+        let mut words = |parts: &[&str]| -> Vec<String> {
+            let word = |n| (0..=n % 5).map(|_| *numbers.pick(parts).unwrap()).collect();
+            (0..60).map(word).collect()
+        };
+        let texts = words(&["a", "b", "c", "/", "."]);
+        let patterns = words(&["a", "b", "/", "*", "*", "?", "[a-b]", "[!a]", "[]c-]"]);
+        let agree = |query: String, body: &str| -> Result<()> {
+            let expected = tool
+                .shell(&format!(
+                    "set -f; for t in {}; do {body}; done",
+                    texts.join(" ")
+                ))?
+                .ok()?;
+            let found = tool.csv(&format!("? T in {texts:?}, {query};"))?;
+            assert_eq!(
+                found.lines().skip(1).collect::<BTreeSet<_>>(),
+                expected.lines().collect()
+            );
+            Ok(())
+        };
+        agree(
+            format!("P in {patterns:?}, glob(T, P)"),
+            &format!(
+                "for p in {}; do case $t in $p) echo $t,$p;; esac; done",
+                patterns.join(" ")
+            ),
+        )?;
+        agree(
+            "B := basename(T), D := dirname(T)".into(),
+            "echo $t,$(basename $t),$(dirname $t)",
+        )?;
+        for (expression, value) in [
+            ("date('2026-01-31') / 1s", "1769817600"),
+            (
+                "format_time(date('2026-01-31T01:02:03+02:00'))",
+                "2026-01-30 23:02:03",
+            ),
+            ("format_size(1MB - 1)", "1.0 MiB"),
+            ("extension('/a.b/.c') + extension('x.tar.gz')", "gz"),
+            (r"glob('é\xfe', '??')", "true"),
+        ] {
+            assert_eq!(
+                tool.csv(&format!("? X := {expression};"))?,
+                format!("X\n{value}\n")
+            );
+        }
+        let ran = tool.shell(r#"q '? X := date("2026-02-30");'"#)?;
+        ensure!(
+            ran.code == Some(1) && ran.stderr.contains("is not a date"),
+            "{ran}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn a_script_keeps_its_helpers_and_stops_at_an_error() -> Result<()> {
+    with_tool(|tool| {
+        let script = "\\format csv\nn(1). // one; two\nn(X + 1) :- n(X), X < 2.\n?-\n n(N).\n\\sort N:desc\n\
+                      ? n(N), S := ';';\n? inod(I);\n? n(N);\n";
+        std::fs::write(tool.lab.path("script.olg"), script)?;
+        for command in ["q -f script.olg", "q < script.olg"] {
+            let ran = tool.shell(command)?;
+            assert_eq!(
+                (ran.code, ran.stdout.as_str()),
+                (Some(1), "N\n1\n2\nN,S\n2,;\n1,;\n"),
+                "{ran}"
+            );
+            ensure!(
+                ran.stderr
+                    .ends_with("8 | ? inod(I);\n  |   ^^^^\n  = hint: did you mean inode?\n"),
+                "{ran}"
+            );
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn the_prompt_works_on_a_terminal() -> Result<()> {
+    with_tool(|tool| {
+        tool.shell("mkfifo keys; touch screen")?.ok()?;
+        let mut keyboard = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .open(tool.lab.path("keys"))?;
+        let mut command = tool.lab.shell(
+            r#"exec script -qec 'exec "$BOOMFS" query --data "$DATA"' /dev/null < keys > screen"#,
+        );
+        command.env("DATA", &tool.up.data).envs([
+            ("TERM", "xterm"),
+            ("SHELL", "/bin/sh"),
+            ("BOOMFS_HISTORY", "history"),
+        ]);
+        let mut terminal = Process::start("script", &mut command)?;
+        let screen = || std::fs::read(tool.lab.path("screen"));
+        let mut seen = 0;
+        // The keys, the output that they cause, and what must follow before more is typed.
+        for (keys, output, then) in [
+            ("", "for help", "boomfs> "),
+            ("\\d dirsta\t\r", "Subdirs", "boomfs> "),
+            ("? nonsense(X);\r", "^^^^^^^^", "boomfs> "),
+            ("root(M) :-\rinod\t1, Mo\tM);\r", "Helper added", "boomfs> "),
+            ("? root(M);\r", "│ 493 │", "boomfs> "),
+            ("\\why\r", "└─ inode(", "boomfs> "),
+            ("\\watch\r", "+ 493", ""),
+            ("\x03", "Cancelled", "boomfs> "),
+            ("\\timing\r", "is on", "boomfs> "),
+            ("\x1b[A\x1b[A\x1b[A\x1b[A\r", "1 row\r\nTime: ", "boomfs> "),
+        ] {
+            keyboard.write_all(keys.as_bytes())?;
+            seen = eventually(MINUTE, output, || {
+                let all = screen()?;
+                let new = String::from_utf8_lossy(&all[seen..]);
+                ensure!(
+                    new.split_once(output)
+                        .is_some_and(|(_, rest)| rest.contains(then)),
+                    "{new:?}"
+                );
+                Ok(all.len())
+            })?;
+        }
+        keyboard.write_all(b"\\q\r")?;
+        ensure!(terminal.wait(MINUTE)?.success());
+        ensure!(std::fs::read_to_string(tool.lab.path("history"))?.contains("inode(1, Mode: M);"));
+        Ok(())
+    })
+}
