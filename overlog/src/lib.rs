@@ -29,6 +29,8 @@ pub mod parser;
 pub mod plan;
 mod prepared;
 #[cfg(feature = "engine")]
+pub mod provenance;
+#[cfg(feature = "engine")]
 pub mod query;
 pub mod value;
 

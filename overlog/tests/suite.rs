@@ -19,6 +19,7 @@ mod suite {
     mod generator;
     mod helpers;
     mod properties;
+    mod provenance;
     mod rules;
     mod shrink;
     mod subject;

@@ -88,15 +88,15 @@ fn literal(text: &str) -> Value {
 const WALL: i64 = 1_700_000_000_000_000_000;
 
 /// A node and what it stored.
-struct Stored<S> {
+pub struct Stored<S> {
     program: Arc<Program>,
-    node: S,
+    pub node: S,
     tables: BTreeMap<RelId, BTreeSet<Row>>,
     runs: i64,
 }
 
 impl<S: Subject> Stored<S> {
-    fn new(program: &Arc<Program>) -> Stored<S> {
+    pub fn new(program: &Arc<Program>) -> Stored<S> {
         Stored {
             program: program.clone(),
             node: make(program),
@@ -105,7 +105,7 @@ impl<S: Subject> Stored<S> {
         }
     }
 
-    fn step(&mut self, step: Option<&Step>) -> Result<Output, RunError> {
+    pub fn step(&mut self, step: Option<&Step>) -> Result<Output, RunError> {
         self.runs += 1;
         let time = Time {
             wall_ns: WALL + self.runs,

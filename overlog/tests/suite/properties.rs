@@ -74,6 +74,15 @@ fn caught(test: Check<'_>, program: Program, steps: &[Step]) -> Result<Seen, Str
 /// Runs a test on random programs: 500 of them, or as `BOOMFS_CASES` says, of the seed 0, or of `BOOMFS_SEED`. A
 /// failing one is shown as small as it gets.
 fn for_all(name: &str, test: impl Fn(Program, &[Step]) -> Result<Seen, String>) {
+    for_all_seeing(name, WORTH_SEEING, test);
+}
+
+/// Like `for_all`, with another list of what some case must have covered.
+pub fn for_all_seeing(
+    name: &str,
+    expected: &[&str],
+    test: impl Fn(Program, &[Step]) -> Result<Seen, String>,
+) {
     let cases = number("BOOMFS_CASES").unwrap_or(500);
     let seed = number("BOOMFS_SEED").unwrap_or(0);
     let test = |program: Program, steps: &[Step]| caught(&test, program, steps);
@@ -100,7 +109,7 @@ fn for_all(name: &str, test: impl Fn(Program, &[Step]) -> Result<Seen, String>) 
         }
     }
     // A generator whose programs do nothing would prove nothing.
-    for what in WORTH_SEEING.iter().filter(|_| cases >= 300) {
+    for what in expected.iter().filter(|_| cases >= 300) {
         assert!(
             all.get(what).is_some_and(|n| *n > 0),
             "no case of seed {seed} had {what}: {all:?}"

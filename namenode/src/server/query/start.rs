@@ -4,7 +4,7 @@ use crate::server::node::Rules;
 use boomfs_wire::{QueryMode, QueryRequest};
 use overlog::node::Node;
 use overlog::query::{Limits, Selection, Stream};
-use overlog::{Prepared, Row, Value};
+use overlog::{Prepared, Row, Value, provenance};
 
 /// Checks the text of a query.
 pub fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, String> {
@@ -20,11 +20,13 @@ pub fn start(
     request: &QueryRequest,
     limits: Limits,
 ) -> Result<(Stream, Vec<String>), String> {
+    let proofs = request.limit.unwrap_or(u64::MAX);
     let stream = match request.mode {
         QueryMode::Rows => node.select(query, &selection(query, request)?, limits),
         QueryMode::Watch => node.follow(query, true, limits),
         QueryMode::Changes => node.follow(query, false, limits),
-        QueryMode::Why | QueryMode::WhyNot => Err("this NameNode has no proofs".to_owned()),
+        QueryMode::Why => provenance::why(node, query, proofs, limits),
+        QueryMode::WhyNot => provenance::why_not(node, query, proofs, limits),
         QueryMode::Explain => {
             let plan = node.explain(query, &selection(query, request)?)?;
             let rows = plan
@@ -39,6 +41,7 @@ pub fn start(
     };
     let columns = match request.mode {
         QueryMode::Explain => vec!["Plan".to_owned()],
+        QueryMode::Why | QueryMode::WhyNot => provenance::COLUMNS.map(String::from).into(),
         _ => query.columns.clone(),
     };
     Ok((stream?, columns))

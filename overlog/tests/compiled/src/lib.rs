@@ -35,7 +35,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use suite::compare::{Seen, Step, agree, steps};
+use suite::compare::{Seen, Step, Stored, agree, steps};
 use suite::harness::check;
 use suite::subject::Subject;
 
@@ -180,4 +180,31 @@ fn compiled_rules_do_what_the_oracle_does() {
     for_all(|program, seed| {
         agree::<overlog::oracle::Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
+}
+
+#[test]
+fn compiled_rules_count_the_same_firings_as_the_interpreter() {
+    let seen = for_all(|program, seed| {
+        let mut plain = Stored::<Node>::new(program);
+        let mut compiled = Stored::<Compiled>::new(program);
+        let mut total = 0;
+        let steps = steps(program, &inputs(seed));
+        for step in std::iter::once(None).chain(steps.iter().map(Some)) {
+            plain.node.trace(program.clone()).unwrap();
+            compiled.node.0.trace(program.clone()).unwrap();
+            assert_eq!(plain.step(step).is_ok(), compiled.step(step).is_ok());
+            let [expected, found] = [&mut plain.node, &mut compiled.node.0].map(|node| {
+                let ticks = node.take_trace().into_iter();
+                let mut firings: Vec<_> = ticks.flat_map(|tick| tick.firings).collect();
+                firings.sort_unstable();
+                firings
+            });
+            if expected != found {
+                return Err(format!("interpreted: {expected:?}\ncompiled: {found:?}"));
+            }
+            total += found.len();
+        }
+        Ok(Seen::from([("firings", total)]))
+    });
+    assert!(seen["firings"] > 0);
 }

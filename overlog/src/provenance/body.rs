@@ -1,0 +1,283 @@
+//! Rule bodies with some variables bound, and the queries that bind the others.
+
+use super::{Explainer, Goal};
+use crate::Value;
+use crate::expr::Env;
+use crate::ir::{
+    Action, Aggregate, Arg, Atom, BinaryOp, Expr, Head, HeadArg, RelId, Rule, Term, Type, Var,
+    VarId,
+};
+use crate::plan::order::binds;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The body of a rule or of one of its aggregates.
+#[derive(Clone)]
+pub(super) struct Body<'a> {
+    pub rule: &'a Rule,
+    /// Wildcards of positive terms are variables here, so that a solution identifies the rows it used.
+    pub terms: Rc<[Term]>,
+    /// Conditions that the explanation added.
+    pub constraints: Vec<Term>,
+    values: Vec<Option<Value>>,
+}
+
+impl Env for Body<'_> {
+    fn get(&self, var: VarId) -> Option<Value> {
+        Env::get(&self.values, var)
+    }
+}
+
+impl<'a> Body<'a> {
+    pub fn new(rule: &'a Rule, terms: &[Term]) -> Body<'a> {
+        let (mut terms, mut values) = (terms.to_vec(), vec![None; rule.vars.len()]);
+        let mut fresh = || {
+            values.push(None);
+            VarId(u32::try_from(values.len() - 1).unwrap_or(u32::MAX))
+        };
+        for term in &mut terms {
+            match term {
+                Term::Atom(atom) => {
+                    let wildcards = atom.args.iter_mut().filter(|arg| matches!(arg, Arg::Any));
+                    wildcards.for_each(|arg| *arg = Arg::Var(fresh()));
+                }
+                Term::Unnest {
+                    pos: pos @ None, ..
+                } => *pos = Some(fresh()),
+                _ => {}
+            }
+        }
+        Body {
+            rule,
+            terms: terms.into(),
+            constraints: Vec::new(),
+            values,
+        }
+    }
+
+    /// The body of an aggregate, which shares the variables `outer` with this one.
+    pub fn nested(&self, terms: &[Term], outer: &[VarId]) -> Body<'a> {
+        let mut inner = Body::new(self.rule, terms);
+        for var in outer {
+            if let Some(value) = self.get(*var) {
+                inner.bind(*var, &value);
+            }
+        }
+        inner
+    }
+
+    /// The same bindings with only these terms.
+    pub fn only(&self, terms: &[Term]) -> Body<'a> {
+        Body {
+            terms: terms.into(),
+            constraints: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    pub fn has_values_of(&self, other: &Body<'_>) -> bool {
+        self.values == other.values
+    }
+
+    /// Returns false if the variable has another value.
+    pub fn bind(&mut self, var: VarId, value: &Value) -> bool {
+        let slot = self.values.get_mut(var.0 as usize);
+        slot.is_some_and(|slot| slot.get_or_insert_with(|| value.clone()) == value)
+    }
+
+    /// Requires an expression to have a value. Returns false if it evidently cannot.
+    pub fn require(&mut self, expr: &Expr, value: &Value) -> bool {
+        match (expr, value) {
+            (Expr::Var(var), _) => self.bind(*var, value),
+            (Expr::Const(constant), _) => constant.value() == value,
+            (Expr::List(items), Value::List(values)) => {
+                let mut pairs = items.iter().zip(values.iter());
+                items.len() == values.len() && pairs.all(|(item, value)| self.require(item, value))
+            }
+            _ => {
+                self.constraints
+                    .push(equal(expr.clone(), constant(value.clone())));
+                true
+            }
+        }
+    }
+
+    pub fn goal(&self, atom: &Atom) -> Goal {
+        let columns = atom.args.iter().map(|arg| match arg {
+            Arg::Var(var) => self.get(*var),
+            Arg::Const(value) => Some(value.clone()),
+            Arg::Any => None,
+        });
+        Goal {
+            rel: atom.rel,
+            columns: columns.collect(),
+        }
+    }
+
+    /// The rows that the positive atoms match.
+    pub fn premises(&self) -> impl Iterator<Item = Goal> {
+        self.terms.iter().filter_map(|term| match term {
+            Term::Atom(atom) => Some(self.goal(atom)),
+            _ => None,
+        })
+    }
+
+    /// A query with constants in place of the bound variables, so that the planner can use them for lookups.
+    pub fn query(&self, head: &[HeadArg]) -> Rule {
+        let mut vars = self.rule.vars.clone();
+        let wildcard = Var {
+            name: "_".to_owned(),
+            ty: Type::Any,
+        };
+        vars.resize(self.values.len(), wildcard);
+        let args = head.iter().map(|arg| match arg {
+            HeadArg::Expr(expr) => HeadArg::Expr(self.expr(expr)),
+            HeadArg::Agg(agg) => HeadArg::Agg(self.aggregate(agg)),
+            other => other.clone(),
+        });
+        Rule {
+            name: self.rule.name.clone(),
+            head: Head {
+                rel: RelId(u32::MAX),
+                action: Action::Derive,
+                args: args.collect(),
+            },
+            body: [
+                self.substitute(&self.terms),
+                self.substitute(&self.constraints),
+            ]
+            .concat(),
+            vars,
+            span: self.rule.span.clone(),
+        }
+    }
+
+    fn substitute(&self, terms: &[Term]) -> Vec<Term> {
+        let assigned = |var: &VarId| Some(Term::Assign(*var, constant(self.get(*var)?)));
+        let mut out = Vec::new();
+        for term in terms {
+            let term = match term {
+                Term::Atom(atom) => Term::Atom(self.atom(atom)),
+                Term::Not(atom) => Term::Not(self.atom(atom)),
+                Term::Test(expr) => Term::Test(self.expr(expr)),
+                Term::Assign(var, expr) => match self.get(*var) {
+                    Some(value) => equal(self.expr(expr), constant(value)),
+                    None => Term::Assign(*var, self.expr(expr)),
+                },
+                Term::Unnest { pos, item, list } => {
+                    out.extend(pos.iter().chain([item]).filter_map(assigned));
+                    Term::Unnest {
+                        pos: *pos,
+                        item: *item,
+                        list: self.expr(list),
+                    }
+                }
+                Term::Agg {
+                    var,
+                    agg,
+                    body,
+                    outer,
+                } => {
+                    out.extend(assigned(var));
+                    let inner = self.nested(&[], outer);
+                    let unbound = outer.iter().filter(|var| self.get(**var).is_none());
+                    Term::Agg {
+                        var: *var,
+                        agg: inner.aggregate(agg),
+                        body: inner.substitute(body),
+                        outer: unbound.copied().collect(),
+                    }
+                }
+            };
+            out.push(term);
+        }
+        out
+    }
+
+    fn atom(&self, atom: &Atom) -> Atom {
+        let mut bound = atom.clone();
+        for (arg, value) in bound.args.iter_mut().zip(self.goal(atom).columns) {
+            if let Some(value) = value {
+                *arg = Arg::Const(value);
+            }
+        }
+        bound
+    }
+
+    fn aggregate(&self, agg: &Aggregate) -> Aggregate {
+        let args = agg.args.iter().map(|arg| self.expr(arg)).collect();
+        Aggregate { op: agg.op, args }
+    }
+
+    fn expr(&self, expr: &Expr) -> Expr {
+        let boxed = |expr| Box::new(self.expr(expr));
+        let all = |items: &[Expr]| items.iter().map(|item| self.expr(item)).collect();
+        match expr {
+            Expr::Const(_) => expr.clone(),
+            Expr::Var(var) => self.get(*var).map_or(Expr::Var(*var), constant),
+            Expr::Unary(op, a) => Expr::Unary(*op, boxed(a)),
+            Expr::Binary(op, a, b) => Expr::Binary(*op, boxed(a), boxed(b)),
+            Expr::Cond(a, b, c) => Expr::Cond(boxed(a), boxed(b), boxed(c)),
+            Expr::List(items) => Expr::List(all(items)),
+            Expr::Index(a, b) => Expr::Index(boxed(a), boxed(b)),
+            Expr::Call(function, args) => Expr::Call(*function, all(args)),
+        }
+    }
+}
+
+fn constant(value: Value) -> Expr {
+    Expr::Const(value.into())
+}
+
+pub(super) fn equal(a: Expr, b: Expr) -> Term {
+    Term::Test(Expr::Binary(BinaryOp::Eq, Box::new(a), Box::new(b)))
+}
+
+impl<'a> Explainer<'a> {
+    /// Up to `limit` ways to bind the remaining variables so that all terms hold.
+    pub(super) async fn solve(&self, body: &Body<'a>, limit: u64) -> Result<Vec<Body<'a>>, String> {
+        let mut free = BTreeSet::new();
+        body.terms.iter().for_each(|term| binds(term, &mut free));
+        free.retain(|var| body.get(*var).is_none());
+        let head: Vec<_> = free
+            .iter()
+            .map(|var| HeadArg::Expr(Expr::Var(*var)))
+            .collect();
+        let mut solutions = Vec::new();
+        for row in self.rows(&body.query(&head), limit).await? {
+            self.database.spend(body.values.len() as u64).await?;
+            let mut solution = body.clone();
+            solution.constraints = Vec::new();
+            for (var, value) in free.iter().zip(row.values()) {
+                solution.bind(*var, &value);
+            }
+            solutions.push(solution);
+        }
+        Ok(solutions)
+    }
+
+    /// An aggregate over all solutions, or `None` if there are none.
+    pub(super) async fn reduce(
+        &self,
+        body: &Body<'a>,
+        agg: Aggregate,
+    ) -> Result<Option<Value>, String> {
+        let rows = self.rows(&body.query(&[HeadArg::Agg(agg)]), 1).await?;
+        Ok(rows.first().and_then(|row| row.values().pop()))
+    }
+
+    /// A row that matches the goal.
+    pub(super) async fn find(&self, goal: &Goal) -> Result<Option<Goal>, String> {
+        let rule = &self.query.rule;
+        let args = goal.columns.iter().cloned();
+        let atom = Atom {
+            rel: goal.rel,
+            args: args
+                .map(|value| value.map_or(Arg::Any, Arg::Const))
+                .collect(),
+            span: rule.span.clone(),
+        };
+        let found = self.solve(&Body::new(rule, &[Term::Atom(atom)]), 1).await?;
+        Ok(found.first().and_then(|body| body.premises().next()))
+    }
+}
