@@ -113,6 +113,8 @@ fn the_rules_of_this_repository_stay_what_they_are() {
         &Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
         &mut texts,
     );
+    // Saved queries have the same extension, but the formatter takes only programs.
+    texts.retain(|text| !text.lines().any(|line| line.starts_with('?')));
     assert!(texts.len() > 20);
     for text in texts {
         let new = check(&text);
