@@ -172,6 +172,9 @@ impl Layout {
     }
 
     fn table_row<'a>(&self, texts: impl Iterator<Item = Cow<'a, str>>, out: &mut String) {
+        if self.widths.is_empty() {
+            return;
+        }
         out.push('│');
         for (at, (text, widest)) in texts.zip(&self.widths).enumerate() {
             out.push_str(if at == 0 { " " } else { "┆ " });
