@@ -3,7 +3,7 @@
 //! **Invariant:** a message that cannot be written is dropped. It never ends the process, as `eprintln!` would, and
 //! a reader that has stalled never blocks a server.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
@@ -55,7 +55,6 @@ pub fn start(verbose: u8) {
     };
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
         .with_target(verbose > 0)
         .log_internal_errors(false)
         .with_writer(|| Stderr)
