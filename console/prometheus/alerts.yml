@@ -35,8 +35,11 @@ groups:
         annotations:
           summary: "DataNode {{ $labels.node }} is dead. Restart it, or run boomfs datanode remove."
 
+      # A new block also counts as missing until its replicas are reported, hence the second condition.
       - alert: BoomfsMissingBlocks
-        expr: max without (instance) (boomfs_cluster_missing_blocks) > 0
+        expr: >
+          max without (instance) (boomfs_cluster_missing_blocks) > 0
+          and min without (instance, node, address) (boomfs_cluster_datanode_up) == 0
         for: 2m
         labels:
           severity: critical

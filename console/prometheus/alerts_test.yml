@@ -9,7 +9,7 @@ tests:
       - { series: 'boomfs_cluster_namenode_up{instance="a",node="7"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_datanode_up{instance="a",node="7"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_datanode_up{instance="b",node="7"}', values: 1x29 0x29 }
-      - { series: 'boomfs_cluster_missing_blocks{instance="a"}', values: 0x27 9x1 3x29 }
+      - { series: 'boomfs_cluster_missing_blocks{instance="a"}', values: 1x29 9x29 }
       - { series: 'boomfs_cluster_data_losses{instance="a"}', values: 0x29 1x29 }
       - { series: 'boomfs_cluster_under_replicated_blocks{instance="a"}', values: 0x19 5x39 }
       - { series: 'boomfs_cluster_free_bytes{instance="a"}', values: 11x29 9x29 }
