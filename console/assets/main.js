@@ -37,7 +37,7 @@ function toggleTheme() {
 
 /** @param {string} refusal */
 function showLogin(refusal) {
-  const token = h("input", { type: "password", required: true, autocomplete: "current-password" });
+  const token = h("input", { type: "password", required: true, autocomplete: "one-time-code" });
   const error = h("p", { className: "refusal", role: "alert" }, refusal);
   const form = h(
     "form",

@@ -1,4 +1,4 @@
-// Proofs as collapsible trees. Each fact links to its own proof.
+// Proofs as collapsible trees. Each derived fact links to its own proof.
 
 import { fetchRows, records } from "./api.js";
 import { badge, button, failure, h, placeholder } from "./dom.js";
@@ -54,7 +54,7 @@ function stepLine({ Kind, Text, Rule, Source, Query }, follow) {
   const line = [badge(Kind, TONES[Kind]), h("code", {}, ...highlight(Text))];
   if (Source) line.push(h("small", "muted", [Rule, Source].filter(Boolean).join(", ")));
   const label = ["missing", "absent", "unknown"].includes(Kind) ? "Why not?" : "Why?";
-  if (Query) line.push(button(label, () => follow(Query), "link"));
+  if (Query && Kind !== "stored") line.push(button(label, () => follow(Query), "link"));
   return line;
 }
 

@@ -16,6 +16,8 @@ import { table } from "./table.js";
 
 const MAX_ROWS = 1000;
 const INTERVAL_MS = 500;
+/** The catalog, the trace and the time are read when a query starts, so they have to be polled. */
+const FIXED_AT_START = /\b(sys_(?!error|conflict|violation)\w+|trace_\w+|now)\(/;
 const DRAFT_KEY = "boomfs-draft";
 const MODES = { watch: "Live", rows: "Once", changes: "Changes", explain: "Explain", why: "Why", why_not: "Why not" };
 
@@ -98,13 +100,14 @@ class Results {
    */
   #followRows(query) {
     const show = this.#rowView(query);
-    const subscribes = query.mode === "watch";
+    const subscribes = query.mode === "watch" && !FIXED_AT_START.test(query.text);
     const page = accumulate((result) => {
       if (subscribes && result.rows.length > MAX_ROWS) return this.#followRows({ ...query, mode: "poll" });
       this.#status.replaceChildren(show(result), " ", badge(subscribes ? "live" : "refreshing", "good"));
     }, MAX_ROWS);
+    const mode = subscribes ? "watch" : "poll";
     const selection = subscribes ? { order: [], limit: undefined } : { limit: query.limit ?? MAX_ROWS + 1 };
-    this.feed.set([{ query: { ...query, ...selection, interval_ms: INTERVAL_MS }, page, fail: this.#fail }]);
+    this.feed.set([{ query: { ...query, ...selection, mode, interval_ms: INTERVAL_MS }, page, fail: this.#fail }]);
   }
 
   /** @param {Query} query */

@@ -144,7 +144,7 @@ class BrowserTest(unittest.TestCase):
         for text, proved in (
             ("? file(Path, Size) :- fqpath(Path, I), inode(I, Size: Size);", '"/two"'),
             ("dentry(1, Name, I), inode(I, Size: S) // a comment", '"two"'),
-            ("? n(Uid, Bytes: sum<S>) :- inode(_, file, _, Uid, Size: S);", "(0, 6)"),
+            ("? n(Uid, Bytes: sum<S>) :- file(_, I, S), inode(I, Uid: Uid);", "(0, 6)"),
             ("? namenode(Node: 1);", self.cluster.namenode.address),
             ("? big(N) :- usage(_), N := 9007199254740993;", "9007199254740993"),
         ):
@@ -153,6 +153,8 @@ class BrowserTest(unittest.TestCase):
             expect(self.proof).to_contain_text(proved)
             self.page.keyboard.press("Escape")
 
+        self.run_query('? sys_relation("dentry");')
+        expect(results).to_contain_text("1 row refreshing")
         self.run_query("? n(N) :- defaults(_), N in range(0, 3000);")
         expect(results).to_contain_text("Limited to 1,000 rows")
         results.locator("th button").click()
