@@ -28,6 +28,7 @@ mod parts;
 mod permissions;
 mod placement;
 mod promises;
+mod provenance;
 mod queries;
 mod query_guide;
 mod query_tool;
