@@ -13,10 +13,10 @@ pub struct QueryFlags {
     /// Memory allowed for the queries of one certificate [default: 128MiB plus 256 bytes per stored row]
     #[arg(long, value_name = "BYTES", value_parser = memory)]
     query_memory: Option<u64>,
-    /// Count rule firings, and keep the last ENTRIES removals and elections (50000 if omitted) in memory for queries on
+    /// Count rule firings, and keep the last ENTRIES removals and elections (20000 if omitted) in memory for queries on
     /// trace_firing, trace_removal and trace_election
-    #[arg(long, value_name = "ENTRIES", num_args = 0..=1, default_missing_value = "50000")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=200_000))]
+    #[arg(long, value_name = "ENTRIES", num_args = 0..=1, default_missing_value = "20000")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
     trace: Option<u32>,
 }
 
