@@ -201,6 +201,7 @@ impl Feeds {
                     .tick
                     .iter()
                     .for_each(|rel| feed.note_event(*rel, state.tick(), 1));
+                feed.sources.compact(state);
                 feed.capture(state, run);
             }
             feed.events

@@ -9,6 +9,9 @@ use crate::ir::{Action, Program, RelId, RelKind};
 use crate::plan::graph::through;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Recent changes of a table that are cheap enough to copy for each tick.
+const FEW_CHANGES: usize = 64;
+
 #[derive(Default)]
 pub(super) struct Sources {
     /// The tables and kept views that the query reads.
@@ -88,6 +91,26 @@ impl Sources {
 
     pub fn catch_up(&self, state: &State) {
         state.catch_up_with(&self.behind);
+    }
+
+    /// Turns recent changes into batches where they are many. Snapshots share batches, but copy recent changes.
+    pub fn compact(&self, state: &State) {
+        let has_many = |rel: &RelId| {
+            state
+                .indexes()
+                .of(*rel)
+                .iter()
+                .any(|id| state.snapshot(*id).recent.rows() > FEW_CHANGES)
+        };
+        state.catch_up_with(
+            &self
+                .read
+                .iter()
+                .chain(&self.branches)
+                .copied()
+                .filter(has_many)
+                .collect::<Vec<_>>(),
+        );
     }
 
     pub fn snapshots(&self, state: &State) -> Snapshots {
