@@ -244,7 +244,7 @@ impl Context {
         runner: &mut Runner,
         sink: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<bool, String> {
-        let (clause, mut row) = (runner.clause(), Vec::new());
+        let (clause, mut row) = (Rc::clone(&runner.plan.clause), Vec::new());
         runner
             .run(self, &mut |slots| {
                 Ok(!self.head(&clause, slots, &mut row)? || sink(&row))
@@ -270,7 +270,7 @@ impl Context {
         let mut groups = Groups::new(clause, &self.meter, self.catalog.incremental);
         for (at, band) in self.aggregate_bands(clause).iter().enumerate() {
             let (mut runner, cols) = self.head_runner(band, given);
-            if (at > 0 && groups.close_ranking()) || !runner.bind(&cols, values) {
+            if (at > 0 && groups.close_ranking(false)) || !runner.bind(&cols, values) {
                 break;
             }
             groups.load(self, &mut runner).await?;

@@ -4,6 +4,7 @@ use super::clause::Clause;
 use super::collections::{Key, Least, Map, invert};
 use super::context::Context;
 use super::meter::{Meter, Reservation};
+use super::ranking::{Presorted, ranking};
 use super::runner::Runner;
 use crate::engine::agg::{Acc, int_total};
 use crate::engine::tables::end_of;
@@ -146,8 +147,17 @@ impl Groups {
     /// Adds the bindings of a run.
     pub async fn load(&mut self, context: &Context, runner: &mut Runner) -> Result<(), String> {
         let (clause, mut contribution) = (Rc::clone(&self.clause), Vec::new());
+        let mut presorted = ranking(&clause)
+            .and_then(|(key, _, greatest)| Presorted::new(&runner.plan, key, greatest));
         runner
             .run(context, &mut |slots| {
+                if presorted
+                    .as_mut()
+                    .is_some_and(|order| order.is_boundary(slots))
+                    && self.close_ranking(true)
+                {
+                    return Ok(false);
+                }
                 if context.head(&clause, slots, &mut contribution)? {
                     self.add(&contribution, 1);
                 }
@@ -187,21 +197,26 @@ impl Groups {
     }
 
     /// If an ungrouped ranking has enough values, accepts that the worse ones are not read, and returns true.
-    pub fn close_ranking(&mut self) -> bool {
+    pub fn close_ranking(&mut self, with_runners_up: bool) -> bool {
         let (Some(group), [column]) = (self.all.values().next(), self.columns.as_slice()) else {
             return false;
+        };
+        let enough = if with_runners_up {
+            column.capacity
+        } else {
+            column.needed
         };
         let group = &mut *group.borrow_mut();
         let Some(state) = group
             .states
             .first_mut()
-            .filter(|state| state.values.keys.len() >= column.needed)
+            .filter(|state| state.values.keys.len() >= enough)
         else {
             return false;
         };
         state.values.truncate();
         // Contributions that were never counted can be retracted.
-        group.contributions += i64::MAX / 2;
+        group.contributions = i64::MAX / 2;
         true
     }
 

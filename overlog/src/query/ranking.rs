@@ -3,12 +3,17 @@
 //! A band is an ordinary condition, so the planner applies it before joins and paths. Its limits come from a sample.
 //! They affect only the speed: bands are read until the ranking is full, and together they cover all values.
 
+use super::access::{Access, PathKey};
 use super::clause::{Clause, Vars, atoms, column_of};
 use super::context::Context;
 use super::groups::rank;
+use super::planner::{Op, Plan};
 use super::statistics::sample;
+use crate::engine::slots::Values;
+use crate::eval::Slots;
 use crate::ir::{AggOp, BinaryOp, Expr, HeadArg, Term};
 use crate::packed;
+use crate::plan::Col;
 use std::rc::Rc;
 
 const SAMPLES: usize = 1_024;
@@ -16,20 +21,92 @@ const SAMPLES: usize = 1_024;
 /// Cheaper plans are not worth the sample.
 const WORTHWHILE: f64 = 10_000.0;
 
+/// The part of a value that decides its order first.
+fn leading(key: &Expr) -> &Expr {
+    match key {
+        Expr::List(items) => items.first().map_or(key, leading),
+        _ => key,
+    }
+}
+
+/// If the head of a clause is a single ranking aggregate: its key, its number of values, and whether the greatest.
+pub(super) fn ranking(clause: &Clause) -> Option<(&Expr, usize, bool)> {
+    let [HeadArg::Agg(agg)] = clause.head.as_slice() else {
+        return None;
+    };
+    let (count, greatest) = rank(agg)?;
+    Some((
+        agg.args
+            .get(usize::from(matches!(agg.op, AggOp::Top | AggOp::Least)))?,
+        count,
+        greatest,
+    ))
+}
+
+impl Plan {
+    /// The slot whose values never decrease from one binding to the next: the outermost loop reads it in order.
+    fn ascending(&self) -> Option<usize> {
+        let outermost = self.steps.iter().find(|step| match &step.op {
+            Op::Read {
+                access: Access::Lookup(lookup),
+                negated,
+            } => !negated && !lookup.unique,
+            Op::Read {
+                access: Access::Paths(key, _),
+                negated,
+            } => !negated && !matches!(key, PathKey::Path(_)),
+            Op::Unnest(..) => true,
+            Op::Test(_) | Op::Assign(..) | Op::Aggregate(..) => false,
+        })?;
+        let Op::Read {
+            access: Access::Lookup(lookup),
+            ..
+        } = &outermost.op
+        else {
+            return None;
+        };
+        match (lookup.route.cols.first()?, &lookup.indexed) {
+            (Col::Bind(slot), None) => Some(*slot),
+            _ => None,
+        }
+    }
+}
+
+/// Detects where a ranking can stop because its bindings arrive in the order of its key.
+pub(super) struct Presorted {
+    slot: usize,
+    last: Vec<u8>,
+}
+
+impl Presorted {
+    pub fn new(plan: &Plan, key: &Expr, greatest: bool) -> Option<Presorted> {
+        let slot = plan.ascending().filter(|slot| {
+            !greatest && matches!(leading(key), Expr::Var(v) if v.0 as usize == *slot)
+        })?;
+        Some(Presorted {
+            slot,
+            last: Vec::new(),
+        })
+    }
+
+    /// Whether this binding and all later ones rank after all earlier ones.
+    pub fn is_boundary(&mut self, slots: &Values) -> bool {
+        let changed = self.last != slots.slot(self.slot);
+        slots.slot(self.slot).clone_into(&mut self.last);
+        changed
+    }
+}
+
 impl Context {
     /// Splits a clause so that its `count` least or greatest values of `key` are probably in the first part.
     pub(super) fn bands(
         &self,
         clause: &Rc<Clause>,
-        mut key: &Expr,
+        key: &Expr,
         count: usize,
         greatest: bool,
     ) -> Vec<Rc<Clause>> {
-        while let Expr::List(items) = key
-            && let Some(first) = items.first()
-        {
-            key = first;
-        }
+        let key = leading(key);
         let (better, not_better) = if greatest {
             (BinaryOp::Gt, BinaryOp::Le)
         } else {
@@ -67,7 +144,10 @@ impl Context {
         let stored = atoms(&clause.body)
             .filter_map(|atom| Some((self.existing(atom.rel)?, column_of(atom, *var)?)));
         let (table, column) = stored.min_by_key(|(table, _)| table.len())?;
-        if self.plan(clause, &Vars::new(), &[]).estimate.cost < WORTHWHILE {
+        let plan = self.plan(clause, &Vars::new(), &[]);
+        if plan.estimate.cost < WORTHWHILE
+            || (!greatest && plan.ascending() == Some(var.0 as usize))
+        {
             return None;
         }
         let mut values = sample(&table, column, SAMPLES);
@@ -89,14 +169,9 @@ impl Context {
 
     /// The bands of a clause whose head is a single ranking aggregate; otherwise the clause itself.
     pub(super) fn aggregate_bands(&self, clause: &Rc<Clause>) -> Vec<Rc<Clause>> {
-        if let [HeadArg::Agg(agg)] = clause.head.as_slice()
-            && let Some((count, greatest)) = rank(agg)
-            && let Some(key) = agg
-                .args
-                .get(usize::from(matches!(agg.op, AggOp::Top | AggOp::Least)))
-        {
-            return self.bands(clause, key, count, greatest);
+        match ranking(clause) {
+            Some((key, count, greatest)) => self.bands(clause, key, count, greatest),
+            None => vec![Rc::clone(clause)],
         }
-        vec![Rc::clone(clause)]
     }
 }

@@ -1,7 +1,7 @@
 //! Executes a plan as nested loops. The runner is a coroutine that yields whenever its slice is used up.
 
 use super::access::{Access, INSERT, Limit, Lookup, PathKey};
-use super::clause::Clause;
+
 use super::collections::Map;
 use super::context::{Context, Scope, Task, boxed};
 use super::groups::Groups;
@@ -69,7 +69,7 @@ enum Entered {
 }
 
 pub(super) struct Runner {
-    plan: Rc<Plan>,
+    pub plan: Rc<Plan>,
     scope: Scope,
     /// Terms before this position read the new version, the others the old one.
     split: usize,
@@ -93,10 +93,6 @@ impl Runner {
             slots,
             loops: Vec::new(),
         }
-    }
-
-    pub fn clause(&self) -> Rc<Clause> {
-        Rc::clone(&self.plan.clause)
     }
 
     /// Reads the old version in the terms from a position on.

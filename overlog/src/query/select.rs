@@ -4,8 +4,9 @@ use super::Selection;
 use super::clause::Clause;
 use super::collections::{Least, Map, invert};
 use super::context::Context;
+use super::ranking::Presorted;
 use crate::engine::tables::columns_of;
-use crate::ir::HeadArg;
+use crate::ir::{Expr, HeadArg};
 use std::rc::Rc;
 
 impl Selection {
@@ -13,6 +14,15 @@ impl Selection {
         self.limit
             .and_then(|n| usize::try_from(n).ok())
             .unwrap_or(usize::MAX)
+    }
+
+    /// The first ordering expression of a limited result, and whether it descends.
+    fn first_key<'c>(&self, clause: &'c Clause) -> Option<(&'c Expr, bool)> {
+        let (column, descending) = self.limit.and(self.order.first())?;
+        match clause.head.get(*column)? {
+            HeadArg::Expr(key) => Some((key, *descending)),
+            _ => None,
+        }
     }
 
     /// Writes the sort key of a row: the ordering columns, the row itself, and the row's offset.
@@ -81,9 +91,30 @@ impl Context {
             let mut rank = |row: &[u8]| {
                 selection.sort_key(row, &mut key);
                 best.add(&key, 1, count);
-                true
+                best.keys.len() >= count
             };
-            self.derive(&band, (&[], &[]), false, &mut rank).await?;
+            let (mut runner, _) = self.head_runner(&band, &[]);
+            let first = selection.first_key(clause).filter(|_| !clause.is_grouped());
+            let Some(mut order) =
+                first.and_then(|(key, descending)| Presorted::new(&runner.plan, key, descending))
+            else {
+                self.derive(&band, (&[], &[]), false, &mut |row| {
+                    rank(row);
+                    true
+                })
+                .await?;
+                continue;
+            };
+            let (mut row, mut full) = (Vec::new(), false);
+            runner
+                .run(self, &mut |slots| {
+                    let done = order.is_boundary(slots) && full;
+                    if !done && self.head(clause, slots, &mut row)? {
+                        full = rank(&row);
+                    }
+                    Ok(!done)
+                })
+                .await?;
         }
         while let Some((key, _)) = best.keys.pop_first() {
             sink(row_of(&key).unwrap_or_default());
@@ -98,11 +129,9 @@ impl Context {
         clause: &Rc<Clause>,
         selection: &Selection,
     ) -> Vec<Rc<Clause>> {
-        if let (Some((column, descending)), Some(_)) = (selection.order.first(), selection.limit)
-            && let Some(HeadArg::Expr(key)) = clause.head.get(*column)
-        {
-            return self.bands(clause, key, selection.count(), *descending);
+        match selection.first_key(clause) {
+            Some((key, descending)) => self.bands(clause, key, selection.count(), descending),
+            None => vec![Rc::clone(clause)],
         }
-        vec![Rc::clone(clause)]
     }
 }
