@@ -18,10 +18,12 @@ mod suite {
     mod format;
     mod generator;
     mod helpers;
+    mod planner;
     mod properties;
     mod provenance;
     mod rules;
     mod shrink;
+    mod streams;
     mod subject;
     mod time;
     mod trace;

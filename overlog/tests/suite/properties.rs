@@ -128,6 +128,17 @@ fn the_engine_does_what_the_oracle_does() {
     });
 }
 
+#[test]
+fn plans_and_subscriptions_agree_with_the_oracle() {
+    for_all(
+        "plans_and_subscriptions_agree_with_the_oracle",
+        |compiled, steps| {
+            let compiled = Arc::new(compiled);
+            agree::<oracle::Node, super::streams::Queried>(&compiled, &compiled, steps)
+        },
+    );
+}
+
 /// With the terms of each body in the opposite order.
 fn reversed(mut program: Program) -> Program {
     fn turn(body: &mut [Term]) {
