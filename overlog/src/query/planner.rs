@@ -266,6 +266,7 @@ impl Search<'_> {
                     estimate,
                 )
             }
+            Term::Test(e @ Expr::Binary(BinaryOp::Ne, ..)) => (Op::Test(e.clone()), each(0.5, 0.9)),
             Term::Test(e) => (Op::Test(e.clone()), each(0.5, FILTER)),
             Term::Assign(var, e) => (
                 Op::Assign(col(var)?, e.clone()),

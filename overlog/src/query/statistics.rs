@@ -86,7 +86,10 @@ impl Statistics {
                 )
                 .max(1.0)
             });
-            (sampled / shares.sum::<f64>()).max(1.0)
+            // One huge group hides all others from the sample. Seeking it costs little more than a scan, whereas
+            // scanning for each small group is quadratic.
+            let most = (arrangement.at(Version::New).updates() / 256).max(SAMPLES);
+            (sampled / shares.sum::<f64>()).max(1.0).min(most as f64)
         })
     }
 

@@ -295,6 +295,21 @@ fn the_cost_of_a_query_follows_what_it_has_to_read() {
 }
 
 #[test]
+fn a_huge_directory_does_not_slow_queries_about_small_ones() {
+    let mut model = Model::with_files(100);
+    for ino in 20_000..40_000 {
+        model.entries.insert((0, format!("f{ino}")), ino);
+        model.inodes.insert(ino, (0, 1));
+    }
+    let text = r#"? path("/d1", D), entry(D, _, I), inode(I, U, S), U < 9, S + 1 > 0;"#;
+    let (rows, steps) = Fs::new(model, 512)
+        .measure(text, &Selection::default(), LIMITS)
+        .unwrap();
+    assert_eq!(rows.len(), 100);
+    assert!(steps < 5_000, "{steps}");
+}
+
+#[test]
 fn the_cost_of_an_update_follows_the_change() {
     // The subscriptions start on an empty tree, where any plan looks good.
     let mut fs = Fs::new(Model::default(), 512);
