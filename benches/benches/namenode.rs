@@ -4,197 +4,15 @@
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
+use boomfs_benches::load::{Ask, Load, at, create, ino, mkdir};
 use boomfs_benches::measure::{machine, median, resident};
 use boomfs_drill::cluster::{Cluster, Plan};
-use boomfs_io::{Io, ReadHalf, WriteHalf};
-use boomfs_wire::{
-    Answer, At, Caller, FromNameNode, Ino, Kind, Op, Peer, ReadOp, ToNameNode, encode_message,
-    read_message,
-};
+use boomfs_io::Io;
+use boomfs_wire::{Ino, Op, ReadOp};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncWriteExt, BufReader};
 
 const ROUNDS: usize = 3;
-
-struct Load {
-    read: BufReader<ReadHalf>,
-    write: WriteHalf,
-    seq: u64,
-    req: u64,
-    acked: u64,
-    renewed: Instant,
-}
-
-/// How often a client says that its session lives.
-const RENEWAL: Duration = Duration::from_secs(3);
-
-#[derive(Clone)]
-enum Ask {
-    Command(Op),
-    Read(ReadOp),
-}
-
-impl Load {
-    async fn connect(io: &Io, addr: &str) -> Result<Load> {
-        let stream = io.connect(addr, "namenode", Duration::from_secs(5)).await?;
-        let (read, write) = stream.into_split();
-        let mut load = Load {
-            read: BufReader::with_capacity(1 << 20, read),
-            write,
-            seq: 0,
-            req: 0,
-            acked: 0,
-            renewed: Instant::now(),
-        };
-        let peer = Peer::Client {
-            session: None,
-            nonce: std::process::id().into(),
-            name: "bench".to_string(),
-        };
-        load.send(&[ToNameNode::Hello {
-            cluster: None,
-            peer,
-        }])
-        .await?;
-        match load.receive().await? {
-            FromNameNode::Welcome { .. } => Ok(load),
-            other => bail!("not welcome: {other:?}"),
-        }
-    }
-
-    async fn send(&mut self, messages: &[ToNameNode]) -> Result<()> {
-        let mut bytes = Vec::new();
-        for m in messages {
-            bytes.extend(encode_message(m, 0)?);
-        }
-        self.write.write_all(&bytes).await?;
-        self.write.flush().await?;
-        Ok(())
-    }
-
-    async fn receive(&mut self) -> Result<FromNameNode> {
-        let (message, _) = read_message(&mut self.read)
-            .await?
-            .context("the NameNode closed the connection")?;
-        Ok(message)
-    }
-
-    fn message(&mut self, ask: Ask) -> (u64, ToNameNode) {
-        let caller = Caller::default();
-        match ask {
-            Ask::Command(op) => {
-                self.seq += 1;
-                (
-                    self.seq,
-                    ToNameNode::Command {
-                        seq: self.seq,
-                        ack: self.acked,
-                        caller,
-                        op,
-                        at_ns: None,
-                    },
-                )
-            }
-            Ask::Read(op) => {
-                self.req += 1;
-                (
-                    1 << 40 | self.req,
-                    ToNameNode::Read {
-                        req: self.req,
-                        caller,
-                        op,
-                    },
-                )
-            }
-        }
-    }
-
-    /// Runs all with so many in flight; gives the answers in order and the time.
-    async fn run(&mut self, asks: Vec<Ask>, in_flight: usize) -> Result<(Vec<Answer>, Duration)> {
-        let start = Instant::now();
-        let total = asks.len();
-        let mut waiting: HashMap<u64, usize> = HashMap::new();
-        let mut answers: Vec<Option<Answer>> = vec![None; total];
-        let mut asks = asks.into_iter().enumerate();
-        let mut done = 0;
-        let mut room = in_flight;
-        while done < total {
-            let mut out = Vec::new();
-            while room > 0
-                && let Some((at, ask)) = asks.next()
-            {
-                let (id, message) = self.message(ask);
-                waiting.insert(id, at);
-                out.push(message);
-                room -= 1;
-            }
-            if self.renewed.elapsed() > RENEWAL {
-                self.renewed = Instant::now();
-                out.push(ToNameNode::Renew {
-                    open: Vec::new(),
-                    number: 0,
-                    ends: true,
-                });
-            }
-            if !out.is_empty() {
-                self.send(&out).await?;
-            }
-            // Take what has come, then fill up again.
-            loop {
-                let (id, result) = match self.receive().await? {
-                    FromNameNode::Answered { seq, result } => {
-                        self.acked = self.acked.max(seq.saturating_sub(512));
-                        (seq, result)
-                    }
-                    FromNameNode::ReadAnswered { req, result } => (1 << 40 | req, result),
-                    FromNameNode::Renewed if self.read.buffer().is_empty() => break,
-                    FromNameNode::Renewed => continue,
-                    other => bail!("unexpected {other:?}"),
-                };
-                let at = waiting.remove(&id).context("an answer to nothing")?;
-                if let Some(slot) = answers.get_mut(at) {
-                    *slot = Some(result.map_err(|f| anyhow::anyhow!("{f}"))?);
-                }
-                done += 1;
-                room += 1;
-                if self.read.buffer().is_empty() || done == total {
-                    break;
-                }
-            }
-        }
-        Ok((answers.into_iter().flatten().collect(), start.elapsed()))
-    }
-}
-
-fn at(base: Ino, name: String) -> At {
-    At {
-        base,
-        path: vec![name.into_bytes()],
-    }
-}
-
-fn create(base: Ino, name: String) -> Op {
-    Op::Create {
-        at: at(base, name),
-        kind: Kind::File,
-        mode: 0o644.into(),
-        rdev: 0,
-        exclusive: true,
-        lease: true,
-        block_size: 0,
-        replication: 0,
-        ino: Ino(0),
-        block: false,
-    }
-}
-
-fn ino(answer: &Answer) -> Result<Ino> {
-    match answer {
-        Answer::Attr(attr) => Ok(attr.ino),
-        other => bail!("no attributes: {other:?}"),
-    }
-}
 
 struct Report {
     rates: HashMap<(String, usize), Vec<f64>>,
@@ -365,15 +183,6 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
         );
     }
     Ok(())
-}
-
-fn mkdir(base: Ino, name: String) -> Op {
-    Op::Mkdir {
-        at: at(base, name),
-        mode: 0o755.into(),
-        ino: Ino(0),
-        lend: false,
-    }
 }
 
 /// Where `cargo build --release` puts the binary, beside this bench.

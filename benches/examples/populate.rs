@@ -1,0 +1,107 @@
+//! Fills or loads a running NameNode for `benches/queries.py`.
+//!
+//! `populate ADDR tree FILES` creates the tree that the script describes. `populate ADDR churn SECONDS` creates and
+//! deletes files as fast as it can, and prints the commands per second.
+#![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
+
+use anyhow::{Context, Result, bail};
+use boomfs_benches::load::{Ask, Load, at, create, ino, mkdir};
+use boomfs_io::trust::Keys;
+use boomfs_io::{Io, keyring};
+use boomfs_wire::{Ino, Op, SetTime};
+use std::sync::Arc;
+use std::time::Instant;
+
+const PER_DIRECTORY: u64 = 1_000;
+const PER_PROJECT: u64 = 100;
+
+fn name(number: u64) -> String {
+    format!("file-{:05}.dat", number % PER_DIRECTORY)
+}
+
+async fn directory(load: &mut Load, parent: Ino, name: String) -> Result<Ino> {
+    let (answers, _) = load.run(vec![Ask::Command(mkdir(parent, name))], 1).await?;
+    ino(answers.first().context("mkdir was not answered")?)
+}
+
+fn creates(dir: Ino) -> impl Iterator<Item = Op> {
+    (0..PER_DIRECTORY).map(move |number| {
+        let mut op = create(dir, name(number));
+        if let Op::Create { lease, .. } = &mut op {
+            *lease = false;
+        }
+        op
+    })
+}
+
+async fn tree(load: &mut Load, files: u64) -> Result<()> {
+    let mut project = Ino::ROOT;
+    for number in 0..files / PER_DIRECTORY {
+        if number % PER_PROJECT == 0 {
+            project = directory(load, Ino::ROOT, format!("p{}", number / PER_PROJECT)).await?;
+        }
+        let dir = directory(load, project, format!("d{}", number % PER_PROJECT)).await?;
+        let attributes =
+            (number * PER_DIRECTORY..(number + 1) * PER_DIRECTORY).map(|n| Op::SetAttr {
+                at: at(dir, name(n)),
+                mode: None,
+                uid: Some(1_000 + (n % 50) as u32),
+                gid: None,
+                size: Some(if n % PER_DIRECTORY == 7 {
+                    2_000_000 + n
+                } else {
+                    n * 7_919 % 100_003
+                }),
+                atime: None,
+                mtime: Some(SetTime::At(
+                    (1_600_000_000 + n * 104_729 % 100_000_007) as i64 * 1_000_000_000,
+                )),
+            });
+        load.run(
+            creates(dir).chain(attributes).map(Ask::Command).collect(),
+            500,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+async fn churn(load: &mut Load, seconds: u64) -> Result<()> {
+    let own = format!("churn-{}", std::process::id());
+    let dir = directory(load, Ino::ROOT, own.clone()).await?;
+    let (start, mut commands) = (Instant::now(), 0);
+    while start.elapsed().as_secs() < seconds {
+        let unlinks = (0..PER_DIRECTORY).map(|n| Op::Unlink {
+            at: at(dir, name(n)),
+        });
+        commands += load
+            .run(creates(dir).chain(unlinks).map(Ask::Command).collect(), 64)
+            .await?
+            .0
+            .len();
+    }
+    println!("{:.0}", commands as f64 / start.elapsed().as_secs_f64());
+    load.run(
+        vec![Ask::Command(Op::Rmdir {
+            at: at(Ino::ROOT, own),
+        })],
+        1,
+    )
+    .await?;
+    Ok(())
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let args: Vec<_> = std::env::args().collect();
+    let [_, addr, task, amount] = args.as_slice() else {
+        bail!("usage: populate ADDR tree FILES | populate ADDR churn SECONDS");
+    };
+    let keys = Keys::new(&keyring::read_all(&keyring::folder())?)?;
+    let mut load = Load::connect(&Io::real().with_keys(Arc::new(keys)), addr).await?;
+    match task.as_str() {
+        "tree" => tree(&mut load, amount.parse()?).await,
+        "churn" => churn(&mut load, amount.parse()?).await,
+        other => bail!("unknown task {other}; use tree or churn"),
+    }
+}
