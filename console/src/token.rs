@@ -7,6 +7,7 @@ use boomfs_io::trust::digest;
 use boomfs_io::{Io, keyring};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 const MIN_LENGTH: usize = 16;
@@ -58,7 +59,10 @@ pub(crate) fn create_secret(
     }
     let path = std::path::absolute(path)?;
     let directory = path.parent().unwrap_or(&path);
-    fs::create_dir_all(directory)?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)?;
     let lock = File::open(directory)?;
     lock.lock()?;
     if !path.try_exists()? {
