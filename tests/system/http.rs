@@ -138,6 +138,7 @@ fn first_namenode(lab: &Lab, options: &str) -> Result<Process> {
     start_namenode(lab, "nn", options)
 }
 
+/// T12.
 #[test]
 fn tokens_are_required_private_and_stable() -> Result<()> {
     let lab = lab()?;
@@ -209,6 +210,7 @@ fn assets_are_embedded_and_requests_are_bounded() -> Result<()> {
     http.await_metric("boomfs_cluster_available", 1.0)
 }
 
+/// T12.
 #[test]
 fn tls_is_used_beyond_loopback_and_with_a_given_certificate() -> Result<()> {
     let lab = lab()?;
