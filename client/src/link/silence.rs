@@ -26,8 +26,8 @@ pub enum Look {
 pub struct Silence {
     /// Since when something is owed.
     owed_ns: Option<u64>,
-    /// A sign of life was asked for in this silence.
-    pinged: bool,
+    /// The start of the last silence in which a ping was sent.
+    pinged_ns: Option<u64>,
     ping_due: bool,
 }
 
@@ -40,16 +40,15 @@ impl Silence {
             return Look::Fine(nanos(limits::SILENCE_LIMIT));
         }
         let owed_ns = *self.owed_ns.get_or_insert(now_ns);
-        let quiet_ns = now_ns.saturating_sub(owed_ns.max(heard_ns));
+        let since_ns = owed_ns.max(heard_ns);
+        let quiet_ns = now_ns.saturating_sub(since_ns);
         if quiet_ns < nanos(limits::PING_AFTER) {
-            self.pinged = false;
             return Look::Fine(nanos(limits::PING_AFTER) - quiet_ns);
         }
         if quiet_ns >= nanos(limits::SILENCE_LIMIT) {
             return Look::GiveUp;
         }
-        if !self.pinged {
-            self.pinged = true;
+        if self.pinged_ns.replace(since_ns) != Some(since_ns) {
             self.ping_due = true;
             return Look::Ping;
         }
@@ -70,6 +69,16 @@ mod tests {
     use super::*;
 
     const MS: u64 = 1_000_000;
+
+    /// On a fast network the answer arrives sooner than the timer is late, so no look falls into a short silence.
+    #[test]
+    fn an_answered_ping_is_followed_by_another() {
+        let mut silence = Silence::default();
+        silence.look(true, 0, 0);
+        for heard in (0..100).map(|round| round * 102 * MS) {
+            assert_eq!(silence.look(true, heard + 101 * MS, heard), Look::Ping);
+        }
+    }
 
     #[test]
     fn silence_is_counted_from_what_is_owed_or_was_heard_last() {
