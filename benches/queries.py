@@ -144,6 +144,18 @@ class Cluster:
         text = subprocess.check_output([*self.cli, *args], text=True)
         return list(csv.reader(text.splitlines()))[1:]
 
+    def timing(self, *args: str) -> float:
+        """Milliseconds on an open connection, as the prompt reports them."""
+        script = f"\\timing\n{args[-1]}\n"
+        done = subprocess.run(
+            [*self.cli, *args[:-1]],
+            input=script,
+            text=True,
+            capture_output=True,
+            check=True,
+        )
+        return float(done.stderr.split("Time:")[1].split()[0])
+
     def populate(self, task: str, amount: int) -> str:
         (self.home / "boomfs").mkdir(exist_ok=True)
         shutil.copy(self.data / "client.pem", self.home / "boomfs")
@@ -157,7 +169,7 @@ class Cluster:
     def watch(self, query: str) -> Iterator[IO[str]]:
         """The changes of a query."""
         with running(*self.cli, "--changes-only", query) as out:
-            next(line for line in out if line.startswith("start"))
+            out.readline()  # The header is printed once the subscription is ready.
             yield out
 
     @contextmanager
@@ -223,13 +235,13 @@ def compare(cluster: Cluster, rounds: int) -> None:
         assert rows == sorted([str(cell) for cell in row] for row in fetch(sql)), name
         pairs = [
             (
-                milliseconds(partial(cluster.query, *args)),
+                cluster.timing(*args),
                 milliseconds(partial(fetch, sql)),
             )
             for _ in range(rounds)
         ]
         ours, theirs = (median(times) for times in zip(*pairs, strict=True))
-        print(f"{name:24}{ours:9.0f}{theirs:9.0f}{len(rows):9}", flush=True)
+        print(f"{name:24}{ours:9.1f}{theirs:9.1f}{len(rows):9}", flush=True)
 
 
 def latency(cluster: Cluster) -> None:
