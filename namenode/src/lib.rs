@@ -1,5 +1,4 @@
-//! The NameNode: rules that decide, and the shell that carries bytes between them, the disk
-//! and the network.
+//! The NameNode: Overlog rules that make all metadata decisions, and a server that connects them to disk and network.
 
 pub mod codec;
 pub mod metrics;

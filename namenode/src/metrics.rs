@@ -1,4 +1,4 @@
-//! What the NameNode counts.
+//! NameNode metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,7 +11,7 @@ macro_rules! metrics {
         }
 
         impl Metrics {
-            /// All of them, with their names, in the order of the source.
+            /// Names and values, in declaration order.
             pub fn all(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Ordering::Relaxed)),)*]
             }
@@ -20,23 +20,23 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// This NameNode's number; 0: the log does not list it, and it has no vote.
+    /// This NameNode's ID, or 0 if it is not a member and cannot vote.
     node,
     /// Connections that are open.
     connections_open,
     /// Connections that were accepted.
     connections_total,
-    /// Connections that were refused: too many, or their Hello.
+    /// Connections rejected by a limit or during the handshake.
     connections_refused,
-    /// Connections closed because they did not read what they were sent.
+    /// Connections closed because the peer did not read its replies.
     connections_slow,
-    /// Frames or messages that made no sense; each closed its connection.
+    /// Malformed frames or messages; each closed its connection.
     malformed_frames,
     /// Commands handed to the rules.
     commands,
-    /// Questions handed to the rules.
+    /// Read requests handed to the rules.
     reads,
-    /// Commands answered ENOSPC because the log has no room.
+    /// Commands rejected with ENOSPC because the log is out of space.
     commands_no_space,
     /// Queries started.
     queries,
@@ -46,31 +46,31 @@ metrics! {
     ticks,
     /// Time in runs, ns.
     run_ns,
-    /// Runs that were dropped by the engine (limits).
+    /// Runs rolled back because they exceeded an engine limit.
     runs_dropped,
     /// Rows of `sys_error`.
     rule_errors,
     /// Rows of `sys_conflict`.
     rule_conflicts,
-    /// Rows of invariants.
+    /// Invariant violations.
     rule_violations,
-    /// Messages of the rules that could not be sent on as they were.
+    /// Rule outputs that could not be converted to wire messages.
     bad_payloads,
-    /// Messages to connections that were gone.
+    /// Messages dropped because their connection had closed.
     messages_dropped,
     /// The last slot applied.
     applied_slot,
     /// Messages of other NameNodes that were handed to the rules.
     peer_messages,
-    /// Messages to other NameNodes that found their queue full or nobody there.
+    /// Messages to other NameNodes dropped because the queue was full or the peer unreachable.
     peer_messages_dropped,
-    /// Times this NameNode began to govern.
+    /// Times this NameNode became the active leader.
     elections,
     /// The last log entry on disk.
     log_entry,
-    /// Groups written and synced.
+    /// Log group commits.
     log_groups,
-    /// Bytes of groups.
+    /// Bytes written by group commits.
     log_bytes,
     /// Time in writing and syncing groups, ns.
     log_ns,

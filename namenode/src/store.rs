@@ -1,15 +1,15 @@
-//! The data folder: who it belongs to, the log of what this node promised and accepted, checkpoints.
+//! The NameNode's data directory: its identity, the log of promises and votes, and checkpoints.
 //!
 //! ```text
-//! lock                      held while a NameNode uses the folder
-//! identity                  format, cluster, and the number that this folder is known by
-//! log/<first entry>.log     what runs changed in local tables; `spare` is the next segment, made in advance
+//! lock                      held while a NameNode uses the directory
+//! identity                  format, cluster ID and the directory's nonce
+//! log/<first entry>.log     changes to local tables; `spare` is the preallocated next segment
 //! checkpoints/<slot>.ckpt   replicated tables, the two newest
 //! local/<entry>.ckpt        local tables, the two newest
 //! ```
 //!
-//! [`Folder::make`] makes one, once. [`Folder::open`] reads and checks and changes nothing that is there;
-//! [`Folder::start`] cuts a torn tail off and begins to write. `docs/FORMATS.md` has the records byte by byte.
+//! [`Folder::make`] formats a directory. [`Folder::open`] verifies it without modifying it. [`Folder::start`] truncates
+//! a torn tail and starts writing. `docs/FORMATS.md` specifies the records.
 
 pub mod checkpoint;
 pub mod log;
@@ -31,129 +31,138 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What the system says of a bad sector.
+/// The error that reading a bad sector returns.
 const EIO: i32 = crate::codec::errno::EIO;
 
-/// Why a data folder cannot be used, or can no longer be written.
+/// Why a data directory cannot be opened or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process has it open.
     #[error(
-        "data folder {folder} is in use by another NameNode; stop that one, or name another folder"
+        "data directory {folder} is in use by another NameNode; stop that NameNode or use another directory"
     )]
     InUse {
-        /// The folder.
+        /// The directory.
         folder: String,
     },
     /// Written by a newer release.
     #[error(
-        "{file} has format {got}, this build knows up to {max}; use the release that wrote it, or a newer one"
+        "{file} has format {got}, but this release supports only formats up to {max}; use the release that wrote \
+         it, or a newer one"
     )]
     NewerFormat {
         /// The file.
         file: String,
         /// Its format.
         got: u16,
-        /// The newest known.
+        /// The newest supported format.
         max: u16,
     },
     /// Belongs to another cluster.
-    #[error("{file} belongs to cluster {:016x}, not to {:016x}; name the folder of the right cluster", got.0, want.0)]
+    #[error(
+        "{file} belongs to cluster {:016x}, not to {:016x}; use the data directory of the correct cluster",
+        got.0, want.0
+    )]
     OtherCluster {
         /// The file.
         file: String,
-        /// Whose it is.
+        /// The cluster recorded in the file.
         got: ClusterId,
-        /// Whose it should be.
+        /// The expected cluster.
         want: ClusterId,
     },
-    /// Not a NameNode's.
+    /// The directory has contents but no NameNode identity.
     #[error(
-        "{folder} is no NameNode data folder: {why}; name an empty folder, or one that a NameNode made"
+        "{folder} is not a NameNode data directory: {why}; use an empty directory or one that a NameNode created"
     )]
     Foreign {
-        /// The folder.
+        /// The directory.
         folder: String,
-        /// What speaks against it.
+        /// The unexpected contents.
         why: String,
     },
-    /// Nobody made it.
+    /// The directory has not been formatted.
     #[error(
-        "{folder} {why}: no NameNode was ever started on it; if this one had a data folder, its disk is not mounted: mount it, then start again; for a new cluster, found it: boomfs namenode format --data {folder}; for one more NameNode of a cluster, name the others: --join ADDR"
+        "NameNode data directory {folder} {why}; if its disk is not mounted, mount it and restart; to create a new \
+         cluster, run `boomfs namenode format --data {folder}`; to join an existing cluster, pass --join ADDR"
     )]
     Unmade {
-        /// The folder.
+        /// The directory.
         folder: String,
-        /// What there is instead.
+        /// "is empty" or "does not exist".
         why: &'static str,
     },
-    /// It is to be made, and was made before.
+    /// The directory is already formatted.
     #[error(
-        "{folder} is a NameNode's already, of cluster {:016x}, and stays as it is; start it: boomfs namenode --data {folder}; for another cluster name another folder", cluster.0
+        "{folder} is already formatted for cluster {:016x} and was not changed; start it with `boomfs namenode \
+         --data {folder}`, or use another directory for a new cluster", cluster.0
     )]
     Made {
-        /// The folder.
+        /// The directory.
         folder: String,
-        /// Whose it is.
+        /// The cluster it belongs to.
         cluster: ClusterId,
     },
-    /// Bytes changed.
+    /// A record is corrupt.
     #[error("{file} is corrupt at byte {offset}: {why}; nothing was changed; {hint}")]
     Corrupt {
         /// The file.
         file: String,
-        /// Where the bad record starts, bytes.
+        /// Byte offset of the record.
         offset: u64,
-        /// What is bad.
+        /// The failed check.
         why: String,
-        /// What to do.
+        /// The remedy.
         hint: &'static str,
     },
-    /// A checkpoint has other rows than the state that it is of.
+    /// The rows of a new checkpoint do not match the engine's digest.
     #[error(
-        "the checkpoint of slot {slot} would have {rows} rows with digest {sum:016x}, its state has {of_rows} with {of_sum:016x}: nothing was kept of it, and the log has everything; check this machine's memory, and report it"
+        "the checkpoint of slot {slot} has {rows} rows with digest {sum:016x}, but the state has {of_rows} rows \
+         with digest {of_sum:016x}; the checkpoint was discarded and the log is intact; check this machine's memory \
+         and report this error"
     )]
     Differs {
         /// The slot.
         slot: u64,
-        /// What would have been written.
+        /// Row count of the checkpoint.
         rows: u64,
         /// Its digest.
         sum: u64,
-        /// What the runs made of the state.
+        /// Row count according to the engine.
         of_rows: u64,
         /// Its digest.
         of_sum: u64,
     },
-    /// A file that must be there is not.
+    /// A log segment is missing.
     #[error(
-        "log of {folder} is incomplete: {why}; nothing was changed; if there are other NameNodes, let a new one take its place (boomfs namenode replace); if not, restore the missing file from a copy"
+        "the log in {folder} is incomplete: {why}; nothing was changed; if the cluster has other NameNodes, replace \
+         this one (`boomfs namenode replace`); otherwise restore the missing file from a backup"
     )]
     Missing {
-        /// The folder.
+        /// The directory.
         folder: String,
-        /// Which entries.
+        /// The missing entries.
         why: String,
     },
-    /// The operating system refused.
+    /// A system call failed.
     #[error("cannot {what} {file}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On which file.
+        /// The file.
         file: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// A sync failed: what the disk holds is unknown until it is read anew.
+    /// A sync failed, so the disk's contents are unknown until they are read again.
     #[error(
-        "cannot sync {file}: {source}; the NameNode stops, for what the disk holds is now unknown; \
-         check the disk, then start again"
+        "cannot sync {file}: {source}; the NameNode is stopping because writes may have been lost; \
+         check the disk, then restart"
     )]
     Sync {
         /// The file.
         file: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
     /// A value is too large for a record.
@@ -161,7 +170,7 @@ pub enum StoreError {
     Encode {
         /// The file.
         file: String,
-        /// Why not.
+        /// The cause.
         why: String,
     },
 }
@@ -169,9 +178,11 @@ pub enum StoreError {
 impl StoreError {
     pub(crate) fn corrupt(file: &Path, offset: u64, why: impl Into<String>) -> StoreError {
         let hint = if file.extension().is_some_and(|e| e == "ckpt") {
-            "the checkpoint before it and the log do not do without it; if there are other NameNodes, let a new one take its place (boomfs namenode replace); if not, restore the file from a copy"
+            "recovery from the previous checkpoint and the log is not possible; if the cluster has other NameNodes, \
+             replace this one (`boomfs namenode replace`); otherwise restore the file from a backup"
         } else {
-            "if there are other NameNodes, let a new one take its place (boomfs namenode replace); if not, restore the file from a copy"
+            "if the cluster has other NameNodes, replace this one (`boomfs namenode replace`); otherwise restore \
+             the file from a backup"
         };
         StoreError::Corrupt {
             file: file.display().to_string(),
@@ -225,7 +236,7 @@ impl StoreError {
     }
 }
 
-/// How a store is set up.
+/// Store settings.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Size of a log segment, bytes.
@@ -243,7 +254,7 @@ impl Default for Options {
     }
 }
 
-/// Paths in a data folder.
+/// Paths in a data directory.
 #[derive(Clone, Debug)]
 pub struct Layout {
     root: PathBuf,
@@ -299,26 +310,26 @@ impl Layout {
     }
 }
 
-/// A data folder that was read and checked, and is held.
+/// A locked and verified data directory.
 #[derive(Debug)]
 pub struct Folder {
     io: Io,
     layout: Layout,
     options: Options,
     lock: LockGuard,
-    /// Whose it is.
+    /// The contents of the identity file.
     pub identity: Identity,
-    /// The newest checkpoint of the state: its slot.
+    /// Slot of the newest checkpoint of the replicated tables.
     pub checkpoint: Option<u64>,
-    /// The newest checkpoint of the local tables: its entry.
+    /// Log entry of the newest checkpoint of the local tables.
     pub local: Option<u64>,
     /// Entries of the log after the local checkpoint, in order.
     pub entries: Vec<Entry>,
     /// Number of the next entry.
     pub next: u64,
-    /// Slots up to here are known to be decided.
+    /// Slots up to here are known to be committed.
     pub applied: u64,
-    /// Rules other than these wrote part of `entries`.
+    /// Whether a different version of the rules wrote some of `entries`.
     pub other_rules: bool,
     damaged: Vec<Damaged>,
     tail: Tail,
@@ -327,22 +338,21 @@ pub struct Folder {
 /// A checkpoint that cannot be read: its part and number.
 pub type Damaged = (Part, u64);
 
-/// Where the log goes on.
+/// The end of the log, where appending resumes.
 #[derive(Debug)]
 struct Tail {
     path: PathBuf,
-    /// Where the last group starts: it may have been read from memory and never have reached the disk.
+    /// Offset of the last group, which may exist only in the page cache.
     last_group: u64,
-    /// From there to the end.
+    /// The bytes from `last_group` to `end`.
     bytes: Vec<u8>,
     end: u64,
     torn: Option<String>,
 }
 
 impl Tail {
-    /// Brings to the disk what was read: a torn end is cut off, and the last group is written anew.
-    /// A process that was killed before its sync leaves that group to the system, one whose sync
-    /// failed leaves it in memory as if it were stored, where a sync alone does not help.
+    /// Makes the tail durable: truncates a torn write and rewrites the last group. A sync alone is not enough, because
+    /// an earlier failed sync may have left unwritten pages marked clean.
     async fn secure(&self, io: &Io, dir: &Path) -> Result<File, StoreError> {
         let path = &self.path;
         let file = io
@@ -351,13 +361,13 @@ impl Tail {
             .map_err(StoreError::io("open", path))?;
         if let Some(why) = &self.torn {
             tracing::warn!(
-                "log segment {} ends in a write that never finished, cut at byte {}: {why}",
+                "log segment {} ends in an incomplete write; truncating it at byte {}: {why}",
                 path.display(),
                 self.end
             );
             file.set_len(self.end)
                 .await
-                .map_err(StoreError::io("cut", path))?;
+                .map_err(StoreError::io("truncate", path))?;
         }
         file.write_at(self.last_group, self.bytes.clone())
             .await
@@ -369,11 +379,11 @@ impl Tail {
 }
 
 impl Folder {
-    /// Takes a data folder that was made, and checks every record of its log. Changes nothing in a folder that is
-    /// refused. Checkpoints that are known to be damaged are passed by: those before them and the log do.
+    /// Locks a formatted directory and verifies every log record, without modifying it. Checkpoints listed in `damaged`
+    /// are skipped in favor of older ones.
     ///
     /// # Errors
-    /// Every [`StoreError`] but `Sync` and `Made` says why the folder is refused.
+    /// Any [`StoreError`] except `Sync` and `Made`.
     pub async fn open(
         io: &Io,
         root: &Path,
@@ -440,7 +450,7 @@ impl Folder {
             .map(Some)
     }
 
-    /// The checkpoint that a start would do without, if this error is about one that was to be used.
+    /// The checkpoint to skip on the next attempt, if `error` reports damage to one that is in use.
     pub fn damaged(&self, error: &StoreError) -> Option<Damaged> {
         let file = match error {
             StoreError::Corrupt { file, .. } => file,
@@ -457,11 +467,11 @@ impl Folder {
         })
     }
 
-    /// Begins to write: puts damaged checkpoints aside, removes what an interrupted start or checkpoint left, cuts off a torn tail, and makes sure that
-    /// what was read of the log is on disk.
+    /// Starts writing: renames damaged checkpoints, removes temporary files, truncates a torn tail and makes the
+    /// recovered log durable.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// The directory cannot be written.
     pub async fn start(
         self,
         metrics: Arc<Metrics>,
@@ -485,9 +495,9 @@ impl Folder {
             let aside = path.with_extension("damaged");
             io.rename(&path, &aside)
                 .await
-                .map_err(StoreError::io("put aside", &path))?;
+                .map_err(StoreError::io("rename", &path))?;
             tracing::error!(
-                "this NameNode started without {}, which is damaged; it is {} now: check the disk, then remove it",
+                "started without the damaged checkpoint {} and renamed it to {}; check the disk, then remove that file",
                 path.display(),
                 aside.display()
             );
@@ -538,7 +548,7 @@ impl Folder {
     }
 }
 
-/// What the parts of a store share.
+/// State shared by the log and checkpoint writers.
 #[derive(Debug)]
 pub(crate) struct Shared {
     io: Io,
@@ -548,7 +558,7 @@ pub(crate) struct Shared {
     metrics: Arc<Metrics>,
 }
 
-/// A data folder that is being written.
+/// A data directory that is open for writing.
 #[derive(Debug)]
 pub struct Store {
     /// The log.
@@ -560,12 +570,12 @@ pub struct Store {
 }
 
 impl Store {
-    /// What is counted.
+    /// The NameNode's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.shared.metrics
     }
 
-    /// Starts to write a checkpoint of one part: of the state after a slot, or of the local tables after an entry.
+    /// Starts a checkpoint of the replicated tables after a slot, or of the local tables after a log entry.
     pub fn checkpoint(
         &self,
         part: Part,
@@ -575,7 +585,6 @@ impl Store {
         checkpoint::Writer::new(self.shared.clone(), part, slot, tables)
     }
 
-    /// What the parts share.
     pub(crate) fn shared(&self) -> Arc<Shared> {
         self.shared.clone()
     }
@@ -597,7 +606,7 @@ impl Shared {
             .map(Some)
     }
 
-    /// Removes what is not needed any more: see [`checkpoint::prune`].
+    /// Removes obsolete checkpoints and segments; see [`checkpoint::prune`].
     ///
     /// # Errors
     /// A file cannot be removed.
@@ -606,8 +615,7 @@ impl Shared {
     }
 }
 
-/// Gives a segment its space and fills it with zeros, so that later writes neither fail for
-/// want of space nor change the file's metadata.
+/// Allocates and zero-fills a segment, so that later writes neither run out of space nor change file metadata.
 async fn prepare(file: &File, path: &Path, len: u64) -> Result<(), StoreError> {
     const PIECE: u64 = 1 << 20;
     file.allocate(0, len)
@@ -632,7 +640,7 @@ fn encode<T: serde::Serialize>(file: &Path, kind: u16, value: &T) -> Result<Vec<
     })
 }
 
-/// Numbers of the files `<number>.<extension>` in a folder, ascending.
+/// Numbers of the files `<number>.<extension>` in a directory, ascending.
 async fn numbered(io: &Io, dir: &Path, extension: &str) -> Result<Vec<u64>, StoreError> {
     let items = io
         .read_dir(dir)
@@ -649,7 +657,7 @@ async fn numbered(io: &Io, dir: &Path, extension: &str) -> Result<Vec<u64>, Stor
     Ok(all)
 }
 
-/// What the log holds after the local checkpoint.
+/// The log entries after the local checkpoint.
 struct LogContents {
     entries: Vec<Entry>,
     next: u64,
@@ -687,7 +695,7 @@ async fn read_log(
         let scan = segment::scan(&path, &bytes, cluster, following)?;
         if scan.header.first != first {
             let why = format!(
-                "it starts at entry {}, its name says {first}",
+                "the segment starts at entry {}, but its file name says {first}",
                 scan.header.first
             );
             return Err(StoreError::corrupt(&path, 0, why));
@@ -696,13 +704,13 @@ async fn read_log(
         match expected {
             Some(entry) if entry != first => {
                 return Err(missing(format!(
-                    "entries {entry} to {} are in no file",
+                    "entries {entry} to {} are missing",
                     first.saturating_sub(1)
                 )));
             }
             None if first > checkpoint + 1 => {
                 return Err(missing(format!(
-                    "entries {} to {} are in no file",
+                    "entries {} to {} are missing",
                     checkpoint + 1,
                     first - 1
                 )));
@@ -725,18 +733,18 @@ async fn read_log(
         before = Some((next, scan.sealed, tail));
     }
     let Some((next, sealed, tail)) = before else {
-        return Err(missing("there is no segment at all".to_owned()));
+        return Err(missing("it has no segments".to_owned()));
     };
     if sealed {
         return Err(missing(format!(
-            "{} says that a segment from entry {next} follows",
+            "the segment after {}, starting at entry {next}, is missing",
             tail.path.display()
         )));
     }
     if next <= checkpoint {
         let last = next - 1;
         return Err(missing(format!(
-            "it ends at entry {last}, the newest local checkpoint holds entry {checkpoint}"
+            "it ends at entry {last}, but the newest local checkpoint includes entry {checkpoint}"
         )));
     }
     Ok(LogContents {

@@ -1,4 +1,4 @@
-//! Who connects: finds out who it is, whether there is a place for it, and has it served.
+//! Accepts connections, authenticates peers and enforces connection limits.
 
 use super::conn::{Conn, Item};
 use super::context::{Context, now};
@@ -14,19 +14,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Semaphore;
 
-/// Connections of which nobody knows yet who it is, at most.
+/// Maximum number of unauthenticated connections.
 const MAX_STRANGERS: usize = 1024;
 
-/// One address, or one network in IPv6, has so many of them, at most.
+/// Maximum number of unauthenticated connections per IPv4 address or IPv6 network.
 const STRANGERS_EACH: usize = MAX_STRANGERS / 4;
 
 /// Accepts connections until it is dropped.
 pub async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
-    // The upper half tells the connections of one life of one NameNode from all others.
+    // Random upper bits keep connection IDs distinct across NameNodes and restarts.
     let mut last = (context.io.random_u64() >> 32) << 32;
     let strangers = Strangers::new(MAX_STRANGERS, STRANGERS_EACH);
     let places = Arc::new(Semaphore::new(context.config.max_connections));
-    // Somebody who is known has a quarter of all connections, at most.
+    // One certificate may use at most a quarter of the connections.
     let known = Shares::new(context.config.max_connections / 4);
     loop {
         match listener.accept().await {
@@ -45,7 +45,7 @@ pub async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
                 ));
             }
             Err(e) => {
-                tracing::error!("NameNode no longer accepts connections: {e}");
+                tracing::error!("the NameNode cannot accept connections: {e}");
                 context.io.sleep(HELLO_DEADLINE).await;
             }
         }
@@ -66,12 +66,13 @@ async fn serve(
         Ok(stream) => stream,
         Err(e) => {
             Metrics::add(&context.metrics.connections_refused, 1);
-            tracing::info!("connection of {peer} refused: {e}");
+            tracing::info!("connection from {peer} refused: {e}");
             return;
         }
     };
     if *stream.met() == Met::InClear {
-        let why = "this cluster lets nobody in without a certificate: on a machine that has one, `boomfs token` makes a token with which others get theirs";
+        let why = "this cluster requires a certificate; to obtain one, create a join token with `boomfs token` on a \
+                   machine that has an administrator's certificate";
         turn_away(&context, stream, stranger, errno::EACCES, why).await;
         return;
     }
@@ -79,29 +80,30 @@ async fn serve(
     let badge = stream.met().badge().filter(is_other);
     let share = badge.map(|badge| known.take(badge.number));
     if matches!(share, Some(None)) {
-        let why = "this certificate has a quarter of all connections, which is its share";
+        let why = "too many connections for this certificate: it may use at most a quarter of the NameNode's \
+                   connection limit";
         turn_away(&context, stream, stranger, errno::EMFILE, why).await;
         return;
     }
     let met = stream.met().clone();
-    // Who shows no certificate remains a stranger, and takes none of these places.
+    // A peer without a certificate counts only against the limit on unauthenticated connections.
     let place = (met != Met::Stranger).then(|| places.try_acquire_owned());
     if matches!(place, Some(Err(_))) {
         let most = context.config.max_connections;
         let why =
-            format!("the NameNode has {most} connections, which is its limit; try again later");
+            format!("the NameNode has reached its limit of {most} connections; try again later");
         turn_away(&context, stream, stranger, errno::EMFILE, &why).await;
         return;
     }
     let mut stranger = (met == Met::Stranger).then_some(stranger);
-    // The number of a certificate has 63 bits. Strangers are one line: all they can say is whom they want to be.
+    // Certificate IDs have 63 bits. Unauthenticated peers can only request certificates, and share one queue.
     let line = match &met {
         Met::Known(badge) => badge.number,
         Met::Anybody => id.0 | 1 << 63,
         Met::Stranger | Met::InClear => 0,
     };
     let line = context.queue.line(line);
-    // NameNodes send one another all that they have: each of their connections counts alone.
+    // NameNodes transfer whole checkpoints, so each of their connections has its own budget for unread output.
     let of_all = match badge {
         Some(_) => line.unread.clone(),
         None => Arc::default(),
@@ -130,7 +132,7 @@ async fn serve(
         }
         None => reader.run().await,
     };
-    // What came whole is not lost for what came behind it.
+    // Deliver the complete messages that preceded any error.
     let _ = reader.pass_on().await;
     match &gone {
         Ok(()) => {}
@@ -140,15 +142,15 @@ async fn serve(
             | Gone::Stopping
             | Gone::NotLeader),
         ) => {
-            tracing::debug!("connection {} of {peer} ended: {e}", conn.id);
+            tracing::debug!("connection {} from {peer} ended: {e}", conn.id);
         }
         Err(e @ Gone::Refused(_)) => {
             Metrics::add(&context.metrics.connections_refused, 1);
-            tracing::warn!("connection {} of {peer} refused: {e}", conn.id);
+            tracing::warn!("connection {} from {peer} refused: {e}", conn.id);
         }
         Err(e) => {
             Metrics::add(&context.metrics.malformed_frames, 1);
-            tracing::warn!("connection {} of {peer} closed: {e}", conn.id);
+            tracing::warn!("connection {} from {peer} closed: {e}", conn.id);
         }
     }
     match gone {
@@ -180,14 +182,14 @@ async fn serve(
         .fetch_sub(1, Ordering::Relaxed);
 }
 
-/// Says why there is no place for a connection.
+/// Rejects a connection and sends the reason.
 async fn turn_away(context: &Context, stream: Stream, mut place: Place, number: i32, why: &str) {
     Metrics::add(&context.metrics.connections_refused, 1);
     let failure = errno::failure(number, why);
     let Ok(bytes) = encode_message(&FromNameNode::Refused { failure }, 0) else {
         return;
     };
-    // Whoever does not listen has heard enough.
+    // Best effort: the peer may not be reading.
     let said = context.io.timeout(HELLO_DEADLINE, stream.say_last(&bytes));
     let _ = place.during(said).await;
 }

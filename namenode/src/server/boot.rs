@@ -1,4 +1,4 @@
-//! From a data folder to an engine that runs: checkpoints, log, who this NameNode is.
+//! Startup: loads the checkpoints, replays the log and builds the engine.
 
 use super::audit::Audit;
 use super::context::{Context, Events, Role, now};
@@ -35,23 +35,23 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 
-/// How long a new NameNode looks for the cluster that it joins.
+/// How long a new NameNode tries to reach the cluster it is joining.
 const JOIN_DEADLINE: Duration = Duration::from_secs(30);
-/// For one of the addresses that it was given.
+/// Timeout for each join address.
 const ASK_DEADLINE: Duration = Duration::from_secs(2);
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// A NameNode that is ready to serve.
 pub struct Booted {
-    /// Its loop.
+    /// The main loop.
     pub engine: Engine,
-    /// What its tasks share.
+    /// State shared by the server's tasks.
     pub context: Arc<Context>,
-    /// Is told when clients are served, or when that is up to other NameNodes.
+    /// Signaled when clients can be served, or when that depends only on other NameNodes.
     pub ready: oneshot::Receiver<()>,
 }
 
-/// Boots from the data folder. Whatever is refused leaves the folder as it was.
+/// Boots from the data directory. A rejected directory is left unchanged.
 pub async fn boot(
     io: &Io,
     config: &Config,
@@ -74,7 +74,7 @@ pub async fn boot(
     } = load(io, config, rulebook, &options, metrics).await?;
     let checkpoint = folder.checkpoint.unwrap_or(0);
     let applied = folder.applied.max(checkpoint);
-    // The state is another's: this node has no votes for the slots before it.
+    // The checkpoint came from a peer, so the local log lacks the chosen values up to its slot.
     let fetched = checkpoint > folder.applied;
     let (identity, durable) = (folder.identity.clone(), folder.next - 1);
     let addr = boomfs_io::address::advertised(&config.listen, config.advertise.as_deref(), listens);
@@ -144,7 +144,7 @@ pub async fn boot(
     );
     engine.take_start(started);
     if fetched {
-        // Before the log says that all up to there is known: votes for these slots that were not chosen must be gone.
+        // Discard votes that may not have been chosen before the log records their slots as committed.
         engine.first(vec![(inputs.truncate, input::truncate(checkpoint))]);
     }
     engine.note_applied();
@@ -153,7 +153,7 @@ pub async fn boot(
         inputs.be,
         input::be(identity.nonce, identity.founding.is_some()),
     )];
-    // Of no account where the cluster has decided already.
+    // Ignored if the cluster has already committed its settings.
     let Founding {
         replication,
         block_size,
@@ -171,7 +171,7 @@ pub async fn boot(
     })
 }
 
-/// What gives certificates in this cluster; none in one that is open to everybody.
+/// The cluster's CA, or `None` if the cluster runs without authentication.
 async fn read_authority(io: &Io, data: &Path) -> Result<Option<Authority>, ServerError> {
     let path = data.join(AUTHORITY);
     if !io.exists(&path).await {
@@ -181,19 +181,18 @@ async fn read_authority(io: &Io, data: &Path) -> Result<Option<Authority>, Serve
         .read_file(&path)
         .await
         .map_err(StoreError::io("read", &path))?;
-    let authority = Authority::from_pem(&text).map_err(StoreError::io("use", &path))?;
+    let authority = Authority::from_pem(&text).map_err(StoreError::io("load", &path))?;
     Ok(Some(authority))
 }
 
-/// A data folder, and the rules with what is in it.
+/// A data directory and the rules loaded with its state.
 struct Loaded {
     folder: Folder,
     rules: Rules,
     started: Output,
 }
 
-/// Loads the folder. A checkpoint that turns out to be damaged is done without: the one before it and the log have
-/// everything too.
+/// Loads the data directory. If a checkpoint is damaged, falls back to the previous one and the log.
 async fn load(
     io: &Io,
     config: &Config,
@@ -247,13 +246,13 @@ async fn load_from(
     for (rel, rows) in &local {
         restore_rows(&mut rules, *rel, rows.values().cloned().collect())?;
     }
-    // Without a checkpoint the log is applied from its first slot, to what the facts say.
+    // Without a checkpoint, replay starts at the first slot from the program's initial facts.
     let started = rules.start(folder.checkpoint.is_none(), now(io))?;
     replay(&mut rules, folder, &local, digests, io)?;
     Ok((rules, started))
 }
 
-/// Asks the NameNodes that are to be joined which cluster they are of.
+/// Asks the NameNodes at the join addresses for their cluster ID.
 async fn find_cluster(io: &Io, hosts: &[String]) -> Result<ClusterId, ServerError> {
     let started = io.mono_ns();
     let mut trouble = BTreeMap::new();
@@ -290,16 +289,16 @@ async fn ask_cluster(io: &Io, host: &str) -> Result<ClusterId, String> {
     match read_message::<FromNameNode, _>(&mut stream).await {
         Ok(Some((FromNameNode::Welcome { cluster, .. }, _))) => Ok(cluster),
         Ok(Some((FromNameNode::Refused { failure }, _))) => Err(failure.message),
-        Ok(_) => Err("it did not welcome this NameNode".to_owned()),
+        Ok(_) => Err("the peer did not complete the handshake".to_owned()),
         Err(e) => Err(e.to_string()),
     }
 }
 
 impl Rules {
-    /// Makes a node of the rules, for the NameNode whose folder has this nonce.
+    /// Instantiates the rules for the NameNode with this nonce.
     ///
     /// # Errors
-    /// They lack an event, or a view cannot be built.
+    /// The rules lack a required event, or a view cannot be built.
     pub fn new(planned: &Planned, nonce: u64, metrics: Arc<Metrics>) -> Result<Rules, ServerError> {
         let program = Arc::clone(planned.program());
         let (inputs, outputs) = (Inputs::find(&program)?, Outputs::find(&program)?);
@@ -314,7 +313,7 @@ impl Rules {
         );
         let options = api::Options {
             observe,
-            // The log has them already, as votes.
+            // Replicated changes are reproduced from the logged votes.
             replicated_changes: false,
             ..api::Options::new(Value::addr(input::peer_addr(nonce)))
         };

@@ -1,4 +1,4 @@
-//! Checkpoints in the background: the engine hands over some rows between runs, a task writes them.
+//! Background checkpoints. Between runs, the engine passes slices of a snapshot to a writer task.
 
 use super::{Config, ServerError};
 use crate::metrics::Metrics;
@@ -14,36 +14,36 @@ use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// Rows that are taken between two runs.
+/// Rows per slice.
 const SLICE: usize = 1_000;
 
-/// Slices that wait to be written.
+/// Maximum number of queued slices.
 const WAITING: usize = 4;
 
-/// Slots between two checkpoints, at least: others may be that far behind without needing the state as a whole.
+/// Minimum slots between checkpoints. A peer can lag this far without needing a checkpoint transfer.
 const LEAST_SLOTS: u64 = 1_000;
 
-/// With more rows than [`LEAST_SLOTS`] times this, checkpoints are further apart: each has to write them all.
+/// The interval grows by one slot per this many rows, because each checkpoint writes all rows.
 const ROWS_OF_A_SLOT: u64 = 20;
 
-/// After a failure the next try comes after this part of the usual distance.
+/// After a failure, the interval is divided by this.
 const RETRY_PART: u64 = 4;
 
-/// Makes checkpoints.
+/// Schedules and writes checkpoints.
 pub struct Checkpointer {
     every_slots: u64,
     every_bytes: u64,
     tables: Vec<RelId>,
     /// Names and numbers of columns.
     about: Vec<(String, u32)>,
-    /// So many of the tables are replicated, and the others local.
+    /// The first `replicated` tables are replicated; the rest are local.
     replicated: usize,
     running: Option<Running>,
-    /// Slot and bytes of the log when the last one was begun.
+    /// The slot and log size at the start of the last checkpoint.
     since: (u64, u64),
-    /// Rows of the last one that was begun; 0 before the first.
+    /// Row count of the last checkpoint, or 0 before the first.
     rows: u64,
-    /// The next one is due regardless of the distance.
+    /// A checkpoint is due regardless of the interval.
     requested: bool,
     metrics: Arc<Metrics>,
 }
@@ -52,7 +52,7 @@ struct Running {
     /// `None` once all rows were handed over.
     snapshot: Option<Snapshot>,
     pieces: Option<mpsc::Sender<(u32, Vec<Row>)>>,
-    /// A slice that found no place.
+    /// A slice that did not fit in the queue.
     slice: Option<(u32, Vec<Row>)>,
     task: JoinHandle<Result<u64, Arc<StoreError>>>,
 }
@@ -84,7 +84,7 @@ impl Checkpointer {
         }
     }
 
-    /// Rows are to be handed over, and there is room for them.
+    /// Whether the writer can take another slice or has finished.
     pub fn has_work(&self) -> bool {
         self.running.as_ref().is_some_and(|r| {
             r.task.is_finished()
@@ -94,7 +94,7 @@ impl Checkpointer {
         })
     }
 
-    /// Slots between two: the smaller the state, the fewer, so that a start has little to apply again.
+    /// Slots between checkpoints. A small state is saved more often, which shortens replay.
     fn distance(&self) -> u64 {
         (self.rows / ROWS_OF_A_SLOT)
             .max(LEAST_SLOTS)
@@ -110,11 +110,11 @@ impl Checkpointer {
         self.metrics.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Begins one if it is time; hands over a slice. After one has ended: the slot up to which nothing of the log is
-    /// needed any more.
+    /// Starts a checkpoint if one is due, and passes on one slice. When a checkpoint completes, returns the slot up to
+    /// which votes may be discarded.
     ///
     /// # Errors
-    /// A sync failed, or its rows are not those of the state.
+    /// A sync failed, or the checkpoint does not match the state's digest.
     pub async fn step(
         &mut self,
         node: &Node,
@@ -193,7 +193,7 @@ impl Checkpointer {
                 place.send(slice);
             }
             None => {
-                // The end: the task sees that nothing follows.
+                // Closing the channel tells the writer to finish.
                 running.snapshot = None;
                 running.pieces = None;
             }
@@ -217,14 +217,14 @@ impl Checkpointer {
         if matches!(*e, StoreError::Sync { .. } | StoreError::Differs { .. }) {
             return Err(e.into());
         }
-        tracing::warn!("checkpoint given up, the log stays as it is: {e}");
+        tracing::warn!("checkpoint failed and will be retried; the log is intact: {e}");
         let (slot, bytes) = self.since;
         let back = |now: u64, every: u64| now.saturating_sub(every - every / RETRY_PART);
         self.since = (back(slot, self.distance()), back(bytes, self.every_bytes));
         Ok(None)
     }
 
-    /// Ends the one on its way; the next start removes what it wrote.
+    /// Aborts the running checkpoint. The next start removes its files.
     pub async fn abandon(&mut self) {
         if let Some(running) = self.running.take() {
             running.task.abort();
@@ -232,7 +232,7 @@ impl Checkpointer {
         }
     }
 
-    /// Writes one at once; for a clean end.
+    /// Writes a complete checkpoint for a clean shutdown.
     ///
     /// # Errors
     /// It cannot be written.
@@ -242,7 +242,6 @@ impl Checkpointer {
         store: &Store,
         slot: u64,
     ) -> Result<(), ServerError> {
-        // The newer one takes its place.
         self.abandon().await;
         self.begin(node, store, slot);
         let Some(Running {
@@ -280,7 +279,7 @@ fn number(tables: &[RelId], rel: RelId) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
-/// Writes both parts, and gives the slot up to which nothing of the log is needed any more.
+/// Writes both parts and returns the slot up to which votes may be discarded.
 async fn write(
     writers: [Writer; 2],
     replicated: usize,
@@ -308,7 +307,7 @@ async fn write(
         local.abandon().await;
         return Err(StoreError::differs(slot, written, digest).into());
     }
-    // Nothing may stand in a checkpoint that the log could still lose.
+    // A checkpoint must not contain changes that the log could still lose.
     log.wait_durable(local.slot()).await?;
     if let Err(e) = local.finish().await {
         state.abandon().await;

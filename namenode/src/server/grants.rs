@@ -1,8 +1,8 @@
-//! Grants: what lets clients read and write blocks at DataNodes.
+//! Block access tokens (`Grant`), which authorize clients to read and write blocks on DataNodes.
 //!
-//! Rules decide who gets to know where a block is, and for what; whoever does gets a grant with it. It is sealed for each
-//! DataNode with a key that only this one and the NameNodes know. Keys last for a period, and a grant until the end of the
-//! next one: whoever is not let in any more can read nothing soon after.
+//! The rules decide who receives a block's locations, and a token accompanies every location. It carries one MAC per
+//! DataNode, under a key known only to that DataNode and the NameNodes. Keys rotate each period and a token expires at
+//! the end of the next period, so a revoked client soon loses access.
 
 use boomfs_io::seal::SealingKey;
 use boomfs_io::trust::Authority;
@@ -14,26 +14,26 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// See the module.
+/// Issues block access tokens.
 #[derive(Debug)]
 pub struct Grants {
     root: SealingKey,
     period_ns: u64,
-    /// Of the period that is named.
+    /// A period and its cached keys.
     keys: Mutex<(u64, HashMap<NodeId, SealingKey>)>,
 }
 
-/// Who is granted something, and when.
+/// The recipient and issue time of a token.
 #[derive(Clone, Copy, Debug)]
 pub struct Holder {
-    /// The number in its certificate.
+    /// Certificate ID.
     pub number: u64,
     /// Wall clock, ns.
     pub now_ns: i64,
 }
 
 impl Grants {
-    /// Those of a cluster, with keys that last so long.
+    /// Derives keys from the cluster's CA, rotating them every `period`.
     pub fn new(authority: &Authority, period: Duration) -> Grants {
         Grants {
             root: authority.secret_for("grants"),
@@ -42,7 +42,7 @@ impl Grants {
         }
     }
 
-    /// The period that it is.
+    /// The key period that contains `now_ns`.
     pub fn period(&self, now_ns: i64) -> u64 {
         u64::try_from(now_ns).unwrap_or(0) / self.period_ns
     }
@@ -52,7 +52,7 @@ impl Grants {
         of_period.derive(&node.0.to_le_bytes())
     }
 
-    /// What a DataNode checks grants with: the keys of this period, and of those beside it, for not all clocks are the same.
+    /// A DataNode's verification keys for the current period and, to allow for clock skew, the adjacent ones.
     pub fn keys(&self, node: NodeId, now_ns: i64) -> GrantKeys {
         let now = self.period(now_ns);
         let periods = now.saturating_sub(1)..=now.saturating_add(1);
@@ -99,12 +99,12 @@ impl Grants {
         at.grant = Some(grant);
     }
 
-    /// Puts grants into what the rules have to say to somebody, wherever it tells where a block is.
+    /// Attaches a token to every block location in a message.
     pub fn add_to(&self, holder: Holder, message: &mut FromNameNode) {
         match message {
             FromNameNode::Answered { result, .. } | FromNameNode::ReadAnswered { result, .. } => {
                 match result {
-                    // Only who has the write lease of a file is told so of a block.
+                    // Only the holder of the file's write lease receives these replies.
                     Ok(Answer::Block(at) | Answer::Made(_, at)) => self.add(holder, at, true),
                     Ok(Answer::Blocks { blocks, .. }) => {
                         blocks.iter_mut().for_each(|at| self.add(holder, at, false));

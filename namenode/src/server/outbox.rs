@@ -1,4 +1,4 @@
-//! What runs say, on its way: at once, or held until the log is on disk as far as it rests on it.
+//! Outgoing messages, sent immediately or held until the log entries they depend on are durable.
 
 use super::conn::{Conn, Item};
 use super::inbox::{Inbox, Rows};
@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// What one run says, sorted by who hears it.
+/// The messages of one run, by recipient.
 #[derive(Debug, Default)]
 pub struct Mail {
     /// To clients and DataNodes.
     pub conns: Vec<(ConnId, Item)>,
-    /// To other NameNodes, by their nonces: all that a run says to one of them arrives as one.
+    /// To other NameNodes, by nonce. Each receives a run's messages as one batch.
     pub peers: BTreeMap<u64, Rows>,
-    /// To this NameNode itself, by way of its disk.
+    /// To this NameNode itself, after the log is synced.
     pub own: Rows,
 }
 
@@ -35,15 +35,14 @@ impl Mail {
     }
 }
 
-/// Filled by the engine's loop, emptied by the log's writer (or at once, if nothing is waited
-/// for). First in, first out.
+/// A FIFO queue that the engine fills and the log writer releases.
 #[derive(Debug)]
 pub struct Outbox {
     held: Mutex<Held>,
     conns: Mutex<BTreeMap<ConnId, Arc<Conn>>>,
     peers: Arc<Peers>,
     inbox: Arc<Inbox>,
-    /// A connection was forgotten.
+    /// Notified when a connection is removed.
     left: Notify,
     metrics: Arc<Metrics>,
 }
@@ -59,7 +58,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Outbox {
-    /// An empty one; the log is on disk up to an entry.
+    /// Creates an empty outbox. `durable` is the last synced log entry.
     pub fn new(
         metrics: Arc<Metrics>,
         peers: Arc<Peers>,
@@ -95,7 +94,7 @@ impl Outbox {
         }
     }
 
-    /// The log is on disk up to `entry`.
+    /// Releases the messages that depend on log entries up to `entry`.
     pub fn release(&self, entry: u64) {
         let mut held = lock(&self.held);
         held.durable = held.durable.max(entry);
@@ -116,7 +115,7 @@ impl Outbox {
             let conns = lock(&self.conns);
             let mut all = mail.conns.into_iter().peekable();
             while let Some((id, item)) = all.next() {
-                // Together: the writer is awake at the first.
+                // Push them together, because the first one wakes the writer.
                 let mut items = vec![item];
                 while let Some((_, item)) = all.next_if(|(next, _)| *next == id) {
                     items.push(item);
@@ -140,7 +139,7 @@ impl Outbox {
         lock(&self.conns).insert(conn.id, conn);
     }
 
-    /// Forgets a connection.
+    /// Removes a connection.
     pub fn leave(&self, id: ConnId) {
         lock(&self.conns).remove(&id);
         self.left.notify_one();
@@ -158,7 +157,7 @@ impl Outbox {
         lock(&self.conns).get(&id).cloned()
     }
 
-    /// Tells those who need the leader something, and ends their connections.
+    /// Sends a final message on every connection that needs the leader, and closes it.
     pub fn turn_away(&self, item: impl Fn() -> Item) {
         for conn in lock(&self.conns).values().filter(|c| c.needs_leader()) {
             conn.push(item());

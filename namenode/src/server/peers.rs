@@ -1,6 +1,6 @@
-//! Links to the other NameNodes: one connection to each, on which this one talks and the other listens.
+//! Outgoing links to the other NameNodes: one connection to each, used in one direction.
 //!
-//! What cannot be sent soon is dropped: the rules say again what matters.
+//! Messages that cannot be sent promptly are dropped. The Paxos rules retransmit as needed.
 
 use super::inbox::{self, Rows};
 use crate::metrics::Metrics;
@@ -17,25 +17,25 @@ use tokio::task::JoinHandle;
 
 const CONNECT_DEADLINE: Duration = Duration::from_millis(300);
 const HELLO_DEADLINE: Duration = Duration::from_secs(2);
-/// For one message; the other does not read if it takes longer.
+/// Timeout for sending one message.
 const SEND_DEADLINE: Duration = Duration::from_secs(5);
-/// The other's system has not taken anything for so long: a new connection works sooner than this one.
+/// After this long without a TCP acknowledgment, reconnecting is faster than waiting for retransmission.
 const STUCK: Duration = Duration::from_millis(500);
-/// Pause between attempts to connect: at first, and at most.
+/// Initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
-/// What is wrong with another NameNode is said again after so long.
+/// Interval at which a persistent connection error is logged again.
 const REMIND: Duration = Duration::from_secs(60);
-/// Bytes that wait to be sent to one NameNode, at most.
+/// Maximum bytes queued for one peer.
 const MAX_WAITING: usize = 64 << 20;
 /// Bytes of rows in one message.
 const MAX_MESSAGE: usize = 4 << 20;
 
-/// Who this NameNode is, as it says to others.
+/// The identity that this NameNode presents to peers.
 #[derive(Clone, Debug)]
 pub struct Me {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Its folder's number.
+    /// The nonce of its data directory.
     pub nonce: u64,
     /// Where it listens.
     pub addr: String,
@@ -44,7 +44,7 @@ pub struct Me {
 }
 
 impl Me {
-    /// What it says first to the NameNode with this nonce; 0: to any.
+    /// The handshake for the NameNode with nonce `to`, or for any NameNode if it is 0.
     fn hello(&self, to: u64) -> ToNameNode {
         ToNameNode::Hello {
             cluster: Some(self.cluster),
@@ -58,14 +58,14 @@ impl Me {
     }
 }
 
-/// What waits to be sent to one NameNode.
+/// The send queue for one peer.
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<(VecDeque<Rows>, usize)>,
     work: Notify,
-    /// Where it listens.
+    /// The peer's address.
     host: Mutex<String>,
-    /// It is kept up. Otherwise it ends with its connection, and is made again when there is something to send.
+    /// Whether to reconnect automatically instead of on the next send.
     kept: AtomicBool,
 }
 
@@ -116,11 +116,11 @@ pub struct Peers {
     io: Io,
     me: Me,
     metrics: Arc<Metrics>,
-    /// To those that the log lists, and to others that have called: they may be new, or have left and not know it yet.
+    /// Links to members, and to non-members that connected, which may be joining or unaware of their removal.
     links: Mutex<BTreeMap<u64, Link>>,
-    /// Where others said that they listen; goes before what the log says.
+    /// Addresses from handshakes, which override those in the log.
     heard: Mutex<BTreeMap<u64, String>>,
-    /// Links to who may not know of this one.
+    /// Links that only announce this NameNode's address.
     calls: Mutex<Vec<Link>>,
 }
 
@@ -141,19 +141,19 @@ impl Peers {
         }
     }
 
-    /// Who this NameNode is.
+    /// This NameNode's identity.
     pub fn me(&self) -> &Me {
         &self.me
     }
 
-    /// Tells NameNodes that may have been told another address where this one listens.
+    /// Announces this NameNode's address to peers that may have an outdated one.
     pub fn call(&self, hosts: &[String]) {
         let calls = hosts.iter().filter(|host| **host != self.me.addr);
         let calls = calls.map(|host| self.link(0, host.clone(), true)).collect();
         *lock(&self.calls) = calls;
     }
 
-    /// These are the NameNodes, by their nonces, and where the log says that they listen.
+    /// Sets the members and their logged addresses, by nonce.
     pub fn set(&self, all: &BTreeMap<u64, String>) {
         let heard = lock(&self.heard).clone();
         let mut links = lock(&self.links);
@@ -170,7 +170,7 @@ impl Peers {
         }
     }
 
-    /// A NameNode said where it listens. One that is in no log yet is remembered for when it asks for something.
+    /// Records the address from a peer's handshake. Non-members are included, so that they can be answered.
     pub fn heard(&self, nonce: u64, host: &str) {
         let mut heard = lock(&self.heard);
         let known = heard.len();
@@ -189,7 +189,7 @@ impl Peers {
         }
     }
 
-    /// Where a NameNode listens, as far as is known.
+    /// The last known address of a NameNode.
     pub fn host(&self, nonce: u64) -> Option<String> {
         if nonce == self.me.nonce {
             return Some(self.me.addr.clone());
@@ -199,7 +199,7 @@ impl Peers {
             .map(|l| l.queue.host().clone())
     }
 
-    /// Sends what a run says to one NameNode.
+    /// Sends one run's messages to a peer.
     pub fn send(&self, nonce: u64, rows: Rows) {
         let mut links = lock(&self.links);
         if let Some(link) = links.get(&nonce).filter(|link| !link.is_up()) {
@@ -251,10 +251,10 @@ impl Peers {
     }
 }
 
-/// Addresses that are remembered, at most.
+/// Maximum number of remembered addresses.
 const MAX_HEARD: usize = 64;
 
-/// Keeps a link up, or makes it once.
+/// Runs a link, reconnecting while it is `kept`.
 async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics>) {
     let mut pause = BACKOFF.0;
     let mut told: BTreeMap<Closed, u64> = BTreeMap::new();
@@ -268,18 +268,18 @@ async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics
                 let why = talk(&io, &queue, stream).await;
                 tracing::info!("NameNode at {host}: {why}");
                 if nonce == 0 {
-                    // It has heard where this one listens.
+                    // The handshake has delivered this NameNode's address.
                     return;
                 }
             }
             Err(why) => {
-                // Each reason at once, and again while it lasts.
+                // Log each distinct error immediately, then at intervals.
                 let now_ns = io.mono_ns();
                 let before = told.get(&why).map(|at| now_ns.saturating_sub(*at));
                 if before.map_or(told.len() < 8, |ns| Duration::from_nanos(ns) >= REMIND) {
                     match &why {
                         Closed::Refused(_) => {
-                            tracing::warn!("NameNode at {host}: {why}; trying again");
+                            tracing::warn!("NameNode at {host}: {why}; retrying");
                         }
                         Closed::Silent(_) => tracing::info!("NameNode at {host}: {why}"),
                     }
@@ -301,15 +301,15 @@ async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics
 /// Why there is no connection to a NameNode.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Closed {
-    /// It wants none: it is another's place, or of another cluster.
+    /// The peer rejected the handshake, for example because it is a different NameNode or in another cluster.
     #[error("refused: {0}")]
     Refused(String),
-    /// It does not answer, or not as a NameNode does.
+    /// The peer is unreachable or does not speak the NameNode protocol.
     #[error("{0}")]
     Silent(String),
 }
 
-/// Connects to a NameNode and is welcomed.
+/// Connects to a NameNode and completes the handshake.
 pub async fn open(io: &Io, me: &Me, nonce: u64, host: &str) -> Result<Stream, Closed> {
     let silent = |why: &dyn std::fmt::Display| Closed::Silent(why.to_string());
     let mut stream = io
@@ -326,24 +326,24 @@ pub async fn open(io: &Io, me: &Me, nonce: u64, host: &str) -> Result<Stream, Cl
         Ok(Ok(Some((FromNameNode::Refused { failure }, _)))) => {
             Err(Closed::Refused(failure.message))
         }
-        Ok(Ok(Some(_))) => Err(silent(&"answered the handshake with something else")),
-        Ok(Ok(None)) => Err(silent(&"closed the connection in the handshake")),
+        Ok(Ok(Some(_))) => Err(silent(&"unexpected reply to the handshake")),
+        Ok(Ok(None)) => Err(silent(&"connection closed during the handshake")),
         Ok(Err(e)) => Err(silent(&e)),
         Err(e) => Err(silent(&e)),
     }
 }
 
-/// Sends what waits, until the connection ends; says why it did.
+/// Sends queued messages until the connection ends, and returns the reason.
 async fn talk(io: &Io, queue: &Queue, stream: Stream) -> String {
     if let Err(e) = stream.end_when_stuck(STUCK) {
         return e.to_string();
     }
     let (mut reader, mut writer) = stream.into_split();
     let ended = async {
-        // The other says nothing more; what comes is the end.
+        // The peer sends nothing after the handshake, so any input ends the link.
         match read_message::<FromNameNode, _>(&mut reader).await {
-            Ok(Some(_)) => "it said something that nobody asked for".to_owned(),
-            Ok(None) => "it closed the connection".to_owned(),
+            Ok(Some(_)) => "unexpected message from the peer".to_owned(),
+            Ok(None) => "the peer closed the connection".to_owned(),
             Err(e) => e.to_string(),
         }
     };
@@ -360,7 +360,7 @@ async fn talk(io: &Io, queue: &Queue, stream: Stream) -> String {
             match io.timeout(SEND_DEADLINE, writer.write_all(&bytes)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => return e.to_string(),
-                Err(e) => return format!("it does not read: {e}"),
+                Err(e) => return format!("the peer is not reading: {e}"),
             }
         }
     };

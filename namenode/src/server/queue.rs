@@ -1,4 +1,4 @@
-//! What readers have for the engine, and whose turn it is.
+//! The engine's input queue, served round-robin across certificates.
 
 use super::query::Protocol;
 use crate::codec::ConnId;
@@ -10,75 +10,75 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// Bytes of events that wait, at most.
+/// Maximum queued bytes in total.
 const MOST_BYTES: usize = 64 << 20;
 
-/// Those of one line.
+/// Maximum queued bytes per [`Line`].
 const MOST_IN_LINE: usize = MOST_BYTES / 16;
 
-/// Bytes of large messages of one line that are on their way into the queue, at most.
+/// Maximum bytes of large messages being received per [`Line`].
 const MOST_ON_THE_WAY: usize = 64 << 20;
 
-/// Longer messages are large, bytes.
+/// Size in bytes above which a message counts as large.
 const LARGE: usize = 64 << 10;
 
-/// Bursts of events that wait, at most.
+/// Maximum number of queued bursts.
 const MOST_BURSTS: usize = 8_192;
 
-/// Something for the engine.
+/// An input for the engine.
 #[derive(Debug)]
 pub struct Queued {
-    /// Who sent it.
+    /// The sender's connection.
     pub conn: ConnId,
-    /// In which line it waits.
+    /// The ID of its [`Line`].
     pub line: u64,
-    /// What.
+    /// The payload.
     pub what: What,
-    /// When it came, monotonic clock, ns.
+    /// Arrival time on the monotonic clock, in ns.
     pub came_ns: i64,
     /// Its share of the queue's bytes.
     #[expect(dead_code, reason = "held for its drop")]
     pub room: Option<Room>,
 }
 
-/// What is queued.
+/// The payload of a queued input.
 #[derive(Debug)]
 pub enum What {
     /// A command, as a row of `request`.
     Command {
-        /// Its number.
+        /// Sequence number within the session.
         seq: u64,
-        /// Its client has answered it by itself, and does not wait.
+        /// The client completed it under a delegation and is not waiting for the reply.
         patient: bool,
-        /// What it costs.
+        /// Estimated cost in rule steps.
         steps: usize,
         /// The row.
         row: Row,
     },
-    /// A question, as a row of `ask`.
+    /// A read request, as a row of `ask`.
     Read {
-        /// Its number.
+        /// Request ID.
         req: i64,
-        /// Whoever asks is content with what this NameNode has applied.
+        /// The client accepts stale data.
         stale: bool,
-        /// What it costs.
+        /// Estimated cost in rule steps.
         steps: usize,
         /// The row.
         row: Row,
     },
     /// Some other event.
     Event(RelId, Row),
-    /// A Hello that must be decided in the log: of a new session or DataNode.
+    /// The handshake of a new session or DataNode, which must be committed to the log.
     Register(RelId, Row),
     /// A query.
     Query {
-        /// Its number.
+        /// Request ID.
         req: u64,
         /// Its text and options.
         request: Box<QueryRequest>,
         /// How it is answered.
         protocol: Protocol,
-        /// As in a question.
+        /// The client accepts stale data.
         stale: bool,
     },
     /// More credit for a query.
@@ -87,7 +87,7 @@ pub enum What {
     Flushed { session: u64, number: u64 },
     /// Ends a query.
     Cancel {
-        /// Its number.
+        /// Request ID.
         req: u64,
     },
     /// The connection is gone.
@@ -95,7 +95,7 @@ pub enum What {
 }
 
 impl What {
-    /// What it costs, in steps of the rules.
+    /// Estimated cost in rule steps.
     pub fn steps(&self) -> usize {
         match self {
             What::Command { steps, .. } | What::Read { steps, .. } => *steps,
@@ -103,7 +103,7 @@ impl What {
         }
     }
 
-    /// Bytes that it takes in the queue, about.
+    /// Approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
             What::Command { row, .. }
@@ -126,23 +126,22 @@ pub fn query_size(request: &QueryRequest) -> usize {
             .sum::<usize>()
 }
 
-/// The line of one certificate, or of one connection where there are none. All lines come up in turn, so who asks for
-/// much waits for himself.
+/// The queue of one certificate, or of one connection in a cluster without certificates. Lines are served round-robin,
+/// so a busy client cannot starve others.
 #[derive(Debug)]
 pub struct Line {
-    /// Tells it from all others.
+    /// Unique ID.
     pub number: u64,
-    /// Bytes free in it.
+    /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,
-    /// Bytes free for large messages on their way into it.
+    /// Remaining budget for large messages being received.
     on_the_way: Arc<Semaphore>,
     /// Bytes that wait to be written to its connections.
     pub unread: Arc<AtomicUsize>,
 }
 
 impl Line {
-    /// Room for a message of so many bytes while it is read and handled; waits while others of this line take it. Most
-    /// are small and need none.
+    /// Reserves memory to receive a large message, waiting if necessary. Small messages need no reservation.
     pub async fn room_for(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, Closed> {
         if bytes <= LARGE {
             return Ok(None);
@@ -153,29 +152,29 @@ impl Line {
     }
 }
 
-/// A part of a line and of the whole queue.
+/// Space reserved in a line and in the whole queue.
 #[derive(Debug)]
 pub struct Room {
     _line: OwnedSemaphorePermit,
     _queue: OwnedSemaphorePermit,
 }
 
-/// The NameNode stops: nothing is taken any more.
+/// The NameNode is stopping and accepts no more input.
 #[derive(Debug)]
 pub struct Closed;
 
-/// The readers' end. What came together goes in together, so that it makes one batch and not several.
+/// The sending side. Messages that arrive together are queued as one burst, so that they form one batch.
 #[derive(Debug)]
 pub struct Queue {
     bursts: mpsc::Sender<Vec<Queued>>,
-    /// Bytes free in it.
+    /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,
     lines: Mutex<HashMap<u64, Weak<Line>>>,
     arrivals: AtomicU64,
 }
 
 impl Queue {
-    /// An empty one, and the engine's end.
+    /// Creates an empty queue and the engine's receiver.
     pub fn new() -> (Queue, mpsc::Receiver<Vec<Queued>>) {
         let (bursts, taken) = mpsc::channel(MOST_BURSTS);
         let queue = Queue {
@@ -187,12 +186,12 @@ impl Queue {
         (queue, taken)
     }
 
-    /// The number of what arrives now.
+    /// Assigns the next arrival number.
     pub fn arrival(&self) -> u64 {
         self.arrivals.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The line with a number, which all of its connections share.
+    /// Finds or creates a line, which all connections of a certificate share.
     pub fn line(&self, number: u64) -> Arc<Line> {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(line) = lines.get(&number).and_then(Weak::upgrade) {
@@ -213,7 +212,7 @@ impl Queue {
         u32::try_from(what.size().min(MOST_IN_LINE)).unwrap_or(u32::MAX)
     }
 
-    /// Room for something, if there is any now.
+    /// Reserves space without waiting.
     pub fn room_now(&self, line: &Line, what: &What) -> Option<Room> {
         let bytes = Queue::permits(what);
         Some(Room {
@@ -222,7 +221,7 @@ impl Queue {
         })
     }
 
-    /// Room for something; waits while there is none.
+    /// Reserves space, waiting if necessary.
     pub async fn room(&self, line: &Line, what: &What) -> Result<Room, Closed> {
         let bytes = Queue::permits(what);
         let of_line = line.room.clone().acquire_many_owned(bytes).await;
@@ -239,27 +238,27 @@ impl Queue {
     }
 }
 
-/// What the engine has taken out of the queue and not done yet: the lines, each in its order, one after the other.
+/// Inputs that the engine has received but not processed: FIFO within a line, round-robin across lines.
 #[derive(Debug, Default)]
 pub struct Backlog {
     lines: HashMap<u64, VecDeque<Queued>>,
-    /// Those in which something waits, by whose turn it is.
+    /// Non-empty lines in service order.
     turns: VecDeque<u64>,
     waiting: usize,
 }
 
 impl Backlog {
-    /// How many things wait.
+    /// Number of waiting inputs.
     pub fn len(&self) -> usize {
         self.waiting
     }
 
-    /// What is to be done next.
+    /// The next input.
     pub fn front(&self) -> Option<&Queued> {
         self.lines.get(self.turns.front()?)?.front()
     }
 
-    /// Takes it.
+    /// Removes the next input.
     pub fn pop_front(&mut self) -> Option<Queued> {
         let number = self.turns.pop_front()?;
         let line = self.lines.get_mut(&number)?;

@@ -57,7 +57,7 @@ impl LoggedDigests {
             format!("the replay gives digest {digest:016x}, but the log records {logged:016x}");
         if !same_rules {
             return Err(ServerError::Apply {
-                what: format!("slot {slot} of its log"),
+                what: format!("log slot {slot}"),
                 why: format!(
                     "{difference}; nothing was changed: run the previous release and report this"
                 ),
@@ -71,7 +71,7 @@ impl LoggedDigests {
     }
 }
 
-/// The values of slots, as this node's last votes have them.
+/// The value of this NameNode's latest vote for each slot.
 fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
     let accepted = program.find("accepted").and_then(|rel| local.get(&rel));
     let one = |row: &Row| {
@@ -83,7 +83,7 @@ fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
     rows.filter_map(one).collect()
 }
 
-/// Applies the slots since the checkpoint that are known to be decided; what the rules say then was said before.
+/// Applies the committed slots after the checkpoint. Outputs are discarded, because the original run produced them.
 pub fn replay(
     rules: &mut Rules,
     folder: &Folder,
@@ -96,24 +96,25 @@ pub fn replay(
         return Ok(());
     }
     let values = values(&rules.program, local);
-    tracing::info!("applying slots {from} to {}", folder.applied);
+    tracing::info!("replaying log slots {from} to {}", folder.applied);
     let last = folder.applied - u64::from(makes(Mistake::ReplayLeavesOutLast));
     for (i, slot) in (from..=last).enumerate() {
         let apply = |why: String| ServerError::Apply {
-            what: format!("slot {slot} of its log"),
+            what: format!("log slot {slot}"),
             why,
         };
         let value = values
             .get(&slot)
-            .ok_or_else(|| apply("the log has no value of it".to_owned()))?;
+            .ok_or_else(|| apply("the log has no value for this slot".to_owned()))?;
         let mut bytes = Row::new(&[Value::Int(i64::try_from(slot).unwrap_or(i64::MAX))])
             .as_bytes()
             .to_vec();
         bytes.extend_from_slice(value);
-        let row = Row::check(bytes, 2).ok_or_else(|| apply("its value is none".to_owned()))?;
+        let row = Row::check(bytes, 2)
+            .ok_or_else(|| apply("the logged value is malformed".to_owned()))?;
         match rules.run(vec![(rules.inputs.decided, row)], now(io)) {
             Ok(_) => {}
-            // Dropped then as it is dropped now: limits are counted, not timed.
+            // Limits are deterministic, so the original run was rolled back too.
             Err(e @ (api::RunError::Limit { .. } | api::RunError::View { .. })) => {
                 tracing::warn!("slot {slot} has no effect: {e}");
                 let row = input::nothing(slot);
@@ -125,7 +126,7 @@ pub fn replay(
         }
         digests.verify(slot, rules.node.digest().sum)?;
         if (i + 1) % REPLAY_REPORT == 0 {
-            tracing::info!("applied {} slots", i + 1);
+            tracing::info!("replayed {} log slots", i + 1);
         }
     }
     Ok(())

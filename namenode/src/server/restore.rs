@@ -14,23 +14,23 @@ const RESTORED_AT_ONCE: usize = 200_000;
 
 fn apply_error(table: &str, why: String) -> ServerError {
     ServerError::Apply {
-        what: format!("table {table} of its folder"),
+        what: format!("stored table {table}"),
         why,
     }
 }
 
-/// A table of a checkpoint or of the log that the rules know.
+/// Finds a stored table in the rules.
 fn known_table(program: &Program, name: &str) -> Result<RelId, ServerError> {
     program
         .find(name)
         .filter(|rel| program.relation(*rel).is_table())
-        .ok_or_else(|| apply_error(name, "they have no such table".to_owned()))
+        .ok_or_else(|| apply_error(name, "this release has no such table".to_owned()))
 }
 
 /// A table that a checkpoint lists.
 struct Listed {
     rel: RelId,
-    /// What its rows lack, packed: format 3 added columns to some tables, which are 0 or empty for rows of format 2.
+    /// Packed defaults (0 or empty) for the trailing columns that format 3 added to rows of format 2.
     lacks: Vec<u8>,
 }
 
@@ -40,7 +40,7 @@ impl Listed {
         let known = &program.relation(rel).columns;
         let differs = || {
             let why = format!(
-                "it has {columns} columns, they know it with {}",
+                "it has {columns} columns, but this release expects {}",
                 known.len()
             );
             apply_error(name, why)
@@ -58,7 +58,7 @@ impl Listed {
         Ok(Listed { rel, lacks })
     }
 
-    /// Rows of the checkpoint as the rules know them.
+    /// Converts stored rows to the current schema.
     fn rows(&self, program: &Program, rows: Vec<Row>) -> Result<Vec<Row>, ServerError> {
         let relation = program.relation(self.rel);
         let rows = match relation.name.as_str() {
@@ -71,7 +71,7 @@ impl Listed {
         let whole = |row: Row| {
             let bytes = [row.as_bytes(), &self.lacks].concat();
             Row::check(bytes, relation.columns.len())
-                .ok_or_else(|| apply_error(&relation.name, "a row is none of it".to_owned()))
+                .ok_or_else(|| apply_error(&relation.name, "a row is malformed".to_owned()))
         };
         rows.into_iter().map(whole).collect()
     }
@@ -103,7 +103,7 @@ pub fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(),
         .map_err(|e| apply_error(&name, e.to_string()))
 }
 
-/// Gives the checkpoint's rows to the rules.
+/// Loads the replicated tables from the checkpoint.
 pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerError> {
     let Some(mut reader) = folder.read_checkpoint(Part::State).await? else {
         return Ok(());
@@ -128,7 +128,7 @@ pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerErr
     give(last, &mut gathered)
 }
 
-/// Rows of local tables by their keys, as the local checkpoint and the log after it have them.
+/// Rows of the local tables by key, recovered from the local checkpoint and the log.
 pub type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
 
 pub async fn local_rows(program: &Program, folder: &mut Folder) -> Result<Local, ServerError> {
@@ -161,8 +161,8 @@ fn change(program: &Program, all: &mut Local, entry: Entry) -> Result<(), Server
         }
         let columns = relation.columns.len();
         let row = Row::check(change.row.0, columns).ok_or_else(|| ServerError::Apply {
-            what: format!("a change of table {} in its log", change.table),
-            why: format!("it is not {columns} packed values"),
+            what: format!("a logged change to table {}", change.table),
+            why: format!("malformed row: expected {columns} values"),
         })?;
         rows.insert(key_of(relation, &row), row);
     }

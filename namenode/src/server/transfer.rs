@@ -1,4 +1,4 @@
-//! The replicated state as a whole, from one NameNode to another that is too far behind to learn it slot by slot.
+//! Transfers a checkpoint to a NameNode that is too far behind to catch up from the log.
 
 use super::conn::{Conn, Item};
 use super::peers::{self, Me};
@@ -13,19 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
 
-/// For each part of it.
+/// Timeout for each message.
 const PART_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Tables in a state, at most.
+/// Maximum number of tables in a checkpoint.
 const MAX_TABLES: usize = 1_000;
 
-/// Why a state was not fetched.
+/// Why a checkpoint transfer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// The other NameNode did not send it.
+    /// The peer did not send a valid checkpoint.
     #[error("{0}")]
     Peer(String),
-    /// It cannot be stored.
+    /// The checkpoint cannot be read or stored.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -34,10 +34,10 @@ fn peer(why: impl ToString) -> TransferError {
     TransferError::Peer(why.to_string())
 }
 
-/// Fetches the state of a NameNode as of a slot that is not before `slot`, and stores it as a checkpoint; gives its slot.
+/// Fetches and stores a peer's checkpoint of `slot` or later. Returns the checkpoint's slot.
 ///
 /// # Errors
-/// Every [`TransferError`]; nothing is changed then.
+/// Any [`TransferError`]. The data directory is left unchanged.
 pub async fn fetch(
     io: &Io,
     me: &Me,
@@ -74,33 +74,36 @@ pub async fn fetch(
                     Ok(Some((FromNameNode::Refused { failure }, _))) => {
                         return Err(peer(failure.message));
                     }
-                    Ok(Some(_)) => return Err(peer("it sent something else")),
-                    Ok(None) => return Err(peer("it closed the connection")),
+                    Ok(Some(_)) => return Err(peer("unexpected message from the peer")),
+                    Ok(None) => return Err(peer("the peer closed the connection")),
                     Err(e) => return Err(peer(e)),
                 };
             let started = into.is_some();
             if let Some((rows, digest)) = end {
                 let Some(writer) = into.take() else {
-                    return Err(peer("it sent an end and no state"));
+                    return Err(peer(
+                        "the peer ended the transfer without sending a checkpoint",
+                    ));
                 };
                 let got = writer.digest();
                 if (got.rows, got.sum) != (rows, digest) {
                     writer.abandon().await;
-                    return Err(peer("what it sent has another digest than it says"));
+                    return Err(peer("the received checkpoint does not match its digest"));
                 }
                 writer.finish().await?;
                 return Ok(at);
             }
             if !started {
                 // The first part lists the tables.
-                parts = tables(&rows.0).ok_or_else(|| peer("it sent no list of tables"))?;
+                parts =
+                    tables(&rows.0).ok_or_else(|| peer("the peer sent an invalid table list"))?;
                 into = Some(Writer::new(folder.clone(), Part::State, at, parts.clone()));
                 continue;
             }
             let known = parts.iter().position(|t| *t == (table.clone(), columns));
-            let number = known.ok_or_else(|| peer("it sent rows of an unknown table"))?;
+            let number = known.ok_or_else(|| peer("the peer sent rows of an unknown table"))?;
             let rows = split(&rows.0, count, columns)
-                .ok_or_else(|| peer(format!("rows of {table} that are none")))?;
+                .ok_or_else(|| peer(format!("the peer sent malformed rows of table {table}")))?;
             if let Some(writer) = &mut into {
                 let number = u32::try_from(number).unwrap_or(u32::MAX);
                 writer.rows(number, &rows).await?;
@@ -117,11 +120,11 @@ pub async fn fetch(
 /// Sends the newest checkpoint of the state.
 ///
 /// # Errors
-/// There is none as new as that, or it cannot be read.
+/// No checkpoint covers `slot`, or it cannot be read.
 pub async fn send(folder: &Folder, slot: u64, conn: &Conn) -> Result<(), TransferError> {
     let newest = folder.newest_state().await?;
     let Some(mut reader) = newest.filter(|r| r.header().slot >= slot) else {
-        return Err(peer(format!("there is no checkpoint of slot {slot} yet")));
+        return Err(peer(format!("no checkpoint covers slot {slot} yet")));
     };
     let (at, tables) = (reader.header().slot, reader.header().tables.clone());
     let part = |table: &str, columns, count, rows, end| {
@@ -148,7 +151,7 @@ pub async fn send(folder: &Folder, slot: u64, conn: &Conn) -> Result<(), Transfe
     Ok(())
 }
 
-/// Names and numbers of columns as lines.
+/// Encodes one line per table: name and column count.
 fn list(tables: &[(String, u32)]) -> Vec<u8> {
     let line = |(name, columns): &(String, u32)| format!("{name} {columns}\n");
     tables.iter().map(line).collect::<String>().into_bytes()

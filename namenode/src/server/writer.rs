@@ -1,4 +1,4 @@
-//! Writes to a connection what is queued for it.
+//! Encodes and writes a connection's queued messages.
 
 use super::conn::{Conn, Item};
 use super::context::Context;
@@ -19,13 +19,13 @@ use tokio::io::AsyncWriteExt;
 /// How long one write may take.
 const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Messages are gathered into writes of about so many bytes.
+/// Target size of a coalesced write, in bytes.
 const WRITE_SIZE: usize = 256 << 10;
 
-/// Half-answered questions for the status that a connection may have.
+/// Maximum partly answered status requests per connection.
 const MAX_PARTIAL: usize = 64;
 
-/// Writes until the connection ends: many messages in one write. `met`: who is at the other side.
+/// Writes queued messages until the connection ends. `met` is the peer's identity.
 pub async fn write(context: Arc<Context>, conn: Arc<Conn>, mut half: WriteHalf, met: Met) {
     let mut encoder = Encoder {
         context: context.clone(),
@@ -54,7 +54,7 @@ pub async fn write(context: Arc<Context>, conn: Arc<Conn>, mut half: WriteHalf, 
     if conn.is_slow() {
         Metrics::add(&context.metrics.connections_slow, 1);
         tracing::warn!(
-            "connection {} closed: it does not read what it is sent",
+            "connection {} closed: the peer is not reading its replies",
             conn.id
         );
     }
@@ -88,9 +88,9 @@ async fn flush(
 struct Encoder {
     context: Arc<Context>,
     conn: Arc<Conn>,
-    /// Who is at the other side.
+    /// The peer's identity.
     met: Met,
-    /// Questions for the status, of which one half is answered.
+    /// Status requests for which one of the two replies has arrived.
     partial: BTreeMap<i64, Answer>,
 }
 
@@ -138,7 +138,7 @@ impl Encoder {
             Err(e) => {
                 let failure = errno::failure(
                     errno::EMSGSIZE,
-                    format!("the answer cannot be sent: {e}; ask for less"),
+                    format!("cannot send the reply: {e}; request less data"),
                 );
                 let instead = match message {
                     FromNameNode::Answered { seq, .. } => FromNameNode::Answered {
@@ -150,7 +150,10 @@ impl Encoder {
                         result: Err(failure),
                     },
                     _ => {
-                        tracing::error!("a message to {} cannot be encoded: {e}", self.conn.id);
+                        tracing::error!(
+                            "cannot encode a message for connection {}: {e}",
+                            self.conn.id
+                        );
                         return;
                     }
                 };
@@ -169,7 +172,7 @@ impl Encoder {
         };
         match &message {
             FromNameNode::Welcome { .. } if self.is_unbound() => {
-                // This NameNode has not caught up with its certificate.
+                // This NameNode has not yet applied the slot that admitted the certificate.
                 self.conn.push(Item::Close);
                 let why = "this NameNode does not know the certificate yet; try again";
                 let failure = errno::failure(errno::number(b"EAGAIN").unwrap_or(errno::EIO), why);
@@ -185,18 +188,18 @@ impl Encoder {
         Some(message)
     }
 
-    /// The certificate has limits, and the rules have not said which.
+    /// Whether the certificate is restricted and the rules have not supplied its restrictions.
     fn is_unbound(&self) -> bool {
         let part = self.met.badge().map(|badge| badge.part.as_str());
         self.conn.veil().is_none() && part.is_some_and(|part| part::LIMITED.contains(&part))
     }
 
-    /// Holds the connection to what its certificate is good for.
+    /// Applies the certificate's restrictions to the connection.
     fn bind(&self, row: &Row) {
         let limits = output::limits(row);
         match limits.map(|limits| self.context.authority.as_ref().zip(Some(limits))) {
             Ok(Some((authority, limits))) => {
-                // What one was told is of no use to another.
+                // A key per certificate makes one client's inode numbers useless to another.
                 let badge = self.met.badge().map_or(0, |badge| badge.number);
                 let key = authority.secret_for(&format!("inodes {badge}"));
                 self.conn.set_veil(Veil::new(limits, key));
@@ -206,11 +209,12 @@ impl Encoder {
         }
     }
 
-    /// Makes the certificate of a newcomer whom the rules let in.
+    /// Issues a certificate to a peer that the rules admitted.
     fn certify(&self) -> FromNameNode {
         self.conn.push(Item::Close);
         let made = self.conn.newcomer().zip(self.context.authority.as_ref());
-        let made = made.ok_or_else(|| "nobody asked for one".to_owned());
+        let made =
+            made.ok_or_else(|| "no certificate request is pending on this connection".to_owned());
         let made = made.and_then(|(new, authority)| {
             let now_ns = boomfs_io::trust::issue_time_ns(&self.context.io);
             let certificate = authority.certify(&new.key, &new.badge, now_ns);
@@ -222,7 +226,11 @@ impl Encoder {
         });
         match made {
             Ok((certificate, authority, badge)) => {
-                tracing::info!("a certificate for {badge:?}");
+                tracing::info!(
+                    "issued certificate {} with role {}",
+                    badge.number,
+                    badge.part
+                );
                 let needs_authority = badge.part == part::NAMENODE;
                 FromNameNode::Admitted {
                     certificate,
@@ -238,12 +246,12 @@ impl Encoder {
     fn bad(&self, e: &output::BadRow) {
         Metrics::add(&self.context.metrics.bad_payloads, 1);
         tracing::error!(
-            "the rules sent {} what cannot be sent on: {e}",
+            "the rules produced an invalid message for connection {}: {e}",
             self.conn.id
         );
     }
 
-    /// Answers to questions below 0 are the shell's own: the other half of a status.
+    /// Negative request IDs are internal: they fetch the space figures of a status request.
     fn read_reply(&mut self, row: &Row) -> Option<FromNameNode> {
         let (req, result) = match output::read_reply(row) {
             Ok(read) => read,
@@ -285,7 +293,7 @@ impl Encoder {
         }) else {
             return Some(Err(errno::failure(
                 errno::EIO,
-                "two answers of one kind to a question for the status",
+                "internal error: duplicate partial reply to a status request",
             )));
         };
         let applied_slot = self.context.metrics.applied_slot.load(Ordering::Relaxed);

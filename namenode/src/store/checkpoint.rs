@@ -1,5 +1,4 @@
-//! Checkpoints, written beside the log: the replicated tables as they stood after a slot, and apart from them this
-//! node's own tables as they stood after an entry of the log.
+//! Checkpoint files. Replicated tables are saved as of a slot, and local tables separately as of a log entry.
 
 use super::record::{self, Bad, Checkpoint, Footer, Rows};
 use super::{Shared, StoreError, encode, numbered};
@@ -12,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Bytes of rows in one record, about.
+/// Target size of a rows record, in bytes.
 const PIECE: usize = 256 << 10;
 
-/// What is read at once, bytes.
+/// Read size in bytes.
 const READ: usize = 1 << 20;
 
-/// What a checkpoint holds.
+/// Which tables a checkpoint holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// Replicated tables; its number is a slot.
@@ -27,8 +26,8 @@ pub enum Part {
     Local,
 }
 
-/// Writes a checkpoint, piece by piece, while the NameNode works on. Dropped without
-/// [`Writer::finish`] it leaves a `.tmp` file, which the next start removes.
+/// Writes a checkpoint incrementally. If dropped before [`Writer::finish`], it leaves a `.tmp` file that the next start
+/// removes.
 #[derive(Debug)]
 pub struct Writer {
     shared: Arc<Shared>,
@@ -103,7 +102,7 @@ impl Writer {
         self.put(bytes).await
     }
 
-    /// Adds rows of a table, given by its place in the list of tables.
+    /// Appends rows. `table` is an index into the checkpoint's table list.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -144,10 +143,10 @@ impl Writer {
         self.digest
     }
 
-    /// Ends it: from now on a start begins with it. Call it once the log is on disk as far as it rests on it.
+    /// Publishes the checkpoint. The log entries it depends on must be durable.
     ///
     /// # Errors
-    /// It cannot be written; those before it stand.
+    /// The file cannot be written. Earlier checkpoints remain valid.
     pub async fn finish(mut self) -> Result<Digest, StoreError> {
         let finished = self.publish().await;
         if finished.is_err() {
@@ -191,7 +190,7 @@ impl Writer {
         Ok(self.digest)
     }
 
-    /// Gives up, and gives the space back.
+    /// Removes the incomplete file.
     pub async fn abandon(self) {
         if let Some((_, path, _)) = &self.open {
             // Best effort: the next start removes it too.
@@ -200,8 +199,8 @@ impl Writer {
     }
 }
 
-/// Removes all checkpoints but the two newest of each part, and the log that the older of them has no need of. Gives
-/// the slot of the older one of the state, 0 if there is none.
+/// Removes all but the two newest checkpoints of each part, and the segments that the older local one covers. Returns
+/// the slot of the older replicated checkpoint, or 0 if there is none.
 pub(super) async fn prune(shared: &Shared) -> Result<u64, StoreError> {
     let (io, layout) = (&shared.io, &shared.layout);
     let remove = async |path: PathBuf| {
@@ -285,7 +284,10 @@ impl Reader {
             });
         }
         if header.slot != slot {
-            let why = format!("it holds slot {}, its name says {slot}", header.slot);
+            let why = format!(
+                "the header has slot {}, but the file name says {slot}",
+                header.slot
+            );
             return Err(StoreError::corrupt(&reader.path, 0, why));
         }
         reader.header = header;
@@ -307,10 +309,10 @@ impl Reader {
         &self.path
     }
 
-    /// The next piece of a table; `None` once everything was read and the digest agrees.
+    /// The next batch of rows, or `None` once the whole file is read and its digest verified.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`], also at the very end: use nothing before `None` came.
+    /// [`StoreError::Corrupt`]. The digest is checked last, so do not trust any row until `None` is returned.
     pub async fn next(&mut self) -> Result<Option<(u32, Vec<Row>)>, StoreError> {
         if self.done {
             return Ok(None);
@@ -325,14 +327,14 @@ impl Reader {
                 digest: self.digest.sum,
             };
             if footer != got {
-                let why = format!("its footer says {footer:?}, the rows give {got:?}");
+                let why = format!("the footer records {footer:?}, but the rows give {got:?}");
                 return Err(StoreError::corrupt(&self.path, start, why));
             }
             if self.at != self.len {
                 return Err(StoreError::corrupt(
                     &self.path,
                     self.at,
-                    "there is data behind its end",
+                    "unexpected data after the footer",
                 ));
             }
             self.done = true;
@@ -343,7 +345,10 @@ impl Reader {
             return Err(StoreError::corrupt(
                 &self.path,
                 start,
-                format!("rows of table {}, which it does not list", rows.table),
+                format!(
+                    "rows refer to table {}, which is not in the header",
+                    rows.table
+                ),
             ));
         };
         let seed = seed(name);
@@ -351,7 +356,7 @@ impl Reader {
             StoreError::corrupt(
                 &self.path,
                 start,
-                format!("rows of {name} that are not {columns} packed values each"),
+                format!("malformed rows in table {name}: expected {columns} values each"),
             )
         })?;
         for row in &unpacked {
@@ -360,7 +365,7 @@ impl Reader {
         Ok(Some((rows.table, unpacked)))
     }
 
-    /// Reads ahead until a whole record, or all there is, is in the buffer.
+    /// Reads until the buffer holds a complete record or the file ends.
     async fn fill(&mut self) -> Result<(), StoreError> {
         loop {
             match record::slice_at(&self.buffer, 0) {
@@ -391,7 +396,7 @@ impl Reader {
             return Err(StoreError::corrupt(
                 &self.path,
                 self.at,
-                "it ends without a footer",
+                "the file ends without a footer",
             ));
         }
         match record::read_at(kind, &self.buffer, 0) {

@@ -1,8 +1,6 @@
-//! The log's writer: takes the entries that have gathered, writes them as one record, syncs once.
+//! The log writer. It writes all pending entries as one record and syncs once (group commit).
 //!
-//! While a group is being synced the next one gathers. Space is made in advance: beside the
-//! segment that is written there is a spare one of full size, so a disk that fills up is noticed
-//! while there still is a segment's worth of room.
+//! A full-size spare segment is preallocated, so a full disk is detected while one segment of space is still left.
 
 use super::record::{Entry, Group, MARK, Mark, SEGMENT, Segment};
 use super::{Shared, StoreError, encode, prepare, record};
@@ -15,49 +13,49 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-/// The most bytes of entries in one record; a single entry may be longer.
+/// Maximum bytes of entries per record. A single entry may exceed it.
 const MAX_GROUP: usize = 4 << 20;
 
-/// Entries that wait for their sync, bytes; over it the engine has to wait.
+/// Pending bytes above which the engine must wait for the log.
 const MAX_PENDING: usize = 64 << 20;
 
-/// What a record's envelope takes at most, bytes, without its entries.
+/// Upper bound on the bytes of a record without its entries.
 const RECORD_OVERHEAD: usize = 64;
 
-/// What an entry, and each change in it, takes in a record besides its bytes.
+/// Encoding overhead of each entry and each change, in bytes.
 const ENTRY_OVERHEAD: usize = 32;
 
-/// Space kept free behind the groups for the mark that ends a segment.
+/// Space reserved for the mark that seals a segment.
 const MARK_SPACE: u64 = 80;
 
-/// When the log has been quiet for this long its end is marked.
+/// Idle time after which a mark is written.
 const QUIET: Duration = Duration::from_millis(50);
 
 /// How long to wait before a step that failed with a resource shortage is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(250);
 
-/// Is told, from the writer's thread, up to which entry the log is on disk.
+/// Called on the writer's thread with the last durable entry.
 pub type OnDurable = Arc<dyn Fn(u64) + Send + Sync>;
 
-/// Room for what comes next.
+/// How much log space is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
     /// Enough.
     Plenty,
-    /// The disk is full; what is left is kept for what the NameNode itself must decide.
+    /// The disk is full; the remaining space is reserved for the NameNode's own commands.
     Reserve,
-    /// Nothing more can be decided.
+    /// No more commands can be committed.
     None,
 }
 
-/// The log, as the engine's side sees it; clones share it.
+/// The engine's handle to the log. Clones share the log.
 #[derive(Clone)]
 pub struct Log {
     inner: Arc<Inner>,
     _owner: Arc<Owner>,
 }
 
-/// Ends the writer when nobody has the log any more.
+/// Stops the writer when the last handle is dropped.
 struct Owner(Arc<Inner>);
 
 impl Drop for Owner {
@@ -76,12 +74,12 @@ impl std::fmt::Debug for Log {
 
 struct Inner {
     shared: Arc<Shared>,
-    /// Where tasks run that must not keep the writer.
+    /// The runtime for tasks that must not block the writer.
     others: Handle,
     state: Mutex<State>,
     on_durable: OnDurable,
     work: Notify,
-    /// The writer sleeps until there is work, for all is marked.
+    /// The last mark is current, so the writer sleeps until it is notified.
     quiet: AtomicBool,
     durable: watch::Sender<u64>,
     failed: watch::Sender<Option<Arc<StoreError>>>,
@@ -90,12 +88,12 @@ struct Inner {
 
 #[derive(Debug)]
 struct State {
-    /// With the slots that were known to be decided when each was appended.
+    /// Each entry with the applied slot at the time it was appended.
     pending: VecDeque<(u64, Entry)>,
     pending_bytes: usize,
     /// The last entry that was appended.
     appended: u64,
-    /// Slots up to here are known to be decided.
+    /// Slots up to here are known to be committed.
     applied: u64,
     /// Bytes free in the segment.
     free: u64,
@@ -109,7 +107,7 @@ struct State {
 
 #[derive(Debug)]
 enum Spare {
-    /// It has just become the segment that is written.
+    /// The previous spare has just become the active segment.
     None,
     Making,
     Ready(File),
@@ -132,7 +130,7 @@ impl Inner {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What was not written yet never will be.
+    /// Stops the writer and discards pending entries.
     fn kill(&self) {
         {
             let mut state = self.lock();
@@ -142,7 +140,7 @@ impl Inner {
         self.work.notify_one();
     }
 
-    /// Makes the next segment, in a task of its own.
+    /// Preallocates the next segment in the background.
     fn make_spare(self: &Arc<Self>) {
         {
             let mut state = self.lock();
@@ -163,7 +161,7 @@ impl Inner {
                         .metrics
                         .log_full
                         .fetch_add(1, Ordering::Relaxed);
-                    tracing::warn!("cannot prepare the log's next segment: {e}");
+                    tracing::warn!("cannot preallocate the next log segment: {e}");
                     Spare::Full
                 }
             };
@@ -184,7 +182,7 @@ async fn new_spare(shared: &Shared) -> Result<File, StoreError> {
         .await
         .map_err(StoreError::io("create", &path))?;
     if let Err(e) = prepare(&file, &path, shared.options.segment_bytes).await {
-        // Half a spare would take the space that others may need.
+        // A partial spare would waste scarce space.
         let _ = shared.io.remove_file(&path).await;
         return Err(e);
     }
@@ -192,7 +190,7 @@ async fn new_spare(shared: &Shared) -> Result<File, StoreError> {
 }
 
 impl Log {
-    /// Starts the writer, on the caller's runtime or beside it.
+    /// Starts the writer, on a dedicated thread unless simulated.
     ///
     /// # Errors
     /// Its thread cannot be started.
@@ -247,14 +245,14 @@ impl Log {
             marked: true,
         };
         io.spawn_apart("log", writer.run())
-            .map_err(StoreError::io("start the thread of", &log))?;
+            .map_err(StoreError::io("start the writer thread for", &log))?;
         Ok(Log {
             _owner: Arc::new(Owner(inner.clone())),
             inner,
         })
     }
 
-    /// Hands over the next entry and gives its number. Its sync is reported to the `OnDurable`.
+    /// Queues an entry and returns its number. `OnDurable` is called after it is synced.
     pub fn append(&self, entry: Entry) -> u64 {
         let number = {
             let mut state = self.inner.lock();
@@ -268,17 +266,17 @@ impl Log {
         number
     }
 
-    /// Slots up to here are known to be decided: noted with the next group, or when the log is quiet.
+    /// Sets the applied slot, which is stored with the next group or mark.
     pub fn set_applied(&self, slot: u64) {
         self.inner.lock().applied = slot;
-        // Wakes nobody for each slot: under load the next group is soon there.
+        // Wake only an idle writer. Under load, the next group carries the slot.
         if !self.inner.quiet.swap(false, Ordering::Relaxed) {
             return;
         }
         self.inner.work.notify_one();
     }
 
-    /// The last entry handed over.
+    /// The last entry appended.
     pub fn appended(&self) -> u64 {
         self.inner.lock().appended
     }
@@ -288,7 +286,7 @@ impl Log {
         self.inner.durable.get()
     }
 
-    /// Room for more.
+    /// How much log space is left.
     pub fn room(&self) -> Room {
         let state = self.inner.lock();
         let segment = self.inner.shared.options.segment_bytes;
@@ -301,7 +299,7 @@ impl Log {
         }
     }
 
-    /// So much waits for its sync that the engine should wait too.
+    /// Whether the engine should wait for pending entries to be written.
     pub fn is_behind(&self) -> bool {
         self.inner.lock().pending_bytes > MAX_PENDING
     }
@@ -309,7 +307,7 @@ impl Log {
     /// Waits until an entry is on disk.
     ///
     /// # Errors
-    /// The log has failed; it stays so.
+    /// The log has failed permanently.
     pub async fn wait_durable(&self, entry: u64) -> Result<(), Arc<StoreError>> {
         let mut durable = self.inner.durable.subscribe();
         let mut failed = self.inner.failed.subscribe();
@@ -321,14 +319,14 @@ impl Log {
         }
     }
 
-    /// Waits until the log fails; for ever, if all goes well.
+    /// Completes only if the log fails.
     pub async fn failure(&self) -> Arc<StoreError> {
         let mut failed = self.inner.failed.subscribe();
         let e = failed.wait_for(Option::is_some).await;
         e.ok().flatten().unwrap_or_else(ended)
     }
 
-    /// Writes and syncs what was handed over, and marks the end.
+    /// Writes and syncs all pending entries and a final mark.
     ///
     /// # Errors
     /// The log has failed, or the disk is full.
@@ -345,7 +343,7 @@ impl Log {
 }
 
 impl Log {
-    /// Ends the log where it stands: what was not written yet never will be.
+    /// Stops the writer and discards pending entries.
     pub async fn abandon(&self) {
         self.inner.kill();
         let mut done = self.inner.done.subscribe();
@@ -359,7 +357,7 @@ impl Log {
 }
 
 fn ended() -> Arc<StoreError> {
-    let source = std::io::Error::other("the log's writer has ended");
+    let source = std::io::Error::other("the log writer has stopped");
     Arc::new(StoreError::Io {
         what: "write",
         file: "log".to_owned(),
@@ -374,11 +372,11 @@ struct Writer {
     path: PathBuf,
     /// Where the next record goes.
     end: u64,
-    /// Length of the segment that is zeros from `end`.
+    /// Length of the segment, which holds zeros from `end` on.
     len: u64,
     /// The last entry written.
     last: u64,
-    /// What the last record says of the slots that are decided.
+    /// The applied slot in the last record.
     applied: u64,
     /// A mark is the last record, or there is nothing to mark.
     marked: bool,
@@ -421,7 +419,6 @@ impl Writer {
         }
     }
 
-    /// Waits for something to do.
     async fn next(&mut self) -> Work {
         loop {
             let full = {
@@ -498,7 +495,7 @@ impl Writer {
         loop {
             match step().await {
                 Err(e) if e.is_shortage() && !self.inner.lock().closing => {
-                    tracing::warn!("{e}; it will be tried again");
+                    tracing::warn!("{e}; retrying");
                     self.inner.shared.io.sleep(FULL_PAUSE).await;
                 }
                 outcome => return outcome,
@@ -529,9 +526,9 @@ impl Writer {
             .map_err(StoreError::sync(&self.path))
     }
 
-    /// Goes on in the spare segment. It gets its name once its first group is on disk, so a
-    /// segment that has a name is whole up to its tail; then the old one is sealed, so that
-    /// the new one cannot go missing unnoticed; then the group may be acknowledged.
+    /// Switches to the spare segment. It is renamed only after its first group is durable, so a named segment is valid
+    /// up to its tail. The old segment is then sealed, so that loss of the new one is detectable. Only then may the
+    /// group be acknowledged.
     async fn roll(&mut self, first: u64, group: &[u8]) -> Result<(), StoreError> {
         let file = self.take_spare().await?;
         let shared = self.inner.shared.clone();
@@ -567,7 +564,7 @@ impl Writer {
         .await?;
         let seal = Mark {
             last: old.last,
-            // What a sealed segment says must not go beyond what is in it.
+            // The seal must not claim slots whose votes are in the next segment.
             applied: old.applied,
             sealed: true,
         };
@@ -595,18 +592,18 @@ impl Writer {
             }
             let io = &self.inner.shared.io;
             if full {
-                // Not at once: an attempt that fails wakes whoever waits for work.
+                // A failed attempt notifies `work`, so waiting on that would spin.
                 io.sleep(FULL_PAUSE).await;
                 self.inner.make_spare();
             } else {
-                // One is being made.
+                // Preallocation is in progress.
                 let _ = io.timeout(FULL_PAUSE, self.inner.work.notified()).await;
             }
         }
     }
 
-    /// Says behind the groups that they were synced. The mark itself needs no sync: it only
-    /// helps to tell a rotten record from a torn one.
+    /// Records that the preceding groups were synced. The mark needs no sync of its own: it only helps to distinguish
+    /// corruption from a torn write.
     async fn mark(&mut self) -> Result<(), StoreError> {
         if self.marked || self.end + MARK_SPACE > self.len {
             self.marked = true;
@@ -639,7 +636,7 @@ impl Writer {
     }
 }
 
-/// Takes what has gathered, up to [`MAX_GROUP`] bytes.
+/// Takes up to [`MAX_GROUP`] bytes of pending entries.
 fn take_group(state: &mut State) -> Option<Group> {
     let first = state.appended + 1 - state.pending.len() as u64;
     let mut entries: Vec<Entry> = Vec::new();
@@ -663,7 +660,7 @@ fn take_group(state: &mut State) -> Option<Group> {
     })
 }
 
-/// Bytes that an entry takes, about.
+/// Approximate encoded size of an entry.
 fn size_of(entry: &Entry) -> usize {
     let change = |c: &super::record::Change| ENTRY_OVERHEAD + c.table.len() + c.row.0.len();
     ENTRY_OVERHEAD + entry.iter().map(change).sum::<usize>()

@@ -1,5 +1,5 @@
-//! Making a data folder. That is asked for once: a start on a folder without an identity is refused, for it may be the
-//! place where a disk is not mounted.
+//! Formats a data directory. This must be requested explicitly, because an empty directory may be the mount point of an
+//! unmounted disk.
 
 use super::record::{self, Founding, Identity, Segment};
 use super::{Folder, Layout, Options, StoreError, encode, prepare};
@@ -9,20 +9,20 @@ use boomfs_io::{Io, Open};
 use boomfs_wire::ClusterId;
 use std::path::Path;
 
-/// What a data folder is made for.
+/// Why a data directory is being formatted.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
-    /// To found a cluster.
+    /// To bootstrap a new cluster.
     Found(Founding),
-    /// To join this one.
+    /// To join an existing cluster.
     Join(ClusterId),
 }
 
 impl Folder {
-    /// Makes a data folder, where there is none and nothing else.
+    /// Formats an empty or missing directory.
     ///
     /// # Errors
-    /// It is one already, or holds something; it cannot be written.
+    /// The directory is already formatted, not empty or not writable.
     pub async fn make(
         io: &Io,
         root: &Path,
@@ -45,10 +45,10 @@ impl Folder {
         create(io, &layout, purpose, options).await
     }
 
-    /// Fails where [`Folder::make`] would for what is there.
+    /// Checks that [`Folder::make`] would accept the directory's contents.
     ///
     /// # Errors
-    /// It is one already, or holds something.
+    /// The directory is already formatted or not empty.
     pub async fn check_new(io: &Io, root: &Path) -> Result<(), StoreError> {
         let layout = Layout {
             root: root.to_owned(),
@@ -62,7 +62,7 @@ impl Folder {
         }
     }
 
-    /// Somebody made it.
+    /// Whether the directory is formatted.
     pub async fn is_made(io: &Io, root: &Path) -> bool {
         let layout = Layout {
             root: root.to_owned(),
@@ -71,7 +71,7 @@ impl Folder {
     }
 }
 
-/// What to say of a folder that was made before.
+/// The error for a directory that is already formatted.
 async fn made(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
     Ok(StoreError::Made {
         folder: layout.root.display().to_string(),
@@ -79,7 +79,7 @@ async fn made(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
     })
 }
 
-/// What to say of a folder without an identity.
+/// The error for a directory without an identity file.
 pub(super) async fn unmade(io: &Io, layout: &Layout) -> StoreError {
     let why = match io.exists(&layout.root).await {
         true => match check_empty(io, layout).await {
@@ -94,7 +94,7 @@ pub(super) async fn unmade(io: &Io, layout: &Layout) -> StoreError {
     }
 }
 
-/// Without an identity there must be nothing that somebody could miss.
+/// Checks that formatting would overwrite nothing of value.
 async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
     let root = &layout.root;
     let foreign = |why: String| StoreError::Foreign {
@@ -110,7 +110,7 @@ async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
             "lock" | "identity.tmp" | "lost+found" | AUTHORITY | CERTIFICATE => {}
             // A certificate that was being written.
             name if name.ends_with(".pem.tmp") => {}
-            // Made before the identity: what was interrupted leaves them.
+            // An interrupted format leaves these behind.
             "log" | "checkpoints" | "local" => {
                 let dir = root.join(&item.name);
                 let items = io
@@ -120,7 +120,7 @@ async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
                 let left_over = |name: &str| name == "spare" || name == "00000000000000000001.log";
                 if let Some(item) = items.iter().find(|i| !left_over(&i.name)) {
                     return Err(foreign(format!(
-                        "it has {}/{} but no identity file",
+                        "it contains {}/{} but no identity file",
                         dir.display(),
                         item.name
                     )));
@@ -142,13 +142,13 @@ async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
                     }
                 }
             }
-            name => return Err(foreign(format!("it has {name} but no identity file"))),
+            name => return Err(foreign(format!("it contains {name} but no identity file"))),
         }
     }
     Ok(())
 }
 
-/// The identity comes last, so that it stands for all of it.
+/// Writes the identity file last, so that its presence implies a complete directory.
 async fn create(
     io: &Io,
     layout: &Layout,
@@ -192,7 +192,7 @@ async fn create(
         .map_err(StoreError::sync(&layout.log()))?;
     let nonce = match planted() {
         Some(Mistake::MadeAgainAs(nonce)) => nonce,
-        // Its certificate has the same number.
+        // The nonce equals the certificate ID.
         _ => io.number().unwrap_or_else(|| (io.random_u64() >> 1).max(1)),
     };
     let identity = Identity {

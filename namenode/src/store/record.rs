@@ -1,4 +1,4 @@
-//! The records of a data folder: what is in the files, as values.
+//! The record types stored in a NameNode's data directory.
 
 use super::StoreError;
 use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, record_len};
@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The format of the whole data folder: raised whenever an older build could not read it, and with every rule level.
+/// The directory format. Raise it with every rule level, and whenever an older release could not read the directory.
 pub const FORMAT: u16 = 4;
 
 /// Kind of the identity record.
@@ -16,7 +16,7 @@ pub const IDENTITY: u16 = 0x0210;
 pub const SEGMENT: u16 = 0x0211;
 /// Kind of a group of log entries.
 pub const GROUP: u16 = 0x0212;
-/// Kind of a mark behind synced groups.
+/// Kind of the mark that follows synced groups.
 pub const MARK: u16 = 0x0213;
 /// Kind of a checkpoint's first record.
 pub const CHECKPOINT: u16 = 0x0214;
@@ -25,25 +25,25 @@ pub const ROWS: u16 = 0x0215;
 /// Kind of a checkpoint's last record.
 pub const FOOTER: u16 = 0x0216;
 
-/// What makes a folder a NameNode's.
+/// Identifies a NameNode's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The cluster.
     pub cluster: ClusterId,
-    /// When the folder was made, wall clock, ns.
+    /// Creation time, in ns since the epoch.
     pub created_ns: i64,
-    /// Chosen at random when the folder was made: a NameNode is its folder.
+    /// A random number that identifies the directory, and with it the NameNode.
     pub nonce: u64,
-    /// What it founded the cluster with; `None`: it joined one.
+    /// The bootstrap settings, or `None` if this NameNode joined an existing cluster.
     pub founding: Option<Founding>,
 }
 
-/// What a cluster is founded with. Decided in its log by its first leader.
+/// A new cluster's settings, which its first leader commits to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
-    /// Replicas of a block, where nobody says otherwise.
+    /// Default replication factor.
     pub replication: u32,
-    /// Block size of new files, bytes, where nobody says otherwise.
+    /// Default block size in bytes.
     pub block_size: u64,
 }
 
@@ -56,7 +56,7 @@ impl Default for Founding {
     }
 }
 
-/// An [`Identity`] as format 2 has it. What it founded its cluster with is in the log.
+/// [`Identity`] in format 2, which kept the bootstrap settings only in the log.
 #[derive(Deserialize)]
 struct Identity2 {
     cluster: ClusterId,
@@ -72,43 +72,43 @@ pub struct Segment {
     pub cluster: ClusterId,
     /// Number of its first entry.
     pub first: u64,
-    /// Hash of the rules that wrote what is in it.
+    /// Hash of the rules that wrote the segment.
     pub rules: u64,
 }
 
-/// What one run changed in a local table.
+/// A change to one row of a local table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// Name of the table.
     pub table: String,
-    /// A row came, in place of the one with its key; or else the row with this key went.
+    /// Whether to insert or replace the row, as opposed to deleting it.
     pub insert: bool,
     /// The packed row, or its key columns.
     pub row: Blob,
 }
 
-/// An entry of the log: what one run changed.
+/// A log entry: the changes of one run.
 pub type Entry = Vec<Change>;
 
-/// Entries that follow one another: written and synced together.
+/// Consecutive entries that are written and synced together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Number of the first.
+    /// Number of the first entry.
     pub first: u64,
-    /// Slots up to this one are known to be decided, and their values are in this log or in a checkpoint.
+    /// Slots up to this one are known to be committed, and their values are in this log or in a checkpoint.
     pub applied: u64,
     /// The entries.
     pub entries: Vec<Entry>,
 }
 
-/// Says that all groups before it were synced, so that a bad one among them is no torn tail.
+/// Records that all earlier groups were synced, so that an invalid one is corruption and not a torn write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The last entry before it.
     pub last: u64,
     /// As in [`Group`].
     pub applied: u64,
-    /// The log goes on in the next segment, which must be there.
+    /// The log continues in the next segment, which must exist.
     pub sealed: bool,
 }
 
@@ -125,12 +125,12 @@ pub struct Checkpoint {
     pub tables: Vec<(String, u32)>,
 }
 
-/// Rows of one table, one packed row after the other.
+/// Concatenated packed rows of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rows {
     /// Index into [`Checkpoint::tables`].
     pub table: u32,
-    /// How many.
+    /// Row count.
     pub count: u64,
     /// The rows.
     pub rows: Blob,
@@ -141,13 +141,13 @@ pub struct Rows {
 pub struct Footer {
     /// As in the header.
     pub slot: u64,
-    /// How many rows.
+    /// Total row count.
     pub rows: u64,
     /// Digest of all rows; equal for equal states, whatever the order.
     pub digest: u64,
 }
 
-/// Why a record was not read.
+/// Why a record is invalid.
 #[derive(Debug)]
 pub struct Bad(pub String);
 
@@ -171,13 +171,13 @@ pub fn slice_at(bytes: &[u8], at: usize) -> Result<&[u8], Bad> {
     let len = record_len(FORMAT, rest)?;
     rest.get(..len).ok_or_else(|| {
         Bad(format!(
-            "the record's {len} bytes end after the file, which has {}",
+            "a record of {len} bytes extends past the end of the data ({} bytes)",
             bytes.len()
         ))
     })
 }
 
-/// Decodes the record that starts at `at`; also says where the next one starts.
+/// Decodes the record at `at` and returns it with the offset of the next one.
 pub fn read_at<T: DeserializeOwned>(kind: u16, bytes: &[u8], at: usize) -> Result<(T, usize), Bad> {
     let record = slice_at(bytes, at)?;
     Ok((decode_record(kind, FORMAT, record)?, at + record.len()))
@@ -204,7 +204,7 @@ pub(super) fn format_of(record: &[u8]) -> Option<u16> {
     Some(u16::from_le_bytes(*record.get(6..)?.first_chunk()?))
 }
 
-/// Decodes the identity file, also one of format 2.
+/// Decodes the identity file of any supported format.
 pub fn decode_identity(file: &Path, bytes: &[u8]) -> Result<Identity, StoreError> {
     if format_of(bytes) != Some(2) {
         return decode_file(IDENTITY, file, bytes);

@@ -1,26 +1,26 @@
-//! Reading a log segment: which records are there, and whether a bad one is a torn tail.
+//! Reads a log segment and distinguishes torn writes from corruption.
 
 use super::StoreError;
 use super::record::{self, Bad, Entry, Group, Mark, Segment};
 use boomfs_wire::ClusterId;
 use std::path::Path;
 
-/// What a segment holds.
+/// The contents of a segment.
 #[derive(Debug)]
 pub struct Scan {
     /// Its first record.
     pub header: Segment,
     /// Entries and their numbers.
     pub entries: Vec<(u64, Entry)>,
-    /// The number after its last.
+    /// Number of the next entry.
     pub next: u64,
-    /// Slots up to here are known to be decided.
+    /// Slots up to here are known to be committed.
     pub applied: u64,
     /// Where the next record goes, bytes.
     pub end: u64,
     /// Where the last group starts, bytes; all before it was synced. The header's end if there is none.
     pub last_group: u64,
-    /// Why there is a tail to cut off at `end`: a write that never finished.
+    /// The decoding error, if a torn write must be truncated at `end`.
     pub torn: Option<String>,
     /// The last record says that another segment follows.
     pub sealed: bool,
@@ -30,11 +30,10 @@ pub struct Scan {
 
 /// Reads the bytes of a segment. `following` is the first entry of the next segment, if there is one.
 ///
-/// A bad record is a torn tail only if nothing valid stands behind it, in this segment or in the
-/// next: a group is written after the sync of the one before, so what stands before a valid group
-/// was synced, and being bad it is corrupt. Marks are not synced by themselves, so one that a power
-/// cut took may have whole records behind it. Entries are numbered, which tells that nothing but
-/// marks is missing, and these are no loss.
+/// An invalid record is a torn write only if no valid record follows it, here or in the next segment. Each group is
+/// written after the previous one is synced, so an invalid group before a valid one is corruption. Marks are not
+/// synced, so a power failure can lose a mark and keep later records. Consecutive entry numbers identify that harmless
+/// case.
 ///
 /// # Errors
 /// [`StoreError::Corrupt`] with the place of the first bad record, and
@@ -79,7 +78,7 @@ pub fn scan(
             return Err(StoreError::corrupt(
                 file,
                 at as u64,
-                "there is data behind the segment's end mark",
+                "unexpected data after the segment's end mark",
             ));
         }
         match read_next(&mut scan, bytes, at) {
@@ -87,7 +86,7 @@ pub fn scan(
             Err(Bad(why)) => match next_valid(bytes, at + 1) {
                 Some((behind, record)) if record.continues_at(scan.next) => {
                     tracing::warn!(
-                        "{}: a mark at byte {at} was lost, but no entry: {why}",
+                        "{}: skipped a damaged sync mark at byte {at}; no log entries were lost: {why}",
                         file.display()
                     );
                     at = behind;
@@ -102,14 +101,14 @@ pub fn scan(
     }
 }
 
-/// Reads one record and says where the next starts.
+/// Reads one record and returns the offset of the next.
 fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, Bad> {
     let expected = scan.next;
     if record::kind_of(record::slice_at(bytes, at)?) == Some(record::MARK) {
         let (mark, next) = record::read_at::<Mark>(record::MARK, bytes, at)?;
         if mark.last + 1 != expected {
             return Err(Bad(format!(
-                "a mark for entry {} where the last entry is {}",
+                "a sync mark refers to entry {}, but the last entry is {}",
                 mark.last,
                 expected - 1
             )));
@@ -122,7 +121,7 @@ fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, Bad> {
     let (group, next) = record::read_at::<Group>(record::GROUP, bytes, at)?;
     if group.first != expected {
         return Err(Bad(format!(
-            "a group that starts at entry {} where {expected} is next",
+            "a record starts at entry {}, but entry {expected} was expected",
             group.first
         )));
     }
@@ -136,14 +135,14 @@ fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, Bad> {
     Ok(next)
 }
 
-/// A record that stands behind a bad one.
+/// A valid record that follows an invalid one.
 enum Behind {
     Group(Group),
     Mark(Mark),
 }
 
 impl Behind {
-    /// No entry is missing before it, if `next` is the one that would come now.
+    /// Whether the record continues the log at entry `next` without a gap.
     fn continues_at(&self, next: u64) -> bool {
         match self {
             Behind::Group(group) => group.first == next,
@@ -152,7 +151,7 @@ impl Behind {
     }
 }
 
-/// The first valid record that starts at or behind `from`, and where.
+/// The first valid record at or after `from`, with its offset.
 fn next_valid(bytes: &[u8], from: usize) -> Option<(usize, Behind)> {
     let rest = bytes.get(from..).unwrap_or_default();
     let starts = rest.windows(MAGIC.len()).enumerate();
@@ -166,5 +165,5 @@ fn next_valid(bytes: &[u8], from: usize) -> Option<(usize, Behind)> {
     starts.filter_map(read).next()
 }
 
-/// What every record starts with.
+/// The first bytes of every record.
 const MAGIC: &[u8] = b"BOMF";

@@ -192,7 +192,7 @@ fn a_folder_in_use_is_refused() {
         assert!(matches!(e, StoreError::InUse { .. }));
         assert_eq!(
             e.to_string(),
-            "data folder /nn is in use by another NameNode; stop that one, or name another folder"
+            "data directory /nn is in use by another NameNode; stop that NameNode or use another directory"
         );
     });
 }
@@ -208,7 +208,11 @@ fn a_folder_that_nobody_made_is_refused_and_nothing_is_made_there() {
                 .await
                 .unwrap_err();
             assert!(matches!(e, StoreError::Unmade { .. }), "{e}");
-            assert!(e.to_string().starts_with(&format!("/nn {why}: ")), "{e}");
+            assert!(
+                e.to_string()
+                    .starts_with(&format!("NameNode data directory /nn {why}; ")),
+                "{e}"
+            );
             assert_eq!(io.exists(&root()).await, why == "is empty");
             io.create_dir_all(&root()).await.unwrap();
         }
@@ -254,14 +258,22 @@ fn a_folder_of_another_release_is_refused_and_stays_as_it_was() {
     world.run(async {
         let io = world.node("nn");
         write(&io, 2, 10).await;
-        let identity = Identity { cluster: ClusterId(1), created_ns: 0, nonce: 1, founding: None };
+        let identity = Identity {
+            cluster: ClusterId(1),
+            created_ns: 0,
+            nonce: 1,
+            founding: None,
+        };
         let newer = encode_record(record::IDENTITY, FORMAT + 1, &identity).unwrap();
-        io.write_atomic(&root().join("identity"), &newer).await.unwrap();
+        io.write_atomic(&root().join("identity"), &newer)
+            .await
+            .unwrap();
         let before = files(&io).await;
         let e = open(&io).await.unwrap_err();
         assert_eq!(
             e.to_string(),
-            "/nn/identity has format 5, this build knows up to 4; use the release that wrote it, or a newer one"
+            "/nn/identity has format 5, but this release supports only formats up to 4; \
+             use the release that wrote it, or a newer one"
         );
         assert_eq!(files(&io).await, before);
     });
@@ -279,7 +291,7 @@ fn a_folder_of_somebody_else_is_refused() {
         let e = open(&io).await.unwrap_err();
         assert!(
             e.to_string()
-                .contains("it has thesis.tex but no identity file"),
+                .contains("it contains thesis.tex but no identity file"),
             "{e}"
         );
         assert!(!io.exists(&root().join("lock")).await);

@@ -1,4 +1,4 @@
-//! Takes over a data directory of an earlier format.
+//! Upgrades a data directory from an earlier format.
 
 use super::checkpoint::Part;
 use super::record::{self, FORMAT, Identity};

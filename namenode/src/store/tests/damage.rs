@@ -111,7 +111,7 @@ fn a_rotten_record_names_the_file_and_the_place_and_nothing_changes() {
         assert!(*offset > 0 && *offset <= 100);
         assert!(
             e.to_string()
-                .contains("nothing was changed; if there are other NameNodes"),
+                .contains("nothing was changed; if the cluster has other NameNodes"),
             "{e}"
         );
         assert_eq!(files(&io).await, before);
