@@ -1,5 +1,4 @@
-//! Addresses of the form `host:port`. Host names are not resolved here: a name may mean another address on another
-//! machine, or tomorrow.
+//! Addresses of the form `host:port`. Host names are not resolved here, because the result varies by machine and time.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Files, as both backends show them.
+//! The file interface of the real and simulated backends.
 
 use crate::{real, sim};
 use std::io;
@@ -12,16 +12,16 @@ pub struct Open {
     pub read: bool,
     /// For writing.
     pub write: bool,
-    /// Make it when it is missing.
+    /// Create the file if it is missing.
     pub create: bool,
-    /// Make it, and fail with `AlreadyExists` when it is there.
+    /// Create the file, and fail with `AlreadyExists` if it exists.
     pub create_new: bool,
-    /// Cut it to no bytes.
+    /// Truncate the file to zero length.
     pub truncate: bool,
 }
 
 impl Open {
-    /// To read a file that is there.
+    /// Opens an existing file for reading.
     #[must_use]
     pub fn read() -> Open {
         Open {
@@ -30,7 +30,7 @@ impl Open {
         }
     }
 
-    /// To read and write; made when it is missing, otherwise as it is.
+    /// Opens a file for reading and writing, creating it if necessary.
     #[must_use]
     pub fn write_create() -> Open {
         Open {
@@ -41,7 +41,7 @@ impl Open {
         }
     }
 
-    /// To read and write a file that must not be there yet.
+    /// Creates a new file for reading and writing.
     #[must_use]
     pub fn create_new() -> Open {
         Open {
@@ -53,7 +53,7 @@ impl Open {
     }
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirItem {
     /// The name.
@@ -67,12 +67,11 @@ pub struct DirItem {
 /// Space of a filesystem, bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// All of it.
+    /// Total size.
     pub capacity: u64,
-    /// What may still be written.
+    /// Available space.
     pub free: u64,
-    /// Which filesystem it is, of which machine: a number that no other has. Another one after the machine has started
-    /// again.
+    /// Identifies the filesystem across machines. Changes when the machine reboots.
     pub disk: u64,
 }
 
@@ -99,7 +98,7 @@ impl File {
     /// Up to `len` bytes from `offset`; fewer only where the file ends.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         match &self.0 {
             Inner::Real(file) => real::read_at(file.clone(), offset, len).await,
@@ -107,20 +106,20 @@ impl File {
         }
     }
 
-    /// Lets go of what memory holds of a range, as far as that is on disk: who reads it next gets what the disk has.
+    /// Evicts the clean pages of a range from the page cache, so that the next read goes to the disk.
     pub async fn forget_cached(&self, offset: u64, len: u64) {
         match &self.0 {
             Inner::Real(file) => real::forget_cached(file.clone(), offset, len).await,
-            // Its disks have no cache.
+            // Simulated disks have no read cache.
             Inner::Sim(_) => {}
         }
     }
 
-    /// The first offset, from this one on, at which something may have been written; everything
-    /// before it reads as zeros. The end of the file, or an offset behind it, if nothing was.
+    /// The first offset at or after `offset` that may hold data (`SEEK_DATA`). If only a hole follows, the result is at
+    /// or beyond the end of the file.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn next_data(&self, offset: u64) -> io::Result<u64> {
         match &self.0 {
             Inner::Real(file) => real::next_data(file.clone(), offset).await,
@@ -131,7 +130,7 @@ impl File {
     /// The unallocated byte ranges from an offset to the end of the file, in order. Empty if the filesystem does not tell.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn holes(&self, offset: u64) -> io::Result<Vec<Range<u64>>> {
         match &self.0 {
             Inner::Real(file) => real::holes(file.clone(), offset).await,
@@ -142,7 +141,7 @@ impl File {
     /// Makes byte ranges read as zeros and frees their space where the filesystem can. The length does not change.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn punch(&self, ranges: Vec<Range<u64>>) -> io::Result<()> {
         match &self.0 {
             Inner::Real(file) => real::punch(file.clone(), ranges).await,
@@ -159,15 +158,15 @@ impl File {
     /// [`File::sync_data`].
     ///
     /// # Errors
-    /// Those of the operating system; `StorageFull` may come after part has been written.
+    /// Any I/O error; `StorageFull` may come after part has been written.
     pub async fn write_at(&self, offset: u64, data: Vec<u8>) -> io::Result<()> {
         self.write_runs(vec![(offset, data)]).await
     }
 
-    /// The same for several runs of bytes, one after the other, which is cheaper than one by one.
+    /// Writes several ranges in order, more cheaply than separate calls.
     ///
     /// # Errors
-    /// As [`File::write_at`]; what comes behind the run that failed is not written.
+    /// As [`File::write_at`]. Ranges after the failed one are not written.
     pub async fn write_runs(&self, runs: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
         match &self.0 {
             Inner::Real(file) => real::write_runs(file.clone(), runs).await,
@@ -184,7 +183,7 @@ impl File {
     /// [`crate::Io::sync_dir`] besides.
     ///
     /// # Errors
-    /// Those of the operating system. After a failure the data must be written again: the kernel may
+    /// Any I/O error. After a failure the data must be written again: the kernel may
     /// have dropped what could not be written and answer the next sync with success.
     pub async fn sync_data(&self) -> io::Result<()> {
         match &self.0 {
@@ -196,7 +195,7 @@ impl File {
     /// Length in bytes.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn len(&self) -> io::Result<u64> {
         match &self.0 {
             Inner::Real(file) => Ok(file.metadata()?.len()),
@@ -204,10 +203,10 @@ impl File {
         }
     }
 
-    /// Cuts the file, or extends it with a hole.
+    /// Truncates the file, or extends it with a hole.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn set_len(&self, n: u64) -> io::Result<()> {
         match &self.0 {
             Inner::Real(file) => real::set_len(file.clone(), n).await,
@@ -220,7 +219,7 @@ impl File {
     /// only becomes longer.
     ///
     /// # Errors
-    /// Those of the operating system, `StorageFull` first of all.
+    /// Any I/O error, typically `StorageFull`.
     pub async fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
         match &self.0 {
             Inner::Real(file) => real::allocate(file.clone(), offset, len).await,
@@ -229,7 +228,7 @@ impl File {
     }
 }
 
-/// A lock that is held; dropping it lets go.
+/// A file lock, released on drop.
 #[derive(Debug)]
 pub struct LockGuard(#[expect(dead_code, reason = "held for its drop")] Lock);
 

@@ -1,4 +1,4 @@
-//! Credentials in files, on the real machine.
+//! Credential files on the real filesystem.
 
 use crate::trust::Credentials;
 use std::fs::{self, File};
@@ -6,17 +6,17 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
 
-/// The file of a data folder in which the credentials of its NameNode or DataNode are.
+/// The file in a data directory that holds the server's credentials.
 pub const CERTIFICATE: &str = "certificate.pem";
-/// The file of a NameNode's data folder in which its cluster's authority is, with its key.
+/// The file in a NameNode's data directory that holds the CA's key and certificate.
 pub const AUTHORITY: &str = "authority.pem";
 
-/// Where this person's credentials are, a file for each cluster: `$XDG_CONFIG_HOME/boomfs` or `~/.config/boomfs`.
+/// The user's credential directory, with one file per cluster: `$XDG_CONFIG_HOME/boomfs` or `~/.config/boomfs`.
 #[must_use]
 pub fn folder() -> PathBuf {
     let named = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let config = named("XDG_CONFIG_HOME").map(PathBuf::from);
-    // Without a home, as at a machine's start, it is root's.
+    // HOME may be unset during boot; assume root.
     let home = || named("HOME").map_or_else(|| PathBuf::from("/root"), PathBuf::from);
     config
         .unwrap_or_else(|| home().join(".config"))
@@ -27,10 +27,10 @@ fn named(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
     |e| io::Error::new(e.kind(), format!("{}: {e}", path.display()))
 }
 
-/// The credentials in a file; `None`: there is no such file.
+/// Reads a credential file. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// It cannot be read, or is something else.
+/// The file is unreadable or malformed.
 pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
     match fs::read(path) {
         Ok(text) => Credentials::from_pem(&text).map(Some).map_err(named(path)),
@@ -39,7 +39,7 @@ pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
     }
 }
 
-/// The files in a folder that may have credentials; none, if it is missing.
+/// The `.pem` files in a directory. A missing directory counts as empty.
 ///
 /// # Errors
 /// It cannot be read.
@@ -60,7 +60,7 @@ pub fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// All credentials in a folder; none, if it is missing.
+/// All credentials in a directory. A missing directory counts as empty.
 ///
 /// # Errors
 /// As [`read`].
@@ -69,26 +69,25 @@ pub fn read_all(folder: &Path) -> io::Result<Vec<Credentials>> {
     Ok(all?.into_iter().flatten().collect())
 }
 
-/// Makes the folder of a secret that is to be asked for, and sees whether it can be written there: what it is asked for with
-/// may be good once.
+/// Creates the parent directory and checks that it is writable. Call this before spending a single-use join token.
 ///
 /// # Errors
-/// Those of the operating system.
+/// Any I/O error.
 pub fn prepare(path: &Path) -> io::Result<()> {
     temporary(path).map(drop).map_err(named(path))
 }
 
-/// A file beside this one that only its owner can read, and that goes when it is dropped.
+/// A temporary file next to `path`, readable only by its owner.
 fn temporary(path: &Path) -> io::Result<NamedTempFile> {
     let folder = path.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(folder)?;
     Builder::new().suffix(".pem.tmp").tempfile_in(folder)
 }
 
-/// Writes a secret to a file that only its owner can read, all or nothing. Makes the folder.
+/// Atomically writes a file that only its owner can read, creating its directory if necessary.
 ///
 /// # Errors
-/// Those of the operating system.
+/// Any I/O error.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
     let written = || {
         let mut file = temporary(path)?;

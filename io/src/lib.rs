@@ -1,4 +1,4 @@
-//! The seam: everything through which boomfs touches time, chance, networks and disks.
+//! The I/O layer: all access to clocks, randomness, networks and disks.
 //!
 //! An [`Io`] is either real (tokio, `std::fs`) or one node of a simulated [`sim::World`], in
 //! which whole clusters run in one thread, in virtual time, from a seed. NameNode, DataNode and
@@ -37,15 +37,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use trust::Keys;
 
-/// A future of which only the crate that makes it knows what it is. The code of an `async fn` is compiled anew in each
-/// program that awaits it, with all that it awaits itself: what much rests on is better a `fn` that gives one of these.
+/// A type-erased future. An `async fn` and everything it awaits are compiled again in each crate that awaits it, so
+/// widely used functions return this instead to save build time.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A deadline passed before what it was set for was done.
+/// An operation timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not done within {0:?}")]
+#[error("timed out after {0:?}")]
 pub struct Elapsed(
-    /// The span that was allowed.
+    /// The timeout.
     pub Duration,
 );
 
@@ -55,14 +55,14 @@ impl From<Elapsed> for io::Error {
     }
 }
 
-/// Time, chance, network and disk of one node. Cheap to clone.
+/// The clocks, randomness, network and disk of one node. Cheap to clone.
 ///
-/// In a simulated world an `Io` belongs to one life of its node: after a crash of the node its
-/// operations never complete, as those of a dead process never do; ask the world for a new one.
+/// A simulated `Io` belongs to one incarnation of its node. After a crash its operations never complete; get a new one
+/// from the world.
 #[derive(Clone, Debug)]
 pub struct Io {
     inner: Inner,
-    /// What it shows on its connections, and whom it believes there; `None`: they are in clear, and anybody is.
+    /// TLS credentials and trust roots. `None` means plaintext without authentication.
     keys: Option<Arc<Keys>>,
 }
 
@@ -79,13 +79,13 @@ impl Io {
         Io::new(Inner::Real(Arc::new(real::Real::new())))
     }
 
-    /// The number in this process' certificate, if it has one.
+    /// The ID of this process's certificate, if it has one.
     #[must_use]
     pub fn number(&self) -> Option<u64> {
         self.badges().first().map(|badge| badge.number)
     }
 
-    /// What this process' certificates say, each for another cluster.
+    /// This process's principals, one per cluster.
     #[must_use]
     pub fn badges(&self) -> Vec<trust::Badge> {
         let held = self.keys.as_ref().map(|keys| keys.held());
@@ -93,7 +93,7 @@ impl Io {
         badges.filter_map(|(_, badge)| badge.clone()).collect()
     }
 
-    /// Has these credentials from the next connection on, if it had any.
+    /// Replaces the credentials for future connections. Does nothing in plaintext mode.
     ///
     /// # Errors
     /// As [`Keys::new`].
@@ -105,7 +105,7 @@ impl Io {
         Io { inner, keys: None }
     }
 
-    /// The same node, which has these keys on its connections from now on.
+    /// The same node, using these keys for its connections.
     #[must_use]
     pub fn with_keys(&self, keys: Arc<Keys>) -> Io {
         Io {
@@ -114,7 +114,7 @@ impl Io {
         }
     }
 
-    /// The same node, which speaks in clear and believes anybody.
+    /// The same node, using plaintext without authentication.
     #[must_use]
     pub fn in_clear(&self) -> Io {
         Io::new(self.inner.clone())
@@ -146,10 +146,10 @@ impl Io {
         }
     }
 
-    /// Runs a future until it is done or the span has passed; then it is dropped.
+    /// Runs a future, and drops it if it does not complete within `d`.
     ///
     /// # Errors
-    /// [`Elapsed`] when the span has passed.
+    /// [`Elapsed`] on timeout.
     pub async fn timeout<F: Future>(&self, d: Duration, f: F) -> Result<F::Output, Elapsed> {
         let elapsed = |_| Elapsed(d);
         match &self.inner {
@@ -161,9 +161,9 @@ impl Io {
         }
     }
 
-    /// Runs a task on a thread of its own, where what it asks of files is done at once: no thread waits for another's
-    /// word that a write or a sync is done. For a task that does little else. It has timers but no sockets, and ends by
-    /// itself. In a simulated world it is a task as any other.
+    /// Runs a disk-bound task on a dedicated thread, where file calls block directly instead of going through the
+    /// thread pool. The task can use timers but not sockets, and must end by itself. In a simulation it is an ordinary
+    /// task.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -190,10 +190,10 @@ impl Io {
         }
     }
 
-    /// 32 random bytes that nobody can guess; in a simulated world they come from its seed.
+    /// 32 cryptographically secure random bytes. In a simulation they derive from the seed.
     ///
     /// # Errors
-    /// The system has none.
+    /// The system's random number generator failed.
     pub fn random_secret(&self) -> io::Result<[u8; 32]> {
         let mut secret = [0; 32];
         match &self.inner {
@@ -210,7 +210,7 @@ impl Io {
     /// Listens for connections on `host:port`; port 0 picks a free one.
     ///
     /// # Errors
-    /// The address is in use, is none of this node's, or is no address.
+    /// The address is in use, not local or malformed.
     pub async fn listen(&self, addr: &str) -> io::Result<Listener> {
         match &self.inner {
             Inner::Real(_) => real::listen(addr).await.map(Listener::real),
@@ -218,12 +218,11 @@ impl Io {
         }
     }
 
-    /// Connects to `host:port`, where somebody listens who has this part in the cluster ("namenode"). `TCP_NODELAY` is set.
+    /// Connects to `host:port` with `TCP_NODELAY`. The peer must have the role `part`, such as "namenode".
     ///
     /// # Errors
-    /// `ConnectionRefused` when nobody listens there, `TimedOut` when the deadline passes first, `PermissionDenied` when it
-    /// is not who it should be or does not let this process in, and whatever the network says. The message names the
-    /// address.
+    /// `ConnectionRefused`, `TimedOut`, `PermissionDenied` if authentication fails on either side, or another network
+    /// error. The message includes the address.
     pub async fn connect(&self, addr: &str, part: &str, deadline: Duration) -> io::Result<Stream> {
         let connecting = async {
             let stream = match &self.inner {
@@ -240,10 +239,10 @@ impl Io {
         connected.map_err(|e| shortage::describe(format!("cannot connect to {addr}"), e))
     }
 
-    /// Finds out who has connected, on a stream that a [`Listener`] gave: [`Stream::met`] says it afterwards.
+    /// Runs the server side of the handshake on an accepted stream. [`Stream::met`] then identifies the peer.
     ///
     /// # Errors
-    /// `TimedOut` when the deadline passes first, `PermissionDenied` for a certificate of somebody else's.
+    /// `TimedOut`, or `PermissionDenied` for an untrusted certificate.
     pub async fn greet(&self, stream: Stream, deadline: Duration) -> io::Result<Stream> {
         match &self.keys {
             Some(keys) => self.timeout(deadline, meet::answer(stream, keys)).await?,
@@ -254,7 +253,7 @@ impl Io {
     /// Opens a file.
     ///
     /// # Errors
-    /// Those of the operating system: `NotFound`, `AlreadyExists`, `StorageFull`, ...
+    /// Any I/O error: `NotFound`, `AlreadyExists`, `StorageFull`, ...
     pub async fn open(&self, path: &Path, how: Open) -> io::Result<File> {
         match &self.inner {
             Inner::Real(_) => real::open(path, how).await.map(File::real),
@@ -262,10 +261,10 @@ impl Io {
         }
     }
 
-    /// Makes a file that is not there yet, so long and with these first bytes.
+    /// Creates a file of length `len` that starts with `first`.
     ///
     /// # Errors
-    /// Those of the operating system; there is no such file then, but for one that was there: `AlreadyExists`.
+    /// `AlreadyExists`, or another I/O error, after which the new file is removed.
     pub async fn make(&self, path: &Path, first: Vec<u8>, len: u64) -> io::Result<File> {
         let node = match &self.inner {
             Inner::Real(_) => return real::make(path, first, len).await.map(File::real),
@@ -277,7 +276,7 @@ impl Io {
             file.set_len(len).await
         };
         if let Err(e) = filled.await {
-            // As good as it goes: who starts next finds a file of which nobody knows.
+            // Best effort: on failure, the next start finds an unreferenced file.
             let remove = || node.remove_file(path);
             let _ = self.retry_shortage("remove a new file", remove).await;
             return Err(e);
@@ -285,10 +284,10 @@ impl Io {
         Ok(file)
     }
 
-    /// Makes a directory and those above it that are missing; they survive a crash from then on.
+    /// Durably creates a directory and its missing parents.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn create_dir_all(&self, p: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::create_dir_all(p).await,
@@ -296,11 +295,10 @@ impl Io {
         }
     }
 
-    /// What a directory holds, sorted by name. Names that are no UTF-8 are shown with
-    /// replacement characters.
+    /// A directory's entries, sorted by name. Invalid UTF-8 is converted to replacement characters.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn read_dir(&self, p: &Path) -> io::Result<Vec<DirItem>> {
         match &self.inner {
             Inner::Real(_) => real::read_dir(p).await,
@@ -312,7 +310,7 @@ impl Io {
     /// the target's directory.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::rename(from, to).await,
@@ -320,10 +318,10 @@ impl Io {
         }
     }
 
-    /// Removes a file. Handles that are open go on working.
+    /// Removes a file. Open handles remain valid.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn remove_file(&self, p: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::remove_file(p).await,
@@ -334,7 +332,7 @@ impl Io {
     /// Makes the names in a directory survive a crash.
     ///
     /// # Errors
-    /// Those of the operating system. It may be repeated after a shortage ([`is_shortage`]). After any other error,
+    /// Any I/O error. It may be repeated after a shortage ([`is_shortage`]). After any other error,
     /// what it should have written may be lost.
     pub async fn sync_dir(&self, p: &Path) -> io::Result<()> {
         match &self.inner {
@@ -356,10 +354,10 @@ impl Io {
             .unwrap_or(false)
     }
 
-    /// A whole file; for small ones.
+    /// Reads a whole file into memory.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn read_file(&self, p: &Path) -> io::Result<Vec<u8>> {
         match &self.inner {
             Inner::Real(_) => real::read_file(p).await,
@@ -371,15 +369,14 @@ impl Io {
         }
     }
 
-    /// Writes a whole file so that after a crash either the old or the new contents are there,
-    /// and after `Ok` the new: to `<name>.tmp`, sync, rename, [`Io::sync_dir`]. One at a time a file.
+    /// Replaces a file atomically and durably: writes `<name>.tmp`, syncs, renames and calls [`Io::sync_dir`]. Calls
+    /// for the same file must not overlap.
     ///
     /// # Errors
-    /// Those of the operating system. The old contents are still there unless the last step,
-    /// the sync of the directory, was what failed.
+    /// Any I/O error. The old contents remain unless only the final directory sync failed.
     pub async fn write_atomic(&self, p: &Path, bytes: &[u8]) -> io::Result<()> {
         let (Some(name), Some(dir)) = (p.file_name(), p.parent()) else {
-            let why = format!("cannot write {}: it names no file", p.display());
+            let why = format!("cannot write {}: the path has no file name", p.display());
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         };
         let dir = if dir.as_os_str().is_empty() {
@@ -405,7 +402,7 @@ impl Io {
             self.rename(&temp, p).await
         };
         if let Err(e) = written.await {
-            // Best effort: the name is taken over by the next try anyway.
+            // Best effort: the next attempt overwrites it.
             let _ = self.remove_file(&temp).await;
             return Err(e);
         }
@@ -437,11 +434,11 @@ impl Io {
         self.sync_dir(&p.with_file_name(".")).await
     }
 
-    /// Locks a file exclusively, and makes it when it is missing. Does not wait. The lock ends
-    /// when the guard is dropped or the process dies.
+    /// Locks a file exclusively without waiting, creating it if necessary. The lock is released when the guard is
+    /// dropped or the process exits.
     ///
     /// # Errors
-    /// `WouldBlock` when somebody, this process included, holds the lock.
+    /// `WouldBlock` if any process, including this one, holds the lock.
     pub async fn lock(&self, p: &Path) -> io::Result<LockGuard> {
         match &self.inner {
             Inner::Real(_) => real::lock(p).await.map(LockGuard::real),
@@ -461,7 +458,7 @@ impl Io {
     /// Free inodes of the filesystem that a path is on; `None` if it has no fixed number.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn free_inodes(&self, p: &Path) -> io::Result<Option<u64>> {
         match &self.inner {
             Inner::Real(_) => real::free_inodes(p).await,
@@ -472,7 +469,7 @@ impl Io {
     /// Space of the filesystem that a path is on.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub async fn space(&self, p: &Path) -> io::Result<Space> {
         match &self.inner {
             Inner::Real(_) => real::space(p).await,

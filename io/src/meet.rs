@@ -1,4 +1,4 @@
-//! How the two sides of a new connection get to know one another.
+//! The authentication handshake of a new connection.
 
 use crate::net::{Met, Stream, StreamInner};
 use crate::trust::{Badge, Fingerprint, Keys, server_name};
@@ -9,21 +9,21 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// With this begins what a TLS client says first, and no message of ours.
+/// The first byte of a TLS ClientHello. No boomfs frame starts with it.
 const HANDSHAKE: u8 = 0x16;
 
 fn denied(why: &dyn fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why.to_string())
 }
 
-/// What a handshake that failed means. Passing troubles of the network stay what they are.
+/// Explains a TLS handshake failure. Network errors pass through unchanged.
 fn failed(error: io::Error) -> io::Error {
     match error
         .get_ref()
         .and_then(|e| e.downcast_ref::<rustls::Error>())
     {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            denied(&"it is of another cluster: its certificate is none of this one's")
+            denied(&"the peer belongs to another cluster: its certificate is from an unknown CA")
         }
         Some(
             rustls::Error::AlertReceived(AlertDescription::CertificateExpired)
@@ -31,20 +31,21 @@ fn failed(error: io::Error) -> io::Error {
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             ),
         ) => denied(
-            &"a certificate has expired: on this side, or on the other; check both clocks, then see `boomfs namenode renew --help`",
+            &"the local or the peer's certificate has expired; check both clocks, then see `boomfs namenode renew \
+              --help`",
         ),
         Some(rustls::Error::AlertReceived(_)) => {
-            denied(&"it is of another cluster: this process' certificate is unknown there")
+            denied(&"the peer rejected the TLS handshake; it probably belongs to another cluster")
         }
         Some(rustls::Error::InvalidMessage(_)) => denied(
-            &"it does not speak TLS; if its cluster is meant to be open to everybody, say --insecure",
+            &"the peer does not speak TLS; if the cluster runs without authentication, pass --insecure",
         ),
-        Some(why) => denied(&format!("no secure connection: {why}")),
+        Some(why) => denied(&format!("TLS handshake failed: {why}")),
         None => error,
     }
 }
 
-/// Who is at the other side.
+/// The peer's identity.
 fn met<T>(stream: &TlsStream<T>) -> Met {
     let (_, session) = stream.get_ref();
     let certificate = session.peer_certificates().and_then(|chain| chain.first());
@@ -54,7 +55,7 @@ fn met<T>(stream: &TlsStream<T>) -> Met {
     }
 }
 
-/// For who has connected to somebody with this part.
+/// The client side. The server must have the role `part`.
 pub(crate) async fn ask(stream: Stream, keys: &Keys, part: &str) -> io::Result<Stream> {
     let keys = keys.held();
     match stream.into_inner() {
@@ -69,24 +70,26 @@ pub(crate) async fn ask(stream: Stream, keys: &Keys, part: &str) -> io::Result<S
             let mut stream = Stream::new(sim, Met::Anybody);
             let (authority, theirs) = hear(&mut stream).await?;
             let mine = keys.badges.iter().find(|(known, _)| *known == authority);
-            let (_, mine) = mine.ok_or_else(|| denied(&"its authority is unknown"))?;
+            let (_, mine) = mine.ok_or_else(|| denied(&"the peer's CA is unknown"))?;
             say(&mut stream, &authority, mine.as_ref()).await?;
             match theirs {
                 Some(badge) if badge.part == part => {
                     Ok(Stream::new(stream.into_inner(), Met::Known(badge)))
                 }
-                other => Err(denied(&format!("it is {other:?}, and no {part}"))),
+                other => Err(denied(&format!(
+                    "the peer must have role {part}, but is {other:?}"
+                ))),
             }
         }
         other @ StreamInner::Secret(_) => Ok(Stream::new(other, Met::Anybody)),
     }
 }
 
-/// For who listens.
+/// The server side.
 pub(crate) async fn answer(stream: Stream, keys: &Keys) -> io::Result<Stream> {
     let keys = keys.held();
     let Some(server) = &keys.server else {
-        return Err(denied(&"there is no certificate to answer with"));
+        return Err(denied(&"this server has no certificate"));
     };
     match stream.into_inner() {
         StreamInner::Real(tcp) => {
@@ -101,13 +104,13 @@ pub(crate) async fn answer(stream: Stream, keys: &Keys) -> io::Result<Stream> {
         }
         sim @ StreamInner::Sim(_) => {
             let Some((authority, mine)) = keys.badges.first() else {
-                return Err(denied(&"there is no certificate to answer with"));
+                return Err(denied(&"this server has no certificate"));
             };
             let mut stream = Stream::new(sim, Met::Anybody);
             say(&mut stream, authority, mine.as_ref()).await?;
             let met = match hear(&mut stream).await? {
                 (theirs, _) if theirs != *authority => {
-                    return Err(denied(&"it is of another authority"));
+                    return Err(denied(&"the peer's certificate is from another CA"));
                 }
                 (_, Some(badge)) => Met::Known(badge),
                 (_, None) => Met::Stranger,
@@ -118,7 +121,7 @@ pub(crate) async fn answer(stream: Stream, keys: &Keys) -> io::Result<Stream> {
     }
 }
 
-/// In a simulated world: an authority, and who speaks.
+/// The simulated handshake: sends a CA fingerprint and a principal in plaintext.
 async fn say(
     stream: &mut Stream,
     authority: &Fingerprint,

@@ -1,4 +1,4 @@
-//! Connections, as both backends show them.
+//! The socket interface of the real and simulated backends.
 
 use crate::trust::{Badge, Fingerprint, fingerprint};
 use crate::{real, sim};
@@ -11,7 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsStream;
 
-/// Bytes that are read of somebody who has been told the last word.
+/// Maximum bytes drained from a peer after the final message.
 const UNREAD: u64 = 1 << 20;
 
 /// Waits for connections; dropping it stops listening.
@@ -42,11 +42,10 @@ impl Listener {
         }
     }
 
-    /// The next connection and the address of the other side. Passing troubles, such as too
-    /// many open files, are waited out. Safe to cancel.
+    /// The next connection and its peer address. Retries transient errors such as EMFILE. Cancel-safe.
     ///
     /// # Errors
-    /// The listener is of no further use.
+    /// The listener has failed permanently.
     pub async fn accept(&self) -> io::Result<(Stream, String)> {
         match &self.0 {
             ListenerInner::Real(l) => {
@@ -61,21 +60,21 @@ impl Listener {
     }
 }
 
-/// Who is at the other side of a connection.
+/// The authentication state of a connection's peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Met {
-    /// Anybody: there are no keys on this side, and nobody is asked.
+    /// Authentication is disabled on this side.
     Anybody,
-    /// Somebody who speaks in clear, although there are keys on this side.
+    /// The peer uses plaintext although this side requires TLS.
     InClear,
-    /// Somebody who has no certificate, or showed none.
+    /// The peer uses TLS but presented no certificate.
     Stranger,
-    /// Who the certificate says.
+    /// The peer authenticated as this principal.
     Known(Badge),
 }
 
 impl Met {
-    /// What its certificate says, if it has shown one.
+    /// The peer's principal, if it authenticated.
     #[must_use]
     pub fn badge(&self) -> Option<&Badge> {
         match self {
@@ -116,7 +115,7 @@ impl Stream {
         self.inner
     }
 
-    /// The authority that gave the other side its certificate, as a newcomer would know it.
+    /// The fingerprint of the CA that issued the peer's certificate.
     #[must_use]
     pub fn authority(&self) -> Option<Fingerprint> {
         let StreamInner::Secret(stream) = &self.inner else {
@@ -126,14 +125,13 @@ impl Stream {
         session.peer_certificates()?.last().map(fingerprint)
     }
 
-    /// Who is at the other side.
+    /// The peer's authentication state.
     #[must_use]
     pub fn met(&self) -> &Met {
         &self.met
     }
 
-    /// Splits it, for two tasks. The other side sees an end when the write half is shut down or
-    /// dropped.
+    /// Splits the stream for use by two tasks. The peer sees EOF when the write half is shut down or dropped.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self.inner {
@@ -155,12 +153,12 @@ impl Stream {
         }
     }
 
-    /// Ends the connection when the other side's system has not taken what was sent for so long (`TCP_USER_TIMEOUT`).
-    /// Without it a connection can be silent for long after the network works again: what was lost is sent again after
-    /// pauses that double. A simulated connection goes on at once, and stays as it is.
+    /// Closes the connection if sent data stays unacknowledged for `limit` (`TCP_USER_TIMEOUT`). Otherwise exponential
+    /// retransmission backoff can stall it long after a partition heals. Simulated connections resume immediately, so
+    /// this does not affect them.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// Any I/O error.
     pub fn end_when_stuck(&self, limit: Duration) -> io::Result<()> {
         let ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         let tcp = match &self.inner {
@@ -171,8 +169,8 @@ impl Stream {
         Ok(rustix::net::sockopt::set_tcp_user_timeout(tcp, ms)?)
     }
 
-    /// Says something and ends the connection, in such a way that it is heard: an end with something unread would take
-    /// back what was said.
+    /// Sends a final message and closes the connection. Input is drained first, because closing with unread data sends
+    /// a reset that may discard the message.
     ///
     /// # Errors
     /// The connection broke.
@@ -218,7 +216,8 @@ enum WriteInner {
     Sim(sim::SimWrite),
 }
 
-/// Whoever dies ends its connections without TLS's farewell. Messages have lengths, so nobody gains by cutting one off.
+/// Treats a missing TLS close_notify, as after a crash, as EOF. Messages are length-prefixed, so truncation is still
+/// detected.
 fn ended(read: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
     match read {
         Poll::Ready(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),

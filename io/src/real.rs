@@ -1,11 +1,9 @@
 //! The real machine: tokio's sockets, `std::fs` on tokio's blocking threads.
 //!
-//! A hand-off to such a thread and back costs several times what a short call on the page cache
-//! does. A read of what is in memory is therefore done where it is asked for: the kernel can be
-//! told not to wait for the disk. Of a write it cannot (ext4 has no such mode for buffered ones),
-//! and a thread of the runtime that waits for a stuck disk may be the one that looks after all
-//! sockets and timers: others that sleep do not take that over. So writes are handed off always,
-//! several of them at once where they come together; or their task has a thread of its own.
+//! A hand-off to a blocking thread costs several times as much as a short page-cache read, so cached reads run inline
+//! with `RWF_NOWAIT`. ext4 has no such mode for buffered writes, and a runtime thread stuck on a disk may be the one
+//! that drives all sockets and timers. Writes are therefore always handed off, in batches where possible, unless their
+//! task has a dedicated thread.
 
 use crate::shortage::{RETRY_PAUSE, describe, is_shortage};
 use crate::{DirItem, Open, Space};
@@ -23,10 +21,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Most bytes of a read that is tried without a hand-off: some 50 us of copying.
+/// The largest read attempted inline: about 50 us of copying.
 const SHORT: usize = 256 << 10;
 
-/// What the real backend keeps: its random numbers.
+/// The state of the real backend.
 #[derive(Debug)]
 pub(crate) struct Real {
     random: Mutex<StdRng>,
@@ -34,8 +32,7 @@ pub(crate) struct Real {
 
 impl Real {
     pub(crate) fn new() -> Real {
-        // The standard library's hasher is the only source of the system's randomness here that
-        // cannot fail; each word goes through keys that no other instance has.
+        // `RandomState` is the only infallible source of system randomness here, and each instance has its own keys.
         let keys = RandomState::new();
         let mut seed = <StdRng as SeedableRng>::Seed::default();
         for (i, word) in seed.chunks_exact_mut(size_of::<u64>()).enumerate() {
@@ -61,7 +58,7 @@ impl Real {
 pub(crate) fn fill_secret(secret: &mut [u8]) -> io::Result<()> {
     let random = aws_lc_rs::rand::SystemRandom::new();
     let filled = aws_lc_rs::rand::SecureRandom::fill(&random, secret);
-    filled.map_err(|_| io::Error::other("the system has no random numbers"))
+    filled.map_err(|_| io::Error::other("the system's random number generator failed"))
 }
 
 pub(crate) fn now_ns() -> i64 {
@@ -72,7 +69,7 @@ pub(crate) fn now_ns() -> i64 {
     }
 }
 
-/// Time that the machine slept counts, so a lease that ran out meanwhile is not taken for valid.
+/// Includes time in suspend, so that a lease that expired meanwhile is not considered valid.
 pub(crate) fn mono_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
@@ -98,13 +95,13 @@ pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, Str
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                // Fails only when the other side has gone already: the first read will say so.
+                // Fails only if the peer has disconnected, which the first read reports.
                 let _ = stream.set_nodelay(true);
                 return Ok((stream, peer.to_string()));
             }
             Err(e) if passes(&e) => {
                 if !std::mem::replace(&mut warned, true) {
-                    tracing::warn!("cannot accept a connection now, will try again: {e}");
+                    tracing::warn!("cannot accept a connection: {e}; retrying");
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -113,7 +110,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, Str
     }
 }
 
-/// Errors of accept that concern one connection or a passing lack, not the listener.
+/// Whether an accept error is transient or affects only one connection.
 fn passes(e: &io::Error) -> bool {
     use rustix::io::Errno;
     is_shortage(e)
@@ -165,7 +162,7 @@ async fn on_path<T: Send + 'static>(
     blocking(move || call(p)).await
 }
 
-/// How files are opened. Those that are made are their owner's alone: they have the names and bytes of everybody's files.
+/// New files are private to their owner, because they hold the names and data of all users.
 fn options() -> fs::OpenOptions {
     let mut options = fs::OpenOptions::new();
     options.mode(0o600);
@@ -191,7 +188,7 @@ pub(crate) async fn make(p: &Path, first: Vec<u8>, len: u64) -> io::Result<fs::F
         let file = how.read(true).write(true).create_new(true).open(&p)?;
         let filled = file.write_all_at(&first, 0);
         if let Err(e) = filled.and_then(|()| file.set_len(len)) {
-            // As good as it goes: who starts next finds a file of which nobody knows.
+            // Best effort: on failure, the next start finds an unreferenced file.
             let _ = fs::remove_file(&p);
             return Err(e);
         }
@@ -201,11 +198,10 @@ pub(crate) async fn make(p: &Path, first: Vec<u8>, len: u64) -> io::Result<fs::F
 }
 
 pub(crate) async fn create_dir_all(p: &Path) -> io::Result<()> {
-    // It is its owner's alone, too.
     on_path(p, |p| make_dirs(&p, 0o700)).await
 }
 
-/// From the top down, each synced into its parent.
+/// Creates directories from the top down, syncing each parent.
 fn make_dirs(p: &Path, mode: u32) -> io::Result<()> {
     if p.as_os_str().is_empty() || p.is_dir() {
         return Ok(());
@@ -300,17 +296,17 @@ pub(crate) async fn free_inodes(p: &Path) -> io::Result<Option<u64>> {
     .await
 }
 
-/// What tells this machine from others, for all its containers alike: what its kernel drew when it started.
+/// The kernel's boot ID, which all containers on a machine share.
 fn machine() -> &'static str {
     static MACHINE: OnceLock<String> = OnceLock::new();
     MACHINE.get_or_init(|| {
-        // Without /proc each process takes itself for a machine of its own.
+        // Without /proc, each process counts as a separate machine.
         fs::read_to_string("/proc/sys/kernel/random/boot_id")
             .unwrap_or_else(|_| RandomState::new().hash_one(std::process::id()).to_string())
     })
 }
 
-/// Reads what is in memory of a range, and answers how many bytes that is from its start.
+/// Reads the cached prefix of a range and returns its length.
 fn read_cached(file: &fs::File, offset: u64, room: &mut [u8]) -> usize {
     use rustix::io::{Errno, ReadWriteFlags, preadv2};
     let mut got = 0;
@@ -325,8 +321,7 @@ fn read_cached(file: &fs::File, offset: u64, room: &mut [u8]) -> usize {
             Ok(0) => break,
             Ok(n) => got += n,
             Err(Errno::INTR) => {}
-            // Not in memory, or not known before the disk is asked. Whoever reads the rest on a
-            // thread that may wait finds a real error again.
+            // Usually a cache miss. A real error recurs in the blocking read that follows.
             Err(_) => break,
         }
     }
@@ -334,14 +329,14 @@ fn read_cached(file: &fs::File, offset: u64, room: &mut [u8]) -> usize {
 }
 
 pub(crate) async fn read_at(file: Arc<fs::File>, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-    // A length may come from a corrupt record: never more memory than there are bytes.
+    // The length may come from a corrupt record, so cap the allocation at the file's size.
     let there = file.metadata()?.len().saturating_sub(offset);
     let len = len.min(usize::try_from(there).unwrap_or(usize::MAX));
     let mut bytes = Vec::new();
     if len <= SHORT {
         bytes.resize(len, 0);
         let got = read_cached(&file, offset, &mut bytes);
-        // What never waits has to let go of the thread by itself.
+        // Cached reads never wait, so yield explicitly.
         tokio::task::consume_budget().await;
         if got == len {
             return Ok(bytes);
@@ -373,7 +368,7 @@ pub(crate) async fn forget_cached(file: Arc<fs::File>, offset: u64, len: u64) {
         rustix::fs::fadvise(&*file, offset, Some(len), rustix::fs::Advice::DontNeed)?;
         Ok(())
     });
-    // It is advice: where the filesystem takes none, the cache answers.
+    // Advisory: if the filesystem ignores it, reads come from the cache.
     let _ = forget.await;
 }
 
@@ -383,9 +378,9 @@ pub(crate) async fn next_data(file: Arc<fs::File>, offset: u64) -> io::Result<u6
     // No other call looks at the file's position.
     blocking(move || match seek(&*file, SeekFrom::Data(offset)) {
         Ok(at) => Ok(at),
-        // Nothing but a hole, or nothing at all.
+        // No data follows the offset.
         Err(Errno::NXIO) => Ok(file.metadata()?.len().max(offset)),
-        // A filesystem that does not know.
+        // The filesystem does not support `SEEK_DATA`.
         Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(offset),
         Err(e) => Err(e.into()),
     })

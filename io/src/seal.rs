@@ -1,13 +1,13 @@
-//! Seals: short proofs that what is said was said by somebody who has a secret key (HMAC-SHA-256, RFC 2104).
+//! Message authentication codes, called seals here (HMAC-SHA-256, RFC 2104).
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key, Tag, sign};
 use std::fmt;
 
-/// The first bytes of an HMAC.
+/// A truncated HMAC.
 pub type Seal = [u8; 16];
 
-/// A secret key to seal with.
+/// An HMAC key.
 #[derive(Clone)]
 pub struct SealingKey(Key);
 
@@ -35,26 +35,25 @@ fn join(left: u32, right: u32) -> u64 {
 }
 
 impl SealingKey {
-    /// The key that these bytes are.
+    /// Creates a key from secret bytes.
     #[must_use]
     pub fn new(secret: &[u8]) -> SealingKey {
         SealingKey(Key::new(HMAC_SHA256, secret))
     }
 
-    /// Another key, for a purpose of its own: who has that one learns nothing of this one.
+    /// Derives a subkey that reveals nothing about this key.
     #[must_use]
     pub fn derive(&self, purpose: &[u8]) -> [u8; 32] {
         first(&sign(&self.0, purpose))
     }
 
-    /// Seals what is said.
+    /// Computes the MAC of a message.
     #[must_use]
     pub fn seal(&self, said: &[u8]) -> Seal {
         first(&sign(&self.0, said))
     }
 
-    /// Another number in the place of this one, which only who has the key can tell: a permutation of all numbers, by four
-    /// rounds of Luby and Rackoff.
+    /// Encrypts a number with a keyed permutation: a four-round Feistel network (Luby and Rackoff).
     #[must_use]
     pub fn scramble(&self, number: u64) -> u64 {
         (0..4).fold(number, |number, round| {
@@ -63,7 +62,7 @@ impl SealingKey {
         })
     }
 
-    /// The number in whose place [`SealingKey::scramble`] put this one.
+    /// The inverse of [`SealingKey::scramble`].
     #[must_use]
     pub fn unscramble(&self, number: u64) -> u64 {
         (0..4).rev().fold(number, |number, round| {
@@ -77,7 +76,7 @@ impl SealingKey {
         u32::from_le_bytes(first(&sign(&self.0, &[round, a, b, c, d])))
     }
 
-    /// Whether it was sealed with this key.
+    /// Verifies a MAC in constant time.
     #[must_use]
     pub fn has_sealed(&self, said: &[u8], seal: &Seal) -> bool {
         verify_slices_are_equal(&self.seal(said), seal).is_ok()

@@ -1,17 +1,17 @@
-//! Shares: how much of something each one has, so that nobody takes all of it.
+//! Per-owner limits on a shared resource.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Counts what each one has. Clones count together.
+/// Counts the units that each owner holds. Clones share the counts.
 #[derive(Clone, Debug)]
 pub struct Shares<K> {
     taken: Arc<Mutex<HashMap<K, usize>>>,
     most: usize,
 }
 
-/// One more that somebody has, until this is dropped.
+/// One unit, released on drop.
 #[derive(Debug)]
 pub struct Share<K: Eq + Hash> {
     of: Shares<K>,
@@ -19,7 +19,7 @@ pub struct Share<K: Eq + Hash> {
 }
 
 impl<K: Clone + Eq + Hash> Shares<K> {
-    /// Each one may have so many, and one at least.
+    /// Allows `most` units per owner, and at least one.
     #[must_use]
     pub fn new(most: usize) -> Shares<K> {
         Shares {
@@ -28,7 +28,7 @@ impl<K: Clone + Eq + Hash> Shares<K> {
         }
     }
 
-    /// One more; `None`: it has its share.
+    /// Takes a unit, or returns `None` if the owner is at its limit.
     #[must_use]
     pub fn take(&self, who: K) -> Option<Share<K>> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,23 +1,19 @@
-//! Whole clusters in one thread, in virtual time, from a seed.
+//! Deterministic simulation of whole clusters in one thread and in virtual time.
 //!
-//! A [`World`] holds nodes with disks of their own and one network. Code runs on a tokio
-//! current-thread runtime with a paused clock: time passes only when nothing can run, and then at
-//! once. Every decision that a real machine leaves to chance (latency, what a power cut leaves,
-//! random numbers) is drawn from the seed, so that two runs of one program with one seed have the
-//! same [`World::trace`], byte for byte. The program has to do its part: no iteration over
-//! `HashMap`s whose order shows, no `select!` without `biased`, [`crate::watch`] and not tokio's, no
-//! threads.
+//! A [`World`] has one network and nodes with their own disks. Code runs on a tokio current-thread runtime with a
+//! paused clock, which jumps forward when no task can run. Latencies, crash outcomes and random numbers derive from the
+//! seed, so equal seeds give identical [`World::trace`] output. The simulated code must be deterministic too: no
+//! dependence on `HashMap` order, no `select!` without `biased`, no threads, and [`crate::watch`] instead of tokio's.
 //!
-//! What is simulated, and how closely:
-//! * Time has a resolution of 1 ms, which is that of tokio's timers.
-//! * Streams are in order, lose nothing, and hold at most [`STREAM_BUFFER`] bytes each way. Latency
-//!   is drawn for each write. A partition holds bytes back until it heals, as TCP does.
-//! * A node that is paused gets no answers until it goes on: what it asks of its disk, its network
-//!   and its timers waits. Its clocks run on.
-//! * A crash ends a node's life: its streams break, its locks go, and nothing that is still
-//!   running with an [`Io`] of that life ever gets an answer again. [`World::node`] starts the next.
-//! * Disks keep synced and unsynced contents apart, and a crash decides what is left
-//!   ([`Unsynced`]). Names are durable in the order in which they changed; directories at once.
+//! The model:
+//! * Time has the 1 ms resolution of tokio's timers.
+//! * Streams are ordered and reliable, and buffer at most [`STREAM_BUFFER`] bytes each way. Each write has a random
+//!   latency. A partition delays bytes until it heals, as with TCP.
+//! * On a paused node, disk, network and timer operations wait, but the clocks keep running.
+//! * A crash resets the node's streams and releases its locks. Operations on its old [`Io`] never complete.
+//!   [`World::node`] starts the next incarnation.
+//! * Disks track synced and unsynced contents separately ([`Unsynced`]). Directory entries become durable in order, and
+//!   directories immediately.
 //! * Every file and socket call can be made to fail with a resource shortage ([`Injection`]).
 
 mod clock;
@@ -50,7 +46,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use trace::Trace;
 
-/// What one direction of a stream holds before its writer waits, bytes.
+/// Bytes buffered in each direction of a stream before the writer blocks.
 pub const STREAM_BUFFER: usize = 64 << 10;
 
 /// The wall clock when a world begins: 2026-01-01, nanoseconds since the epoch.
@@ -59,7 +55,7 @@ const EPOCH_NS: i64 = 1_767_225_600_000_000_000;
 /// Space of a new node, bytes.
 const CAPACITY: u64 = 64 << 30;
 
-/// The most that a sync of a new node takes, milliseconds.
+/// Default maximum sync latency, in ms.
 const SYNC_DELAY_MS: u64 = 2;
 
 /// Virtual time that a run may take.
@@ -77,7 +73,7 @@ struct Shared {
 
 struct State {
     seed: u64,
-    /// Draws what the network does.
+    /// Randomness for the network.
     rng: StdRng,
     /// Time that passed in runs before this one.
     passed: Duration,
@@ -86,15 +82,15 @@ struct State {
     nodes: BTreeMap<Arc<str>, NodeState>,
     net: Net,
     trace: Trace,
-    /// Nothing of interest happens any more: tasks are being dropped.
+    /// The run has ended and tasks are being dropped, so tracing is off.
     over: bool,
 }
 
 struct NodeState {
     life: u64,
-    /// The numbers that the node's programs draw.
+    /// Randomness for the node's programs.
     random: StdRng,
-    /// Draws what its disk does.
+    /// Randomness for the node's disk.
     chance: StdRng,
     disk: Disk,
     clock: Clock,
@@ -102,9 +98,9 @@ struct NodeState {
     fail_next_sync: bool,
     injection: Option<Injection>,
     sync_delay_ms: u64,
-    /// Nothing that it waits for comes.
+    /// No operation completes while this is set.
     paused: bool,
-    /// Who looks again when it goes on.
+    /// Tasks to wake on resume.
     sleepers: Vec<Waker>,
 }
 
@@ -125,7 +121,7 @@ impl State {
 
     #[expect(clippy::expect_used, reason = "it has just been put there")]
     fn node(&mut self, name: &str) -> &mut NodeState {
-        // Every event asks for its node: no name is copied for that.
+        // Hot path: the entry API would copy the name.
         if !self.nodes.contains_key(name) {
             let new = NodeState::new(self.seed, name);
             self.nodes.insert(name.into(), new);
@@ -180,7 +176,7 @@ impl World {
         }))
     }
 
-    /// A node, made when it is new; after a crash, its next life. Its name is its host name.
+    /// The current incarnation of the node with this host name, created on first use.
     #[must_use]
     pub fn node(&self, name: &str) -> Io {
         let life = self.0.lock().node(name).life;
@@ -195,8 +191,7 @@ impl World {
     /// still running when the future ends is dropped; disks stay for the next run.
     ///
     /// # Panics
-    /// When the future is not done within the time limit (an hour of virtual time): something in
-    /// it waits for what will never come. And inside of another runtime.
+    /// If the future exceeds the time limit (by default an hour of virtual time), or if called inside another runtime.
     #[expect(clippy::panic, reason = "a simulation that hangs is a failed test")]
     pub fn run<F: Future>(&self, future: F) -> F::Output {
         let built = tokio::runtime::Builder::new_current_thread()
@@ -225,7 +220,7 @@ impl World {
         drop(context);
         drop(runtime);
         output.unwrap_or_else(|_| {
-            panic!("simulation with seed {seed} is not done after {limit:?} of virtual time")
+            panic!("simulation with seed {seed} did not finish within {limit:?} of virtual time")
         })
     }
 
@@ -235,8 +230,8 @@ impl World {
         self.0.lock().now()
     }
 
-    /// Everything that happened, a line an event: virtual time in nanoseconds, node, event. The
-    /// last line is a digest of all, for text is kept up to 64 MiB only.
+    /// One line per event: virtual time in ns, node and event. The text is capped at 64 MiB, so the last line has a
+    /// digest of all events.
     #[must_use]
     pub fn trace(&self) -> String {
         self.0.lock().trace.text()
@@ -252,17 +247,17 @@ impl World {
         self.0.lock().time_limit = limit;
     }
 
-    /// Latency of each write on a stream, in whole milliseconds, ends included (0 to 2 at first).
+    /// Sets the inclusive range of write latencies on streams (default 0 to 2 ms).
     pub fn set_latency_ms(&self, least: u64, most: u64) {
         self.0.lock().net.latency_ms = (least, most.max(least));
     }
 
-    /// Cuts a node's power; unsynced writes survive by chance ([`Unsynced::Random`]).
+    /// Simulates a power failure in which unsynced writes survive at random ([`Unsynced::Random`]).
     pub fn crash(&self, name: &str) {
         self.crash_with(name, Unsynced::Random);
     }
 
-    /// Ends a node's life, and says what becomes of what it had not synced.
+    /// Crashes a node, with the given outcome for unsynced writes.
     pub fn crash_with(&self, name: &str, unsynced: Unsynced) {
         let wakers = {
             let mut state = self.0.lock();
@@ -279,14 +274,13 @@ impl World {
         self.wake(wakers);
     }
 
-    /// Cuts two nodes off from each other, or joins them again. Bytes on the way arrive afterwards.
+    /// Starts or heals a partition between two nodes. Bytes in flight arrive after it heals.
     pub fn partition(&self, a: &str, b: &str, on: bool) {
         self.cut(a, b, on);
         self.cut(b, a, on);
     }
 
-    /// Holds what one node sends to another, or lets it through again. The other way is as it was; new connections need
-    /// both.
+    /// Starts or heals a one-way partition. New connections need both directions.
     pub fn cut(&self, from: &str, to: &str, on: bool) {
         let wakers = {
             let mut state = self.0.lock();
@@ -307,7 +301,7 @@ impl World {
         self.wake(wakers);
     }
 
-    /// Pauses a node, as SIGSTOP does, or lets it go on.
+    /// Pauses a node, like SIGSTOP, or resumes it.
     pub fn pause(&self, name: &str, on: bool) {
         let wakers = {
             let mut state = self.0.lock();
@@ -331,18 +325,18 @@ impl World {
         self.0.changed.notify_waiters();
     }
 
-    /// Size of a node's disk, bytes (64 GiB at first). Files use pages of 4 KiB.
+    /// Sets a node's disk size in bytes (default 64 GiB). Files use 4 KiB pages.
     pub fn set_capacity(&self, name: &str, bytes: u64) {
         self.0.lock().node(name).disk.set_capacity(bytes);
     }
 
-    /// Makes the next sync of a node, of a file or directory, fail with EIO. What a file's sync
-    /// should have written is then lost at the next crash, whatever later syncs say.
+    /// Makes a node's next file or directory sync fail with EIO. The affected file data is lost at the next crash, even
+    /// if later syncs succeed.
     pub fn fail_next_sync(&self, name: &str) {
         self.0.lock().node(name).fail_next_sync = true;
     }
 
-    /// A node's disk is as it was at first, but for what is on it: quick, with room, and no sync fails.
+    /// Restores a disk's default capacity and latency and cancels a pending sync failure. Its contents are kept.
     pub fn mend_disk(&self, name: &str) {
         let mut state = self.0.lock();
         let node = state.node(name);
@@ -351,7 +345,7 @@ impl World {
         node.disk.set_capacity(CAPACITY);
     }
 
-    /// The most that a sync takes on a node, milliseconds (2 at first).
+    /// Sets a node's maximum sync latency (default 2 ms).
     pub fn set_sync_delay_ms(&self, name: &str, most: u64) {
         self.0.lock().node(name).sync_delay_ms = most;
     }
@@ -361,15 +355,14 @@ impl World {
         self.0.lock().node(name).clock.set_offset_ns(offset);
     }
 
-    /// How fast a node's clocks run: so many millionths faster than true time (0 at first; a negative number is slower).
-    /// They go on from where they are.
+    /// Sets a node's clock drift from now on, in parts per million (default 0; negative is slower).
     pub fn set_clock_drift_ppm(&self, name: &str, ppm: i64) {
         let mut state = self.0.lock();
         let now = state.now();
         state.node(name).clock.set_drift(now, ppm);
     }
 
-    /// Cuts a node's power and gives it another disk, on which nothing is.
+    /// Crashes a node and replaces its disk with an empty one.
     pub fn crash_and_lose_disk(&self, name: &str) {
         self.crash_with(name, Unsynced::Lost);
         let mut state = self.0.lock();
@@ -377,17 +370,17 @@ impl World {
         state.node(name).disk = Disk::new(CAPACITY);
     }
 
-    /// The files of a node, with what programs find in them.
+    /// A node's files and their contents, including unsynced writes.
     pub fn seen(&self, name: &str) -> Vec<(PathBuf, Vec<u8>)> {
         self.0.lock().node(name).disk.seen()
     }
 
-    /// The files of a node that [`Unsynced::Lost`] would leave, with what it would leave of them.
+    /// A node's files and their contents as they would be after a crash with [`Unsynced::Lost`].
     pub fn stored(&self, name: &str) -> Vec<(PathBuf, Vec<u8>)> {
         self.0.lock().node(name).disk.stored()
     }
 
-    /// Flips bits of one byte of a file, as a rotting disk does.
+    /// Flips bits in one byte of a file to simulate silent corruption.
     ///
     /// # Errors
     /// `NotFound`.
@@ -412,7 +405,7 @@ impl fmt::Debug for World {
     }
 }
 
-/// One life of a node.
+/// One incarnation of a node.
 #[derive(Clone)]
 pub(crate) struct Node {
     shared: Arc<Shared>,
@@ -427,7 +420,7 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Does something to the world, unless this life is over.
+    /// Accesses the world unless this incarnation has crashed.
     fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut state = self.shared.lock();
         if state.node(&self.name).life == self.life {
@@ -437,7 +430,7 @@ impl Node {
         }
     }
 
-    /// The same, for who is polled: not while the node is paused.
+    /// Like `with`, but registers the waker and returns `None` while the node is paused.
     fn poll_with<T>(&self, cx: &Context<'_>, act: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut state = self.shared.lock();
         let node = state.node(&self.name);
@@ -451,7 +444,7 @@ impl Node {
         Some(act(&mut state))
     }
 
-    /// Does something to the world when the node is not paused; a life that is over waits for ever.
+    /// Accesses the world once the node is not paused. Never completes after a crash.
     async fn act<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
         let mut act = Some(act);
         poll_fn(|cx| {
@@ -461,7 +454,7 @@ impl Node {
         .await
     }
 
-    /// Hands a value on, unless this life is over.
+    /// Returns the value, or never completes after a crash.
     pub(crate) async fn while_alive<T>(&self, value: T) -> T {
         self.act(|_| ()).await;
         value
@@ -483,7 +476,7 @@ impl Node {
         self.shared.lock().node(&self.name).random.next_u64()
     }
 
-    /// True time that passes while so much passes on the node's clock.
+    /// Converts a duration on the node's clock to world time.
     pub(crate) fn true_span(&self, d: Duration) -> Duration {
         self.shared.lock().node(&self.name).clock.true_span(d)
     }
@@ -493,14 +486,14 @@ impl Node {
         self.while_alive(()).await;
     }
 
-    /// Waits for as long as the network takes.
+    /// Waits for one network latency.
     async fn latency(&self) {
         let wait = self.act(|state| state.net.latency(&mut state.rng)).await;
         tokio::time::sleep(wait).await;
         self.while_alive(()).await;
     }
 
-    /// Lets others go first at times, as a real disk does.
+    /// Yields at random, so that disk operations interleave.
     async fn pause(&self) {
         if self
             .act(|state| state.node(&self.name).chance.random_bool(0.25))

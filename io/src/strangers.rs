@@ -1,4 +1,4 @@
-//! Strangers: who has connected, and has not said yet who it is.
+//! Limits on connections that have not authenticated yet.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Places for strangers. Nobody is refused: when there is no place left, whoever has had one for longest loses it. To
-/// say who one is takes milliseconds, so that is somebody silent. Clones are the same places.
+/// Slots for unauthenticated connections. When all are taken, a new connection evicts the oldest. A handshake takes
+/// milliseconds, so the oldest is most likely idle. Clones share the slots.
 #[derive(Clone, Debug)]
 pub struct Strangers {
     taken: Arc<Mutex<Taken>>,
@@ -23,17 +23,17 @@ struct Taken {
     last: u64,
 }
 
-/// The place of a stranger, until this is dropped or another one has taken it.
+/// A slot, held until it is dropped or evicted.
 #[derive(Debug)]
 pub struct Place {
     of: Strangers,
     number: u64,
-    /// Closed when another one has taken it.
+    /// Closed on eviction.
     held: oneshot::Sender<()>,
 }
 
 impl Strangers {
-    /// So many places, and so many of them for each address, or network in IPv6.
+    /// Allows `most` slots in total, and `each` per IPv4 address or IPv6 network.
     #[must_use]
     pub fn new(most: usize, each: usize) -> Strangers {
         Strangers {
@@ -47,7 +47,7 @@ impl Strangers {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for who connects from `peer`, `host:port`.
+    /// Takes a slot for a connection from `peer` (`host:port`).
     #[must_use]
     pub fn take(&self, peer: &str) -> Place {
         let network = network(peer);
@@ -78,16 +78,16 @@ impl Strangers {
 }
 
 impl Place {
-    /// Does something as long as it has its place.
+    /// Runs `work` until it completes or the connection is evicted.
     ///
     /// # Errors
-    /// Another one has taken it.
+    /// The connection was evicted.
     pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> io::Result<T> {
         tokio::select! {
             biased;
             done = work => Ok(done),
             () = self.held.closed() => {
-                Err(io::Error::other("it did not say who it is, and others needed its place"))
+                Err(io::Error::other("too many unauthenticated connections; closed the oldest"))
             }
         }
     }
@@ -99,8 +99,7 @@ impl Drop for Place {
     }
 }
 
-/// Where `peer`, `host:port`, is, to count what comes from there: its address, but in IPv6 the first 64 bits of it, for
-/// a host chooses the others as it likes.
+/// The key under which a peer is counted: its IPv4 address, or its /64 prefix, since an IPv6 host can choose the rest.
 fn network(peer: &str) -> String {
     match peer.parse::<SocketAddr>().map(|at| at.ip().to_canonical()) {
         Ok(IpAddr::V6(ip)) => {

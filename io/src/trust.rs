@@ -1,9 +1,9 @@
-//! Who a process is to others, and whom it believes.
+//! Certificates and TLS configuration.
 //!
-//! A cluster has an [`Authority`] of its own. Whatever belongs to it has a certificate of that authority, which names its
-//! part in the cluster ("datanode") and its number. With [`Keys`] all connections of an [`Io`] are encrypted
-//! (TLS 1.3), whoever connects says which part the other side must have, and [`Stream::met`](crate::Stream::met) says
-//! who that is. In a simulated world the two sides tell one another the same in clear.
+//! Each cluster has its own CA ([`Authority`]). It issues certificates that name a principal ([`Badge`]): a role, such
+//! as "datanode", and an ID. An [`Io`] with [`Keys`] uses TLS 1.3 on all connections. The connecting side specifies the
+//! role it expects, and [`Stream::met`](crate::Stream::met) identifies the peer. Simulated nodes exchange the same
+//! information in plaintext.
 
 mod validity;
 
@@ -34,31 +34,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use validity::AnyStartDate;
 
-/// What stands before an Ed25519 key of 32 bytes to make it a PKCS#8 document (RFC 8410).
+/// The PKCS#8 prefix of a 32-byte Ed25519 key (RFC 8410).
 const PKCS8: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 const KEY: &str = "PRIVATE KEY";
 const CERTIFICATE: &str = "CERTIFICATE";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long a certificate is good: two years.
+/// Certificate lifetime: two years.
 pub const LIFE: Duration = DAY.saturating_mul(730);
-/// All names of certificates end so: they are good for nothing else.
+/// The suffix of all certificate names, which makes them useless outside boomfs.
 const DOMAIN: &str = "boomfs";
 
-/// The first bytes of an authority's SHA-256, by which somebody who has no certificate yet knows it.
+/// The truncated SHA-256 of a CA certificate, by which a joining peer recognizes the cluster.
 pub type Fingerprint = [u8; 16];
 
 fn wrong(what: &str, why: &dyn fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {why}"))
 }
 
-/// What a certificate says of its owner.
+/// The principal that a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Badge {
-    /// Its part in the cluster: "namenode", "datanode", ..
+    /// The role, such as "namenode" or "datanode".
     pub part: String,
-    /// Which one it is.
+    /// The certificate ID.
     pub number: u64,
 }
 
@@ -84,19 +84,19 @@ impl Badge {
     }
 }
 
-/// The name that all of one part have.
+/// The DNS name that all certificates of a role share.
 fn domain(part: &str) -> String {
     format!("{part}.{DOMAIN}")
 }
 
-/// A key of its own for somebody who will ask for a certificate.
+/// A private key for a certificate request.
 pub struct Secret(KeyPair);
 
 impl Secret {
-    /// A new one.
+    /// Generates a key.
     ///
     /// # Errors
-    /// The system has no random numbers.
+    /// The system's random number generator failed.
     pub fn new(io: &Io) -> io::Result<Secret> {
         let document = [&PKCS8[..], &io.random_secret()?].concat();
         Secret::read(&document)
@@ -104,10 +104,10 @@ impl Secret {
 
     fn read(document: &[u8]) -> io::Result<Secret> {
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&document.into(), &PKCS_ED25519);
-        Ok(Secret(key.map_err(|e| wrong("no key", &e))?))
+        Ok(Secret(key.map_err(|e| wrong("invalid private key", &e))?))
     }
 
-    /// What the others may know of it.
+    /// The public key.
     #[must_use]
     pub fn public(&self) -> Vec<u8> {
         self.0.public_key_raw().to_vec()
@@ -118,7 +118,7 @@ impl Secret {
     }
 }
 
-/// Somebody's public key.
+/// A raw Ed25519 public key.
 struct Public<'a>(&'a [u8]);
 
 impl PublicKeyData for Public<'_> {
@@ -131,7 +131,7 @@ impl PublicKeyData for Public<'_> {
     }
 }
 
-/// What gives certificates in a cluster: whoever has it decides who belongs there.
+/// A cluster's certificate authority. Its holder can issue certificates for any role.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -143,14 +143,14 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// What an authority says of itself: it has a number, so that one is told from another.
+/// Parameters of a CA certificate. `number` distinguishes the CAs of different clusters.
 fn authority_params(number: u64) -> io::Result<CertificateParams> {
     let badge = Badge {
         part: "authority".to_owned(),
         number,
     };
     let params = CertificateParams::new(vec![badge.name()]);
-    let mut params = params.map_err(|e| wrong("no authority", &e))?;
+    let mut params = params.map_err(|e| wrong("invalid CA name", &e))?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params
         .distinguished_name
@@ -162,53 +162,56 @@ fn authority_params(number: u64) -> io::Result<CertificateParams> {
 }
 
 impl Authority {
-    /// A new one, for a cluster that is founded.
+    /// Creates the CA of a new cluster.
     ///
     /// # Errors
-    /// The system has no random numbers.
+    /// The system's random number generator failed.
     pub fn found(io: &Io) -> io::Result<Authority> {
         let (params, key) = (authority_params(io.random_u64())?, Secret::new(io)?.0);
         let certificate = params.self_signed(&key);
-        let certificate = certificate.map_err(|e| wrong("no certificate of an authority", &e))?;
+        let certificate = certificate.map_err(|e| wrong("cannot create the CA certificate", &e))?;
         Ok(Authority {
             certificate: certificate.der().clone(),
             issuer: Issuer::new(params, key),
         })
     }
 
-    /// As [`Authority::to_pem`] wrote it.
+    /// Parses the output of [`Authority::to_pem`].
     ///
     /// # Errors
-    /// It is none.
+    /// The key or certificate is missing or malformed.
     pub fn from_pem(text: &[u8]) -> io::Result<Authority> {
-        let no = |e: &dyn fmt::Display| wrong("no authority", e);
+        let no = |e: &dyn fmt::Display| wrong("invalid CA", e);
         let blocks = pem::parse_many(text).map_err(|e| no(&e))?;
         let (key, certificates) = take_apart(&blocks)?;
         let certificate = certificates.into_iter().next();
-        let certificate = certificate.ok_or_else(|| no(&"there is no certificate"))?;
-        let badge = Badge::of(&certificate).ok_or_else(|| no(&"the certificate names nobody"))?;
+        let certificate = certificate.ok_or_else(|| no(&"no certificate found"))?;
+        let badge = Badge::of(&certificate)
+            .ok_or_else(|| no(&"the certificate has no boomfs role and ID"))?;
         Ok(Authority {
             issuer: Issuer::new(authority_params(badge.number)?, key.0),
             certificate,
         })
     }
 
-    /// Its key and its certificate: a secret.
+    /// The private key and certificate. The result must be kept secret.
     #[must_use]
     pub fn to_pem(&self) -> String {
         let key = Pem::new(KEY, self.issuer.key().serialized_der());
         pem::encode_many(&[key, Pem::new(CERTIFICATE, &*self.certificate)])
     }
 
-    /// Gives a certificate to who has this public key, good from now on for [`LIFE`]. Answers what [`Credentials::new`]
-    /// takes.
+    /// Issues a certificate for a public key, valid for [`LIFE`]. Returns the PEM chain for [`Credentials::new`].
     ///
     /// # Errors
-    /// The key or the part is none.
+    /// The key or role is invalid.
     pub fn certify(&self, public: &[u8], badge: &Badge, now_ns: i64) -> io::Result<String> {
-        let no = |e: &dyn fmt::Display| wrong("no certificate for this key", e);
+        let no = |e: &dyn fmt::Display| wrong("cannot issue a certificate", e);
         if public.len() != 32 {
-            return Err(no(&"it has not 32 bytes"));
+            return Err(no(&format!(
+                "the public key must have 32 bytes, not {}",
+                public.len()
+            )));
         }
         let names = vec![domain(&badge.part), badge.name()];
         let mut params = CertificateParams::new(names).map_err(|e| no(&e))?;
@@ -218,7 +221,7 @@ impl Authority {
             .push(DnType::CommonName, badge.name());
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
         let now = Duration::from_nanos(u64::try_from(now_ns).unwrap_or(0));
-        // Not all clocks are the same.
+        // Allow for clock skew.
         params.not_before = epoch + now.saturating_sub(DAY);
         params.not_after = epoch + now + LIFE;
         params.serial_number = Some(SerialNumber::from(badge.number));
@@ -235,7 +238,7 @@ impl Authority {
         Ok(pem::encode_many(&chain))
     }
 
-    /// Credentials for somebody who is here.
+    /// Generates a key and issues its certificate.
     ///
     /// # Errors
     /// As [`Authority::certify`] and [`Secret::new`].
@@ -245,14 +248,14 @@ impl Authority {
         Credentials::new(&secret, &certificate)
     }
 
-    /// A secret of whoever has this authority, for one purpose.
+    /// Derives a key for one purpose from the CA's private key.
     #[must_use]
     pub fn secret_for(&self, purpose: &str) -> SealingKey {
         let own = SealingKey::new(self.issuer.key().serialized_der());
         SealingKey::new(&own.derive(purpose.as_bytes()))
     }
 
-    /// How somebody who has no certificate yet knows it.
+    /// The fingerprint of the CA certificate.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         fingerprint(&self.certificate)
@@ -263,7 +266,7 @@ fn sha256(bytes: &[u8]) -> impl AsRef<[u8]> {
     aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes)
 }
 
-/// The SHA-256 of something, in hexadecimal digits.
+/// The SHA-256 of `bytes`, in hexadecimal.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> String {
     let digest = sha256(bytes);
@@ -274,7 +277,7 @@ pub fn digest(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// The first 63 bits of a digest, for where there is only room for a number.
+/// The first 63 bits of the SHA-256 of `bytes`.
 #[must_use]
 pub fn digest_number(bytes: &[u8]) -> u64 {
     let number = |number, byte: &u8| number << 8 | u64::from(*byte);
@@ -292,13 +295,13 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> Fingerprint {
 
 fn take_apart(blocks: &[Pem]) -> io::Result<(Secret, Vec<CertificateDer<'static>>)> {
     let key = blocks.iter().find(|block| block.tag() == KEY);
-    let key = key.ok_or_else(|| wrong("no credentials", &"there is no key"))?;
+    let key = key.ok_or_else(|| wrong("invalid credentials", &"no private key found"))?;
     let certificates = blocks.iter().filter(|block| block.tag() == CERTIFICATE);
     let certificates = certificates.map(|block| CertificateDer::from(block.contents().to_vec()));
     Ok((Secret::read(key.contents())?, certificates.collect()))
 }
 
-/// A certificate with its key and its authority's certificate.
+/// A certificate, its private key and the CA certificate.
 #[derive(Clone)]
 pub struct Credentials {
     key: Arc<CertifiedKey>,
@@ -314,26 +317,29 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Of a key, and what an authority gave for it.
+    /// Combines a private key with the certificate chain issued for it.
     ///
     /// # Errors
-    /// The certificate is none, or for another key.
+    /// The certificate is malformed or does not match the key.
     pub fn new(secret: &Secret, certificate: &str) -> io::Result<Credentials> {
         Credentials::from_pem((pem::encode(&secret.pem()) + certificate).as_bytes())
     }
 
-    /// As [`Credentials::to_pem`] gave them.
+    /// Parses the output of [`Credentials::to_pem`].
     ///
     /// # Errors
-    /// They are none.
+    /// The key or a certificate is missing or malformed.
     pub fn from_pem(text: &[u8]) -> io::Result<Credentials> {
-        let no = |e: &dyn fmt::Display| wrong("no credentials", e);
+        let no = |e: &dyn fmt::Display| wrong("invalid credentials", e);
         let blocks = pem::parse_many(text).map_err(|e| no(&e))?;
         let (secret, chain) = take_apart(&blocks)?;
         let [own, authority] = chain.as_slice() else {
-            return Err(no(&"a certificate and its authority's are needed"));
+            return Err(no(
+                &"expected one certificate followed by the CA certificate",
+            ));
         };
-        let badge = Badge::of(own).ok_or_else(|| no(&"the certificate names nobody"))?;
+        let badge =
+            Badge::of(own).ok_or_else(|| no(&"the certificate has no boomfs role and ID"))?;
         let authority = authority.clone();
         let document = PrivatePkcs8KeyDer::from(secret.0.serialized_der().to_vec());
         let key = CertifiedKey::from_der(chain, document.into(), &default_provider());
@@ -345,28 +351,28 @@ impl Credentials {
         })
     }
 
-    /// All of it: a secret.
+    /// The private key and certificates. The result must be kept secret.
     #[must_use]
     pub fn to_pem(&self) -> &str {
         &self.text
     }
 
-    /// What the certificate says.
+    /// The certificate's principal.
     #[must_use]
     pub fn badge(&self) -> &Badge {
         &self.badge
     }
 
-    /// How a newcomer would know the authority.
+    /// The CA's fingerprint.
     #[must_use]
     pub fn authority(&self) -> Fingerprint {
         fingerprint(&self.authority)
     }
 
-    /// Whether they are good now, and will be for so long.
+    /// Whether the certificate remains valid for at least `long`.
     ///
     /// # Errors
-    /// They are none.
+    /// As [`Credentials::expiry`].
     pub fn are_good_for(&self, io: &Io, long: Duration) -> io::Result<bool> {
         let now = Duration::from_nanos(u64::try_from(io.now_ns()).unwrap_or(0));
         Ok(now.saturating_add(long) <= self.expiry()?)
@@ -377,9 +383,9 @@ impl Credentials {
     /// # Errors
     /// The certificate is malformed, or was not signed by its authority.
     pub fn expiry(&self) -> io::Result<Duration> {
-        let no = |e: webpki::Error| wrong("no credentials", &e);
+        let no = |e: webpki::Error| wrong("invalid credentials", &e);
         let own = self.key.end_entity_cert();
-        let own = own.map_err(|e| wrong("no credentials", &e))?;
+        let own = own.map_err(|e| wrong("invalid credentials", &e))?;
         let certificate = webpki::EndEntityCert::try_from(own).map_err(no)?;
         let authority = webpki::anchor_from_trusted_cert(&self.authority).map_err(no)?;
         let authorities = [authority];
@@ -402,12 +408,12 @@ impl Credentials {
     fn roots(&self) -> io::Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         let added = roots.add(self.authority.clone());
-        added.map_err(|e| wrong("no authority", &e))?;
+        added.map_err(|e| wrong("invalid CA certificate", &e))?;
         Ok(roots)
     }
 }
 
-/// Credentials for several clusters: each gets those that it asks for.
+/// Selects the client certificate whose CA the server requests.
 #[derive(Debug)]
 struct Choice(Vec<(Vec<u8>, Arc<CertifiedKey>)>);
 
@@ -422,7 +428,7 @@ impl ResolvesClientCert for Choice {
     }
 }
 
-/// Believes an authority by its fingerprint: all that somebody new knows of it.
+/// Trusts a CA by its fingerprint, which is all that a joining peer knows.
 #[derive(Debug)]
 struct Known {
     authority: Fingerprint,
@@ -478,17 +484,17 @@ impl ServerCertVerifier for Known {
     }
 }
 
-/// What a process shows on its connections, and whom it believes there. It may change while connections are made.
+/// A process's credentials and trust roots. They can be replaced while in use.
 #[derive(Debug)]
 pub struct Keys(Mutex<Arc<Held>>);
 
-/// What [`Keys`] are at a time.
+/// A snapshot of [`Keys`].
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) client: Arc<ClientConfig>,
-    /// Of the first credentials.
+    /// Uses the first credentials.
     pub(crate) server: Option<Arc<ServerConfig>>,
-    /// By the fingerprints of their authorities, for simulated worlds.
+    /// Principals by CA fingerprint.
     pub(crate) badges: Vec<(Fingerprint, Option<Badge>)>,
 }
 
@@ -501,28 +507,28 @@ impl Keys {
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Those of a process that has these credentials, each for another cluster. It listens with the first.
+    /// Builds keys from one set of credentials per cluster. The first set is used to accept connections.
     ///
     /// # Errors
-    /// An authority is none.
+    /// A CA certificate is invalid.
     pub fn new(all: &[Credentials]) -> io::Result<Keys> {
         Held::new(all).map(Keys::of)
     }
 
-    /// Has these credentials from the next connection on.
+    /// Replaces the credentials for future connections.
     ///
     /// # Errors
-    /// An authority is none.
+    /// A CA certificate is invalid.
     pub fn replace(&self, all: &[Credentials]) -> io::Result<()> {
         let held = Arc::new(Held::new(all)?);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = held;
         Ok(())
     }
 
-    /// Those of somebody new, who has no certificate yet and believes the authority with this fingerprint.
+    /// Keys for a joining peer, which has no certificate and trusts the CA with this fingerprint.
     ///
     /// # Errors
-    /// None that is known.
+    /// The crypto provider does not support TLS 1.3.
     pub fn newcomer(authority: Fingerprint) -> io::Result<Keys> {
         Held::newcomer(authority).map(Keys::of)
     }
@@ -531,7 +537,7 @@ impl Keys {
 impl Held {
     fn new(all: &[Credentials]) -> io::Result<Held> {
         let provider = Arc::new(default_provider());
-        let versions = |e| wrong("no TLS 1.3", &e);
+        let versions = |e| wrong("cannot enable TLS 1.3", &e);
         let (mut believed, mut choice) = (RootCertStore::empty(), Vec::new());
         for credentials in all {
             let roots = credentials.roots()?;
@@ -549,7 +555,9 @@ impl Held {
         if !believed.is_empty() {
             let servers =
                 WebPkiServerVerifier::builder_with_provider(believed, Arc::clone(&provider));
-            let servers = servers.build().map_err(|e| wrong("no authority", &e))?;
+            let servers = servers
+                .build()
+                .map_err(|e| wrong("invalid CA certificate", &e))?;
             client
                 .dangerous()
                 .set_certificate_verifier(Arc::new(AnyStartDate(servers)));
@@ -562,7 +570,7 @@ impl Held {
                     WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
                         .allow_unauthenticated()
                         .build()
-                        .map_err(|e| wrong("no authority", &e))?;
+                        .map_err(|e| wrong("invalid CA certificate", &e))?;
                 let config = ServerConfig::builder_with_provider(provider)
                     .with_protocol_versions(&[&TLS13])
                     .map_err(versions)?
@@ -591,7 +599,7 @@ impl Held {
         };
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(|e| wrong("no TLS 1.3", &e))?
+            .map_err(|e| wrong("cannot enable TLS 1.3", &e))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyStartDate(Arc::new(known))))
             .with_no_client_auth();
@@ -605,5 +613,5 @@ impl Held {
 
 pub(crate) fn server_name(part: &str) -> io::Result<ServerName<'static>> {
     let name = ServerName::try_from(domain(part));
-    name.map_err(|e| wrong("no part of a cluster", &e))
+    name.map_err(|e| wrong(&format!("invalid role {part:?}"), &e))
 }

@@ -1,15 +1,14 @@
 //! A value that tasks wait on.
 //!
-//! As `tokio::sync::watch`, with one difference: that one wakes those who wait in an order that it
-//! draws by lot, which no seed governs. Here they wake in the order in which they began to wait.
+//! Like `tokio::sync::watch`, but deterministic: waiters wake in FIFO order, whereas tokio uses unseeded randomness.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// The sender is gone: the value stays what it is.
+/// The sender was dropped, so the value is final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the watched value will not change any more")]
+#[error("the watch channel is closed")]
 pub struct Closed;
 
 struct Shared<T> {
@@ -26,15 +25,15 @@ struct State<T> {
 
 impl<T> Shared<T> {
     fn lock(&self) -> MutexGuard<'_, State<T>> {
-        // A closure that panics leaves the value as it left it.
+        // A panicking closure may leave a partial update, which is kept.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Changes the value. Dropping it lets those who wait for more know.
+/// Updates the value. Dropping it closes the channel.
 pub struct Sender<T>(Arc<Shared<T>>);
 
-/// Sees the value. Clones wait on their own.
+/// Observes the value. Clones track changes independently.
 pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     /// The version that was seen last.
@@ -50,7 +49,7 @@ impl<T> Clone for Receiver<T> {
     }
 }
 
-/// A value, and the first who watches it; its first value counts as seen.
+/// Creates a channel. The initial value counts as seen.
 #[must_use]
 pub fn channel<T: Clone>(value: T) -> (Sender<T>, Receiver<T>) {
     let sender = Sender::new(value);
@@ -59,7 +58,7 @@ pub fn channel<T: Clone>(value: T) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T: Clone> Sender<T> {
-    /// A value that nobody watches yet.
+    /// Creates a channel without receivers.
     #[must_use]
     pub fn new(value: T) -> Sender<T> {
         Sender(Arc::new(Shared {
@@ -72,7 +71,7 @@ impl<T: Clone> Sender<T> {
         }))
     }
 
-    /// One more who watches; what the value is now counts as seen.
+    /// Adds a receiver. The current value counts as seen.
     #[must_use]
     pub fn subscribe(&self) -> Receiver<T> {
         Receiver {
@@ -81,13 +80,13 @@ impl<T: Clone> Sender<T> {
         }
     }
 
-    /// What it is now.
+    /// The current value.
     #[must_use]
     pub fn get(&self) -> T {
         self.0.lock().value.clone()
     }
 
-    /// Puts another value in its place and wakes all who wait.
+    /// Replaces the value and wakes all waiters.
     pub fn set(&self, value: T) {
         self.change(|now| {
             *now = value;
@@ -95,7 +94,7 @@ impl<T: Clone> Sender<T> {
         });
     }
 
-    /// Changes the value, and wakes all who wait if the closure says that it did.
+    /// Modifies the value, and wakes all waiters if the closure returns true.
     pub fn change(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         let changed = {
             let mut state = self.0.lock();
@@ -118,20 +117,19 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T: Clone> Receiver<T> {
-    /// What it is now; does not count as seen.
+    /// The current value, without marking it as seen.
     #[must_use]
     pub fn get(&self) -> T {
         self.shared.lock().value.clone()
     }
 
-    /// Waits until the value is another than the one seen last, and counts it as seen. Safe to
-    /// cancel.
+    /// Waits for an unseen change and marks it as seen. Cancel-safe.
     ///
     /// # Errors
     /// The sender is gone and the last value was seen.
     pub async fn changed(&mut self) -> Result<(), Closed> {
         loop {
-            // Begins to wait before it looks, so that no change falls between the two.
+            // Register before checking, so that no change is missed.
             let notified = self.shared.changed.notified();
             {
                 let state = self.shared.lock();
@@ -147,11 +145,10 @@ impl<T: Clone> Receiver<T> {
         }
     }
 
-    /// Waits until the value, as it is or as it will be, is as wanted, and counts it as seen.
-    /// Safe to cancel.
+    /// Waits until the value satisfies `wanted` and marks it as seen. Cancel-safe.
     ///
     /// # Errors
-    /// The sender is gone and the last value is another.
+    /// The sender was dropped and the final value does not satisfy `wanted`.
     pub async fn wait_for(&mut self, mut wanted: impl FnMut(&T) -> bool) -> Result<T, Closed> {
         loop {
             let notified = self.shared.changed.notified();

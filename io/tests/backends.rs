@@ -378,7 +378,7 @@ fn clocks_go_on_and_numbers_differ() {
         let never = io
             .timeout(Duration::from_millis(2), std::future::pending::<()>())
             .await;
-        assert_eq!(never.unwrap_err().to_string(), "not done within 2ms");
+        assert_eq!(never.unwrap_err().to_string(), "timed out after 2ms");
         assert_eq!(io.timeout(SOON, async { 3 }).await, Ok(3));
     });
 }

@@ -116,7 +116,7 @@ fn time_is_virtual() {
 }
 
 #[test]
-#[should_panic(expected = "seed 9 is not done after 3600s")]
+#[should_panic(expected = "seed 9 did not finish within 3600s")]
 fn a_run_that_hangs_is_ended() {
     World::new(9).run(std::future::pending::<()>());
 }
@@ -139,7 +139,7 @@ fn a_crash_breaks_streams_and_frees_the_address() {
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
         assert_eq!(
             refused.to_string(),
-            "cannot connect to s:1: nobody listens there"
+            "cannot connect to s:1: connection refused"
         );
         tokio::spawn(echo(world.node("s"), "s:1"));
         io.sleep(ms(1)).await;
@@ -316,7 +316,7 @@ fn a_partition_holds_bytes_back_until_it_heals() {
         assert_eq!(lost.kind(), ErrorKind::TimedOut);
         assert_eq!(
             lost.to_string(),
-            "cannot connect to s:1: not done within 500ms"
+            "cannot connect to s:1: timed out after 500ms"
         );
         // Others are not concerned.
         world

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 const MILLION: i128 = 1_000_000;
 
-/// A monotonic clock that may run too fast or too slow, and a wall clock some way ahead of it.
+/// A drifting monotonic clock, and a wall clock at an offset from it.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     drift_ppm: i64,
-    /// True time at which the drift began, and what the clock showed then.
+    /// The world time and clock reading at the last change of drift.
     since: Duration,
     shown: Duration,
     offset_ns: i64,
@@ -29,19 +29,19 @@ impl Clock {
         self.shown + scaled(now.saturating_sub(self.since), self.rate(), MILLION)
     }
 
-    /// What the monotonic clock shows at a true time, ns.
+    /// The monotonic clock's reading at a world time, in ns.
     pub(super) fn mono_ns(&self, now: Duration) -> u64 {
         u64::try_from(self.mono(now).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// What the wall clock shows at a true time, ns since the world began.
+    /// The wall clock's reading at a world time, in ns since the world began.
     pub(super) fn wall_ns(&self, now: Duration) -> i64 {
         i64::try_from(self.mono_ns(now))
             .unwrap_or(i64::MAX)
             .saturating_add(self.offset_ns)
     }
 
-    /// True time that passes while so much passes on this clock.
+    /// Converts a duration on this clock to world time.
     pub(super) fn true_span(&self, d: Duration) -> Duration {
         if self.drift_ppm == 0 {
             return d;

@@ -1,9 +1,8 @@
-//! The disk of a simulated node: what programs see, and what a power cut leaves of it.
+//! A simulated disk, with separate visible and durable state.
 //!
-//! Contents are kept by pages, once as written and once as synced. Names (files made, renamed,
-//! removed) go to the disk in the order in which they changed, as on a journaling filesystem:
-//! a sync of a directory takes along every change up to the last one in that directory, and a
-//! power cut keeps some prefix of the rest. Directories themselves are on disk at once.
+//! File pages are kept both as written and as synced. Creates, renames and removals become durable in order, as on a
+//! journaling filesystem: a directory sync commits every change up to the last one in that directory, and a power
+//! failure keeps a prefix of the rest. Directories themselves are durable immediately.
 
 mod holes;
 
@@ -16,23 +15,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Unit of allocation, and of what a power cut keeps or drops.
+/// The unit of allocation and writeback.
 const PAGE: usize = 4096;
 /// Unit that a power cut never tears.
 const SECTOR: usize = 512;
-/// End of the longest file, bytes.
+/// Maximum file size in bytes.
 const MAX_FILE: u64 = 1 << 44;
-/// Names that wait for a sync; beyond, the oldest go to the disk by themselves.
+/// Maximum unsynced directory changes. Beyond this, the oldest become durable.
 const MAX_PENDING: usize = 4096;
 
-/// What becomes of writes that were not synced when the power is cut.
+/// What happens to unsynced writes in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsynced {
-    /// A process was killed on a system that lives on: programs find all of it, and nothing more is on disk than before.
+    /// Only the process dies. The writes stay visible, but are still not durable.
     Kept,
     /// All are lost.
     Lost,
-    /// Chance decides by file, page and sector; names survive up to some change.
+    /// Writes survive at random by file, page and sector, along with a prefix of the directory changes.
     Random,
 }
 
@@ -47,7 +46,7 @@ struct Image {
 }
 
 impl Image {
-    /// Drops what is behind a new end.
+    /// Sets the length and returns the changed pages.
     fn cut(&mut self, len: u64) -> Vec<u64> {
         let gone: Vec<u64> = self.pages.range(pages_of(len)..).map(|(&p, _)| p).collect();
         for page in &gone {
@@ -68,7 +67,7 @@ impl Image {
         changed
     }
 
-    /// All of it; holes are zeros.
+    /// The contents, with holes as zeros.
     fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.len as usize];
         for (at, page) in &self.pages {
@@ -99,11 +98,11 @@ struct Inode {
     handles: u32,
     /// It has a name now.
     named: bool,
-    /// References from names on disk and from changes on their way there.
+    /// References from durable and pending directory entries.
     held: u32,
 }
 
-/// A change of names that is not on disk yet.
+/// A directory change that is not yet durable.
 #[derive(Debug)]
 enum Change {
     Link(PathBuf, u64),
@@ -191,7 +190,7 @@ impl Disk {
         p.parent().is_none() || self.dirs.contains(p)
     }
 
-    /// That a name can be made or changed at this path.
+    /// Checks that the parent exists and is a directory.
     fn check_parent(&self, p: &Path) -> io::Result<()> {
         let dir = parent(p);
         if self.is_dir(dir) {
@@ -255,7 +254,7 @@ impl Disk {
         Ok(items)
     }
 
-    /// Opens a file and counts the handle. Also says whether it was made.
+    /// Opens a file. Returns its inode and whether it was created.
     pub(crate) fn open(&mut self, p: &Path, how: Open) -> io::Result<(u64, bool)> {
         if self
             .descriptor_limit
@@ -348,7 +347,7 @@ impl Disk {
         Ok(())
     }
 
-    /// A directory moves on disk at once, as do all changes before.
+    /// A directory rename is durable immediately, along with all earlier changes.
     fn rename_dir(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         if to.starts_with(from) && to != from {
             return fail(Errno::INVAL);
@@ -415,7 +414,7 @@ impl Disk {
         }
     }
 
-    /// Brings the first changes of names to the disk.
+    /// Makes the oldest `count` directory changes durable.
     fn apply_pending(&mut self, count: usize) {
         for _ in 0..count {
             let Some(change) = self.pending.pop_front() else {
@@ -449,8 +448,7 @@ impl Disk {
         self.unused(ino);
     }
 
-    /// Frees the space of a file that nobody can reach any more, and forgets it when the disk
-    /// has forgotten it too.
+    /// Frees an unlinked, closed file. Its inode is dropped once no durable entry refers to it.
     fn unused(&mut self, ino: u64) {
         let Some(inode) = self.inodes.get_mut(&ino) else {
             return;
@@ -459,7 +457,7 @@ impl Disk {
             return;
         }
         let pages = inode.now.pages.len() as u64;
-        // A name on disk may bring it back, but only as it was synced.
+        // A crash may restore the file, but only with its synced contents.
         inode.now = Image::default();
         inode.dirty.clear();
         let forgotten = inode.held == 0;
@@ -493,7 +491,7 @@ impl Disk {
         bytes
     }
 
-    /// Where the first page begins, from an offset on, that was written to; the end if none was.
+    /// The first written position at or after `offset`, or the file's length if there is none.
     pub(crate) fn next_data(&self, ino: u64, offset: u64) -> u64 {
         let Some(inode) = self.inodes.get(&ino) else {
             return 0;
@@ -504,7 +502,7 @@ impl Disk {
         first.map_or(inode.now.len, |(page, _)| (page * size).max(offset))
     }
 
-    /// Takes a page's worth of space unless the file has it.
+    /// Allocates a page unless the file already has it.
     fn reserve(&mut self, ino: u64, page: u64) -> io::Result<&mut Page> {
         let Some(inode) = self.inodes.get_mut(&ino) else {
             return fail(Errno::BADF);
@@ -576,7 +574,7 @@ impl Disk {
         Ok(())
     }
 
-    /// What a sync that starts now has to write.
+    /// Captures the dirty pages for a sync.
     pub(crate) fn sync_start(&mut self, ino: u64) -> Option<Sync> {
         let inode = self.inodes.get_mut(&ino)?;
         inode.syncs_started += 1;
@@ -592,8 +590,8 @@ impl Disk {
         })
     }
 
-    /// Ends a sync. One that failed loses its writes without a trace: they are taken for
-    /// written, as Linux does, and a power cut shows that they are not.
+    /// Completes a sync. As on Linux, a failed sync marks its pages clean, so the loss shows only after a power
+    /// failure.
     pub(crate) fn sync_end(&mut self, ino: u64, sync: Sync, failed: bool) {
         let Some(inode) = self.inodes.get_mut(&ino) else {
             return;
@@ -622,7 +620,7 @@ impl Disk {
         }
     }
 
-    /// Changes bytes behind everybody's back, on disk too.
+    /// Corrupts a byte in both the visible and the durable contents.
     pub(crate) fn corrupt(&mut self, p: &Path, offset: u64, mask: u8) -> io::Result<()> {
         let inode = self.names.get(p).and_then(|ino| self.inodes.get_mut(ino));
         let Some(inode) = inode else {
@@ -640,12 +638,12 @@ impl Disk {
         Ok(())
     }
 
-    /// Every file on disk, with what of it is there.
+    /// The durable files and contents.
     pub(crate) fn stored(&self) -> Vec<(PathBuf, Vec<u8>)> {
         self.contents(&self.synced_names, |inode| &inode.synced)
     }
 
-    /// Every file, with what is in it for programs.
+    /// The visible files and contents.
     pub(crate) fn seen(&self) -> Vec<(PathBuf, Vec<u8>)> {
         self.contents(&self.names, |inode| &inode.now)
     }
@@ -662,7 +660,7 @@ impl Disk {
         names.iter().filter_map(file).collect()
     }
 
-    /// Ends all processes: nobody has anything open or locked afterwards.
+    /// Simulates a crash, which closes all files and releases all locks.
     pub(crate) fn crash(&mut self, unsynced: Unsynced, rng: &mut StdRng) {
         self.locks.clear();
         self.descriptors = 0;
@@ -682,7 +680,7 @@ impl Disk {
         self.inodes.retain(|ino, _| named.contains(ino));
         self.used = 0;
         for inode in self.inodes.values_mut() {
-            // One that had lost its last name was emptied: only what was synced is left of it.
+            // An unlinked, closed file has only its synced contents left.
             let reachable = inode.named || inode.handles > 0;
             inode.named = true;
             inode.handles = 0;
@@ -709,7 +707,7 @@ impl Disk {
     }
 }
 
-/// What chance leaves of a file when the power is cut.
+/// A random outcome for a file after a power failure.
 fn left_of(inode: &Inode, rng: &mut StdRng) -> Image {
     match rng.random_range(0..3) {
         0 => return inode.synced.clone(),

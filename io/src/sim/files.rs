@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-/// One spelling for each path: `./a` is `a`.
+/// Normalizes a path: `./a` becomes `a`.
 pub(super) fn place(p: &Path) -> PathBuf {
     p.components()
         .filter(|part| *part != Component::CurDir)
@@ -17,7 +17,7 @@ pub(super) fn place(p: &Path) -> PathBuf {
 }
 
 impl Node {
-    /// Something on the disk, with a line in the trace when it worked.
+    /// Runs a disk operation and traces its result.
     async fn on_disk<T>(
         &self,
         what: impl FnOnce() -> String,
@@ -109,7 +109,7 @@ impl Node {
         .await
     }
 
-    /// Takes the time of a sync, and says whether it is to fail.
+    /// Waits for the sync latency and returns whether the sync should fail.
     async fn sync_delay(&self) -> bool {
         let (failed, wait) = self
             .act(|state| {

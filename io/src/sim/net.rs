@@ -21,9 +21,9 @@ const BACKLOG: usize = 128;
 
 /// All sockets of a world.
 pub(super) struct Net {
-    /// Least and most, whole milliseconds.
+    /// Minimum and maximum, in ms.
     pub(super) latency_ms: (u64, u64),
-    /// Sender and receiver whose bytes do not get through.
+    /// Partitioned (sender, receiver) pairs.
     cuts: BTreeSet<(String, String)>,
     listeners: BTreeMap<(Arc<str>, u16), Listening>,
     conns: BTreeMap<u64, Conn>,
@@ -48,7 +48,7 @@ struct Listening {
     waiting: Vec<Waker>,
 }
 
-/// Who asks of a connection: the side that connected or the one that accepted.
+/// The connecting or the accepting side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
     Caller,
@@ -167,7 +167,7 @@ impl Net {
         wakers
     }
 
-    /// Breaks everything that a node had.
+    /// Resets a node's connections and closes its listeners.
     pub(super) fn crash(&mut self, node: &str) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for conn in self.conns.values_mut() {
@@ -199,7 +199,7 @@ impl Net {
 }
 
 impl State {
-    /// A port of a node that nobody listens on.
+    /// A port on which the node is not listening.
     fn free_port(&mut self, name: &Arc<str>) -> u16 {
         loop {
             let node = self.node(name);
@@ -277,10 +277,9 @@ impl Node {
         }
         let (stream, waiting) = self.act(|state| self.call(state, &to, port)).await;
         waiting.into_iter().for_each(Waker::wake);
-        // The answer takes its time too, be it a refusal.
+        // The reply has latency too, even if it is a refusal.
         self.latency().await;
-        stream
-            .ok_or_else(|| io::Error::new(io::ErrorKind::ConnectionRefused, "nobody listens there"))
+        stream.ok_or_else(|| io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused"))
     }
 
     /// Waits until no partition is between this node and another.
@@ -467,7 +466,7 @@ impl SimStream {
     }
 }
 
-/// A half's way to its connection.
+/// A stream half's reference to its connection.
 struct Link {
     node: Node,
     conn: u64,
@@ -493,7 +492,7 @@ impl Link {
         }
     }
 
-    /// Drops a half; the connection goes with the last.
+    /// Closes one half. The connection is removed with its last half.
     fn close(&mut self, writer: bool) {
         if std::mem::replace(&mut self.over, true) {
             return;
@@ -510,7 +509,7 @@ impl Link {
             let end = conn.end(self.side);
             end.halves = end.halves.saturating_sub(1);
             if end.halves == 0 {
-                // Its peer's writes have nowhere to go.
+                // Wake the peer's writer so that it fails.
                 wakers.extend(conn.end(self.side.other()).sent.writer.take());
             }
             if conn.caller.halves == 0 && conn.callee.halves == 0 {
@@ -520,7 +519,7 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends what this side sends.
+    /// Shuts down this side's sending direction.
     fn end(&self, state: &mut State, wakers: &mut Vec<Waker>) {
         let latency = state.net.latency(&mut state.rng);
         let Some(conn) = state.net.conns.get_mut(&self.conn) else {
@@ -540,7 +539,7 @@ fn broken(kind: io::ErrorKind, why: &'static str) -> io::Error {
 }
 
 fn reset() -> io::Error {
-    broken(io::ErrorKind::ConnectionReset, "the other side died")
+    broken(io::ErrorKind::ConnectionReset, "connection reset by peer")
 }
 
 /// The reading half of a simulated stream.
@@ -550,7 +549,7 @@ pub(crate) struct SimRead {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// What a reader finds.
+/// The outcome of a read attempt.
 enum Found {
     Done(io::Result<()>),
     Arrives(Instant),
@@ -681,7 +680,7 @@ impl SimWrite {
         if conn.end(link.side.other()).halves == 0 && passes {
             return Poll::Ready(Err(broken(
                 io::ErrorKind::BrokenPipe,
-                "the other side has closed",
+                "the peer closed the connection",
             )));
         }
         let to = conn.end(link.side.other()).node.clone();
@@ -689,7 +688,7 @@ impl SimWrite {
         if pipe.end.is_some() {
             return Poll::Ready(Err(broken(
                 io::ErrorKind::BrokenPipe,
-                "this side has shut down",
+                "the connection is shut down for writing",
             )));
         }
         let n = buf.len().min(STREAM_BUFFER.saturating_sub(pipe.buffered));

@@ -1,12 +1,12 @@
-//! What happened in a world, line by line, for comparing two runs.
+//! The event trace of a simulation, used to compare runs.
 
 use std::fmt::{Arguments, Write};
 use std::time::Duration;
 
-/// Bytes of text that are kept; what comes later only counts in the digest.
+/// Maximum bytes of text. Later events affect only the digest.
 const KEEP: usize = 64 << 20;
 
-/// One line an event: virtual time in nanoseconds, node, what happened.
+/// One line per event: virtual time in ns, node and event.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     text: String,
@@ -27,7 +27,7 @@ impl Trace {
         }
     }
 
-    /// The lines, and a last one that stands for all of them.
+    /// The lines, followed by their count and digest.
     pub(crate) fn text(&self) -> String {
         format!(
             "{}lines {} digest {:08x}\n",
