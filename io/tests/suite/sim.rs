@@ -1,14 +1,4 @@
-//! What only a simulated world can do: virtual time, crashes, partitions, the same run twice.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "tests look at real files and clocks beside the simulator"
-)]
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)] // A test may fail.
+//! Virtual time, crashes, partitions and determinism of the simulator.
 
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_io::{Io, Open, Stream};

@@ -1,14 +1,4 @@
-//! One suite for both backends: what holds on a real machine holds in a simulated world.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "tests look at real files and clocks beside the simulator"
-)]
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)] // A test may fail.
+//! Behavior that the real and simulated backends must share.
 
 use boomfs_io::sim::World;
 use boomfs_io::{Io, Open};

@@ -1,5 +1,4 @@
-//! Who gets to whom: real connections with TLS, and simulated ones, must say the same.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)] // A test may fail.
+//! Authentication must give the same results over TLS and in the simulator.
 
 use boomfs_io::sim::World;
 use boomfs_io::trust::{Authority, Badge, Credentials, Keys, Secret};
