@@ -127,7 +127,7 @@ impl File {
         }
     }
 
-    /// The unallocated byte ranges from an offset to the end of the file, in order. Empty if the filesystem does not tell.
+    /// The unallocated byte ranges from an offset on, in order. Empty if the filesystem does not report holes.
     ///
     /// # Errors
     /// Any I/O error.

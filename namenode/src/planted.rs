@@ -1,30 +1,29 @@
-//! Mistakes that tests plant, to see that they would be found.
+//! Mutants: deliberate bugs that the tests must detect.
 //!
-//! They exist with the feature `planted` only, which nothing but tests asks for, and then none is made until a test
-//! plants it, for the NameNodes of its own thread.
+//! They exist only with the test feature `planted`. A test activates one for the NameNodes on its own thread.
 
-/// A mistake that somebody could make in the shell or in the rules.
+/// A mutation of the server or the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// Promises and votes are told before the log has them.
+    /// Promises and votes are sent before they are durable.
     TellsBeforeStored,
     /// A checkpoint says that it holds one slot more than it does.
     CheckpointLacksLastSlot,
     /// A checkpoint lacks some rows.
     CheckpointLacksRows,
-    /// The NameNode whose folder has this nonce does not do what every 40th slot says.
+    /// The NameNode with this nonce skips every 40th slot.
     LeavesOutSlots(u64),
-    /// Votes for slots are dropped that no checkpoint holds.
+    /// Votes are discarded before a checkpoint covers them.
     TruncatesTooFar,
-    /// Whoever leads answers reads without looking at its lease.
+    /// The leader answers reads without checking its lease.
     ReadsWithoutLease,
-    /// The last slot that is known to be decided is not applied again after a start.
+    /// Replay omits the last committed slot.
     ReplayLeavesOutLast,
-    /// A slot is noted as decided before it is.
+    /// A slot is logged as committed too early.
     NotesAppliedTooSoon,
-    /// A new folder is given this nonce: that of one that was lost.
+    /// A new data directory reuses this nonce of a lost one.
     MadeAgainAs(u64),
-    /// A rule file says something else: what, and what instead.
+    /// The first string is replaced by the second in the rule files.
     Rule(&'static str, &'static str),
 }
 
@@ -37,7 +36,7 @@ mod thread {
         static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
     }
 
-    /// Plants a mistake in the NameNodes of this thread, in the place of any before it.
+    /// Activates a mutant for this thread's NameNodes, replacing any previous one.
     pub fn plant(mistake: Option<Mistake>) {
         PLANTED.set(mistake);
     }
@@ -52,13 +51,13 @@ pub use thread::plant;
 #[cfg(feature = "planted")]
 pub(crate) use thread::planted;
 
-/// What is planted: nothing, where nothing can be.
+/// Always `None` without the feature.
 #[cfg(not(feature = "planted"))]
 pub(crate) const fn planted() -> Option<Mistake> {
     None
 }
 
-/// Whether this mistake is to be made.
+/// Whether this mutant is active.
 pub(crate) fn makes(mistake: Mistake) -> bool {
     planted() == Some(mistake)
 }

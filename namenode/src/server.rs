@@ -1,12 +1,11 @@
-//! The shell: sockets, the log and the rules, put together.
+//! The NameNode server, which connects the rules to sockets and the log.
 //!
-//! Readers decode messages into events and queue them; the engine's loop takes what is queued, runs the rules once,
-//! appends what they changed in local tables (promises and votes) to the log, and runs the slots that are known to be
-//! decided, one a run. What rests on a promise or a vote is held in the outbox until the log has it on disk; the rest
-//! leaves at once, for what was decided is on the disks of a majority.
+//! Readers decode messages into events and queue them. The engine loop runs the rules on the queued events, logs the
+//! changes to local tables (promises and votes), and applies committed slots, one per run. Messages that depend on a
+//! promise or vote wait in the outbox until the log is synced. Others are sent immediately, because committed slots are
+//! already durable on a majority.
 //!
-//! The engine's loop lives on one thread and is the only user of the rules. Everything else may
-//! run anywhere.
+//! The engine loop runs on one thread and is the only user of the rules. All other tasks may run on any thread.
 
 mod accept;
 mod audit;
@@ -49,46 +48,46 @@ use tokio::sync::oneshot;
 /// How long connections may take to read their last messages when the NameNode stops.
 const GOODBYE: Duration = Duration::from_secs(2);
 
-/// Size of the log's first segment, bytes: how large the others are is for those who start the NameNode to say.
+/// Size of the first log segment in bytes. The configured size is not known until the NameNode starts.
 const FIRST_SEGMENT: u64 = 64 << 10;
 
-/// How a NameNode is set up.
+/// NameNode settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its data folder.
+    /// The data directory.
     pub data: PathBuf,
-    /// Where it listens, `host:port`; port 0 picks a free one.
+    /// The listen address, `host:port`. Port 0 picks a free port.
     pub listen: String,
-    /// NameNodes of the cluster that is joined where there is no data folder yet; none: that is an error, see
-    /// [`format()`]. Later, NameNodes that may have been told another address: they are told this one.
+    /// NameNodes of the cluster to join if the data directory is unformatted; without any, it needs [`format()`] first.
+    /// On later starts, this NameNode announces its address to them.
     pub join: Vec<String>,
-    /// Where others reach it, `host:port`; `None`: where it listens.
+    /// The address given to peers, `host:port`. Defaults to the listen address.
     pub advertise: Option<String>,
-    /// Slots between checkpoints, at most.
+    /// Maximum slots between checkpoints.
     pub checkpoint_slots: u64,
-    /// Bytes of log between checkpoints, at most.
+    /// Maximum log bytes between checkpoints.
     pub checkpoint_bytes: u64,
     /// Size of a log segment, bytes.
     pub segment_bytes: u64,
-    /// How a leader makes sure that it still leads before it answers a read.
+    /// How the leader verifies its leadership before it answers a read.
     pub reads: Reads,
-    /// Connections at a time, at most, besides those of strangers.
+    /// Maximum open connections, not counting unauthenticated ones.
     pub max_connections: usize,
-    /// How long the keys last that grants for blocks are sealed with. A grant lasts up to twice as long, and so does what
-    /// a certificate is good for that was revoked.
+    /// Rotation period of the keys for block access tokens. A token is valid for up to two periods, which bounds block
+    /// access after a certificate is revoked.
     pub grant_period: Duration,
-    /// Where to write a line of JSON for each command that was answered.
+    /// The audit log: one JSON line per answered command.
     pub audit: Option<PathBuf>,
 }
 
-/// How a leader makes sure that it still leads before it answers a read.
+/// How the leader verifies its leadership before it answers a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reads {
-    /// It has a lease, counted on the monotonic clocks of all NameNodes, which may differ by a tenth.
+    /// By a lease, which assumes that monotonic clock rates differ by at most 10%.
     #[default]
     Lease,
-    /// A majority says so after the read came, whatever the clocks do. That takes one more way there and back, once for
-    /// all reads that wait.
+    /// By a majority's acknowledgment after the read arrived. This does not depend on clocks, and costs one round trip
+    /// shared by all waiting reads.
     Confirm,
 }
 
@@ -126,46 +125,49 @@ pub struct QueryOptions {
 /// Why a NameNode did not start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The data folder is refused, or the disk failed.
+    /// The data directory is unusable, or the disk failed.
     #[error(transparent)]
     Store(#[from] Arc<StoreError>),
     /// The address cannot be listened on.
-    #[error("NameNode: {0}; choose another address, or stop who uses it")]
+    #[error("NameNode: {0}; choose another address, or stop the process that uses it")]
     Listen(io::Error),
     /// The rules have errors.
     #[error("the NameNode's rules do not compile:\n{0}")]
     Rules(String),
-    /// The rules lack something.
+    /// The rules lack a declaration that the server needs.
     #[error(transparent)]
     Misfit(#[from] Misfit),
-    /// The rules did not take what the store holds.
+    /// The stored state does not fit the rules.
     #[error(
-        "the NameNode's rules cannot apply {what}: {why}; is the data folder of another release?"
+        "the NameNode cannot load {what}: {why}; check whether a different release wrote the data directory"
     )]
     Apply {
         /// A checkpoint's table, or a slot of the log.
         what: String,
-        /// Why not.
+        /// The cause.
         why: String,
     },
-    /// The leader has another state.
+    /// The local state has diverged from the leader's.
     #[error(
-        "this NameNode's state after slot {slot} has digest {mine:016x}, the leader's has {leaders:016x}: one of them is wrong, so this one stops; if the others go on without it, start a new one with an empty folder in its place (boomfs namenode replace), and report it"
+        "state diverged after log slot {slot}: this NameNode has digest {mine:016x}, but the leader has \
+         {leaders:016x}; if the other NameNodes keep running, replace this one using an empty data directory \
+         (`boomfs namenode replace`); please report this error"
     )]
     Differs {
         /// The slot.
         slot: u64,
-        /// The digest here.
+        /// The local digest.
         mine: u64,
-        /// The leader's.
+        /// The leader's digest.
         leaders: u64,
     },
-    /// None of the NameNodes of the cluster that is to be joined answers.
+    /// No NameNode of the cluster to join is reachable.
     #[error(
-        "NameNode: no NameNode of the cluster to join answers ({0}); is it running, and is the address right?"
+        "cannot join the cluster: no NameNode accepted a connection ({0}); check the --join addresses and that the \
+         cluster is running"
     )]
     Join(String),
-    /// The thread or runtime could not be made, or ended.
+    /// The thread or runtime failed to start, or ended unexpectedly.
     #[error("NameNode thread: {0}")]
     Thread(String),
 }
@@ -180,7 +182,7 @@ impl From<StoreError> for ServerError {
 #[derive(Clone)]
 pub(crate) struct Rulebook {
     planned: Planned,
-    /// Of their text.
+    /// Hash of the rule text.
     hash: u64,
     queries: QueryOptions,
 }
@@ -191,18 +193,18 @@ fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-/// Whether a data folder could be made here.
+/// Checks that a directory can be formatted.
 ///
 /// # Errors
-/// It is one already, or holds something.
+/// The directory is already formatted or not empty.
 pub async fn check_new(io: &Io, data: &Path) -> Result<(), ServerError> {
     Ok(Folder::check_new(io, data).await?)
 }
 
-/// Founds a cluster: makes the data folder of its first NameNode, which is then to be started.
+/// Bootstraps a cluster by formatting the data directory of its first NameNode.
 ///
 /// # Errors
-/// It is one already, or holds something; it cannot be written.
+/// The directory is already formatted, not empty or not writable.
 pub async fn format(io: &Io, data: &Path, founding: Founding) -> Result<ClusterId, ServerError> {
     let options = Options {
         segment_bytes: FIRST_SEGMENT,
@@ -221,7 +223,7 @@ impl Rulebook {
         })
     }
 
-    /// The rules of this build: read and planned once, for all NameNodes of a process.
+    /// The built-in rules, planned once per process.
     fn own() -> Result<Rulebook, ServerError> {
         static OWN: OnceLock<Rulebook> = OnceLock::new();
         let read = || {
@@ -238,10 +240,10 @@ impl Rulebook {
     }
 }
 
-/// How a NameNode is told to end.
+/// The requested shutdown mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// Not yet.
+    /// Keep running.
     Run,
     /// With a checkpoint.
     Clean,
@@ -252,7 +254,7 @@ pub(crate) enum Stop {
 /// How it ended; `None` while it runs.
 type Ended = Option<Result<(), Arc<ServerError>>>;
 
-/// A NameNode that runs. Dropping it lets it stop by itself, cleanly.
+/// A running NameNode. Dropping it starts a clean shutdown.
 #[derive(Debug)]
 pub struct Server {
     addr: String,
@@ -263,7 +265,7 @@ pub struct Server {
     ended: watch::Receiver<Ended>,
 }
 
-/// What a loop that started says of itself.
+/// The result of a successful start.
 struct Started {
     addr: String,
     cluster: ClusterId,
@@ -276,7 +278,7 @@ impl Server {
     /// accepts connections.
     ///
     /// # Errors
-    /// Every [`ServerError`]; a data folder that is refused stays as it was.
+    /// Any [`ServerError`]. A rejected data directory is left unchanged.
     pub async fn start(io: Io, config: Config) -> Result<Server, ServerError> {
         Server::start_with_options(io, config, QueryOptions::default()).await
     }
@@ -343,9 +345,7 @@ impl Server {
                 ended,
             }),
             Ok(Err(e)) => Err(e),
-            Err(_) => Err(ServerError::Thread(
-                "it ended before it was ready".to_owned(),
-            )),
+            Err(_) => Err(ServerError::Thread("exited during startup".to_owned())),
         }
     }
 
@@ -359,12 +359,12 @@ impl Server {
         self.cluster
     }
 
-    /// The number that its data folder is known by among NameNodes.
+    /// The nonce of its data directory, which identifies it to other NameNodes.
     pub fn nonce(&self) -> u64 {
         self.nonce
     }
 
-    /// What it counts.
+    /// Its metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
@@ -378,24 +378,24 @@ impl Server {
         let result = ended.wait_for(Option::is_some).await.unwrap_or_default();
         result.unwrap_or_else(|| {
             Err(Arc::new(ServerError::Thread(
-                "it ended without a word".to_owned(),
+                "exited unexpectedly".to_owned(),
             )))
         })
     }
 
-    /// Stops it: answers what was decided, writes a checkpoint, closes the folder.
+    /// Answers committed commands, writes a checkpoint and closes the data directory.
     ///
     /// # Errors
-    /// What failed; all that was acknowledged is in the log all the same.
+    /// The shutdown failed. All acknowledged commands are still in the log.
     pub async fn shutdown(self) -> Result<(), Arc<ServerError>> {
         self.stop.set(Stop::Clean);
         self.ended().await
     }
 
-    /// Stops it where it stands: no checkpoint, nothing more is written or answered.
+    /// Stops immediately, without a checkpoint or further writes and replies.
     ///
     /// # Errors
-    /// Why it had stopped before.
+    /// The NameNode had already failed.
     pub async fn abort(self) -> Result<(), Arc<ServerError>> {
         self.stop.set(Stop::Abort);
         self.ended().await
@@ -443,7 +443,7 @@ fn serve_apart(
         };
         let local = tokio::task::LocalSet::new();
         local.block_on(&runtime, serve(io, config, rulebook, stopped, ready, end));
-        // What still runs are connections that have nobody to talk to.
+        // Only orphaned connection tasks remain.
         drop(local);
         runtime.shutdown_background();
     };
@@ -476,7 +476,7 @@ async fn retries_boot(io: &Io, error: &ServerError, stopped: &watch::Receiver<St
     true
 }
 
-/// Boots and runs until told to stop; anew, when it has fetched a newer state than it had.
+/// Boots and runs until told to stop. Boots again after fetching a newer checkpoint.
 async fn serve(
     io: Io,
     config: Config,
@@ -485,7 +485,7 @@ async fn serve(
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
 ) {
-    // First of all, so that an address in use is said at once; clients that come now wait.
+    // Bind first, so that an address in use fails fast. Early clients wait in the backlog.
     let listener = match io.listen(&config.listen).await {
         Ok(listener) => Arc::new(listener),
         Err(e) => {
@@ -535,10 +535,10 @@ async fn serve(
             () = told => continue,
         };
         accepting.abort();
-        // The port is free, and the folder's lock released, once `ended` says so.
+        // The port and the directory lock must be released before `ended` reports completion.
         let _ = accepting.await;
         context.outbox.close_all();
-        // What was said reaches those who read.
+        // Give peers time to read their last messages.
         let _ = context.io.timeout(GOODBYE, context.outbox.empty()).await;
         match result {
             Ok(engine::Exit::Anew) => {}
@@ -550,11 +550,11 @@ async fn serve(
     drop(listener);
     let result = result.map_err(Arc::new);
     if let Err(e) = &result {
-        tracing::error!("NameNode stops: {e}");
+        tracing::error!("the NameNode is stopping: {e}");
     }
     if let Some(ready) = ready {
         let why = match &result {
-            Ok(()) => "it was told to stop before it was ready".to_owned(),
+            Ok(()) => "stopped on request during startup".to_owned(),
             Err(e) => e.to_string(),
         };
         let _ = ready.send(Err(ServerError::Thread(why)));

@@ -230,7 +230,7 @@ impl StoreError {
         matches!(self, StoreError::Io { source, .. } if boomfs_io::is_full(source))
     }
 
-    /// Descriptors, memory or disk space ran out. The stored data is intact, and the step can be repeated from its start.
+    /// Descriptors, memory or disk space ran out. The stored data is intact, and the step can be retried.
     pub fn is_shortage(&self) -> bool {
         matches!(self, StoreError::Io { source, .. } if boomfs_io::is_shortage(source))
     }

@@ -1,4 +1,4 @@
-//! A connection: what is to be written to it, and what became of its Hello.
+//! A connection's output queue and handshake state.
 
 use super::veil::Veil;
 use crate::codec::ConnId;
@@ -11,30 +11,29 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
-/// Over so many bytes that wait to be written, nothing more is read from the connection.
+/// Queued output bytes above which the server stops reading from the connection.
 const SOFT_LIMIT: usize = 4 << 20;
 
-/// Over so many, the connection is closed: it does not read.
+/// Queued output bytes above which the connection is closed.
 const HARD_LIMIT: usize = 64 << 20;
 
-/// Over so many that wait for all connections of one certificate together, whichever is sent more is closed, if it has
-/// more than its share.
+/// Queued output bytes per certificate. Above it, a connection that exceeds [`SHARE`] is closed on its next message.
 const MOST_OF_ALL: usize = 256 << 20;
 
-/// The share of each, if there are as many as a certificate may have.
+/// One connection's share when a certificate has its maximum number of connections.
 const SHARE: usize = MOST_OF_ALL / 1_024;
 
-/// What a message without rows counts as, bytes.
+/// Estimated bytes of a message without its rows.
 const MESSAGE_SIZE: usize = 64;
 
-/// Something to write.
+/// An entry in the output queue.
 #[derive(Debug)]
 pub enum Item {
     /// A row of the rules, yet to be encoded.
     Rule(Sent, Row),
-    /// A message of the shell.
+    /// A message from the server itself.
     Message(Box<FromNameNode>),
-    /// The end.
+    /// Closes the connection.
     Close,
 }
 
@@ -44,7 +43,7 @@ impl Item {
         Item::Message(Box::new(message))
     }
 
-    /// Bytes that it takes while it waits, about.
+    /// Approximate size in memory, in bytes.
     pub fn size(&self) -> usize {
         match self {
             Item::Rule(_, row) => MESSAGE_SIZE + row.as_bytes().len(),
@@ -66,10 +65,10 @@ impl Item {
     }
 }
 
-/// What the rules made of a Hello.
+/// The state of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Greeting {
-    /// Nothing yet.
+    /// Not answered yet.
     Waiting,
     /// A client with this session, or a DataNode with this id.
     Welcome(u64),
@@ -77,23 +76,23 @@ pub enum Greeting {
     Ended,
 }
 
-/// Somebody who asks for a certificate.
+/// A certificate request.
 #[derive(Debug)]
 pub struct Newcomer {
-    /// What the certificate is to say.
+    /// The requested principal.
     pub badge: Badge,
-    /// The public key that it is for.
+    /// The public key to certify.
     pub key: Vec<u8>,
-    /// Its address.
+    /// The requester's address.
     pub from: String,
 }
 
 /// A connection, shared by its reader, its writer and the outbox.
 #[derive(Debug)]
 pub struct Conn {
-    /// Its name.
+    /// Its ID.
     pub id: ConnId,
-    /// The line in which what it asks for waits: all connections of one certificate have the same.
+    /// Its input queue, shared by all connections of one certificate.
     pub line: u64,
     out: Mutex<Out>,
     /// Bytes that wait to be written to all connections of its certificate.
@@ -102,7 +101,7 @@ pub struct Conn {
     work: Notify,
     /// Something was written.
     freed: Notify,
-    /// It is served by a NameNode that leads, and by no other.
+    /// Only the leader may serve this connection.
     needs_leader: AtomicBool,
     greeting: watch::Sender<Greeting>,
     newcomer: OnceLock<Newcomer>,
@@ -118,7 +117,7 @@ struct Out {
 }
 
 impl Conn {
-    /// A new one. `of_all`: what waits for it counts there, too.
+    /// Creates a connection whose queued output also counts toward `of_all`.
     pub fn new(id: ConnId, line: u64, of_all: Arc<AtomicUsize>) -> Conn {
         Conn {
             id,
@@ -134,7 +133,7 @@ impl Conn {
         }
     }
 
-    /// It is served by a NameNode that leads, and by no other.
+    /// Marks the connection as one that only the leader may serve.
     pub fn set_needs_leader(&self) {
         self.needs_leader.store(true, Ordering::SeqCst);
     }
@@ -144,13 +143,13 @@ impl Conn {
         self.needs_leader.load(Ordering::SeqCst)
     }
 
-    /// Somebody asks for a certificate on it.
+    /// Records a certificate request.
     pub fn set_newcomer(&self, newcomer: Newcomer) {
-        // One hello a connection: it is empty.
+        // Cannot fail: a connection has only one handshake.
         let _ = self.newcomer.set(newcomer);
     }
 
-    /// Who asks for a certificate on it.
+    /// The certificate request, if any.
     pub fn newcomer(&self) -> Option<&Newcomer> {
         self.newcomer.get()
     }
@@ -169,12 +168,12 @@ impl Conn {
         self.out.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues something to write; never waits.
+    /// Queues an item without waiting.
     pub fn push(&self, item: Item) {
         self.push_all(vec![item]);
     }
 
-    /// The same of several: they are written together.
+    /// Queues items that are to be written together.
     pub fn push_all(&self, items: Vec<Item>) {
         {
             let mut out = self.out();
@@ -182,7 +181,7 @@ impl Conn {
                 if out.closed {
                     break;
                 }
-                // What the rules refuse hears nothing more, whatever they say behind it.
+                // Nothing may follow a refusal.
                 let is_refused = matches!(item, Item::Rule(Sent::Refuse, _));
                 out.closed = is_refused || matches!(item, Item::Close);
                 let size = item.size();
@@ -207,12 +206,12 @@ impl Conn {
         self.out().bytes
     }
 
-    /// Less than the soft limit waits to be written.
+    /// Whether the queued output is within the soft limit.
     pub fn has_room(&self) -> bool {
         self.out().bytes <= SOFT_LIMIT
     }
 
-    /// Waits until less than the soft limit waits to be written, or the connection ends.
+    /// Waits until the queued output is within the soft limit or the connection ends.
     pub async fn room(&self) {
         // The writer has a deadline for each write, so this ends.
         while !self.has_room() && !self.has_ended() {
@@ -220,12 +219,12 @@ impl Conn {
         }
     }
 
-    /// What the rules made of its Hello, and whether it has ended.
+    /// Watches the handshake state.
     pub fn greeting(&self) -> watch::Receiver<Greeting> {
         self.greeting.subscribe()
     }
 
-    /// The connection is known to the shell alone.
+    /// Completes the handshake with a session or DataNode ID.
     pub fn welcome(&self, id: u64) {
         self.greeting.change(|g| {
             let waiting = *g == Greeting::Waiting;
@@ -240,7 +239,7 @@ impl Conn {
         self.greeting.get() == Greeting::Ended
     }
 
-    /// Takes what is to be written; waits until there is something.
+    /// Waits for queued items and takes them all.
     pub async fn take(&self) -> Vec<Item> {
         loop {
             let items = std::mem::take(&mut self.out().items);
@@ -251,20 +250,19 @@ impl Conn {
         }
     }
 
-    /// So many bytes of it wait no more.
     fn release(&self, out: &mut Out, bytes: usize) {
         let bytes = bytes.min(out.bytes);
         out.bytes -= bytes;
         self.of_all.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// So many bytes of it are written, or never will be.
+    /// Releases the budget of bytes that were written or discarded.
     pub fn written(&self, bytes: usize) {
         self.release(&mut self.out(), bytes);
         self.freed.notify_one();
     }
 
-    /// It was closed since it does not read.
+    /// Whether the connection was closed because the peer was not reading.
     pub fn is_slow(&self) -> bool {
         self.out().slow
     }

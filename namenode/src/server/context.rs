@@ -1,4 +1,4 @@
-//! What readers, writers and the engine share.
+//! State shared by readers, writers and the engine.
 
 use super::Config;
 use super::audit::Audit;
@@ -27,16 +27,16 @@ pub fn now(io: &Io) -> Time {
     }
 }
 
-/// What this NameNode is to clients.
+/// Whether this NameNode serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It serves them.
+    /// It is the active leader.
     Leads,
-    /// Another one does, which listens there, as far as is known.
+    /// It redirects clients to the leader's address, if known.
     Follows(Option<String>),
 }
 
-/// What the rules can be fed with.
+/// The input events of the rules.
 #[derive(Debug)]
 pub struct Events {
     /// The rules' events.
@@ -47,7 +47,7 @@ pub struct Events {
     pub program: Arc<Program>,
 }
 
-/// What readers, writers and the engine share.
+/// State shared by readers, writers and the engine.
 #[derive(Debug)]
 pub struct Context {
     /// Clocks, sockets, files.
@@ -56,39 +56,39 @@ pub struct Context {
     pub config: Config,
     /// Counters.
     pub metrics: Arc<Metrics>,
-    /// What the rules can be fed with.
+    /// The input events of the rules.
     pub events: Events,
-    /// What a Welcome says.
+    /// The cluster information sent in `Welcome`.
     pub about: Mutex<Cluster>,
-    /// This NameNode founded its cluster.
+    /// Whether this NameNode bootstrapped the cluster.
     pub founder: bool,
-    /// Whom clients should ask.
+    /// Leader or follower.
     pub role: watch::Sender<Role>,
-    /// Where answers go.
+    /// Outgoing messages.
     pub outbox: Arc<Outbox>,
-    /// What other NameNodes say.
+    /// Incoming Paxos messages.
     pub inbox: Arc<Inbox>,
     /// The other NameNodes.
     pub peers: Arc<Peers>,
-    /// Checkpoints, for others.
+    /// The data directory, for checkpoint transfers.
     pub folder: Arc<store::Shared>,
-    /// What waits for the engine.
+    /// The engine's input queue.
     pub queue: Queue,
-    /// What gives certificates; `None`: anybody may come, and nobody needs one.
+    /// The cluster's CA, or `None` without authentication.
     pub authority: Option<Authority>,
-    /// What lets others read and write blocks; `None`: nobody needs that.
+    /// The issuer of block access tokens, or `None` without authentication.
     pub grants: Option<Grants>,
-    /// Notes who did what, if that is wanted.
+    /// The audit log, if enabled.
     pub audit: Option<Audit>,
 }
 
 impl Context {
-    /// What a Welcome says.
+    /// The cluster information sent in `Welcome`.
     pub fn about(&self) -> MutexGuard<'_, Cluster> {
         self.about.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where the leader is.
+    /// A redirect to the leader.
     pub fn not_leader(&self) -> Item {
         let leader = match self.role.get() {
             Role::Leads => None,

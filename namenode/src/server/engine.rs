@@ -1,4 +1,4 @@
-//! The engine's loop: takes what is queued, runs the rules, stores what they changed, runs what was decided.
+//! The engine loop: runs the rules on queued input, logs their changes and applies committed slots.
 
 mod feed;
 mod heed;
@@ -31,16 +31,16 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-/// Commands in one run, at most.
+/// Maximum commands per run.
 const MAX_COMMANDS: usize = 256;
 
-/// Questions and other events in one run, at most.
+/// Maximum read requests and other events per run.
 const MAX_READS: usize = 1_024;
 
-/// Slots that are applied before new events are looked at.
+/// Maximum slots applied before new input is processed.
 const MAX_FOLLOW_UPS: usize = 16;
 
-/// How long after a state could not be fetched it is tried again.
+/// Delay before a failed checkpoint transfer is retried.
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps at most.
@@ -53,33 +53,33 @@ struct Timer {
     due_ns: i64,
 }
 
-/// What the rules said last of this node's place among the NameNodes.
+/// The leadership state, as last reported by the rules.
 #[derive(Debug, Default)]
 struct Standing {
-    /// It governs, under this ballot.
+    /// The ballot, while this NameNode is the active leader.
     ballot: Option<u64>,
-    /// Its lease lasts until then, monotonic clock, ns.
+    /// Lease expiry on the monotonic clock, in ns.
     until_ns: i64,
-    /// It was confirmed that it led at this time, monotonic clock, ns.
+    /// The latest monotonic time at which leadership is confirmed, in ns.
     confirmed_ns: i64,
-    /// When it asked for that last.
+    /// When confirmation was last requested.
     asked_ns: i64,
-    /// So many more slots it may open.
+    /// How many more slots may be opened.
     room: i64,
-    /// Its disk has no room for more than a little; the rules know.
+    /// The rules have been told that the disk is nearly full.
     full: bool,
-    /// What is to be stored is refused until there is room again.
+    /// Commands are rejected until disk space is available.
     refuses: bool,
-    /// The others are known: it is not alone.
+    /// The cluster has other NameNodes.
     others: bool,
 }
 
 /// How the loop ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It was told to.
+    /// A shutdown was requested.
     Stopped,
-    /// Its folder has a newer state than it has: it is to be started from there.
+    /// A newer checkpoint was fetched, and the NameNode must boot from it.
     Anew,
 }
 
@@ -92,30 +92,30 @@ pub struct Engine {
     queue: mpsc::Receiver<Vec<Queued>>,
     /// Taken from the queue, not fed yet.
     backlog: Backlog,
-    /// What is first in the backlog has to wait for a lease, or for room.
+    /// The head of the backlog is waiting for the lease or a free slot.
     held: bool,
     timers: Vec<Timer>,
     /// Slots and their values, as rows of `decided`.
     decisions: VecDeque<Row>,
     applied: u64,
-    /// Digests of the state after slots that were applied, as rows of `state`, which the rules have not heard of yet.
+    /// Digests of applied slots, as `state` rows that have not been fed to the rules yet.
     digests: Vec<Row>,
     /// The last slot whose digest is in the log.
     digest_logged: u64,
-    /// What ends the loop: the rules have found it.
+    /// A fatal error that the rules detected.
     fault: Option<ServerError>,
     standing: Standing,
-    /// Fetches the state of another NameNode.
+    /// The checkpoint transfer in progress.
     transfer: Option<JoinHandle<Result<u64, TransferError>>>,
     queries: Queries,
     checkpointer: Checkpointer,
     metrics: Arc<Metrics>,
-    /// Is told when clients are served, or when that is up to others.
+    /// Signaled when clients can be served, or when that depends only on other NameNodes.
     ready: Option<oneshot::Sender<()>>,
 }
 
 impl Engine {
-    /// A new one, which has applied all up to a slot.
+    /// Creates an engine whose state includes all slots up to `applied`.
     pub fn new(
         rules: Rules,
         store: Store,
@@ -162,7 +162,7 @@ impl Engine {
     /// Runs until it is told to stop, or the log or a checkpoint fails.
     ///
     /// # Errors
-    /// What failed. Nothing that rests on it has left.
+    /// The fatal error. No message that depends on a failed write has been sent.
     pub async fn run(mut self, stopped: &mut watch::Receiver<Stop>) -> Result<Exit, ServerError> {
         let result = match self.work(stopped).await {
             Ok(Some(Stop::Clean)) => self.close().await.map(|()| Exit::Stopped),
@@ -174,13 +174,13 @@ impl Engine {
             transfer.abort();
         }
         self.context.peers.close();
-        // Whoever opens the folder next must have it alone.
+        // No writer may remain when the directory is reopened.
         self.checkpointer.abandon().await;
         self.store.log.abandon().await;
         result
     }
 
-    /// `None`: the state is to be taken from the folder.
+    /// Returns `None` if the NameNode must boot from a fetched checkpoint.
     async fn work(
         &mut self,
         stopped: &mut watch::Receiver<Stop>,
@@ -194,7 +194,7 @@ impl Engine {
                 return Ok(Some(asked));
             }
             if self.has_work() && !log.has_failed() {
-                // Lets readers, writers and the log in.
+                // Let the readers, writers and the log run.
                 tokio::task::yield_now().await;
             } else {
                 let pause = self.pause();
@@ -203,7 +203,7 @@ impl Engine {
                     e = &mut failure => return Err(e.into()),
                     told = stopped.changed() => match told {
                         Ok(()) => continue,
-                        // Its start was given up: nobody can tell it any more.
+                        // The caller abandoned the start, so no stop request can arrive.
                         Err(_) => return Ok(Some(Stop::Clean)),
                     },
                     () = context.inbox.work() => {}
@@ -226,7 +226,7 @@ impl Engine {
         }
     }
 
-    /// All of it, so that nobody waits behind what another one sent; the queue's bytes bound it.
+    /// Drains the queue, so that round-robin scheduling sees every client. The queue's byte limit bounds the backlog.
     fn take_queued(&mut self) {
         while let Ok(burst) = self.queue.try_recv() {
             self.backlog.extend(burst);
@@ -255,7 +255,7 @@ impl Engine {
         })
     }
 
-    /// One run on what is queued and due, then one for each slot that is known.
+    /// Runs the rules once on queued input and due timers, then once per committed slot.
     async fn cycle(&mut self) -> Result<(), ServerError> {
         let feed = self.gather();
         let has_requests = !feed.commands.is_empty() || !feed.reads.is_empty();
@@ -298,7 +298,7 @@ impl Engine {
         });
     }
 
-    /// Runs a feed and passes on what it says. One that the engine drops is halved until what is to blame stands alone.
+    /// Runs the rules and dispatches their output. If the run fails, bisects the input to isolate the offending event.
     fn run_feed(&mut self, feed: Feed) {
         let time = now(&self.io);
         let started = self.io.mono_ns();
@@ -316,7 +316,7 @@ impl Engine {
                 Err(e) => {
                     Metrics::add(&self.metrics.runs_dropped, 1);
                     if copy.len() <= 1 {
-                        tracing::error!("the rules cannot take {copy:?}: {e}");
+                        tracing::error!("cannot process the event {copy:?}: {e}");
                         self.fail(&commands, &reads, &e);
                     } else {
                         left.extend(self.halves(copy, &commands, &reads));
@@ -328,7 +328,7 @@ impl Engine {
         Metrics::add(&self.metrics.run_ns, spent);
     }
 
-    /// Splits a feed; commands and questions stand in the order of their rows.
+    /// Splits a feed in half. `commands` and `reads` are in the order of their rows.
     fn halves(
         &self,
         inputs: Vec<(RelId, Row)>,
@@ -361,7 +361,7 @@ impl Engine {
         let failure = || {
             errno::failure(
                 errno::EIO,
-                format!("the NameNode's rules cannot take this: {e}"),
+                format!("the NameNode cannot process this request: {e}"),
             )
         };
         for (conn, seq) in commands {
@@ -385,7 +385,7 @@ impl Engine {
         }
     }
 
-    /// Stores what a run changed, passes on what it says, and takes note of what it tells the shell.
+    /// Logs a run's changes, handles its observed events and sends its messages.
     fn say(&mut self, output: Output) {
         let program = self.rules.program.clone();
         let entry = self.changes(&program, &output);
@@ -408,8 +408,7 @@ impl Engine {
         self.context.outbox.push(entry, held);
     }
 
-    /// Appends to the log what a run changed in local tables; gives the entry that must be on disk before what the run
-    /// says may leave.
+    /// Logs a run's changes to local tables. Returns the entry that must be durable before its messages are sent.
     fn changes(&mut self, program: &Program, output: &Output) -> u64 {
         let local = |rel: RelId| {
             matches!(
@@ -479,24 +478,27 @@ impl Engine {
         }
     }
 
-    /// Lets the log know what is applied already.
+    /// Reports the applied slot to the log.
     pub fn note_applied(&self) {
         self.store.log.set_applied(self.applied);
     }
 
-    /// What a start says.
+    /// Dispatches the output of the initial run.
     pub fn take_start(&mut self, output: Output) {
         self.say(output);
     }
 
-    /// Applies a slot: one run of its own.
+    /// Applies a slot in a run of its own.
     fn apply(&mut self, row: Row) {
-        // The batch behind it is not decoded for this.
+        // Decode only the slot number, not the batch.
         let (slot, _) = packed::split_first(row.as_bytes());
         let slot = packed::unpack_int(slot).and_then(|slot| u64::try_from(slot).ok());
         let slot = slot.unwrap_or(0);
         if slot != self.applied + 1 {
-            tracing::error!("slot {slot} came after slot {}: ignored", self.applied);
+            tracing::error!(
+                "ignoring out-of-order log slot {slot}; the last applied slot is {}",
+                self.applied
+            );
             return;
         }
         let started = self.io.mono_ns();
@@ -506,7 +508,7 @@ impl Engine {
             false => row.clone(),
         };
         let inputs = vec![(self.rules.inputs.decided, decided)];
-        // It is applied in any case: what is dropped here is dropped by every NameNode, since limits are counted.
+        // The slot counts as applied even if the run fails: limits are deterministic, so it fails on every NameNode.
         self.applied = slot;
         let early = u64::from(makes(Mistake::NotesAppliedTooSoon));
         self.store.log.set_applied(slot + early);
@@ -531,7 +533,7 @@ impl Engine {
         Metrics::add(&self.metrics.run_ns, spent);
     }
 
-    /// Nothing of a slot took place: its commands fail, as far as their clients are connected here.
+    /// Reports failure for the commands of a rolled-back slot to the clients connected here.
     fn fail_slot(&mut self, row: &Row, e: &RunError) {
         let Some(conn) = self.rules.program.find("conn") else {
             return;
@@ -565,7 +567,7 @@ impl Engine {
         self.fail(&failed, &[], e);
     }
 
-    /// A clean end: another may lead at once, what was decided is applied, and a checkpoint is written.
+    /// Shuts down cleanly: transfers leadership, applies committed slots and writes a checkpoint.
     async fn close(&mut self) -> Result<(), ServerError> {
         let nonce = self.context.peers.me().nonce;
         self.feed_one(self.rules.inputs.quits, input::quits(nonce));
@@ -584,16 +586,18 @@ impl Engine {
         };
         self.store.log.close().await?;
         match checkpoint {
-            // The log has it all: the next start only takes longer.
+            // The log is complete, so the next start merely takes longer.
             Err(ServerError::Store(e)) if e.is_shortage() => {
-                tracing::warn!("no checkpoint at the end: {e}");
+                tracing::warn!(
+                    "cannot write a checkpoint at shutdown; the next start will replay the log: {e}"
+                );
                 Ok(())
             }
             other => other,
         }
     }
 
-    /// What was said is on disk, and nobody is connected any more.
+    /// Waits until the log is durable, then closes all connections.
     async fn leave(&mut self) -> Result<(), ServerError> {
         let log = &self.store.log;
         log.wait_durable(log.appended()).await?;

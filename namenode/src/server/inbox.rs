@@ -1,4 +1,4 @@
-//! What NameNodes say to this one, itself included, on its way to the rules.
+//! The queue of incoming Paxos messages, including those that this NameNode sends to itself.
 
 use overlog::Row;
 use overlog::ir::RelId;
@@ -9,10 +9,10 @@ use tokio::sync::Notify;
 /// Rows that arrive together.
 pub type Rows = Vec<(RelId, Row)>;
 
-/// Over so many bytes that wait, nothing more is read from other NameNodes.
+/// Queued bytes above which the server stops reading from peers.
 const SOFT_LIMIT: usize = 64 << 20;
 
-/// Bytes of rows in one run, about.
+/// Approximate limit on bytes per run.
 const RUN_BYTES: usize = 4 << 20;
 
 /// Filled by the readers of other NameNodes and by the log's writer, emptied by the engine.
@@ -31,7 +31,7 @@ struct Waiting {
     bytes: usize,
 }
 
-/// Bytes that rows take.
+/// Approximate size in memory, in bytes.
 pub fn size(rows: &Rows) -> usize {
     rows.iter().map(|(_, row)| row.as_bytes().len() + 32).sum()
 }
@@ -46,7 +46,7 @@ impl Inbox {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds rows of one run of one NameNode; never waits.
+    /// Queues the messages from one run of a NameNode, without waiting.
     pub fn push(&self, rows: Rows) {
         let bytes = size(&rows);
         let mut waiting = self.lock();
@@ -59,7 +59,7 @@ impl Inbox {
     /// Waits until there is room for more from other NameNodes.
     pub async fn room(&self) {
         loop {
-            // Made before looking: it hears of what is taken from now on.
+            // Register before checking, so that no notification is missed.
             let freed = self.freed.notified();
             if self.lock().bytes <= SOFT_LIMIT {
                 return;
@@ -68,7 +68,7 @@ impl Inbox {
         }
     }
 
-    /// Takes what one run can take.
+    /// Takes the messages for one run.
     pub fn take(&self) -> Rows {
         let mut waiting = self.lock();
         let (mut all, mut taken) = (Rows::new(), 0);
@@ -91,7 +91,7 @@ impl Inbox {
         !self.lock().rows.is_empty()
     }
 
-    /// Waits until something may be there.
+    /// Waits for a message. May wake spuriously.
     pub async fn work(&self) {
         self.work.notified().await;
     }

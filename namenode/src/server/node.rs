@@ -12,21 +12,21 @@ use overlog::{Row, Value, packed};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Lines of the log for each kind of trouble, in a second.
+/// Rate limit for logging rule errors.
 const LINES_A_SECOND: u32 = 5;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// Names of a path that is very deep.
+/// Trailing components shown of a very deep path.
 const MOST_NAMES: usize = 16;
 
-/// Rows that are looked at for the paths of a run.
+/// Row budget for resolving the paths of one run.
 const MOST_LOOKED_AT: u64 = 20_000;
 
 /// The number of the root directory.
 const ROOT: i64 = 1;
 
-/// Keeps troubles that repeat from filling the log.
+/// Keeps repeated errors from flooding the log.
 #[derive(Debug, Default)]
 pub struct Limiter {
     second: i64,
@@ -39,7 +39,7 @@ impl Limiter {
         let second = time.mono_ns / SECOND_NS;
         if second != self.second {
             if self.left_out > 0 {
-                tracing::warn!("{} more reports of the rules were left out", self.left_out);
+                tracing::warn!("suppressed {} more rule errors", self.left_out);
             }
             *self = Limiter {
                 second,
@@ -60,11 +60,11 @@ pub struct Rules {
     pub node: Node,
     /// The program.
     pub program: Arc<Program>,
-    /// Events that the shell feeds.
+    /// Events that the server supplies.
     pub inputs: Inputs,
-    /// Messages that it takes.
+    /// Messages to clients and DataNodes.
     pub outputs: Outputs,
-    /// What the rules tell it.
+    /// Events that the server observes.
     pub observed: Observed,
     /// Messages between NameNodes.
     pub peer_events: PeerEvents,
@@ -72,7 +72,7 @@ pub struct Rules {
     pub timers: Vec<(RelId, i64)>,
     /// Counters.
     pub metrics: Arc<Metrics>,
-    /// For what the rules report.
+    /// Rate limit for rule errors.
     pub limiter: Limiter,
     /// Present if tracing is on.
     pub trace: Option<Trace>,
@@ -86,7 +86,7 @@ impl Rules {
         Ok(output)
     }
 
-    /// The paths of some inodes, as far as they have one. Of those that are very deep, the end.
+    /// The paths of those inodes that have one. Very deep paths are shortened to their last components.
     pub fn paths(&mut self, inodes: &BTreeSet<i64>) -> HashMap<i64, String> {
         if inodes.is_empty() {
             return HashMap::new();
@@ -105,7 +105,7 @@ impl Rules {
         }
     }
 
-    /// The same, a name after the other.
+    /// Resolves the last components of paths, one level at a time.
     fn ends_of_paths(&mut self, inodes: &BTreeSet<i64>) -> HashMap<i64, String> {
         let mut paths: HashMap<i64, (i64, String)> = inodes
             .iter()
@@ -140,7 +140,7 @@ impl Rules {
         paths.into_iter().filter_map(shown).collect()
     }
 
-    /// What is true of some inodes; `None`: that would take long.
+    /// Runs a query over some inodes. Returns `None` if it exceeds its budget.
     fn ask(&mut self, head: &str, inodes: &BTreeSet<i64>, what: &str) -> Option<Vec<Row>> {
         let numbers: Vec<String> = inodes.iter().map(i64::to_string).collect();
         let text = format!("? {head} :- Ino in [{}], {what};", numbers.join(", "));
@@ -175,7 +175,9 @@ impl Rules {
         }
         for (table, winner, loser) in &output.conflicts {
             if self.limiter.may(time) {
-                tracing::error!("two rows for one key of {table}: {winner:?} won over {loser:?}");
+                tracing::error!(
+                    "key conflict in table {table}: kept {winner:?} and dropped {loser:?}"
+                );
             }
         }
         for (invariant, row) in &output.violations {

@@ -95,13 +95,15 @@ impl Queries {
             .count();
         let delivery = Delivery::new(conn, req, protocol);
         let refusal = if own >= QUERIES_PER_CERTIFICATE {
-            format!("this certificate has {own} open queries, which is the limit; end some first")
+            format!(
+                "this certificate has reached its limit of {own} open queries; close some first"
+            )
         } else if self.jobs.len() >= QUERIES_IN_TOTAL {
             format!(
-                "the NameNode has {QUERIES_IN_TOTAL} open queries, which is the limit; try again later"
+                "the NameNode has reached its limit of {QUERIES_IN_TOTAL} open queries; try again later"
             )
         } else if self.find(delivery.conn.id, req).is_some() {
-            format!("this connection already has a query {req}")
+            format!("query ID {req} is already in use on this connection")
         } else {
             self.arrivals += 1;
             self.jobs.insert(
@@ -303,9 +305,13 @@ impl Queries {
                     job.delivery.report_progress(None);
                 }
             }
-            let has_stalled = now_ns.saturating_sub(job.unblocked_ns) >= STALL_MINUTES * 60_000 * MS;
+            let has_stalled =
+                now_ns.saturating_sub(job.unblocked_ns) >= STALL_MINUTES * 60_000 * MS;
             if has_stalled {
-                let why = format!("the query was cancelled because its result was not read for {STALL_MINUTES} minutes; run it again");
+                let why = format!(
+                    "the query was canceled because its result was not read for {STALL_MINUTES} \
+                                   minutes; run it again"
+                );
                 job.delivery.fail(errno::ECANCELED, why);
             }
             !has_stalled

@@ -43,9 +43,9 @@ impl Layout {
 }
 
 impl Folder {
-    /// Copies the newest checkpoint among a cluster's stopped NameNodes into those that still have format 2. Columns added
-    /// since then are padded in a checkpoint but computed in a replay, so the NameNodes reach the same digest only if
-    /// they all replay the same slots.
+    /// Copies the newest checkpoint among a cluster's stopped NameNodes into those that still have format 2. Columns
+    /// added since then are padded in a checkpoint but computed in a replay, so the NameNodes reach the same digest
+    /// only if they all replay the same slots.
     ///
     /// # Errors
     /// A directory is in use, or cannot be read or written.

@@ -1,5 +1,4 @@
-//! What one run is fed: timers, what other NameNodes say, and of what clients and DataNodes want as much as may be done
-//! now.
+//! Selects the input of one run: timers, Paxos messages, and the client and DataNode requests that can proceed.
 
 use super::{Engine, MAX_COMMANDS, MAX_READS};
 use crate::codec::{ConnId, errno, input, steps};
@@ -16,27 +15,27 @@ use overlog::Row;
 use overlog::api::Time;
 use overlog::ir::RelId;
 
-/// Bytes of events in one run, about. Whoever has missed something gets eight slots with one message.
+/// Approximate limit on event bytes per run. Eight slots of this size must fit in one catch-up message.
 const MAX_RUN_BYTES: usize = 384 << 10;
 
-/// Commands or questions that one run takes at least, if so many wait.
+/// Minimum number of waiting requests that a run takes.
 const LEAST_SHARE: usize = 16;
 
-/// What one run is fed.
+/// The input of one run.
 #[derive(Default)]
 pub(super) struct Feed {
     pub(super) inputs: Vec<(RelId, Row)>,
     pub(super) commands: Vec<(ConnId, u64)>,
-    /// Of these, those that somebody waits for.
+    /// How many of the commands have a waiting caller.
     pub(super) awaited: usize,
     pub(super) reads: Vec<(ConnId, i64)>,
     pub(super) bytes: usize,
-    /// What its commands and questions cost.
+    /// Estimated cost in rule steps.
     pub(super) steps: usize,
 }
 
 impl Engine {
-    /// Takes the timers that are due, what other NameNodes say, and from the backlog what one run can take.
+    /// Collects due timers, Paxos messages and one run's share of the backlog.
     pub(super) fn gather(&mut self) -> Feed {
         let mut feed = Feed::default();
         let room = self.store.log.room();
@@ -56,8 +55,8 @@ impl Engine {
         }
         feed.inputs.extend(self.context.inbox.take());
         let before = feed.inputs.len();
-        // Half of what waits: its answers travel, and bring what comes next, while the other half runs. Who takes all has
-        // clients and engine wait for each other in turn. Commands that nobody waits for are the cheaper the more they are.
+        // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
+        // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
         let share = self.backlog.len().div_ceil(2).max(LEAST_SHARE);
         while let Some(queued) = self.backlog.front() {
             let others = feed.inputs.len() - before - feed.commands.len();
@@ -85,7 +84,7 @@ impl Engine {
             audit.places(&feed.commands, self.rules.paths(&starts));
         }
         feed.inputs.extend(self.ask_to_confirm(time));
-        // They need no run of their own.
+        // Digests ride along with other input instead of causing a run.
         if !feed.inputs.is_empty() {
             let state = self.rules.inputs.state;
             let digests = self.digests.drain(..);
@@ -94,13 +93,13 @@ impl Engine {
         feed
     }
 
-    /// What only a leader may do waits for its lease or a confirmation, and for a slot if it needs one; while its disk
-    /// is full, until the rules have said who is to lead.
+    /// Reads wait for the lease or a confirmation, and commands for a free slot. On a full disk, commands wait until
+    /// the rules have decided whether to transfer leadership.
     fn has_to_wait(&self, queued: &Queued, time: Time) -> bool {
         let governs = self.standing.ballot.is_some();
         let leased =
             self.context.config.reads == Reads::Lease && self.standing.until_ns > time.mono_ns;
-        // On a busy machine answers may come too late for any lease: what they confirm counts in any case.
+        // Under load, acknowledgments may arrive too late to renew the lease, but they still confirm leadership.
         let confirmed = queued.came_ns <= self.standing.confirmed_ns;
         let leads = leased || confirmed || makes(Mistake::ReadsWithoutLease);
         match &queued.what {
@@ -112,8 +111,8 @@ impl Engine {
         }
     }
 
-    /// The answer is what this NameNode has applied. One that was cut off and does not know it yet would tell a client that
-    /// its session is unknown, or still there, and a newcomer that there is no such token.
+    /// Whether the reply requires current state. A deposed leader in a partition could otherwise misreport whether a
+    /// session or a join token exists.
     fn rests_on_lead(&self, what: &What) -> bool {
         let inputs = &self.rules.inputs;
         match what {
@@ -125,8 +124,8 @@ impl Engine {
         }
     }
 
-    /// If the first in the backlog is a read that waits for a confirmation, one is asked for; one at a time, for all
-    /// that have come by now. If it is lost, the next beat is as good.
+    /// Requests confirmation of leadership if the head of the backlog needs it. One request covers all waiting reads.
+    /// If it is lost, the next heartbeat serves instead.
     fn ask_to_confirm(&mut self, time: Time) -> Option<(RelId, Row)> {
         let first = self.backlog.front()?;
         let standing = &self.standing;
@@ -149,7 +148,7 @@ impl Engine {
         let inputs = self.rules.inputs;
         let governs = self.standing.ballot.is_some();
         match what {
-            // Its connection was told that this node leads no more.
+            // The connection was redirected when this NameNode stepped down.
             What::Command { .. } if !governs => {}
             What::Read { stale: false, .. } | What::Query { stale: false, .. } if !governs => {}
             What::Event(rel, _) | What::Register(rel, _)
@@ -212,6 +211,6 @@ impl Engine {
 fn no_space() -> boomfs_wire::Failure {
     errno::failure(
         errno::ENOSPC,
-        "the disk of the NameNode's log is full: free space there; what was acknowledged is safe",
+        "the NameNode's log disk is full; free some space on it (acknowledged changes are safe)",
     )
 }

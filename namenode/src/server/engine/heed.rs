@@ -1,5 +1,4 @@
-//! What the rules tell the shell of this node's place among the NameNodes: that it governs, or another does; that it
-//! is far behind; where the others are.
+//! Handles events from the Paxos rules: leadership changes, membership changes and checkpoint transfers.
 
 use super::{Engine, FETCH_PAUSE};
 use crate::codec::output;
@@ -15,7 +14,7 @@ use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
 impl Engine {
-    /// What the rules tell the shell.
+    /// Handles one observed event.
     pub(super) fn heed(&mut self, said: Said, row: Row) {
         let values = match said {
             // Its columns are those of `decided`.
@@ -63,7 +62,8 @@ impl Engine {
                     let left = std::mem::take(&mut self.context.about().node);
                     if left != 0 {
                         tracing::warn!(
-                            "NameNode {left} was removed from the cluster: it has no vote any more; stop it"
+                            "this NameNode (ID {left}) was removed from the cluster and no longer votes; you can \
+                             stop it"
                         );
                     }
                 }
@@ -80,16 +80,18 @@ impl Engine {
                 });
             }
             (Said::Loses, [ino, offset, length]) => tracing::warn!(
-                "{length} bytes of inode {ino} from {offset} on were lost in a crash: no DataNode has them; \
-                 `boomfs lost` names the file"
+                "{length} bytes of inode {ino} at offset {offset} were lost in a crash: no DataNode has them; \
+                 run `boomfs lost` to see the file's path"
             ),
-            (said, values) => tracing::error!("the rules said {said:?} of {values:?}"),
+            (said, values) => {
+                tracing::error!("the rules produced a malformed {said:?} event: {values:?}")
+            }
         }
     }
 
     fn begin(&mut self, ballot: u64) {
         Metrics::add(&self.metrics.elections, 1);
-        tracing::info!("this NameNode governs, ballot {ballot}");
+        tracing::info!("this NameNode is now the active leader (ballot {ballot})");
         self.standing.ballot = Some(ballot);
         self.context.about().ballot = ballot;
         self.look_up_defaults();
@@ -99,7 +101,7 @@ impl Engine {
         if self.standing.ballot.take().is_none() {
             return;
         }
-        tracing::info!("this NameNode governs no more");
+        tracing::info!("this NameNode is no longer the leader");
         self.standing.until_ns = 0;
         self.standing.confirmed_ns = 0;
         self.standing.asked_ns = 0;
@@ -110,11 +112,12 @@ impl Engine {
         self.context.outbox.turn_away(|| context.not_leader());
     }
 
-    /// A NameNode that governs serves once it knows what new files get: a new cluster decides that first.
+    /// The leader serves clients once it knows the default block size and replication, which a new cluster commits
+    /// first.
     pub(super) fn look_up_defaults(&mut self) {
         let (rel, row) = match input::ask(ConnId::SHELL, 0, &Caller::default(), &ReadOp::StatFs) {
             Ok(row) => (self.rules.inputs.ask, row),
-            Err(e) => return tracing::error!("no question for the defaults: {}", e.message),
+            Err(e) => return tracing::error!("cannot read the cluster's defaults: {}", e.message),
         };
         let Ok(output) = self.rules.run(vec![(rel, row)], now(&self.io)) else {
             return;
@@ -137,7 +140,7 @@ impl Engine {
         }
     }
 
-    /// Fetches the state from another NameNode, if that is not under way.
+    /// Starts a checkpoint transfer unless one is in progress.
     fn fetch(&mut self, nonce: u64, slot: u64) {
         if self.transfer.is_some() {
             return;
@@ -145,20 +148,23 @@ impl Engine {
         let Some(host) = self.context.peers.host(nonce) else {
             return;
         };
-        tracing::info!("this NameNode is far behind: it fetches slot {slot} from {host}");
+        tracing::info!(
+            "too far behind to catch up from the log; fetching a checkpoint of slot {slot} or later from \
+                        {host}"
+        );
         let (io, me) = (self.io.clone(), self.context.peers.me().clone());
         let folder = self.store.shared();
         self.transfer = Some(tokio::spawn(async move {
             let fetched = transfer::fetch(&io, &me, nonce, &host, slot, folder).await;
             if fetched.is_err() {
-                // The rules ask again with every beat of the leader.
+                // Throttle retries, which the rules request on every heartbeat.
                 io.sleep(FETCH_PAUSE).await;
             }
             fetched
         }));
     }
 
-    /// A state that is newer than this node's has been fetched.
+    /// Whether a checkpoint newer than the local state has been fetched.
     pub(super) async fn has_fetched(&mut self) -> bool {
         if !self.transfer.as_ref().is_some_and(JoinHandle::is_finished) {
             return false;
@@ -168,15 +174,15 @@ impl Engine {
         };
         match transfer.await {
             Ok(Ok(slot)) => {
-                tracing::info!("fetched the state of slot {slot}");
+                tracing::info!("fetched the checkpoint of slot {slot}");
                 slot > self.applied
             }
             Ok(Err(e)) => {
-                tracing::warn!("the state was not fetched: {e}");
+                tracing::warn!("cannot fetch a checkpoint: {e}");
                 false
             }
             Err(e) => {
-                tracing::warn!("the state was not fetched: {e}");
+                tracing::warn!("cannot fetch a checkpoint: {e}");
                 false
             }
         }
@@ -188,13 +194,13 @@ impl Engine {
         if (serves || self.standing.others || !self.context.founder)
             && let Some(ready) = self.ready.take()
         {
-            // Nobody may wait for it any more.
+            // The receiver may have been dropped.
             let _ = ready.send(());
         }
     }
 }
 
-/// A ballot, `[round, node]`, as one number that grows with it; 0 for none.
+/// Encodes a ballot, `[round, node]`, as an order-preserving number; 0 for none.
 fn ballot_number(ballot: &Value) -> u64 {
     match ballot.as_list() {
         Some([Value::Int(round), Value::Int(node)]) => {
