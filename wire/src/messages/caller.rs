@@ -3,7 +3,7 @@
 use crate::ids::Ino;
 use serde::{Deserialize, Serialize};
 
-/// Who asks: the identity that permission checks use.
+/// The identity used in permission checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// User id.
@@ -15,8 +15,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Nobody in particular: the kernel of a mount has checked that its user may do this, as it does for whoever uses a
-    /// file that is open. It counts as much as the certificate does with which it is said.
+    /// An anonymous caller whose access the mount's kernel has already checked, as for I/O on an open file. It has the
+    /// permissions of the connection's certificate.
     pub const CHECKED: Caller = Caller {
         uid: u32::MAX,
         gid: u32::MAX,
@@ -50,27 +50,27 @@ impl Caller {
     }
 }
 
-/// For whom a certificate speaks.
+/// The users as whom a certificate may act.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Whom {
-    /// Everybody on its machine.
+    /// Any user.
     #[default]
     Everybody,
-    /// This user, whoever asks.
+    /// This user, regardless of the caller.
     One(Caller),
-    /// The users and groups with the numbers from the first to the second; everybody else there is nobody.
+    /// An inclusive range of UIDs and GIDs. Other IDs map to nobody.
     Among(u32, u32),
 }
 
-/// What a certificate is good for that does not speak for everybody.
+/// The restrictions on a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// For whom it speaks.
+    /// The users as whom it may act.
     pub whom: Whom,
-    /// The directory that is its root, or 0.
+    /// The root of its exported subtree, or 0.
     pub dir: Ino,
-    /// It changes nothing.
+    /// Whether modifications are forbidden.
     pub read_only: bool,
-    /// It may look at the tables of the NameNode.
+    /// Whether it may query the NameNode's tables.
     pub queries: bool,
 }

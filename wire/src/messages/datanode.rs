@@ -1,41 +1,42 @@
-//! To a DataNode and back.
+//! The DataNode protocol.
 
 use super::{Failure, Grant, NodeAddr, ReplicaInfo};
 use crate::ids::{BlockId, ClusterId, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// To a DataNode. A connection serves any number of these, one after the other.
+/// A request to a DataNode. A connection carries any number of them in sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToDataNode {
-    /// Opens a pipeline on a block; passed on to `rest[0]` with `rest[1..]`. Answered by [`FromDataNode::Opened`] when every member that can be reached has durably adopted the generation.
-    /// While a pipeline is open its connection takes [`ToDataNode::Packet`]s and then [`ToDataNode::ClosePipeline`].
+    /// Opens a write pipeline; forwarded to `rest[0]` with `rest[1..]`. Answered by [`FromDataNode::Opened`] once every
+    /// reachable member has durably adopted the generation. The connection then carries [`ToDataNode::Packet`]s and a
+    /// final [`ToDataNode::ClosePipeline`].
     OpenPipeline {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
         /// The block.
         block: BlockId,
         /// The generation to adopt.
         generation: Generation,
-        /// `None`: a new block. `Some(g, length)`: the replica that is there must have generation g or more and be at least this long, and is cut to this length.
+        /// `None` for a new block. Otherwise the replica must have at least this generation and length, and is
+        /// truncated to the length.
         existing: Option<(Generation, u64)>,
         /// Block size, bytes.
         block_size: u64,
-        /// The node that this is meant for, checked.
+        /// Must match the DataNode's ID.
         node: NodeId,
         /// The other members.
         rest: Vec<NodeAddr>,
         /// The sender is another DataNode that copies a finished replica.
         copy: bool,
-        /// What lets the sender write the block.
+        /// The access token for writing the block.
         grant: Option<Grant>,
     },
-    /// Makes new blocks, each with all its bytes; passed on to `rest[0]` with `rest[1..]`. The bytes are the frame's body,
-    /// those of one block behind those of the other, at most [`MAX_READ`]. Answered by [`FromDataNode::Stored`] when every
-    /// member has them.
+    /// Creates complete blocks; forwarded to `rest[0]` with `rest[1..]`. The frame's body is their concatenated data,
+    /// at most [`MAX_READ`] bytes. Answered by [`FromDataNode::Stored`] once every member has them.
     Store {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
-        /// The node that this is meant for, checked.
+        /// Must match the DataNode's ID.
         node: NodeId,
         /// The other members.
         rest: Vec<NodeAddr>,
@@ -44,34 +45,34 @@ pub enum ToDataNode {
         /// Answer when the bytes are on every member's disk.
         sync: bool,
     },
-    /// Bytes for the open pipeline; they follow the frame as its body. Answered by [`FromDataNode::Written`] when every member has them.
+    /// Data for the open pipeline, in the frame's body. Answered by [`FromDataNode::Written`] once every member has it.
     Packet {
-        /// Where they go, from the start of the body on; 1 to [`MAX_PARTS`], written in this order.
+        /// The ranges that make up the body: 1 to [`MAX_PARTS`], written in order.
         parts: Vec<Part>,
-        /// Answer when the bytes, and all before, are on every member's disk. A part may be empty, to do only this.
+        /// Reply only when this and all earlier data is durable on every member. An empty range just syncs.
         sync: bool,
     },
-    /// Copies bytes into the open pipeline's block from another one that each member has, to the same place. Answered as a
-    /// packet.
+    /// Copies a range from another block, which every member must have, to the same offset in the pipeline's block.
+    /// Answered like a packet.
     Copy {
-        /// The other block.
+        /// The source block.
         from: BlockId,
         /// Its generation; a replica of a lower one is refused as stale.
         generation: Generation,
         /// Start in both blocks, a multiple of [`CHUNK`](super::CHUNK).
         offset: u64,
-        /// Length, bytes; at most [`MAX_READ`]. The other block is at least so long.
+        /// Length in bytes, at most [`MAX_READ`]. The range must lie within the source block.
         length: u64,
-        /// CRC-32C of each chunk, as the member before has them: all get the same bytes. Empty: this is the first member.
+        /// The previous member's CRC-32C of each chunk, so that all copy the same data. Empty for the first member.
         checksums: Vec<u32>,
-        /// What lets the sender read the other block.
+        /// The access token for reading the source block.
         grant: Option<Grant>,
     },
     /// Closes the pipeline; its replicas are finished and reported. Answered by `Written`.
     ClosePipeline,
     /// Reads whole chunks that cover a range. Answered by [`FromDataNode::Data`] with the bytes as body.
     Read {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
         /// The block.
         block: BlockId,
@@ -81,31 +82,31 @@ pub enum ToDataNode {
         offset: u64,
         /// Length, bytes; at most [`MAX_READ`].
         length: u64,
-        /// What lets the sender read the block.
+        /// The access token for reading the block.
         grant: Option<Grant>,
     },
-    /// Says that a reader found bytes that do not match their checksums.
+    /// Reports that a reader found a checksum mismatch.
     Suspect {
         /// The block.
         block: BlockId,
-        /// What let the sender read it.
+        /// The access token used for the read.
         grant: Option<Grant>,
     },
-    /// Brings replicas to the disk that have at least this generation and length. Answered by [`FromDataNode::Synced`].
+    /// Syncs replicas, which must have at least the given generation and length. Answered by [`FromDataNode::Synced`].
     Sync {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
         /// At most [`MAX_SYNCED`].
         replicas: Vec<ReplicaInfo>,
     },
-    /// Reads all its replicas now, to find those that have rotted. Answered by [`FromDataNode::Scrubs`] at once.
+    /// Starts verifying all replicas. Answered immediately by [`FromDataNode::Scrubs`].
     Scrub {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
     },
-    /// Asks where the next data are in a block, or the next hole. Answered by [`FromDataNode::Found`].
+    /// Finds the next data or hole in a block. Answered by [`FromDataNode::Found`].
     Seek {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
         /// The block.
         block: BlockId,
@@ -113,36 +114,36 @@ pub enum ToDataNode {
         generation: Generation,
         /// What to look for.
         what: Seek,
-        /// From which byte on.
+        /// The offset at which the search starts.
         offset: u64,
-        /// What lets the sender read the block.
+        /// The access token for reading the block.
         grant: Option<Grant>,
     },
     /// Asks how many bytes of a block are holes. Answered by [`FromDataNode::Holes`].
     CountHoles {
-        /// The cluster, checked.
+        /// Must match the DataNode's cluster.
         cluster: ClusterId,
         /// The block.
         block: BlockId,
         /// The generation; a replica of a lower one is refused as stale.
         generation: Generation,
-        /// Only so many bytes from the start are considered: a replica may be longer than its truncated block.
+        /// The length to examine. A replica may be longer than its truncated block.
         length: u64,
         /// The access token for reading the block.
         grant: Option<Grant>,
     },
 }
 
-/// What is looked for in a file. A chunk in which all bytes are zeros counts as a hole, written or not.
+/// The target of a seek. An all-zero chunk counts as a hole even if it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seek {
     /// The next byte that is not in a hole.
     Data,
-    /// The next byte that is in a hole; the end is one.
+    /// The next byte in a hole. The end counts as a hole.
     Hole,
 }
 
-/// A block that is made with all its bytes.
+/// A block that is created with its complete data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewBlock {
     /// The block.
@@ -151,35 +152,35 @@ pub struct NewBlock {
     pub generation: Generation,
     /// Block size, bytes.
     pub block_size: u64,
-    /// How many bytes of the frame's body are its; at least one.
+    /// Its length in the frame's body; at least one byte.
     pub length: u64,
     /// CRC-32C of each chunk.
     pub checksums: Vec<u32>,
-    /// What lets the sender write it.
+    /// The access token for writing the block.
     pub grant: Option<Grant>,
 }
 
-/// Bytes of a packet that follow one another in the block.
+/// A contiguous byte range in a packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Where in the block, bytes.
+    /// Byte offset in the block.
     pub offset: u64,
-    /// How many bytes of the body.
+    /// Length in bytes.
     pub length: u64,
     /// CRC-32C of each piece; a piece ends where a chunk of the block ends.
     pub checksums: Vec<u32>,
 }
 
-/// The most parts of a [`ToDataNode::Packet`].
+/// Maximum ranges per [`ToDataNode::Packet`].
 pub const MAX_PARTS: usize = 256;
 
-/// The most blocks that one [`ToDataNode::Store`] brings.
+/// Maximum blocks per [`ToDataNode::Store`].
 pub const MAX_STORED: usize = 1024;
 
-/// The most replicas that one [`ToDataNode::Sync`] names.
+/// Maximum replicas per [`ToDataNode::Sync`].
 pub const MAX_SYNCED: usize = 1024;
 
-/// The most that one [`ToDataNode::Read`] or [`ToDataNode::Packet`] carries, bytes.
+/// Maximum bytes per [`ToDataNode::Read`] or [`ToDataNode::Packet`].
 pub const MAX_READ: u64 = 1 << 20;
 
 /// From a DataNode.
@@ -192,14 +193,14 @@ pub enum FromDataNode {
         /// Members that did not, and why.
         failed: Vec<(NodeId, Failure)>,
     },
-    /// A packet or close is done by every member.
+    /// Every member has processed a packet or close.
     Written {
-        /// Members that failed, and why; the pipeline is of no further use when there are any.
+        /// Members that failed, with their errors. Any failure makes the pipeline unusable.
         failed: Vec<(NodeId, Failure)>,
     },
-    /// All members have the new blocks, but for these.
+    /// The new blocks are stored, apart from the listed failures.
     Stored {
-        /// Which, who has it not, and why.
+        /// The block, member and error of each failure.
         failed: Vec<(BlockId, NodeId, Failure)>,
     },
     /// Chunks, as the frame's body.
@@ -211,16 +212,16 @@ pub enum FromDataNode {
         /// Length of the replica, bytes.
         length: u64,
     },
-    /// It has begun to read all its replicas.
+    /// The scrub has started.
     Scrubs,
-    /// The request failed; the connection stays.
+    /// The request failed; the connection stays open.
     Failed(Failure),
-    /// All replicas that were named are on disk, but for these.
+    /// The replicas are durable, apart from the listed failures.
     Synced {
-        /// Which, and why: the replica is gone, or of before, or has lost bytes.
+        /// Replicas that are missing, stale or short.
         failed: Vec<(BlockId, Failure)>,
     },
-    /// Where it is, in the block; the replica's length when there is no more.
+    /// The result of a seek, or the replica's length if nothing was found.
     Found {
         /// Bytes from the start of the block.
         offset: u64,

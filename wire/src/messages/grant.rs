@@ -1,27 +1,26 @@
-//! What lets somebody read or write a block.
+//! Block access tokens.
 
 use crate::ids::{BlockId, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A NameNode's word that somebody may read a block, or write it. Each DataNode checks it alone, and whoever carries it
-/// cannot change it.
+/// A block access token, issued by a NameNode. DataNodes verify it locally, and its holder cannot alter it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The number in the certificate of who may.
+    /// The holder's certificate ID.
     pub holder: u64,
-    /// Of which keys its seals are made: they change with the time, and it ends with them.
+    /// The period of the signing keys. The token expires with them.
     pub period: u64,
-    /// It may be read as it is with this generation, or was before.
+    /// Permits reading this generation or an earlier one.
     pub generation: Generation,
-    /// It may be written under this generation, too.
+    /// Also permits writing under this generation.
     pub writes: bool,
-    /// For each DataNode that has the block or may get it: its seal, over [`Grant::words`].
+    /// A MAC over [`Grant::words`] for each DataNode that has or may receive the block.
     pub seals: Vec<(NodeId, [u8; 16])>,
 }
 
 impl Grant {
-    /// What is sealed: all that it says, and of which block.
+    /// The authenticated bytes: the block ID and the token's fields.
     #[must_use]
     pub fn words(&self, block: BlockId) -> Vec<u8> {
         let numbers = [block.0, self.generation.0, self.holder, self.period];
@@ -30,16 +29,15 @@ impl Grant {
     }
 }
 
-/// A grant has expired, or the DataNode has not heard for long with which keys they are sealed: EKEYEXPIRED. Who locates the
-/// block again gets a new one.
+/// EKEYEXPIRED: the token or the DataNode's keys have expired. Locating the block again yields a new token.
 pub const GRANT_EXPIRED: i32 = 127;
 
-/// The keys with which the grants for one DataNode are sealed.
+/// The keys with which one DataNode verifies tokens.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantKeys {
     /// Periods and their keys.
     pub keys: Vec<(u64, [u8; 32])>,
-    /// How long they are good if no others come, ns.
+    /// Their lifetime in ns, unless they are replaced.
     pub life_ns: u64,
 }
 

@@ -1,4 +1,4 @@
-//! To a NameNode and back.
+//! The NameNode protocol.
 
 use super::{
     Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, QueryPage, QueryRequest, ReadOp, Site,
@@ -7,122 +7,121 @@ use crate::blob::Blob;
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
-/// Who connects to a NameNode.
+/// The kind and identity of a connecting peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Peer {
-    /// A client. A `session` of `None` asks for a new one; another resumes it.
+    /// A client that opens a new session or resumes one.
     Client {
         /// The session to resume.
         session: Option<SessionId>,
-        /// A number chosen at random for a new session, so that asking twice gives one session.
+        /// A random number that makes opening the session idempotent.
         nonce: u64,
-        /// Name for people: host, process, purpose.
+        /// A human-readable name: host, process and purpose.
         name: String,
     },
     /// A reader of queries and status: no session.
     Observer {
-        /// A NameNode that does not lead may answer, from what it has applied.
+        /// Allows a follower to answer from possibly stale state.
         stale: bool,
     },
-    /// A DataNode. `node` 0 asks to be registered; `nonce` makes asking twice one registration.
+    /// A DataNode. `node` 0 requests registration, which `nonce` makes idempotent.
     DataNode {
         /// Its id.
         node: NodeId,
-        /// Chosen at random when the data folder was made.
+        /// The random identifier of its data directory.
         nonce: u64,
-        /// Counts the starts of this data folder.
+        /// How often it has started on this directory.
         incarnation: u64,
         /// Where it listens, `host:port`.
         addr: String,
-        /// Where it stands.
+        /// Its host and rack.
         site: Site,
         /// Capacity, bytes.
         capacity: u64,
         /// Free space, bytes.
         free: u64,
     },
-    /// Another NameNode, with messages of its rules. `Welcome` says who answers.
+    /// Another NameNode, which sends Paxos messages.
     NameNode {
-        /// Chosen at random when its data folder was made.
+        /// The random identifier of its data directory.
         nonce: u64,
         /// Where it listens, `host:port`.
         addr: String,
-        /// Hash of its rules: only the same rules understand one another's messages.
+        /// Hash of its rules, which must match the receiver's.
         rules: u64,
-        /// The nonce of the one that this is meant for; 0: whoever it is.
+        /// The intended receiver's nonce, or 0 for any.
         to: u64,
     },
-    /// Somebody who asks for a certificate. Answered by [`FromNameNode::Admitted`], and an end.
+    /// A certificate request. Answered by [`FromNameNode::Admitted`], after which the connection closes.
     Newcomer {
-        /// What lets it in, if it has no certificate that does.
+        /// The join token, unless an existing certificate authorizes the request.
         token: Vec<u8>,
-        /// What it wants to be, as in [`part`].
+        /// The requested role; see [`part`].
         part: String,
-        /// Its number, chosen at random: a NameNode's or DataNode's nonce.
+        /// The requested certificate ID. For a NameNode or DataNode, this is its nonce.
         number: u64,
         /// Its public key (Ed25519).
         key: Vec<u8>,
     },
 }
 
-/// The parts of a cluster, as certificates name them.
+/// The roles that certificates name.
 pub mod part {
-    /// Decides about metadata.
+    /// Manages metadata.
     pub const NAMENODE: &str = "namenode";
-    /// Keeps blocks.
+    /// Stores blocks.
     pub const DATANODE: &str = "datanode";
-    /// Administers the cluster and lets others in, and speaks for everybody: who has founded it.
+    /// Administers the cluster, issues join tokens and may act as any user.
     pub const ADMIN: &str = "admin";
-    /// Speaks for all users of a machine.
+    /// Acts for all users of a machine.
     pub const MOUNT: &str = "mount";
-    /// Speaks for all users of a machine, within limits: it sees a part of the tree, or changes nothing.
+    /// A restricted mount, for example limited to a subtree or read-only.
     pub const GUEST: &str = "guest";
-    /// Speaks for one user.
+    /// Acts as one user.
     pub const USER: &str = "user";
-    /// Parts whose certificates have limits.
+    /// The roles of restricted certificates.
     pub const LIMITED: [&str; 2] = [GUEST, USER];
 }
 
 /// To a NameNode. The first message of a connection is `Hello`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToNameNode {
-    /// Who connects. Answered by [`FromNameNode::Welcome`], or [`FromNameNode::Refused`] and an end.
+    /// The handshake. Answered by [`FromNameNode::Welcome`] or [`FromNameNode::Refused`].
     Hello {
-        /// The cluster that the sender belongs to, where it knows.
+        /// The sender's cluster, if known.
         cluster: Option<ClusterId>,
-        /// Who it is.
+        /// The sender.
         peer: Peer,
     },
-    /// A command of this connection's session. Commands of a session are applied in the order of `seq` (from 1, without gaps).
+    /// A command. A session's commands are applied in the order of `seq`, which counts from 1 without gaps.
     Command {
         /// Its number.
         seq: u64,
         /// All answers up to this number have been received.
         ack: u64,
-        /// Who asks.
+        /// The caller's credentials.
         caller: Caller,
-        /// What.
+        /// The operation.
         op: Op,
-        /// When it was, by the cluster's time, ns since the epoch: the sender has answered it by itself, in a directory that
-        /// is lent to it.
+        /// If the client completed it under a delegation: the cluster time of that, in ns since the epoch.
         at_ns: Option<i64>,
     },
-    /// A question.
+    /// A read request.
     Read {
         /// Chosen by the sender; the answer carries it.
         req: u64,
-        /// Who asks.
+        /// The caller's credentials.
         caller: Caller,
-        /// What.
+        /// The operation.
         op: ReadOp,
     },
-    /// Keeps this connection's session and its leases (every 3 s; they last 10 s).
+    /// Renews the session and its leases. Sent every 3 s; they expire after 10 s.
     Renew {
-        /// Inodes that the client has open. It is about files that lost their names, but of those it may not know.
+        /// The client's open inodes. Only unlinked ones matter, but the client may not know which those are.
         open: Vec<Ino>,
-        /// The number of the renewal. One that names many inodes comes in parts, which have the same.
+        /// The renewal number, shared by all parts of a long renewal.
         number: u64,
-        /// This is its last part, which is answered.
+        /// Marks the last part, which is the only one answered.
         ends: bool,
     },
     /// An Overlog query. Answered by [`FromNameNode::Rows`].
@@ -133,7 +132,7 @@ pub enum ToNameNode {
         text: String,
         /// At most this many rows.
         limit: u64,
-        /// Stay, and send changes.
+        /// Subscribes to changes of the result.
         watch: bool,
     },
     /// Cancels a query.
@@ -141,14 +140,14 @@ pub enum ToNameNode {
         /// Its number.
         req: u64,
     },
-    /// A DataNode's sign of life, every second.
+    /// A DataNode's heartbeat, sent every second.
     Heartbeat {
         /// Capacity, bytes.
         capacity: u64,
         /// Free space, bytes.
         free: u64,
     },
-    /// A DataNode's disk, after each `Welcome` and when something of this has changed, at most every second.
+    /// A DataNode's disk state, sent after each `Welcome` and on changes, at most once per second.
     Disk(DiskState),
     /// Part of a full block report; sent after each `Welcome` and every hour.
     Report {
@@ -159,32 +158,32 @@ pub enum ToNameNode {
         /// The last part.
         last: bool,
     },
-    /// Replicas that changed since: new, of a new generation, finished, or gone.
+    /// An incremental block report.
     Received {
-        /// Replicas that are there.
+        /// Replicas that were created, finished or given a new generation.
         replicas: Vec<ReplicaInfo>,
         /// Replicas that are gone.
         gone: Vec<BlockId>,
     },
-    /// What one run of another NameNode's rules says to this one.
+    /// The Paxos messages from one run of another NameNode.
     Tell {
         /// The messages.
         rows: Vec<PeerRow>,
-        /// They go on in the next message: those of a run arrive together or not at all.
+        /// More rows follow. The messages of a run are delivered atomically.
         more: bool,
     },
-    /// Asks for the state as of a slot that is not before this one. Answered by [`FromNameNode::State`]s.
+    /// Requests a checkpoint of this slot or later. Answered by [`FromNameNode::State`] messages.
     FetchState {
         /// The slot.
         slot: u64,
     },
-    /// What this session was called back for and is still bringing, with each renewal: it has not hung.
+    /// Reports, with each renewal, that the session is still flushing in response to recalls.
     Bringing {
-        /// Files whose write leases it gives back.
+        /// The files whose write leases it is returning.
         inodes: Vec<Ino>,
     },
-    /// Starts a query with flow control. Answered by [`FromNameNode::QueryPage`]s; unless it is a subscription, the page
-    /// that is up to date is the last. A failure arrives as [`FromNameNode::Rows`].
+    /// Starts a query with flow control. Answered by [`FromNameNode::QueryPage`]s; unless it is a subscription, the
+    /// page that is up to date is the last. A failure arrives as [`FromNameNode::Rows`].
     OpenQuery {
         /// Chosen by the sender.
         req: u64,
@@ -207,31 +206,31 @@ pub enum ToNameNode {
     },
 }
 
-/// A message of the rules of one NameNode to those of another.
+/// A Paxos message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRow {
-    /// The number of the event in the program; both have the same.
+    /// The event's index in the rule program, which both NameNodes share.
     pub event: u32,
     /// The packed row.
     pub row: Blob,
 }
 
-/// The disk under a DataNode, which other DataNodes may share, and what is known of the replicas on it.
+/// A DataNode's disk space and scrub progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskState {
-    /// Which filesystem of which machine: DataNodes that say the same share its space.
+    /// Identifies the filesystem. DataNodes with the same value share its space.
     pub disk: u64,
     /// Its capacity, bytes.
     pub capacity: u64,
-    /// What is free for replicas of any of them, bytes.
+    /// Bytes available to all DataNodes on the disk.
     pub free: u64,
-    /// What this DataNode's trash takes, bytes: it goes when room is needed.
+    /// Bytes in this DataNode's trash, which is emptied when space is needed.
     pub trash: u64,
-    /// Every replica was read, and was right or is reported as gone, after this moment, ns since the epoch; 0: not yet.
+    /// Start of the last completed scrub, in ns since the epoch, or 0.
     pub scrubbed_ns: i64,
-    /// How much of them has been read again since, in hundredths.
+    /// Progress of the current scrub, in percent.
     pub scrub_percent: u32,
-    /// Replicas that were found bad since the data folder was made.
+    /// Corrupt replicas found since the data directory was created.
     pub bad: u64,
 }
 
@@ -240,20 +239,19 @@ pub struct DiskState {
 pub struct ReplicaInfo {
     /// The block.
     pub block: BlockId,
-    /// The generation adopted; 0 for a replica that is there and has rotted: nobody is served from it, but somebody who
-    /// repairs it by hand may have use for it.
+    /// The replica's generation, or 0 if it is corrupt. A corrupt replica is not served, but is kept for manual repair.
     pub generation: Generation,
     /// Its length on this node, bytes.
     pub length: u64,
 }
 
-/// How a NameNode refuses whoever belongs to another cluster: EXDEV.
+/// EXDEV: the peer belongs to another cluster.
 pub const OTHER_CLUSTER: i32 = 18;
 
 /// From a NameNode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromNameNode {
-    /// The connection stands.
+    /// The handshake succeeded.
     Welcome {
         /// The cluster.
         cluster: ClusterId,
@@ -261,7 +259,7 @@ pub enum FromNameNode {
         session: SessionId,
         /// The DataNode's id (0 for others).
         node: NodeId,
-        /// The ballot of the leader that speaks; a DataNode obeys the highest only.
+        /// The sender's leader ballot. A DataNode obeys only the highest ballot.
         ballot: u64,
         /// Default block size of the cluster, bytes.
         block_size: u64,
@@ -270,8 +268,8 @@ pub enum FromNameNode {
     },
     /// The connection is refused, and ends.
     Refused {
-        /// Why and what to do. ESTALE: the session is unknown or has expired. [`OTHER_CLUSTER`]: it is at the wrong
-        /// door, and may try again when the right NameNode is back.
+        /// The cause and remedy. ESTALE means that the session is unknown or has expired. After [`OTHER_CLUSTER`], the
+        /// peer may retry in case the correct NameNode returns to this address.
         failure: Failure,
     },
     /// The answer to a command.
@@ -281,26 +279,26 @@ pub enum FromNameNode {
         /// The answer.
         result: Result<Answer, Failure>,
     },
-    /// The answer to a question.
+    /// The answer to a read request.
     ReadAnswered {
         /// Its number.
         req: u64,
         /// The answer.
         result: Result<Answer, Failure>,
     },
-    /// The session is kept.
+    /// The session was renewed.
     Renewed,
-    /// Rows of a query. Values are JSON, one array a row.
+    /// Rows of a query, each a JSON array.
     Rows {
         /// The query.
         req: u64,
         /// Names of the columns.
         columns: Vec<String>,
-        /// The run after which this holds.
+        /// The run of the rules that these rows reflect.
         run: u64,
-        /// Rows that came.
+        /// New rows.
         added: Vec<String>,
-        /// Rows that went (queries that stay).
+        /// Rows that left the result of a subscription.
         removed: Vec<String>,
         /// Nothing follows.
         end: bool,
@@ -314,12 +312,12 @@ pub enum FromNameNode {
         /// What to do.
         order: Order,
     },
-    /// This NameNode does not lead; the connection ends.
+    /// This NameNode is not the leader, and closes the connection.
     NotLeader {
-        /// Where the leader listens, as far as is known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// To a DataNode: this NameNode leads now, and wants a full report.
+    /// Tells a DataNode that this NameNode is the leader, and requests a full block report.
     Leads {
         /// Its ballot.
         ballot: u64,
@@ -336,34 +334,34 @@ pub enum FromNameNode {
         count: u64,
         /// The packed rows, one after the other.
         rows: Blob,
-        /// After the last part: number of all rows, and their digest.
+        /// In the last message: the total row count and the digest.
         end: Option<(u64, u64)>,
     },
-    /// Somebody else needs the write lease that this session holds, or looks into a directory that is lent to it: it is to
-    /// bring what it has not sent, and to give the lease back, or all that is lent. Said again until it has.
+    /// Recalls a write lease, or all of the session's directory delegations. The client must flush and return them.
+    /// Repeated until it does.
     Recall {
         /// The file, or the directory.
         ino: Ino,
-        /// Somebody else wants to lock the file: the locks are wanted, not the lease.
+        /// Recalls the file's lock delegation instead of its write lease.
         locks: bool,
     },
-    /// Others have changed their locks of a file that this session waits to lock.
+    /// The locks have changed on a file that this session is waiting to lock.
     Unlocked {
         /// The file.
         ino: Ino,
     },
-    /// Somebody new has a certificate.
+    /// The requested certificate.
     Admitted {
-        /// It, and that of the cluster's authority (PEM).
+        /// The certificate and the CA certificate (PEM).
         certificate: String,
-        /// For a NameNode, which is to give certificates too: the authority with its key (PEM).
+        /// For a NameNode, which also issues certificates: the CA with its private key (PEM).
         authority: Option<String>,
     },
-    /// To a DataNode, before its `Welcome` and whenever they change: with what the grants are sealed that it is shown.
+    /// The keys for block access tokens, sent to a DataNode before `Welcome` and on each rotation.
     GrantKeys(GrantKeys),
-    /// To a DataNode, after its `Welcome` and when there are more: certificates that are worth nothing any more.
+    /// Revoked certificates, sent to a DataNode after `Welcome` and on each revocation.
     Revoked {
-        /// Their numbers; of a DataNode's that was removed, its number without the last bit.
+        /// The certificate IDs. That of a removed DataNode lacks its last bit.
         numbers: Vec<u64>,
     },
     /// Part of the result of [`ToNameNode::OpenQuery`].
@@ -387,7 +385,7 @@ pub enum FromNameNode {
     },
 }
 
-/// What a NameNode tells a DataNode to do. All may be repeated.
+/// An order from the leader to a DataNode. Orders are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     /// Copy a replica of this generation to another node.
@@ -398,12 +396,12 @@ pub enum Order {
         generation: Generation,
         /// Committed length, bytes.
         length: u64,
-        /// Where to.
+        /// The destination.
         target: NodeAddr,
-        /// What lets it be written there.
+        /// The access token for writing to the destination.
         grant: Option<Grant>,
     },
-    /// Move these replicas to the trash, where their generation is at most this.
+    /// Move these replicas to the trash, unless they have a newer generation.
     Delete {
         /// Blocks and generations.
         blocks: Vec<(BlockId, Generation)>,
