@@ -1,6 +1,6 @@
-//! Create and lookup by the NameNode's rules against the same logic on plain hash maps, alone and in
-//! batches of 256, on a million files: from packed rows to packed rows. `BOOMFS_BENCH_FILES` sets another number; an argument such as
-//! `create/256` runs that part alone.
+//! Compares create and lookup in the NameNode's rules with the same logic on hash maps, singly and in batches of 256.
+//! `BOOMFS_BENCH_FILES` sets the number of files (default one million). An argument such as `create/256` selects one
+//! case.
 
 use anyhow::Result;
 use boomfs_benches::measure::{machine, median, resident, timed, us};

@@ -1,6 +1,5 @@
-//! A mount against a local folder: sequential write and read, and create, stat and unlink of 10,000
-//! small files. A cluster of one NameNode and three DataNodes in this process, three copies of
-//! everything; needs root and /dev/fuse.
+//! Compares a mount with a local directory: sequential write and read, and create, stat and unlink of 10,000 files. One
+//! NameNode and three DataNodes run in this process, with three replicas. Needs root and /dev/fuse.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result};
@@ -20,7 +19,7 @@ const STREAM: usize = 256 << 20;
 const ROUNDS: usize = 3;
 
 fn main() -> Result<()> {
-    println!("mount against a local folder: {}", machine());
+    println!("mount against a local directory: {}", machine());
     let folder = tempfile::tempdir()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -103,7 +102,7 @@ async fn up(folder: &Path, mountpoint: &Path) -> Result<(Server, Vec<DataNode>, 
     {
         anyhow::ensure!(
             std::time::Instant::now() < deadline,
-            "three DataNodes are not there within 30 s"
+            "the three DataNodes did not register within 30 s"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -139,7 +138,7 @@ fn measure(dir: &Path) -> Result<Vec<(&'static str, Duration)>> {
             total += n;
         }
     });
-    anyhow::ensure!(done? == STREAM, "all bytes are read");
+    anyhow::ensure!(done? == STREAM, "the read returned the wrong length");
     results.push(("sequential read, cold", time));
     let name = |i: usize| dir.join(format!("f{i}"));
     let (time, done) = timed(|| (0..FILES).try_for_each(|i| fs::File::create(name(i)).map(|_| ())));

@@ -1,6 +1,5 @@
-//! NameNode operations a second over its socket, synced, at 1 and 64 in flight, the load generator
-//! included; and 10,000 creates in one directory. Commands carry what a client's would. An argument such as
-//! `create+close/64` runs that many in flight alone, and of a round what comes up to that operation.
+//! NameNode throughput over a socket with a synced log, at 1 and 64 requests in flight, including the load generator's
+//! time. An argument such as `create+close/64` selects one concurrency and ends each round after that operation.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
@@ -16,7 +15,7 @@ const ROUNDS: usize = 3;
 
 struct Report {
     rates: HashMap<(String, usize), Vec<f64>>,
-    /// The last operation of a round that is wanted, and how many in flight.
+    /// The operation that ends each round, and the number of requests in flight.
     only: Option<(String, usize)>,
 }
 
@@ -29,7 +28,7 @@ impl Report {
             .push(rate);
     }
 
-    /// Is this the last that is wanted of a round?
+    /// Whether the round ends after this operation.
     fn ends_with(&self, what: &str) -> bool {
         self.only.as_ref().is_some_and(|(last, _)| last == what)
     }
@@ -189,7 +188,9 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
 fn binary() -> Result<std::path::PathBuf> {
     let bench = std::env::current_exe()?;
     let folder = bench.parent().and_then(std::path::Path::parent);
-    let binary = folder.context("no target folder")?.join("boomfs");
+    let binary = folder
+        .context("no target folder")?
+        .join("cannot find the target directory");
     if !binary.exists() {
         bail!(
             "{} is missing: run cargo build --release first",
@@ -199,16 +200,16 @@ fn binary() -> Result<std::path::PathBuf> {
     Ok(binary)
 }
 
-/// What an argument such as `create+close/64` asks for.
+/// Parses an argument such as `create+close/64`.
 fn only() -> Result<Option<(String, usize)>> {
     let Some(arg) = std::env::args().skip(1).find(|a| !a.starts_with('-')) else {
         return Ok(None);
     };
-    let (what, in_flight) = arg
-        .split_once('/')
-        .with_context(|| format!("{arg}: an operation and how many in flight, as in stat/64"))?;
+    let (what, in_flight) = arg.split_once('/').with_context(|| {
+        format!("invalid argument {arg}: expected OPERATION/IN_FLIGHT, such as stat/64")
+    })?;
     if !["mkdir", "create+close", "stat"].contains(&what) {
-        bail!("{what}: mkdir, create+close and stat can be run without what comes after them");
+        bail!("invalid operation {what}: it must be mkdir, create+close or stat");
     }
     let in_flight = in_flight.parse().with_context(|| arg.clone())?;
     Ok(Some((what.to_owned(), in_flight)))
@@ -246,7 +247,7 @@ fn several(namenodes: usize, folder: &std::path::Path) -> Result<()> {
         reads: match std::env::var("BOOMFS_BENCH_READS").as_deref() {
             Ok("lease") | Err(_) => "lease",
             Ok("confirm") => "confirm",
-            Ok(other) => bail!("BOOMFS_BENCH_READS is lease or confirm, not {other}"),
+            Ok(other) => bail!("BOOMFS_BENCH_READS must be lease or confirm, not {other}"),
         },
     };
     let cluster = Cluster::start(&plan)?;

@@ -21,7 +21,7 @@ pub struct Load {
     renewed: Instant,
 }
 
-/// How often a client says that its session lives.
+/// The session renewal interval.
 const RENEWAL: Duration = Duration::from_secs(3);
 
 /// A request.
@@ -58,7 +58,7 @@ impl Load {
         .await?;
         match load.receive().await? {
             FromNameNode::Welcome { .. } => Ok(load),
-            other => bail!("not welcome: {other:?}"),
+            other => bail!("handshake failed: {other:?}"),
         }
     }
 
@@ -109,7 +109,7 @@ impl Load {
         }
     }
 
-    /// Runs all with so many in flight; gives the answers in order and the time.
+    /// Sends the requests, `in_flight` at a time. Returns the answers in order and the elapsed time.
     pub async fn run(
         &mut self,
         asks: Vec<Ask>,
@@ -143,7 +143,7 @@ impl Load {
             if !out.is_empty() {
                 self.send(&out).await?;
             }
-            // Take what has come, then fill up again.
+            // Drain the buffered replies before sending more.
             loop {
                 let (id, result) = match self.receive().await? {
                     FromNameNode::Answered { seq, result } => {
@@ -155,7 +155,7 @@ impl Load {
                     FromNameNode::Renewed => continue,
                     other => bail!("unexpected {other:?}"),
                 };
-                let at = waiting.remove(&id).context("an answer to nothing")?;
+                let at = waiting.remove(&id).context("reply to an unknown request")?;
                 if let Some(slot) = answers.get_mut(at) {
                     *slot = Some(result.map_err(|f| anyhow::anyhow!("{f}"))?);
                 }

@@ -1,9 +1,9 @@
-//! Medians, memory, and what machine it was.
+//! Timing, memory use and a description of the machine.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use std::time::{Duration, Instant};
 
-/// The middle one of some durations.
+/// The median duration.
 pub fn median(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or_default()

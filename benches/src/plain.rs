@@ -1,5 +1,4 @@
-//! The NameNode's logic for create and lookup on plain hash maps, command by command: what the
-//! rules are held against. The same checks and the same state, by hand.
+//! The baseline for the rules: create and lookup in plain Rust on hash maps, with the same checks and state.
 
 use hashbrown::HashMap;
 
@@ -50,7 +49,7 @@ pub struct Create<'a> {
     pub seq: i64,
     /// Answers received.
     pub ack: i64,
-    /// Who asks.
+    /// The caller's UID.
     pub uid: i64,
     /// The directory.
     pub parent: i64,

@@ -1,4 +1,4 @@
-//! Drives the NameNode's rules as its shell does, without sockets or disks.
+//! Drives the NameNode's rules as the server does, without sockets or disks.
 
 use anyhow::{Context, Result, bail};
 use overlog::api::{Options, Output, Time};
@@ -78,7 +78,7 @@ impl Rules {
             Value::addr("nn"),
         ];
         rules.feed(vec![(configure, Row::new(&settings))])?;
-        // How a leader comes to govern is not measured here.
+        // Skip the election.
         let ballot = Value::list(vec![Value::Int(1), Value::Int(2)]);
         rules.feed(vec![(begins, Row::new(&[ballot]))])?;
         rules.arrival += 1;
@@ -111,7 +111,7 @@ impl Rules {
         self.follow(out)
     }
 
-    /// Decides what was proposed, as a NameNode alone does.
+    /// Commits every proposal immediately, as a single NameNode would.
     fn follow(&mut self, first: Output) -> Result<Vec<Output>> {
         let mut all = vec![first];
         let mut at = 0;
@@ -121,7 +121,7 @@ impl Rules {
                 self.slot += 1;
                 let slot = Row::new(&[Value::Int(self.slot)]);
                 let row = [slot.as_bytes(), batch.as_bytes()].concat();
-                let row = Row::check(row, 2).context("the rules proposed what is no batch")?;
+                let row = Row::check(row, 2).context("the rules proposed a malformed batch")?;
                 all.push(self.node.run(vec![(self.decided, row)], self.now)?);
             }
             at += 1;
@@ -156,7 +156,7 @@ impl Rules {
         self.made(op, names.len(), &outputs)
     }
 
-    /// One run with what was asked, and one for each batch that is decided.
+    /// Runs the requests, then each committed batch.
     pub fn run(&mut self, asked: Vec<(RelId, Row)>) -> Result<Vec<Output>> {
         self.feed(asked)
     }
@@ -186,7 +186,7 @@ impl Rules {
             .collect()
     }
 
-    /// The numbers of what the last commands made.
+    /// The inode numbers that the last commands created.
     pub fn made(&self, op: &str, asked: usize, outputs: &[Output]) -> Result<Vec<i64>> {
         let mut made = vec![0; asked];
         let first = self.seq - i64::try_from(asked)? + 1;
@@ -224,7 +224,7 @@ impl Rules {
         Ok(made)
     }
 
-    /// Questions that look names up.
+    /// Lookup requests.
     pub fn ask_lookup(&self, names: &[(i64, String)]) -> Vec<(RelId, Row)> {
         names
             .iter()
@@ -259,7 +259,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Ticks that were left to the interpreter, by the rules that gave up.
+    /// Ticks that fell back to the interpreter, by rule.
     pub fn given_up(&self) -> std::collections::BTreeMap<&str, u64> {
         self.node.given_up()
     }

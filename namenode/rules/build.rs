@@ -1,4 +1,4 @@
-//! Writes the rules of this folder as Rust.
+//! Compiles the rules in this directory to Rust.
 #![allow(
     clippy::disallowed_methods,
     reason = "it runs while the program is built"
@@ -9,7 +9,7 @@ use overlog::check::{CompileOptions, Sources, compile};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// The rule files below a folder, with their names from there.
+/// Collects the rule files under a directory, with their relative names.
 fn find(folder: &Path, name: &str, files: &mut Vec<(String, PathBuf)>) -> Result<()> {
     let mut entries: Vec<_> = std::fs::read_dir(folder)?.collect::<Result<_, _>>()?;
     entries.sort_by_key(std::fs::DirEntry::file_name);
@@ -41,7 +41,7 @@ fn main() -> Result<()> {
     std::fs::write(out.join("files.rs"), list + "]\n")?;
     let options = CompileOptions::default();
     let (program, _) = compile("namenode.olg", &sources, &[], options)
-        .map_err(|errors| anyhow::anyhow!("the rules are wrong:\n{errors}"))?;
+        .map_err(|errors| anyhow::anyhow!("the rules do not compile:\n{errors}"))?;
     std::fs::write(out.join("rules.rs"), overlog::generate::rust(&program)?)?;
     Ok(())
 }

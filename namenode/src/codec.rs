@@ -1,7 +1,6 @@
-//! Between the wire and the rules: messages become events, events become messages.
+//! Converts between wire messages and rule events.
 //!
-//! The rules know lists, ints and strings; their names and columns are in `rules/shell.olg`.
-//! What a stranger sends is checked here, so that no row can fail to fit its event.
+//! The events are declared in `rules/shell.olg`. Untrusted input is validated here, so that every row fits its event.
 
 pub mod errno;
 pub mod hello;
@@ -15,18 +14,18 @@ mod tests;
 use overlog::ir::{Program, RelId, RelKind};
 use std::fmt;
 
-/// The rules do not have the events that this shell feeds and takes.
+/// The rules lack a declaration that the server needs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rules do not fit this NameNode: {0}")]
+#[error("the rules are incompatible with this NameNode: {0}")]
 pub struct Misfit(pub String);
 
-/// A connection, as the rules see it: the address `c` and a number in hex. No two NameNodes, and no two lives of one,
-/// give the same number, for it goes through the log with commands.
+/// A connection ID. The rules see it as `c` followed by the number in hexadecimal. It is logged with commands, so it
+/// must be unique across NameNodes and restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
 impl ConnId {
-    /// The shell itself, when it asks the rules something.
+    /// The ID for the server's own requests.
     pub const SHELL: ConnId = ConnId(0);
 
     /// The connection that an address names.
@@ -45,24 +44,24 @@ impl fmt::Display for ConnId {
     }
 }
 
-/// The events that the shell feeds.
+/// The events that the server supplies.
 #[derive(Clone, Copy, Debug)]
 pub struct Inputs {
     /// A client connects.
     pub hello_client: RelId,
     /// A DataNode connects.
     pub hello_datanode: RelId,
-    /// Somebody with a certificate looks on.
+    /// An authenticated observer connects.
     pub observes: RelId,
-    /// Somebody asks for a certificate.
+    /// A peer requests a certificate.
     pub hello_newcomer: RelId,
     /// A command.
     pub request: RelId,
-    /// A question.
+    /// A read request.
     pub ask: RelId,
-    /// A client keeps its session.
+    /// A session renewal.
     pub renew: RelId,
-    /// A client is bringing what it was called back for.
+    /// A client is still flushing in response to a recall.
     pub bringing: RelId,
     /// A connection is gone.
     pub closed: RelId,
@@ -76,15 +75,15 @@ pub struct Inputs {
     pub received: RelId,
     /// A slot was decided.
     pub decided: RelId,
-    /// The defaults of a new cluster and who this is, once at each start.
+    /// The bootstrap settings and this NameNode's identity, sent at startup.
     pub configure: RelId,
-    /// Its address among NameNodes, once at each start.
+    /// This NameNode's Paxos address, sent at startup.
     pub be: RelId,
-    /// What a checkpoint holds need not be kept.
+    /// Votes that a checkpoint covers may be discarded.
     pub truncate: RelId,
-    /// Its disk is full, or has room again.
+    /// The disk is nearly full, or has free space again.
     pub space: RelId,
-    /// Reads wait until it is confirmed that it leads.
+    /// Read requests are waiting for confirmation of leadership.
     pub confirm: RelId,
     /// The digest of its replicated tables after a slot.
     pub state: RelId,
@@ -124,34 +123,34 @@ impl Inputs {
     }
 }
 
-/// What the rules tell the shell.
+/// An event that the server observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Said {
     /// The value of a slot is known.
     Chosen,
-    /// This NameNode begins to govern.
+    /// This NameNode became the active leader.
     Begins,
-    /// It governs, with a lease; or no more.
+    /// The leader lease was renewed or given up.
     Leads,
-    /// It led for certain, and when.
+    /// Leadership is confirmed up to a time.
     Confirmed,
     /// How many more slots it may open.
     Room,
-    /// What is to be stored must be refused: its disk is full, and nobody takes its place.
+    /// Commands must be rejected: the disk is full and no other member can take over.
     Refuses,
-    /// Who leads.
+    /// Another NameNode is the leader.
     Follows,
-    /// Another has slots that this one can only have as a whole.
+    /// This NameNode must fetch a checkpoint from a peer.
     Behind,
     /// The other NameNodes.
     Neighbours,
-    /// Its state is not the leader's.
+    /// The local state differs from the leader's.
     Differs,
     /// Bytes of a file were lost.
     Loses,
 }
 
-/// The events that tell the shell something.
+/// The events that the server observes.
 #[derive(Clone, Debug)]
 pub struct Observed(Vec<(RelId, Said)>);
 
@@ -186,7 +185,7 @@ impl Observed {
         self.0.iter().map(|(rel, _)| *rel).collect()
     }
 
-    /// What a row of this event tells.
+    /// The meaning of an observed event.
     pub fn get(&self, rel: RelId) -> Option<Said> {
         self.0
             .iter()
@@ -253,15 +252,15 @@ pub fn timers(program: &Program) -> Vec<(RelId, i64)> {
 pub(crate) fn event(program: &Program, name: &str, columns: usize) -> Result<RelId, Misfit> {
     let id = program
         .find(name)
-        .ok_or_else(|| Misfit(format!("there is no event {name}")))?;
+        .ok_or_else(|| Misfit(format!("event {name} is not declared")))?;
     let relation = program.relation(id);
     if !relation.is_event() {
-        return Err(Misfit(format!("{name} is no event")));
+        return Err(Misfit(format!("{name} must be declared as an event")));
     }
     if relation.columns.len() != columns {
         let got = relation.columns.len();
         return Err(Misfit(format!(
-            "event {name} has {got} columns, this NameNode knows it with {columns}"
+            "event {name} has {got} columns, but must have {columns}"
         )));
     }
     Ok(id)

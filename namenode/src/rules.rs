@@ -1,4 +1,4 @@
-//! The rules, built in.
+//! The built-in rules.
 
 use crate::planted::{Mistake, planted};
 use overlog::api::RunError;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 pub use boomfs_rules::FILES;
 
-/// A rule file's text, with the mistake that a test may have planted.
+/// A rule file's text, with the active mutant applied.
 fn changed(text: &'static str) -> Cow<'static, str> {
     match planted() {
         Some(Mistake::Rule(from, to)) if text.contains(from) => text.replace(from, to).into(),
@@ -19,7 +19,7 @@ fn changed(text: &'static str) -> Cow<'static, str> {
     }
 }
 
-/// A test has planted a mistake in them.
+/// Whether a rule mutant is active.
 pub(crate) fn are_changed() -> bool {
     matches!(planted(), Some(Mistake::Rule(..)))
 }
@@ -33,7 +33,7 @@ pub fn sources() -> Sources {
     sources
 }
 
-/// The text of all rule files, in a fixed order: NameNodes of one cluster run the same.
+/// The text of all rule files in a fixed order. It must be the same on all NameNodes of a cluster.
 pub fn text() -> String {
     FILES
         .iter()
@@ -41,7 +41,7 @@ pub fn text() -> String {
         .collect()
 }
 
-/// The program with its plans: its event rules run as compiled, unless a test has planted a mistake in them.
+/// Plans the program. Event rules run as compiled code unless a mutant changed them.
 ///
 /// # Errors
 /// A rule cannot be planned.
@@ -52,7 +52,7 @@ pub fn planned(program: Program) -> Result<Planned, RunError> {
 /// The checked program that a NameNode runs.
 ///
 /// # Errors
-/// A rule file is wrong; a test sees to it that none is.
+/// A rule file does not compile.
 pub fn program() -> Result<Program, Diagnostics> {
     compile("namenode.olg", &sources(), &[], CompileOptions::default()).map(|(program, _)| program)
 }

@@ -1,4 +1,4 @@
-//! The messages, and what is in them: client and DataNode to NameNode and back, client and DataNode to DataNode.
+//! The messages between clients, NameNodes and DataNodes, and the types they carry.
 
 mod caller;
 mod datanode;
@@ -19,14 +19,13 @@ pub use query::{QueryMode, QueryPage, QueryRequest};
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// A file name or a symlink's target: bytes, as the kernel hands them over.
+/// A file name or symlink target, as raw bytes.
 pub type Name = Vec<u8>;
 
-/// Bytes of a file covered by one checksum, on the way and on disk.
+/// Bytes of file data per checksum, in transit and on disk.
 pub const CHUNK: usize = 4096;
 
-/// A place in the tree, as `openat` names it: a directory or inode and a relative path from it.
-/// An empty path is the base itself.
+/// A base inode and a relative path, as in `openat`. An empty path means the base itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct At {
     /// Where the path starts.
@@ -35,7 +34,7 @@ pub struct At {
     pub path: Vec<Name>,
 }
 
-/// What an inode is.
+/// The type of an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// A regular file.
@@ -59,7 +58,7 @@ pub enum Kind {
 pub struct Attr {
     /// The inode.
     pub ino: Ino,
-    /// What it is.
+    /// The file type.
     pub kind: Kind,
     /// Permission bits, with set-id and sticky bits (07777).
     pub mode: u32,
@@ -71,7 +70,7 @@ pub struct Attr {
     pub size: u64,
     /// Bytes that blocks hold (holes do not count).
     pub allocated: u64,
-    /// Number of names.
+    /// Number of hard links.
     pub nlink: u32,
     /// Device number of a device node.
     pub rdev: u64,
@@ -85,26 +84,25 @@ pub struct Attr {
     pub crtime_ns: i64,
     /// Block size of the file, bytes.
     pub block_size: u64,
-    /// Wanted number of replicas.
+    /// Replication factor.
     pub replication: u32,
-    /// Tells the contents of a file from those that it had before: it grows with each decided change of its bytes, and
-    /// nobody can set it.
+    /// The data version. It increases with every committed change of the contents and cannot be set.
     pub contents: u64,
-    /// It has extended attributes, access lists among them.
+    /// Whether it has extended attributes or ACLs.
     pub extended: bool,
 }
 
-/// Permission bits for a new inode, as a program asks for them.
+/// The requested permissions of a new inode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mode {
     /// The bits (07777).
     pub bits: u32,
-    /// What the program's umask takes of them, where the directory has no default access list.
+    /// The caller's umask, which applies unless the directory has a default ACL.
     pub umask: u32,
 }
 
 impl Mode {
-    /// What the umask leaves.
+    /// The bits after the umask is applied.
     pub fn masked(self) -> u32 {
         self.bits & !(self.umask & 0o777)
     }
@@ -116,18 +114,18 @@ impl From<u32> for Mode {
     }
 }
 
-/// The access list of a file, or the one that new entries of a directory begin with: acl(5).
+/// An access ACL or a default ACL; see acl(5).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acl {
-    /// What the owner may, the most that anybody else may who is named, and what all others may: 9 bits, as `stat` shows them.
+    /// The nine permission bits as `stat` shows them: owner, mask (or group) and other.
     pub mode: u32,
-    /// What the owning group may (3 bits), if the list has a mask; otherwise that is in `mode`.
+    /// The owning group's permissions if the ACL has a mask; otherwise they are in `mode`.
     pub group: u32,
     /// It has a mask.
     pub masked: bool,
-    /// Users who are named, and what they may.
+    /// Named user entries: UID and permissions.
     pub users: Vec<(u32, u32)>,
-    /// Groups that are named, and what they may.
+    /// Named group entries: GID and permissions.
     pub groups: Vec<(u32, u32)>,
 }
 
@@ -136,32 +134,32 @@ pub struct Acl {
 pub enum Xattr {
     /// Bytes.
     Bytes(Vec<u8>),
-    /// An access list. Its name is [`Xattr::ACCESS`] or [`Xattr::DEFAULT`].
+    /// An ACL, named [`Xattr::ACCESS`] or [`Xattr::DEFAULT`].
     Acl(Acl),
 }
 
 impl Xattr {
-    /// Name of a file's access list.
+    /// The name of the access ACL.
     pub const ACCESS: &[u8] = b"system.posix_acl_access";
-    /// Name of the list that new entries of a directory begin with.
+    /// The name of a directory's default ACL.
     pub const DEFAULT: &[u8] = b"system.posix_acl_default";
 }
 
 /// A time in [`Op::SetAttr`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetTime {
-    /// The stamp of the command.
+    /// The command's timestamp.
     Now,
     /// This many nanoseconds since the epoch.
     At(i64),
 }
 
-/// A command: it changes the replicated state, goes through the log and is answered once.
+/// A command: a logged request that changes replicated state and executes exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// Ends the session; its leases go with it. Answer: [`Answer::Done`].
+    /// Ends the session and releases its leases. Answer: [`Answer::Done`].
     CloseSession,
-    /// Takes a range of inode numbers for [`Op::Create`], [`Op::Mkdir`] and [`Op::Symlink`]. Answer: [`Answer::Inodes`].
+    /// Reserves inode numbers for [`Op::Create`], [`Op::Mkdir`] and [`Op::Symlink`]. Answer: [`Answer::Inodes`].
     ReserveInodes {
         /// How many; at most 65,536.
         count: u32,
@@ -174,30 +172,31 @@ pub enum Op {
         mode: Mode,
         /// A number from a reserved range, or 0: the NameNode chooses.
         ino: Ino,
-        /// Lend it to this session: until somebody else looks there, the session may answer by itself what is done in it.
+        /// Requests a delegation, under which the client completes operations locally until another client needs
+        /// access.
         lend: bool,
     },
     /// Makes a file, pipe, socket or device node. Answer: [`Answer::Attr`].
     Create {
         /// Its name.
         at: At,
-        /// What to make: not a directory, not a symlink.
+        /// Any type except a directory or symlink.
         kind: Kind,
         /// Permission bits.
         mode: Mode,
         /// Device number.
         rdev: u64,
-        /// An existing name is an error (EEXIST); otherwise an existing regular file is answered.
+        /// Fail with EEXIST if the name exists, instead of returning an existing regular file.
         exclusive: bool,
-        /// Take the write lease with it.
+        /// Also acquire the write lease.
         lease: bool,
         /// Block size in bytes (a multiple of [`CHUNK`]), or 0 for the cluster's default.
         block_size: u64,
-        /// Wanted replicas, or 0 for the cluster's default.
+        /// Replication factor, or 0 for the cluster's default.
         replication: u32,
         /// A number from a reserved range, or 0.
         ino: Ino,
-        /// Allocate the first block of the new file with it; see [`Op::AddBlock`]. Answer: [`Answer::Made`], if there was room.
+        /// Also allocate the first block, like [`Op::AddBlock`]. If that succeeds, the answer is [`Answer::Made`].
         block: bool,
     },
     /// Makes a symbolic link. Answer: [`Answer::Attr`].
@@ -209,14 +208,14 @@ pub enum Op {
         /// A number from a reserved range, or 0.
         ino: Ino,
     },
-    /// Gives an inode another name. Answer: [`Answer::Attr`].
+    /// Creates a hard link. Answer: [`Answer::Attr`].
     Link {
         /// The inode.
         ino: Ino,
         /// The new name.
         at: At,
     },
-    /// Removes a name that is no directory. Answer: [`Answer::Attr`] of the inode as it is now.
+    /// Removes a non-directory entry. Answer: the inode's new [`Answer::Attr`].
     Unlink {
         /// The name.
         at: At,
@@ -226,18 +225,18 @@ pub enum Op {
         /// The name.
         at: At,
     },
-    /// Removes a whole tree. Answer: [`Answer::Done`]. Not served yet: EOPNOTSUPP.
+    /// Reserved for removing a subtree; fails with EOPNOTSUPP.
     RemoveTree {
         /// The name.
         at: At,
     },
-    /// Moves a name. Answer: [`Answer::Attr`] of what was moved.
+    /// Renames an entry. Answer: [`Answer::Attr`] of the moved inode.
     Rename {
         /// The old name.
         from: At,
         /// The new name.
         to: At,
-        /// Fail with EEXIST where the new name exists.
+        /// Fail with EEXIST if the new name exists.
         no_replace: bool,
         /// Swap both names.
         exchange: bool,
@@ -252,37 +251,37 @@ pub enum Op {
         uid: Option<u32>,
         /// New group.
         gid: Option<u32>,
-        /// New length: cuts blocks off, or leaves a hole at the end.
+        /// New length: truncates the file or extends it with a hole.
         size: Option<u64>,
         /// New access time.
         atime: Option<SetTime>,
         /// New modification time.
         mtime: Option<SetTime>,
     },
-    /// Sets an extended attribute or an access list, or takes it away. Answer: [`Answer::Attr`].
+    /// Sets or removes an extended attribute or ACL. Answer: [`Answer::Attr`].
     SetXattr {
         /// The inode.
         ino: Ino,
         /// Its name.
         name: Name,
-        /// `None` takes it away.
+        /// `None` removes the attribute.
         value: Option<Xattr>,
-        /// Whether it must be there already (ENODATA), or must not (EEXIST).
+        /// Whether the attribute must exist (else ENODATA) or must not exist (else EEXIST).
         there: Option<bool>,
     },
-    /// Takes the write lease of a file. While another session holds it, that one is called back, and this fails with
-    /// EAGAIN: it is to be asked again, as every command that needs the lease. Answer: [`Answer::Attr`].
+    /// Acquires a file's write lease. If another session holds it, the lease is recalled and the command fails with
+    /// EAGAIN; the client must retry, as for any command that needs the lease. Answer: [`Answer::Attr`].
     AcquireLease {
         /// The file.
         ino: Ino,
     },
-    /// Gives the write lease back. Answer: [`Answer::Done`].
+    /// Releases the write lease. Answer: [`Answer::Done`].
     ReleaseLease {
         /// The file.
         ino: Ino,
     },
-    /// Allocates a block of a file that this session holds the lease of; the block that is there is answered if there is one.
-    /// Answer: [`Answer::Block`] with the chosen targets as `nodes`.
+    /// Allocates a block, or returns the existing one at that offset. Requires the write lease. Answer:
+    /// [`Answer::Block`] with the chosen targets as `nodes`.
     AddBlock {
         /// The file.
         ino: Ino,
@@ -291,14 +290,14 @@ pub enum Op {
         /// Nodes that failed.
         exclude: Vec<NodeId>,
     },
-    /// Reserves the next generation of a block, for a new pipeline on it. Answer: [`Answer::Block`] with the reserved
-    /// generation, and as `nodes` those that were asked for and others that have the block.
+    /// Reserves a block's next generation for a new pipeline. Answer: [`Answer::Block`] with that generation, listing
+    /// the requested DataNodes and any others that have the block.
     ReserveGeneration {
         /// The file.
         ino: Ino,
         /// The block.
         block: BlockId,
-        /// Where the writer goes on: they may not have said yet that they have it.
+        /// The DataNodes on which the writer continues. They may not have reported the block yet.
         nodes: Vec<NodeId>,
     },
     /// Commits a reserved generation with the members that adopted it. Answer: [`Answer::Done`].
@@ -309,7 +308,7 @@ pub enum Op {
         block: BlockId,
         /// The generation.
         generation: Generation,
-        /// Who adopted it.
+        /// The DataNodes that adopted it.
         members: Vec<NodeId>,
     },
     /// Commits lengths at fsync and close. Answer: [`Answer::Attr`].
@@ -322,91 +321,91 @@ pub enum Op {
         blocks: Vec<(BlockId, Generation, u64)>,
         /// Modification time; `None` leaves it.
         mtime: Option<SetTime>,
-        /// The write lease is given back with it.
+        /// Also release the write lease.
         release: bool,
     },
-    /// Admits a NameNode, which has a vote once the window of open slots has passed. Only for uid 0. Answer:
+    /// Adds a NameNode, which votes once the window of open slots has passed. Requires UID 0. Answer:
     /// [`Answer::NameNode`].
     AddNameNode {
         /// Where it listens, `host:port`.
         addr: String,
-        /// Chosen at random when its data folder was made; see [`ReadOp::Identify`].
+        /// The nonce of its data directory; see [`ReadOp::Identify`].
         nonce: u64,
-        /// The NameNode whose place it takes, or 0.
+        /// The NameNode that it replaces, or 0.
         replaces: NodeId,
     },
-    /// Takes a NameNode's vote away. Only for uid 0. Answer: [`Answer::Done`].
+    /// Removes a NameNode from the members. Requires UID 0. Answer: [`Answer::Done`].
     RemoveNameNode {
-        /// Which.
+        /// The NameNode.
         node: NodeId,
     },
-    /// Asks the leader to hand over to another NameNode. Only for uid 0. Answer: [`Answer::Done`], when it begins to.
+    /// Transfers leadership. Requires UID 0. Answer: [`Answer::Done`] when the transfer starts.
     Transfer {
-        /// To whom.
+        /// The new leader.
         node: NodeId,
     },
-    /// Takes a DataNode that will not come back out of the cluster. Only for uid 0. Answer: [`Answer::Done`].
+    /// Permanently removes a dead DataNode. Requires UID 0. Answer: [`Answer::Done`].
     RemoveDataNode {
-        /// Which.
+        /// The DataNode.
         node: NodeId,
-        /// Also if it may have the last replica of a block.
+        /// Remove it even if it may have the last replica of a block.
         force: bool,
     },
-    /// Takes a loss of bytes off the list. Where other bytes follow them the lost ones are a hole from then on. Only for
-    /// uid 0. Answer: [`Answer::Done`].
+    /// Dismisses a recorded data loss. A lost range followed by other data becomes a hole. Requires UID 0. Answer:
+    /// [`Answer::Done`].
     ForgetLoss {
         /// Its number.
         loss: u64,
     },
-    /// Makes a certificate worth nothing, and cuts off who shows it. Only for uid 0. Answer: [`Answer::Done`].
+    /// Revokes a certificate and closes its connections. Requires UID 0. Answer: [`Answer::Done`].
     Revoke {
-        /// The number in it.
+        /// The certificate ID.
         number: u64,
     },
-    /// Lets somebody new ask for a certificate, once. Only for uid 0. Answer: [`Answer::Done`].
+    /// Registers a single-use join token. Requires UID 0. Answer: [`Answer::Done`].
     MakeToken {
-        /// The SHA-256 of the token, in hexadecimal digits: nobody learns the token itself from what NameNodes keep.
+        /// The token's SHA-256 in hexadecimal. NameNodes never store the token itself.
         digest: String,
-        /// What it will be, as in [`part`].
+        /// The role of the certificate; see [`part`].
         part: String,
-        /// How long the token is good, ns.
+        /// The token's lifetime in ns.
         life_ns: u64,
-        /// What the certificate is good for, where that is less than everything.
+        /// The certificate's restrictions, if any.
         limits: Option<Limits>,
     },
-    /// Returns all directories that are lent to this session. Answer: [`Answer::Done`].
+    /// Returns all of this session's directory delegations. Answer: [`Answer::Done`].
     ReturnLoans,
-    /// Says which parts of a file the programs of this session have locked, in all. EAGAIN while another session keeps the
-    /// file's locks. Answer: [`Answer::Locks`].
+    /// Replaces all of this session's locks on a file. Fails with EAGAIN while another session holds the lock
+    /// delegation. Answer: [`Answer::Locks`].
     SetLocks {
         /// The file.
         ino: Ino,
-        /// What they have locked.
+        /// The locked ranges.
         locks: Vec<FileLock>,
-        /// Decide alone from now on, if nobody else locks the file.
+        /// Requests the lock delegation, which is granted if no other session locks the file.
         keep: bool,
-        /// If others are in the way, a program waits: [`FromNameNode::Unlocked`] tells when to ask again.
+        /// On a conflict, requests [`FromNameNode::Unlocked`] when it is worth retrying.
         waits: bool,
     },
-    /// Makes a file without a name, and takes its write lease. It goes when nobody has it open, unless [`Op::Link`] gives it
-    /// one. Answer: [`Answer::Attr`].
+    /// Creates an unnamed file and acquires its write lease. The file is deleted after its last close unless
+    /// [`Op::Link`] names it. Answer: [`Answer::Attr`].
     TmpFile {
-        /// The directory whose group, access list and right to write count for it.
+        /// The directory whose permissions, group and default ACL apply.
         dir: Ino,
         /// Permission bits.
         mode: Mode,
     },
-    /// Makes a hole in a file that this session holds the lease of: blocks with bytes only in it are dropped, one that ends in
-    /// it becomes shorter, and others stay as they are. Answer: [`Answer::Attr`].
+    /// Punches a hole. Blocks entirely within it are deleted, a block that ends in it is shortened, and others are
+    /// unchanged. Requires the write lease. Answer: [`Answer::Attr`].
     Punch {
         /// The file.
         ino: Ino,
         /// The first byte.
         from: u64,
-        /// The byte behind the last one.
+        /// The end, exclusive.
         to: u64,
     },
-    /// Allocates a block as [`Op::AddBlock`] does, on the DataNodes that have another one, so that they can copy it.
+    /// Like [`Op::AddBlock`], but places the block on the DataNodes of `original`, so that they can copy it locally.
     CopyBlock {
         /// The file that the new block is for.
         ino: Ino,
@@ -415,14 +414,13 @@ pub enum Op {
         /// The block that is to be copied.
         original: BlockId,
     },
-    /// Says how much a directory may hold with all that is below it; for both 0: any amount. Only for uid 0. Answer:
-    /// [`Answer::Done`].
+    /// Sets a subtree's quota. Requires UID 0. Answer: [`Answer::Done`].
     SetQuota {
         /// The directory.
         dir: Ino,
-        /// Inodes, itself included; 0: any number.
+        /// Maximum inodes, including the directory; 0 for no limit.
         files: u64,
-        /// Bytes of files, each counted once, whatever its replication; 0: any number.
+        /// Maximum bytes before replication; 0 for no limit.
         bytes: u64,
     },
     /// Like [`Op::Rename`], and atomically creates a whiteout (a character device 0:0) under the old name.
@@ -451,23 +449,23 @@ pub enum Op {
     },
 }
 
-/// A part of a file that is locked.
+/// A locked byte range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FileLock {
     /// The first byte.
     pub first: u64,
     /// The last byte; `i64::MAX` is the end of any file.
     pub last: u64,
-    /// Nobody else may lock any of it; if not, others may share it.
+    /// Whether the lock is exclusive or shared.
     pub exclusive: bool,
 }
 
-/// A question: answered from the state as it stands; changes nothing.
+/// A read request, answered from the current state without going through the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadOp {
-    /// Attributes of a place. Answer: [`Answer::Attr`].
+    /// The attributes at a path. Answer: [`Answer::Attr`].
     Lookup {
-        /// The place.
+        /// The path.
         at: At,
         /// Follow a symlink at the end of the path.
         follow: bool,
@@ -486,14 +484,15 @@ pub enum ReadOp {
         /// The link.
         ino: Ino,
     },
-    /// Extended attributes and access lists. Answer: [`Answer::Xattrs`].
+    /// Extended attributes and ACLs. Answer: [`Answer::Xattrs`].
     Xattrs {
         /// The inode.
         ino: Ino,
     },
     /// Space and counts. Answer: [`Answer::StatFs`].
     StatFs,
-    /// The blocks of a range of a file and who has them, nearest first. A block that no DataNode has reported since the NameNode started is waited for. Answer: [`Answer::Blocks`].
+    /// The blocks in a byte range and their replicas. A block that no DataNode has reported since the NameNode started
+    /// is waited for. Answer: [`Answer::Blocks`].
     Locate {
         /// The file.
         ino: Ino,
@@ -504,10 +503,9 @@ pub enum ReadOp {
     },
     /// The DataNodes and counts. Answer: [`Answer::Status`].
     Status,
-    /// Who this NameNode is; also one that is no member yet answers. Answer: [`Answer::Identity`].
+    /// This NameNode's identity. Non-members answer too. Answer: [`Answer::Identity`].
     Identify,
-    /// Calls back every directory that is lent, for who is about to look at the tables. EAGAIN while there are any.
-    /// Answer: [`Answer::Done`].
+    /// Recalls all directory delegations before a query. Fails with EAGAIN while any remain. Answer: [`Answer::Done`].
     CallBack,
     /// A cookie above those of a directory's present entries, and not above that of any future entry.
     /// Answer: [`Answer::Cookie`].
@@ -517,7 +515,7 @@ pub enum ReadOp {
     },
 }
 
-/// A block and who has it.
+/// A block and its replica locations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocatedBlock {
     /// The block.
@@ -530,7 +528,7 @@ pub struct LocatedBlock {
     pub length: u64,
     /// Its replicas.
     pub nodes: Vec<NodeAddr>,
-    /// What lets who asked read it there, or write it; `None` in a cluster that is open to everybody.
+    /// The block access token, or `None` in a cluster without authentication.
     pub grant: Option<Grant>,
 }
 
@@ -543,14 +541,14 @@ pub struct NodeAddr {
     pub addr: String,
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its stable place in the directory's order.
+    /// Its stable readdir position.
     pub cookie: u64,
     /// The name.
     pub name: Name,
-    /// What it names.
+    /// The inode's attributes.
     pub attr: Attr,
 }
 
@@ -559,7 +557,7 @@ pub struct Entry {
 pub struct StatFs {
     /// Raw capacity over all live DataNodes, bytes; a disk that several share counts once.
     pub capacity: u64,
-    /// Raw free space over all live DataNodes, bytes; the same.
+    /// Raw free bytes over all live DataNodes; a shared disk counts once.
     pub free: u64,
     /// Inodes in use.
     pub inodes: u64,
@@ -569,11 +567,11 @@ pub struct StatFs {
     pub replication: u32,
     /// Default block size, bytes.
     pub block_size: u64,
-    /// Removed files and replicas whose space is on its way back.
+    /// Deleted files and replicas whose space is about to be freed.
     pub returning: u64,
 }
 
-/// What a DataNode fails together with: replicas of a block share neither while there is a choice.
+/// A DataNode's failure domains. Replicas are spread across them where possible.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
     /// Its machine.
@@ -589,9 +587,9 @@ pub struct NodeStatus {
     pub node: NodeId,
     /// Where it listens.
     pub addr: String,
-    /// Where it stands.
+    /// Its host and rack.
     pub site: Site,
-    /// Heard of within the last 10 seconds.
+    /// Whether it sent a heartbeat in the last 10 seconds.
     pub live: bool,
     /// Capacity, bytes.
     pub capacity: u64,
@@ -599,11 +597,11 @@ pub struct NodeStatus {
     pub free: u64,
     /// Replicas reported.
     pub blocks: u64,
-    /// Every replica was read, and was right or is replaced, after this moment, ns since the epoch; 0: not yet.
+    /// Start of the last completed scrub, in ns since the epoch, or 0.
     pub scrubbed_ns: i64,
-    /// How much of them has been read again since, in hundredths.
+    /// Progress of the current scrub, in percent.
     pub scrub_percent: u32,
-    /// Replicas that were found bad since its data folder was made.
+    /// Corrupt replicas found since the data directory was created.
     pub bad: u64,
 }
 
@@ -614,15 +612,15 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// Space and counts.
     pub space: StatFs,
-    /// Blocks with fewer live replicas than wanted, those with none included.
+    /// Under-replicated blocks, including missing ones.
     pub under_replicated: u64,
     /// Blocks without a live replica.
     pub missing: u64,
-    /// Losses of bytes that nobody has taken off the list.
+    /// Recorded data losses that have not been dismissed.
     pub lost: u64,
     /// Open sessions.
     pub sessions: u64,
-    /// True until all known DataNodes have reported after a start, at most 30 s.
+    /// Safe mode: the leader is waiting, for at most 30 s, for block reports from all DataNodes.
     pub starting: bool,
     /// Last slot of the log that is applied.
     pub applied_slot: u64,
@@ -641,20 +639,20 @@ pub struct NameNodeStatus {
     pub addr: String,
     /// It has a vote.
     pub votes: bool,
-    /// The last slot of which it has told that it knows it.
+    /// The commit index that it last reported.
     pub slot: u64,
-    /// The leader has heard of it within the last second; always true of the leader itself.
+    /// Whether it is the leader or answered the leader in the last second.
     pub live: bool,
 }
 
-/// What a NameNode says of itself.
+/// A NameNode's identity and state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Its cluster.
     pub cluster: ClusterId,
     /// Its id; 0 while it is not admitted.
     pub node: NodeId,
-    /// Chosen at random when its data folder was made.
+    /// The nonce of its data directory.
     pub nonce: u64,
     /// It leads.
     pub leads: bool,
@@ -662,10 +660,10 @@ pub struct Identity {
     pub slot: u64,
 }
 
-/// What a command or a question gets.
+/// The result of a command or read request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Nothing more to say.
+    /// Success without a value.
     Done,
     /// Attributes.
     Attr(Attr),
@@ -688,7 +686,7 @@ pub enum Answer {
         block_size: u64,
         /// The blocks; holes are absent.
         blocks: Vec<LocatedBlock>,
-        /// Bytes of the file that were lost in a crash, offset and length: they are no hole, and cannot be read.
+        /// Offset and length of the ranges lost in a crash. Unlike holes, they cannot be read.
         lost: Vec<(u64, u64)>,
     },
     /// A page of a directory.
@@ -710,26 +708,26 @@ pub enum Answer {
     Status(Status),
     /// The id of a NameNode.
     NameNode(NodeId),
-    /// Who a NameNode is.
+    /// A NameNode's identity.
     Identity(Identity),
-    /// What became of [`Op::SetLocks`].
+    /// The result of [`Op::SetLocks`].
     Locks {
-        /// This session has them. If not, those of others are in the way, and nothing has changed.
+        /// Whether the locks were granted. On a conflict, nothing changes.
         taken: bool,
-        /// This session decides alone who locks the file, until it is called back.
+        /// Whether this session holds the lock delegation.
         kept: bool,
-        /// What other sessions have locked.
+        /// The locks of other sessions.
         others: Vec<FileLock>,
         /// The file as it is now.
         attr: Attr,
     },
-    /// A new directory that is not lent, although that was asked for.
+    /// A new directory for which the requested delegation was declined.
     Unlent(Attr),
     /// A position in a directory.
     Cookie(u64),
 }
 
-/// Why something failed: a POSIX error and a sentence for a person.
+/// A POSIX error with a human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message} (errno {errno})")]
 pub struct Failure {

@@ -3,13 +3,13 @@
 /// Each rule file's name and text; `namenode.olg` includes the others.
 pub const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
-/// What the build script made of the rules.
+/// The output of the build script.
 #[allow(
     warnings,
     clippy::all,
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "written by a program, for another one"
+    reason = "generated code"
 )]
 mod compiled {
     include!(concat!(env!("OUT_DIR"), "/rules.rs"));

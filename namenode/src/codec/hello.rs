@@ -1,4 +1,4 @@
-//! Who connects, as events: the first message of each connection.
+//! Converts handshake messages to events.
 
 use super::input::{Packer, bounded};
 use super::{ConnId, errno};
@@ -6,14 +6,13 @@ use boomfs_io::trust::{Badge, digest, digest_number};
 use boomfs_wire::{Failure, Site};
 use overlog::Row;
 
-/// The longest name that somebody gives himself, bytes.
+/// Maximum length of a name in a handshake, in bytes.
 const MAX_NAME: usize = 255;
 
-/// Numbers of certificates and DataNodes are chosen at random. Of a DataNode's the last bit does not count, and 0 is
-/// nobody.
+/// Checks a randomly chosen ID. 0 means none, and a DataNode's lowest bit is ignored, so 1 is reserved too.
 fn check_number(number: u64) -> Result<(), Failure> {
     if number < 2 {
-        let why = format!("nobody can have the number {number}: choose another one at random");
+        let why = format!("invalid certificate ID or nonce {number}: it must be at least 2");
         return Err(errno::failure(errno::EINVAL, why));
     }
     Ok(())
@@ -35,25 +34,25 @@ pub fn client(
     p.uint(arrival)
         .conn(conn)
         .uint(session)
-        // It proves who began a session, and tables can be looked at.
+        // The nonce proves ownership of the session and tables can be queried, so store only its digest.
         .uint(digest_number(&nonce.to_le_bytes()))
         .text(name.as_bytes())
         .uint(badge);
     bounded(p)
 }
 
-/// What a DataNode says of itself.
+/// A DataNode's handshake.
 #[derive(Clone, Copy, Debug)]
 pub struct DataNode<'a> {
     /// Its id, or 0.
     pub node: u64,
-    /// Chosen when its folder was made.
+    /// The nonce of its data directory.
     pub nonce: u64,
     /// Its number of starts.
     pub incarnation: u64,
     /// Where it listens.
     pub addr: &'a str,
-    /// Where it stands.
+    /// Its host and rack.
     pub site: &'a Site,
     /// Bytes.
     pub capacity: u64,
@@ -64,13 +63,13 @@ pub struct DataNode<'a> {
 /// A DataNode's hello as the event `hello_datanode`.
 ///
 /// # Errors
-/// A number that it cannot have, or a name that is too long.
+/// The nonce is invalid or a name is too long.
 pub fn datanode(arrival: u64, conn: ConnId, hello: DataNode<'_>) -> Result<Row, Failure> {
     check_number(hello.nonce)?;
-    // They travel in every command that places a block there.
+    // These names are logged in every command that places a block on the DataNode.
     for name in [hello.addr, &hello.site.host, &hello.site.rack] {
         if name.len() > MAX_NAME {
-            let why = "a DataNode's address, host and rack have at most 255 bytes each";
+            let why = "a DataNode's address, host and rack must each be at most 255 bytes long";
             return Err(errno::failure(errno::EINVAL, why));
         }
     }
@@ -88,7 +87,7 @@ pub fn datanode(arrival: u64, conn: ConnId, hello: DataNode<'_>) -> Result<Row, 
     bounded(p)
 }
 
-/// Somebody who looks on, as the event `observes`: the number in its certificate.
+/// An observer's certificate ID as the event `observes`.
 ///
 /// # Errors
 /// A number out of range.
@@ -98,27 +97,27 @@ pub fn observer(conn: ConnId, badge: u64) -> Result<Row, Failure> {
     p.row()
 }
 
-/// Somebody who asks for a certificate.
+/// A certificate request.
 #[derive(Clone, Copy, Debug)]
 pub struct Newcomer<'a> {
-    /// Of the certificate that it has, if any.
+    /// The principal of the requester's current certificate, if any.
     pub shown: Option<&'a Badge>,
-    /// What lets it in.
+    /// The join token.
     pub token: &'a [u8],
-    /// What the new one is to say.
+    /// The requested principal.
     pub wanted: &'a Badge,
-    /// The public key that it is for.
+    /// The public key to certify.
     pub key: &'a [u8],
 }
 
 /// The event `hello_newcomer`.
 ///
 /// # Errors
-/// A number that it cannot have.
+/// The requested ID or role is invalid.
 pub fn newcomer(arrival: u64, conn: ConnId, hello: Newcomer<'_>) -> Result<Row, Failure> {
     check_number(hello.wanted.number)?;
     if hello.wanted.part.len() > MAX_NAME {
-        let why = "there is no such part in a cluster";
+        let why = "invalid role: the name must be at most 255 bytes long";
         return Err(errno::failure(errno::EINVAL, why));
     }
     let (part, number) = hello.shown.map_or(("", 0), |b| (b.part.as_str(), b.number));
