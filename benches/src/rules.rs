@@ -88,6 +88,7 @@ impl Rules {
             Value::Int(0),
             Value::Int(77),
             Value::str("bench"),
+            Value::Int(0),
         ];
         let out = rules.feed(vec![(hello, Row::new(&greeting))])?;
         let welcome = out
