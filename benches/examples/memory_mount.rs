@@ -342,7 +342,7 @@ impl Filesystem for Memory {
 fn main() -> Result<()> {
     let place = std::env::args_os()
         .nth(1)
-        .context("say where to mount it")?;
+        .context("usage: memory_mount MOUNTPOINT")?;
     let mut tree = Tree {
         nodes: BTreeMap::new(),
         last: 0,

@@ -22,7 +22,7 @@ const MAX_BEHIND: usize = 63;
 fn check_rest(me: NodeId, rest: &[NodeAddr]) -> Res<()> {
     if rest.len() > MAX_BEHIND {
         let why = format!(
-            "a message is passed on to {} nodes, and the limit is {MAX_BEHIND}",
+            "the pipeline has {} downstream DataNodes; the limit is {MAX_BEHIND}",
             rest.len()
         );
         return Err(fail(EINVAL, why));
@@ -30,7 +30,7 @@ fn check_rest(me: NodeId, rest: &[NodeAddr]) -> Res<()> {
     let mut named = BTreeSet::from([me]);
     match rest.iter().find(|next| !named.insert(next.node)) {
         Some(again) => {
-            let why = format!("a message comes to node {} more than once", again.node);
+            let why = format!("the pipeline lists DataNode {} more than once", again.node);
             Err(fail(EINVAL, why))
         }
         None => Ok(()),
@@ -103,12 +103,12 @@ impl Context {
         if identity.cluster.0 == 0 {
             return Err(fail(
                 EAGAIN,
-                "this DataNode has not met its NameNode yet; try again",
+                "this DataNode has not registered with a NameNode yet; try again",
             ));
         }
         if identity.cluster != cluster {
             let why = format!(
-                "this DataNode is of cluster {}, not of {cluster}",
+                "this DataNode belongs to cluster {}, but the request is for cluster {cluster}",
                 identity.cluster
             );
             return Err(fail(EINVAL, why));
@@ -125,7 +125,10 @@ impl Context {
     ) -> Res<NodeId> {
         let me = self.check_cluster(cluster).await?;
         if me != node {
-            return Err(fail(EINVAL, format!("this is node {me}, not node {node}")));
+            return Err(fail(
+                EINVAL,
+                format!("a request for DataNode {node} reached DataNode {me}"),
+            ));
         }
         check_rest(me, rest).map(|()| me)
     }
@@ -143,7 +146,7 @@ impl Context {
             if let Ok(replica) = context.store.get(block)
                 && let Err(e) = replica.verify().await
             {
-                tracing::warn!("a suspected replica: {e}");
+                tracing::warn!("verification of a suspect replica failed: {e}");
             }
             let mut suspects = context
                 .suspects

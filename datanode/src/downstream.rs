@@ -37,7 +37,10 @@ impl Downstream {
             };
             fail(
                 errno,
-                format!("node {} at {}: cannot connect: {e}", node.node, node.addr),
+                format!(
+                    "DataNode {} at {}: cannot connect: {e}",
+                    node.node, node.addr
+                ),
             )
         })?;
         let (reader, writer) = stream.into_split();
@@ -69,12 +72,15 @@ impl Downstream {
         match io.timeout(deadline, exchange).await {
             Err(e) => Err(fail(
                 ETIMEDOUT,
-                format!("node {node} at {addr}: no answer: {e}"),
+                format!("DataNode {node} at {addr} did not reply: {e}"),
             )),
-            Ok(Err(e)) => Err(fail(EHOSTUNREACH, format!("node {node} at {addr}: {e}"))),
+            Ok(Err(e)) => Err(fail(
+                EHOSTUNREACH,
+                format!("DataNode {node} at {addr}: {e}"),
+            )),
             Ok(Ok(None)) => Err(fail(
                 EHOSTUNREACH,
-                format!("node {node} at {addr}: closed the connection"),
+                format!("DataNode {node} at {addr} closed the connection"),
             )),
             Ok(Ok(Some((FromDataNode::Failed(failure), _)))) => Err(failure),
             Ok(Ok(Some((answer, _)))) => Ok(answer),

@@ -7,14 +7,16 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process holds the data folder's lock.
-    #[error("data folder {path}: in use by another process; stop it, or choose another folder")]
+    #[error(
+        "data directory {path} is in use by another process; stop that process or choose another directory"
+    )]
     InUse {
         /// The folder.
         path: PathBuf,
     },
     /// The folder holds something else.
     #[error(
-        "data folder {path}: holds {found} but no DataNode identity; choose an empty folder or one that a DataNode made"
+        "data directory {path} contains {found} but no DataNode identity file; choose an empty directory or an existing DataNode data directory"
     )]
     Foreign {
         /// The folder.
@@ -24,7 +26,7 @@ pub enum Error {
     },
     /// The folder or a file in it was written by a newer program.
     #[error(
-        "{path}: format {found} is newer than {known}, the newest this program knows; use a newer boomfs"
+        "{path}: format {found} is newer than the latest supported format ({known}); upgrade boomfs"
     )]
     NewerFormat {
         /// The file.
@@ -36,7 +38,7 @@ pub enum Error {
     },
     /// A record cannot be trusted.
     #[error(
-        "{path}: corrupt at byte {offset}: {reason}; nothing was changed, restore the file or start with an empty folder"
+        "{path}: corrupt at byte {offset}: {reason}; nothing was changed; restore the file or start with an empty data directory"
     )]
     Corrupt {
         /// The file.
@@ -48,7 +50,7 @@ pub enum Error {
     },
     /// The NameNode serves another cluster.
     #[error(
-        "data folder {path}: belongs to another cluster than the NameNode at {namenode}: {reason}"
+        "data directory {path} does not match the cluster of the NameNode at {namenode}: {reason}; check --data and --namenodes"
     )]
     OtherCluster {
         /// The folder.
@@ -60,7 +62,7 @@ pub enum Error {
     },
     /// A sync failed or the journal cannot be written: what is on the disk is no longer known.
     #[error(
-        "data folder {path}: out of service: {reason}; restart the DataNode, its data is recovered from the journal and the other replicas"
+        "data directory {path} is out of service: {reason}; check the disk, then restart the DataNode to recover from its journal and the other replicas"
     )]
     DiskFailed {
         /// The folder.
@@ -69,7 +71,7 @@ pub enum Error {
         reason: String,
     },
     /// The address cannot be listened on.
-    #[error("DataNode: {0}; choose another address, or stop who uses it")]
+    #[error("DataNode: {0}; choose another address or stop the process that is using it")]
     Listen(io::Error),
     /// An operating system call failed.
     #[error("{path}: {what}: {source}")]

@@ -156,15 +156,16 @@ impl Grants {
                 ..
             } => need(block, *generation, Act::Write, grant),
             // It would need no grant, and be passed on all the same.
-            ToDataNode::Store { blocks, .. } if blocks.is_empty() => {
-                Err(fail(EINVAL, "there is no new block in this message"))
-            }
+            ToDataNode::Store { blocks, .. } if blocks.is_empty() => Err(fail(
+                EINVAL,
+                "a Store request must contain at least one block",
+            )),
             ToDataNode::Store { blocks, .. } => blocks
                 .iter()
                 .try_for_each(|new| need(&new.block, new.generation, Act::Write, &new.grant)),
             ToDataNode::Scrub { .. } if !visit.is(part::ADMIN) => Err(fail(
                 EACCES,
-                "a scrub is ordered by who administers the cluster",
+                "starting a scrub requires an admin certificate",
             )),
             // What is written goes to the pipeline that is open; to have something on disk that is there harms nobody.
             ToDataNode::Scrub { .. }
@@ -201,25 +202,40 @@ impl Grants {
         act: Act,
         grant: Option<&Grant>,
     ) -> Res<()> {
-        let grant = grant.ok_or_else(|| refused(block, "it needs the grant of a NameNode"))?;
+        let grant =
+            grant.ok_or_else(|| refused(block, "the request must carry a block access token"))?;
         // One DataNode passes on to the other what it was granted itself to do, and who speaks in clear does not say who it is.
         let badge = visit.met.badge();
         let is_holder = badge.is_none_or(|badge| badge.number == grant.holder);
         if !is_holder && !visit.is(part::DATANODE) {
-            return Err(refused(block, "the grant is somebody else's"));
+            return Err(refused(
+                block,
+                "the block access token was issued to another certificate",
+            ));
         }
         if self.is_revoked(visit.met, Some(grant.holder)) {
-            return Err(refused(block, "the grant's holder was revoked"));
+            return Err(refused(
+                block,
+                "the block access token was issued to a revoked certificate",
+            ));
         }
         let covers = match act {
             Act::Read => generation <= grant.generation,
             Act::Write => grant.writes && generation == grant.generation,
         };
         if !covers {
-            return Err(refused(block, "the grant is for something else"));
+            return Err(refused(
+                block,
+                "the block access token does not cover this operation or generation",
+            ));
         }
         let seal = grant.seals.iter().find(|(node, _)| *node == visit.me);
-        let (_, seal) = seal.ok_or_else(|| refused(block, "the grant is not for this DataNode"))?;
+        let (_, seal) = seal.ok_or_else(|| {
+            refused(
+                block,
+                "the block access token is not valid for this DataNode",
+            )
+        })?;
         let all = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         let fresh = all.values().filter(|told| told.until_ns > visit.now_ns);
         let mut keys = fresh
@@ -227,13 +243,18 @@ impl Grants {
             .filter(|(period, _)| *period == grant.period)
             .peekable();
         if keys.peek().is_none() {
-            let why = format!("block {block}: the grant has expired: locate the block again");
+            let why = format!(
+                "block {block}: the block access token has expired; request a new one from the NameNode"
+            );
             return Err(fail(GRANT_EXPIRED, why));
         }
         let words = grant.words(block);
         match keys.any(|(_, key)| key.has_sealed(&words, seal)) {
             true => Ok(()),
-            false => Err(refused(block, "the grant is not a NameNode's")),
+            false => Err(refused(
+                block,
+                "the block access token has an invalid signature",
+            )),
         }
     }
 }

@@ -122,7 +122,7 @@ impl Link {
                     let since = Duration::from_nanos(now_ns.saturating_sub(told.1));
                     if welcomed || failures == 0 || told.0 != why || since >= REMIND {
                         told = (why.clone(), now_ns);
-                        tracing::warn!("NameNode at {}: {why}; trying again", self.namenode);
+                        tracing::warn!("NameNode at {}: {why}; retrying", self.namenode);
                     }
                     failures = if welcomed {
                         0
@@ -159,7 +159,7 @@ impl Link {
         self.context.store.obeys(ballot).await?;
         *welcomed = true;
         self.context.welcomed.set(true);
-        tracing::info!("NameNode at {}: welcomed", self.namenode);
+        tracing::info!("registered with the NameNode at {}", self.namenode);
         if let Some(queue) = &self.queue {
             queue.set_leads(ballot > 0);
         }
@@ -237,12 +237,12 @@ impl Link {
                 }
             }
             Some((FromNameNode::Refused { failure }, _)) => {
-                Err(Ended::Lost(format!("refused: {failure}")))
+                Err(Ended::Lost(format!("registration refused: {failure}")))
             }
-            Some(_) => Err(Ended::Lost(
-                "answered the handshake with something else".into(),
+            Some(_) => Err(Ended::Lost("unexpected reply to the handshake".into())),
+            None => Err(Ended::Lost(
+                "the connection was closed during the handshake".into(),
             )),
-            None => Err(Ended::Lost("closed the connection in the handshake".into())),
         }
     }
 
@@ -410,7 +410,10 @@ impl Orders {
                 Ok(true) => match word {
                     Word::Order(order) => self.obey(order).await,
                     Word::Leads => {
-                        tracing::info!("NameNode at {}: leads, ballot {ballot}", self.namenode);
+                        tracing::info!(
+                            "NameNode at {} is now the leader (ballot {ballot})",
+                            self.namenode
+                        );
                         if let Some(queue) = &self.queue {
                             queue.set_leads(true);
                             queue.want_full();
@@ -420,11 +423,11 @@ impl Orders {
                 Ok(false) => {
                     count(&self.context.metrics.orders_stale);
                     tracing::warn!(
-                        "NameNode at {}: ignored an order of the old ballot {ballot}",
+                        "NameNode at {}: ignored a command from a former leader (ballot {ballot})",
                         self.namenode
                     );
                 }
-                Err(e) => tracing::error!("an order was not obeyed: {e}"),
+                Err(e) => tracing::error!("dropped a NameNode command: {e}"),
             }
         }
     }
@@ -443,7 +446,7 @@ impl Orders {
                 let store = self.context.store.clone();
                 let done = detached(async move { store.delete(&blocks).await }).await;
                 if let Err(e) = done {
-                    tracing::warn!("replicas were not deleted: {e}");
+                    tracing::warn!("cannot delete replicas: {e}");
                 }
             }
         }

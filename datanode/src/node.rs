@@ -198,7 +198,7 @@ impl DataNode {
         };
         if io.timeout(STOP, ended).await.is_err() {
             tracing::warn!(
-                "the DataNode did not stop cleanly within {STOP:?}; its journal is replayed at the next start"
+                "the DataNode did not stop cleanly within {STOP:?}; its journal will be replayed at the next start"
             );
         }
     }

@@ -91,7 +91,10 @@ impl Scrubber {
     pub async fn open(io: &Io, data: &Path, how: Scrub, metrics: &Arc<Metrics>) -> Scrubber {
         let path = data.join("scrub");
         let known = load(io, &path).await.unwrap_or_else(|e| {
-            tracing::warn!("{}: the scrub begins anew: {e}", path.display());
+            tracing::warn!(
+                "{}: cannot load the scrub progress: {e}; starting a new pass",
+                path.display()
+            );
             None
         });
         let progress = known.unwrap_or_else(|| Progress {
@@ -190,7 +193,10 @@ impl Scrubber {
             self.io.write_atomic(&self.path, &bytes).await
         };
         if let Err(e) = saved.await {
-            tracing::warn!("{}: cannot store it: {e}", self.path.display());
+            tracing::warn!(
+                "{}: cannot save the scrub progress: {e}",
+                self.path.display()
+            );
         }
     }
 
@@ -209,7 +215,7 @@ impl Scrubber {
                     done.next
                 }
                 Err(e) => {
-                    tracing::debug!("a replica was not scrubbed: {e}");
+                    tracing::debug!("cannot scrub a replica: {e}");
                     None
                 }
             };

@@ -59,7 +59,7 @@ pub(crate) async fn serve(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(e) => {
-                tracing::error!("cannot accept connections any more: {e}");
+                tracing::error!("the DataNode has stopped accepting connections: {e}");
                 return;
             }
         };
@@ -78,9 +78,10 @@ pub(crate) async fn serve(
                     return;
                 }
                 other => {
-                    let why = other.map_or_else(|e| e.to_string(), |s| format!("{:?}", s.met()));
+                    let why =
+                        other.map_or_else(|e| e.to_string(), |_| "no client certificate".into());
                     count(&context.metrics.connections_refused);
-                    tracing::info!("connection of {peer} refused: {why}");
+                    tracing::info!("connection from {peer} refused: {why}");
                     return;
                 }
             };
@@ -99,7 +100,7 @@ pub(crate) async fn serve(
                 ended = connection.run(stranger, places) => ended,
             };
             if let Err(e) = ended {
-                tracing::debug!("connection of {peer}: {e}");
+                tracing::debug!("connection from {peer} failed: {e}");
             }
             connection.end().await;
         });
@@ -119,7 +120,7 @@ fn not_admitted(met: &Met) -> Failure {
     let why = match met {
         Met::Known(_) => "this certificate was revoked",
         _ => {
-            "this DataNode sends nothing in clear: start it with --clear-data, or the mount without"
+            "this DataNode does not accept plaintext connections; start it with --plaintext-data, or connect without that option"
         }
     };
     fail(EACCES, why)
@@ -171,7 +172,9 @@ impl Connection {
         }
         let Ok(_place) = places.try_acquire_owned() else {
             count(&self.context.metrics.connections_refused);
-            tracing::warn!("connection refused: there are {MAX_CONNECTIONS}, which is the limit");
+            tracing::warn!(
+                "connection refused: the limit of {MAX_CONNECTIONS} connections has been reached"
+            );
             let refusal = async {
                 // Closing with the request unread would discard the answer.
                 if first.is_none() {
@@ -326,7 +329,7 @@ impl Connection {
         if self.context.scrubber.start_now() {
             return Ok(FromDataNode::Scrubs);
         }
-        let why = "this DataNode reads nothing by itself: it was started with --scrub-rate 0";
+        let why = "scrubbing is disabled: this DataNode was started with --scrub-rate 0";
         Err(fail(EINVAL, why))
     }
 
@@ -342,7 +345,9 @@ impl Connection {
         if length > MAX_READ {
             return Err(fail(
                 EINVAL,
-                format!("block {block}: a read of {length} bytes is over the limit of {MAX_READ}"),
+                format!(
+                    "block {block}: a read of {length} bytes exceeds the limit of {MAX_READ} bytes"
+                ),
             ));
         }
         let replica = self.context.store.get(block)?;
@@ -395,7 +400,7 @@ impl Connection {
         done.map_err(|e| {
             fail(
                 ETIMEDOUT,
-                format!("block {block}: reading from the disk: {e}"),
+                format!("block {block}: cannot read from the disk: {e}"),
             )
         })?
     }
@@ -404,7 +409,7 @@ impl Connection {
         self.context.check_cluster(cluster).await?;
         if replicas.len() > MAX_SYNCED {
             let why = format!(
-                "a sync of {} replicas is over the limit of {MAX_SYNCED}",
+                "a sync of {} replicas exceeds the limit of {MAX_SYNCED}",
                 replicas.len()
             );
             return Err(fail(EINVAL, why));
@@ -422,7 +427,7 @@ impl Connection {
 }
 
 fn no_pipeline() -> Failure {
-    fail(EINVAL, "no pipeline is open on this connection")
+    fail(EINVAL, "no write pipeline is open on this connection")
 }
 
 fn plain(answer: FromDataNode) -> (FromDataNode, Bytes) {

@@ -167,13 +167,13 @@ impl Store {
         };
         if identity.cluster.0 != 0 && identity.cluster != cluster {
             return Err(other(format!(
-                "the folder is of cluster {}, the NameNode of {cluster}",
+                "the directory belongs to cluster {}, but the NameNode serves cluster {cluster}",
                 identity.cluster
             )));
         }
         if identity.node.0 != 0 && identity.node != node {
             return Err(other(format!(
-                "the folder is of node {}, the NameNode says {node}",
+                "the directory belongs to DataNode {}, but the NameNode assigned ID {node}",
                 identity.node
             )));
         }
@@ -278,7 +278,7 @@ impl Store {
     async fn make(&self, block: BlockId, generation: Generation, block_size: u64) -> Res<Replica> {
         let header = new_header(block, generation, block_size)?;
         self.shared.room.take(CHUNK64, block).await?;
-        let failed = |e: io::Error| disk("cannot make a replica", block, &e);
+        let failed = |e: io::Error| disk("cannot create the replica", block, &e);
         let made = self.make_file(block, &header).await;
         if made.is_err() {
             self.shared.room.give(CHUNK64);
@@ -347,7 +347,7 @@ impl Store {
         };
         moved
             .await
-            .map_err(|e| disk("cannot put a bad replica away", block, &e))
+            .map_err(|e| disk("cannot quarantine the bad replica", block, &e))
     }
 
     /// Moves replicas to the trash, those whose generation is not above the one given.
@@ -432,7 +432,7 @@ impl Store {
             && replica.generation() > generation
         {
             let why = format!(
-                "block {block}: the replica here is newer than the copy of generation {generation}"
+                "block {block}: the existing replica is newer than the incoming copy (generation {generation})"
             );
             return Err(fail(crate::errno::ESTALE, why));
         }
@@ -453,7 +453,7 @@ impl Store {
         let replica = made
             .await
             .inspect_err(|_| self.shared.room.give(CHUNK64))
-            .map_err(|e| disk("cannot make a copy", block, &e))?;
+            .map_err(|e| disk("cannot create a file for the incoming copy", block, &e))?;
         let token = replica.adopt(generation, None, block_size).await?;
         Ok(Writer {
             replica: Arc::new(replica),
@@ -477,7 +477,7 @@ impl Store {
         if let Err(e) = self.shared.persist("remove a replica", remove).await
             && e.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!("{}: cannot remove it: {e}", path.display());
+            tracing::warn!("cannot remove {}: {e}", path.display());
         }
     }
 
@@ -485,11 +485,14 @@ impl Store {
     /// the replica.
     pub async fn finish_copy(&self, copy: &Replica) -> Res<Arc<Replica>> {
         let Some(from) = copy.copy_path() else {
-            return Err(fail(EINVAL, format!("block {}: is no copy", copy.block)));
+            return Err(fail(
+                EINVAL,
+                format!("block {}: the replica is not an incoming copy", copy.block),
+            ));
         };
         let (block, header) = (copy.block, copy.finish().await?);
         let _turn = self.turn(block).await;
-        let failed = |e: io::Error| disk("cannot put a copy in its place", block, &e);
+        let failed = |e: io::Error| disk("cannot move the incoming copy into place", block, &e);
         let folder = self.folder_of(block).await.map_err(failed)?;
         if let Ok(there) = self.get(block) {
             if there.bad().is_some() {
@@ -526,7 +529,7 @@ impl Store {
         let replica = Replica::new(&self.shared, Place::Home, header, header.synced, false);
         let replica = Arc::new(
             replica
-                .ok_or_else(|| fail(EINVAL, format!("block {block}: bad block size")))?
+                .ok_or_else(|| fail(EINVAL, format!("block {block}: invalid block size")))?
                 .with_holes(copy.holes()),
         );
         lock(&self.index).insert(block, replica.clone());
@@ -538,8 +541,9 @@ impl Store {
 
 fn new_header(block: BlockId, generation: Generation, block_size: u64) -> Res<Header> {
     if Layout::new(block_size).is_none() || block.0 == 0 {
-        let why =
-            format!("block {block}: block size {block_size} is no multiple of 4096 up to 1 GiB");
+        let why = format!(
+            "block {block}: the ID must be nonzero, and the block size ({block_size}) must be a multiple of 4096 between 4 KiB and 1 GiB"
+        );
         return Err(fail(EINVAL, why));
     }
     Ok(Header {

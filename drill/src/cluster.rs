@@ -295,7 +295,8 @@ impl Cluster {
     /// The cluster was not started in namespaces.
     pub fn cut_namenode(&self, at: usize, cut: bool) -> Result<()> {
         let network = self.network.as_ref();
-        let network = network.context("the cluster has no network namespaces")?;
+        let network = network
+            .context("cannot partition a NameNode: the cluster was started without --namespaces")?;
         network.cut(at, cut)
     }
 
@@ -310,7 +311,8 @@ impl Cluster {
     /// It has no small disk of its own; it cannot be written to.
     pub fn fill_namenode(&self, at: usize, fill: bool) -> Result<()> {
         let disk = self.disks.get(at);
-        let disk = disk.context("the NameNodes have no disks of their own")?;
+        let disk =
+            disk.context("cannot fill a NameNode's disk: the cluster was started without --disks")?;
         if fill { disk.fill() } else { disk.free() }
     }
 
@@ -325,7 +327,10 @@ impl Cluster {
     /// It does not run, or does not stop cleanly.
     pub fn stop_namenode(&mut self, at: usize) -> Result<()> {
         let part = self.namenodes.get_mut(at).context("no such NameNode")?;
-        let mut process = part.process.take().context("it does not run")?;
+        let mut process = part
+            .process
+            .take()
+            .context("cannot stop a NameNode that is not running")?;
         process.stop(PART)
     }
 
@@ -356,7 +361,9 @@ impl Cluster {
                 .map(|at| scope.spawn(move || cluster.relaunch(&cluster.namenodes, *at)));
             let starts: Vec<_> = starts.collect();
             let join = |start: ScopedJoinHandle<Result<Process>>| {
-                start.join().unwrap_or_else(|_| bail!("a start panicked"))
+                start
+                    .join()
+                    .unwrap_or_else(|_| bail!("NameNode restart panicked"))
             };
             starts.into_iter().map(join).collect()
         });
@@ -445,13 +452,13 @@ impl Cluster {
         let found = io.timeout(PART, looking).await;
         found
             .ok()
-            .with_context(|| format!("no NameNode leads after {PART:?}"))
+            .with_context(|| format!("no leader was elected within {PART:?}"))
     }
 
     fn relaunch(&self, parts: &[Part], at: usize) -> Result<Process> {
-        let part = parts.get(at).context("no such part")?;
+        let part = parts.get(at).context("no such node")?;
         // Its port is free at once; what else it held may take a moment.
-        eventually(PART, &format!("the start of {}", part.name), || {
+        eventually(PART, &format!("restarting {}", part.name), || {
             let mut process = self.launch(&part.name, part.namespace.as_deref(), &part.args)?;
             process.ready(PART)?;
             Ok(process)
@@ -460,13 +467,19 @@ impl Cluster {
 }
 
 fn pause(parts: &[Part], at: usize, pause: bool) -> Result<()> {
-    let part = parts.get(at).context("no such part")?;
-    let process = part.process.as_ref().context("it does not run")?;
+    let part = parts.get(at).context("no such node")?;
+    let process = part
+        .process
+        .as_ref()
+        .context("cannot signal a node that is not running")?;
     process.signal(if pause { Signal::STOP } else { Signal::CONT })
 }
 
 fn kill(parts: &mut [Part], at: usize) -> Result<()> {
-    let part = parts.get_mut(at).context("no such part")?;
-    let mut process = part.process.take().context("it does not run")?;
+    let part = parts.get_mut(at).context("no such node")?;
+    let mut process = part
+        .process
+        .take()
+        .context("cannot kill a node that is not running")?;
     process.kill()
 }

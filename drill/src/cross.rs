@@ -101,7 +101,7 @@ fn history(mut steps: Vec<Step>) -> Vec<Did> {
         let told = answer(&state, &op, at + 1);
         state = Directory
             .step(&state, &op, Some(&told))
-            .expect("a directory's own answer");
+            .expect("the model accepts its own result");
         lost += u64::from(after.is_none());
         let after = after.or((lost > 4).then_some(0));
         history.push(Did {
@@ -139,6 +139,6 @@ proptest! {
         }
         let holds = check(&Directory, &history, 10_000_000) == Verdict::Linearizable;
         prop_assert_eq!(holds, other_holds(&history));
-        prop_assert!(holds || spoilt.is_some(), "a directory did this");
+        prop_assert!(holds || spoilt.is_some(), "a valid history was rejected");
     }
 }

@@ -30,9 +30,9 @@ impl Disk {
     pub fn make(place: &Path, files: u64) -> Result<Disk> {
         ensure!(
             rustix::process::geteuid().is_root(),
-            "filling a NameNode's disk needs a small filesystem for it, and mounting one needs root: run the drill as root"
+            "disk-full faults mount a tmpfs for each NameNode; run the drill as root"
         );
-        fs::create_dir_all(place).with_context(|| format!("cannot make {}", place.display()))?;
+        fs::create_dir_all(place).with_context(|| format!("cannot create {}", place.display()))?;
         let options = CString::new(format!("size={}", LEAST + files * PER_FILE))?;
         mount(
             "boomfs-drill",

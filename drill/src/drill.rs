@@ -135,7 +135,9 @@ async fn drive(
     shared.stop.store(true, Ordering::Relaxed);
     if let Err(why) = troubled {
         for why in chaos.target.mend() {
-            tell(&format!("not mended: {why:#}"));
+            tell(&format!(
+                "cannot undo a fault; restore the node manually: {why:#}"
+            ));
         }
         // Nobody asks any more what they saw.
         clients.iter().for_each(JoinHandle::abort);
@@ -150,10 +152,10 @@ async fn drive(
     if let Some((_mount, worker)) = mounted
         && let Err(why) = worker
             .await
-            .context("the client of the mount ended early")?
+            .context("the mount workload terminated unexpectedly")?
     {
         losses.push(Loss {
-            what: "the mount".to_owned(),
+            what: "mount workload".to_owned(),
             why: format!("{why:#}"),
         });
     }
@@ -186,9 +188,9 @@ async fn gather(
 ) -> Result<(BTreeMap<String, History>, Vec<Loss>)> {
     let mut losses = Vec::new();
     for client in clients {
-        if let Err(why) = client.await.context("a client ended early")? {
+        if let Err(why) = client.await.context("a client terminated unexpectedly")? {
             losses.push(Loss {
-                what: "contents of a file".to_owned(),
+                what: "file contents".to_owned(),
                 why: format!("{why:#}"),
             });
         }
@@ -198,7 +200,7 @@ async fn gather(
         .check(shared.io.clone(), addrs.to_vec(), shared.ground);
     if let Err(why) = log.await {
         losses.push(Loss {
-            what: "the log".to_owned(),
+            what: "shared append log".to_owned(),
             why: format!("{why:#}"),
         });
     }
@@ -229,10 +231,13 @@ async fn start(settings: &Settings) -> Result<Target> {
         return Ok(Target::Given(given.clone()));
     }
     let plan = settings.plan.clone();
-    ensure!(plan.namenodes > 0, "a drill needs a NameNode");
+    ensure!(
+        plan.namenodes > 0,
+        "a drill must have at least one NameNode"
+    );
     let starting = tokio::task::spawn_blocking(move || Cluster::start(&plan));
     Ok(Target::Own(
-        starting.await.context("starting the cluster")??,
+        starting.await.context("cannot start the cluster")??,
     ))
 }
 
@@ -257,7 +262,7 @@ async fn start_mounted(
     let (boomfs, place) = (settings.plan.command(), settings.plan.folder.join("mount"));
     let start = move || Mount::start(boomfs, &place, &addrs);
     let mount = tokio::task::spawn_blocking(start).await;
-    let mount = Arc::new(mount.context("starting the mount")??);
+    let mount = Arc::new(mount.context("cannot start the mount")??);
     let (worker, shared, ground) = (mount.clone(), shared.clone(), ground.to_owned());
     let work = tokio::task::spawn_blocking(move || worker.work(&ground, &shared));
     Ok((mount, work))
@@ -293,13 +298,13 @@ pub fn broken(directories: &BTreeMap<String, History>) -> Vec<Loss> {
         let why = match check(&Directory, history, STEPS) {
             Verdict::Linearizable => continue,
             Verdict::Unknown { steps } => {
-                format!("whether there is an order is not known after {steps} steps")
+                format!("the check was inconclusive after {steps} search steps")
             }
             Verdict::Broken { placed, stuck } => {
                 let show = |at: &usize| history.get(*at).map(|o| format!("{o:?}"));
                 let stuck: Vec<String> = stuck.iter().filter_map(show).collect();
                 format!(
-                    "of {} operations {placed} have an order, and none of these can follow: {}",
+                    "of {} operations only {placed} can be ordered; none of these can come next: {}",
                     history.len(),
                     stuck.join("; ")
                 )
@@ -406,7 +411,7 @@ impl Chaos {
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
             if since > CALM {
                 bail!(
-                    "the cluster is not whole again after {CALM:?}: slots {slots:?}, leader: {leads}"
+                    "the cluster did not recover within {CALM:?} (log slots of the responding NameNodes: {slots:?}, leader elected: {leads})"
                 );
             }
             self.shared.io.sleep(LOOK).await;
@@ -419,17 +424,17 @@ impl Chaos {
             let leader = self.target.leader(&self.shared.io).await;
             leader.filter(|leader| *leader != but)
         };
-        self.until("no other NameNode leads", next).await
+        self.until("no other NameNode became leader", next).await
     }
 
     async fn leader(&self) -> Result<usize> {
         let leader = async || self.target.leader(&self.shared.io).await;
-        self.until("no NameNode leads", leader).await
+        self.until("no leader was elected", leader).await
     }
 
     async fn identity(&self, at: usize) -> Result<Identity> {
         let identity = async || self.target.identity(&self.shared.io, at).await;
-        let silent = format!("NameNode {} does not answer", at + 1);
+        let silent = format!("NameNode {} did not respond", at + 1);
         self.until(&silent, identity).await
     }
 
@@ -441,7 +446,7 @@ impl Chaos {
                 return Ok(answer);
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
-            ensure!(since < CALM, "{silent} after {CALM:?}");
+            ensure!(since < CALM, "{silent} within {CALM:?}");
             self.shared.io.sleep(LOOK).await;
         }
     }
@@ -490,14 +495,14 @@ impl Chaos {
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
             ensure!(
                 since < CALM,
-                "NameNode {}, whose disk is full, still leads after {CALM:?}",
+                "NameNode {} is still the leader {CALM:?} after its disk was filled",
                 leader + 1
             );
             self.shared.io.sleep(LOOK).await;
         };
         self.target.namenode(leader, Deed::Free)?;
         Ok(format!(
-            "filled the disk of NameNode {}, then {} led",
+            "filled the disk of NameNode {}; NameNode {} became leader",
             leader + 1,
             next + 1
         ))
@@ -511,8 +516,8 @@ impl Chaos {
         let at = usize::try_from(self.draw(count as u64)).unwrap_or(0);
         let lost = self.identity(at).await?;
         let what = match lost.leads {
-            true => "led",
-            false => "did not lead",
+            true => "leader",
+            false => "follower",
         };
         self.target.namenode(at, Deed::Kill)?;
         let from_ns = self.shared.now();
@@ -520,7 +525,7 @@ impl Chaos {
         self.calm().await?;
         let took = Duration::from_nanos(self.shared.now() - from_ns);
         Ok(format!(
-            "NameNode {}, which {what}, lost its folder; after {:.1} s another one in its place knew all",
+            "killed NameNode {} ({what}) and deleted its data directory; its replacement caught up in {:.1} s",
             at + 1,
             took.as_secs_f64()
         ))
@@ -543,7 +548,7 @@ impl Chaos {
         let second = self.change_under_kill(&["namenode", "add", &addr]).await?;
         self.calm().await?;
         Ok(format!(
-            "removed NameNode {}, and killed {first} meanwhile; added another one, and killed {second} meanwhile",
+            "removed NameNode {} and added a new one; killed the leader during each change (NameNodes {first} and {second})",
             at + 1
         ))
     }
@@ -572,7 +577,7 @@ impl Chaos {
         let next = self.taken_over(leader).await?;
         self.target.namenode(leader, Deed::Start)?;
         Ok(format!(
-            "killed NameNode {}, then {} led",
+            "killed NameNode {}; NameNode {} became leader",
             leader + 1,
             next + 1
         ))
@@ -585,7 +590,10 @@ impl Chaos {
         let next = self.taken_over(leader).await?;
         self.shared.io.sleep(PAUSED).await;
         self.target.start_namenodes()?;
-        Ok(format!("killed NameNodes {killed}, then {} led", next + 1))
+        Ok(format!(
+            "killed NameNodes {killed}; NameNode {} became leader",
+            next + 1
+        ))
     }
 
     /// The leader and as many others as leave no majority. For a while nobody can lead.
@@ -594,7 +602,9 @@ impl Chaos {
         let killed = self.kill_with(leader, (self.target.namenodes() - 1) / 2)?;
         self.shared.io.sleep(DEAD).await;
         self.target.start_namenodes()?;
-        Ok(format!("killed NameNodes {killed} for {DEAD:?}"))
+        Ok(format!(
+            "killed NameNodes {killed} and restarted them after {DEAD:?}"
+        ))
     }
 
     /// Kills the leader and so many others at once; tells which.
@@ -623,20 +633,20 @@ impl Chaos {
             Scenario::CutLeader => {
                 let leader = self.leader().await?;
                 self.for_a_while(leader, Deed::Cut, Deed::Join).await?;
-                format!("cut NameNode {} off for {PAUSED:?}", leader + 1)
+                format!("partitioned NameNode {} for {PAUSED:?}", leader + 1)
             }
             Scenario::PauseFollower => {
                 let follower = self.follower().await?;
                 self.for_a_while(follower, Deed::Pause, Deed::Resume)
                     .await?;
                 let number = follower + 1;
-                format!("paused NameNode {number}, which did not lead, for {PAUSED:?}")
+                format!("paused NameNode {number} (follower) for {PAUSED:?}")
             }
             Scenario::CutFollower => {
                 let follower = self.follower().await?;
                 self.for_a_while(follower, Deed::Cut, Deed::Join).await?;
                 let number = follower + 1;
-                format!("cut NameNode {number}, which did not lead, off for {PAUSED:?}")
+                format!("partitioned NameNode {number} (follower) for {PAUSED:?}")
             }
             Scenario::StopLeader => {
                 let leader = self.leader().await?;
@@ -650,7 +660,7 @@ impl Chaos {
                 self.target.namenode(follower, Deed::Kill)?;
                 self.shared.io.sleep(Duration::from_secs(1)).await;
                 self.target.namenode(follower, Deed::Start)?;
-                format!("killed NameNode {}, which did not lead", follower + 1)
+                format!("killed NameNode {} (follower)", follower + 1)
             }
             Scenario::KillMinority => self.kill_minority().await?,
             Scenario::KillMajority => self.kill_majority().await?,
@@ -671,7 +681,7 @@ impl Chaos {
                 let number = self.datanode_for_a_while(Deed::Pause, Deed::Resume).await?;
                 format!("paused DataNode {number} for {PAUSED:?}")
             }
-            Scenario::Random | Scenario::Calm => "nothing".to_owned(),
+            Scenario::Random | Scenario::Calm => "no fault".to_owned(),
         })
     }
 }

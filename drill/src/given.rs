@@ -114,7 +114,11 @@ impl Given {
         let what = || format!("cluster file {}", path.display());
         let text = std::fs::read_to_string(path).with_context(what)?;
         let file: File = serde_json::from_str(&text).with_context(what)?;
-        ensure!(!file.namenodes.is_empty(), "{}: no NameNodes", what());
+        ensure!(
+            !file.namenodes.is_empty(),
+            "{}: at least one NameNode must be listed",
+            what()
+        );
         Ok(Given {
             namenodes: file.namenodes,
             datanodes: file.datanodes,
@@ -210,7 +214,7 @@ fn run(command: &str) -> Result<()> {
     let status = process.wait(COMMAND)?;
     ensure!(
         status.success(),
-        "`{command}` ended with {status}: {}",
+        "`{command}` failed with {status}: {}",
         process.stderr().join(" ")
     );
     Ok(())
@@ -298,7 +302,7 @@ mod tests {
         let path = folder.path().join("cluster.json");
         for (text, why) in [
             ("{", "cluster.json"),
-            (r#"{"namenodes": []}"#, "no NameNodes"),
+            (r#"{"namenodes": []}"#, "at least one NameNode"),
             (r#"{"namenodes": [{"adr": "a:1"}]}"#, "unknown field `adr`"),
         ] {
             std::fs::write(&path, text).unwrap();

@@ -33,7 +33,7 @@ impl Ground {
         let place = at(Ino::ROOT, name.as_bytes());
         let made = client.mkdir(&Caller::default(), &place, 0o755).await;
         client.close().await?;
-        let ino = made.with_context(|| format!("cannot make /{name}"))?.ino;
+        let ino = made.with_context(|| format!("cannot create /{name}"))?.ino;
         Ok(Ground { name, ino })
     }
 

@@ -55,19 +55,26 @@ impl Log {
         let client = Client::connect(io, Config::new(namenodes, "drill log")).await?;
         let text = read(&client, ground).await;
         client.close().await?;
-        let text = text.context("the log cannot be read")?;
+        let text = text.context("cannot read the log")?;
         let records = self.records();
         let mut found = BTreeSet::new();
         for line in text.chunks(RECORD) {
             let known = record(line).filter(|record| bytes(*record) == line);
             let known = known.filter(|record| records.contains_key(record));
             let shown = String::from_utf8_lossy(line);
-            let record = known.with_context(|| format!("nobody appended {shown:?} to the log"))?;
-            ensure!(found.insert(record), "{shown:?} is twice in the log");
+            let record = known
+                .with_context(|| format!("the log contains {shown:?}, which no client appended"))?;
+            ensure!(
+                found.insert(record),
+                "record {shown:?} appears twice in the log"
+            );
         }
         let synced = records.iter().filter(|(_, synced)| **synced);
         let lost: Vec<_> = synced.filter(|(r, _)| !found.contains(r)).collect();
-        ensure!(lost.is_empty(), "the log lacks what was synced: {lost:?}");
+        ensure!(
+            lost.is_empty(),
+            "synced records are missing from the log: {lost:?}"
+        );
         Ok(())
     }
 }

@@ -41,8 +41,10 @@ impl Many {
                 path: vec![format!("many.{directory}").into_bytes()],
             };
             let made = client.mkdir(&caller, &place, 0o755).await;
-            many.directories
-                .push(made.context("making directories")?.ino);
+            many.directories.push(
+                made.context("cannot create the directories for --files")?
+                    .ino,
+            );
         }
         let next = Arc::new(AtomicU64::new(0));
         let workers: Vec<_> = (0..AT_ONCE)
@@ -57,7 +59,9 @@ impl Many {
             })
             .collect();
         for worker in workers {
-            worker.await?.context("making files")?;
+            worker
+                .await?
+                .context("cannot create the files for --files")?;
         }
         client.close().await?;
         Ok(many)
@@ -78,8 +82,8 @@ impl Many {
             let made = PER_DIRECTORY.min(self.files - number * PER_DIRECTORY);
             if there != made {
                 losses.push(Loss {
-                    what: format!("files of directory many.{number}"),
-                    why: format!("{there} of {made} are there"),
+                    what: format!("files in directory many.{number}"),
+                    why: format!("expected {made}, found {there}"),
                 });
             }
         }

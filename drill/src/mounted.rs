@@ -33,7 +33,7 @@ impl Mount {
     /// # Errors
     /// It cannot be mounted: the process says why.
     pub fn start(mut boomfs: Command, place: &Path, namenodes: &[String]) -> Result<Mount> {
-        fs::create_dir_all(place).with_context(|| format!("cannot make {}", place.display()))?;
+        fs::create_dir_all(place).with_context(|| format!("cannot create {}", place.display()))?;
         boomfs.arg("mount").arg(place);
         boomfs.args(["--namenodes", &namenodes.join(",")]);
         boomfs.args(["--timeout", &OPERATION.as_secs().to_string()]);
@@ -125,7 +125,7 @@ fn compare(top: &Path, round: u64) -> Result<()> {
         let count = listed.count() as u64;
         ensure!(
             count == FILES,
-            "{} has {count} names, not {FILES}",
+            "{} has {count} entries, expected {FILES}",
             place.display()
         );
         for file in 0..FILES {
@@ -134,7 +134,7 @@ fn compare(top: &Path, round: u64) -> Result<()> {
             let got = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
             ensure!(
                 got == pattern(seed, len),
-                "{} has {} bytes that are not the {len} that were written",
+                "{}: the {} bytes read differ from the {len} bytes written",
                 path.display(),
                 got.len()
             );

@@ -46,7 +46,7 @@ impl Network {
     pub fn make() -> Result<Network> {
         ensure!(
             rustix::process::geteuid().is_root(),
-            "cutting NameNodes off needs network namespaces, and these need root: run the drill as root"
+            "network partitions require network namespaces; run the drill as root"
         );
         // One is made after the other, so that each sees which network the last one took.
         let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,7 +61,7 @@ impl Network {
             .find(|prefix| !routes.contains(&format!("{prefix}.")));
         let network = Network {
             tag: format!("bf{pid}x{made}"),
-            prefix: free.context("no network of 10.0.0.0/8 is free for the drill")?,
+            prefix: free.context("cannot find an unused /24 subnet of 10.0.0.0/8 for the drill")?,
             nodes: 0,
         };
         let bridge = network.bridge();

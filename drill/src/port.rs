@@ -28,7 +28,8 @@ impl Port {
             None,
         )?;
         sockopt::set_socket_reuseaddr(&held, true)?;
-        bind(&held, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).context("no port is free")?;
+        bind(&held, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))
+            .context("cannot reserve a port on 127.0.0.1")?;
         let addr = SocketAddr::try_from(getsockname(&held)?)?;
         Ok(Port { addr, _held: held })
     }

@@ -87,25 +87,29 @@ impl Process {
     /// # Errors
     /// It does not come within the deadline, or the process ends before; its stderr is shown.
     pub fn line(&mut self, deadline: Duration, fits: impl Fn(&str) -> bool) -> Result<String> {
-        let found = eventually(deadline, "a line on stdout", || {
+        let found = eventually(deadline, "waiting for output", || {
             // Asked first: what an ended process wrote is complete a moment after it ended.
             let ended = self.child.try_wait()?.is_some();
             match copy(&self.stdout).into_iter().find(|line| fits(line)) {
                 Some(line) => Ok(Some(line)),
                 None if ended => Ok(None),
-                None => bail!("it is still silent"),
+                None => bail!("the expected line was not printed"),
             }
         });
         match found {
             Ok(Some(line)) => Ok(line),
             Ok(None) => {
-                let late = eventually(Duration::from_secs(1), "a last line", || {
-                    copy(&self.stdout)
-                        .into_iter()
-                        .find(|line| fits(line))
-                        .context("none")
-                });
-                late.with_context(|| format!("{} ended; {}", self.name, self.said()))
+                let late = eventually(
+                    Duration::from_secs(1),
+                    "reading the remaining output",
+                    || {
+                        copy(&self.stdout)
+                            .into_iter()
+                            .find(|line| fits(line))
+                            .context("the expected line was not printed")
+                    },
+                );
+                late.with_context(|| format!("{} exited; {}", self.name, self.said()))
             }
             Err(why) => Err(why.context(self.said())),
         }
@@ -121,7 +125,7 @@ impl Process {
 
     fn said(&self) -> String {
         format!(
-            "{} said: {:?} and on stderr: {:?}",
+            "{} stdout: {:?}, stderr: {:?}",
             self.name,
             self.stdout(),
             self.stderr()
@@ -167,14 +171,16 @@ impl Process {
     /// # Errors
     /// It does not come within the deadline.
     pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
-        let ended = eventually(deadline, "its end", || {
-            self.child.try_wait()?.context("it still runs")
+        let ended = eventually(deadline, "waiting for exit", || {
+            self.child
+                .try_wait()?
+                .context("the process is still running")
         });
         let ended = ended.map_err(|why| why.context(self.said()))?;
         // Its last lines come a moment later; who has inherited its outputs may keep them open for long.
         let heard = || self.listeners.iter().all(JoinHandle::is_finished);
-        let _ = eventually(LAST_WORDS, "its last lines", || {
-            heard().then_some(()).context("they may come yet")
+        let _ = eventually(LAST_WORDS, "reading the remaining output", || {
+            heard().then_some(()).context("the pipes are still open")
         });
         Ok(ended)
     }
@@ -184,8 +190,10 @@ impl Drop for Process {
     fn drop(&mut self) {
         // Gone already is fine.
         let _ = self.child.kill();
-        let _ = eventually(Duration::from_secs(10), "its end", || {
-            self.child.try_wait()?.context("it still runs")
+        let _ = eventually(Duration::from_secs(10), "waiting for exit", || {
+            self.child
+                .try_wait()?
+                .context("the process is still running")
         });
     }
 }

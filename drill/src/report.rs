@@ -108,10 +108,7 @@ struct Dot {
     writes: bool,
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "milliseconds of a drill are few"
-)]
+#[expect(clippy::cast_precision_loss, reason = "drill durations fit in an f64")]
 fn ms(ns: u64) -> f64 {
     (ns / 1_000) as f64 / 1_000.0
 }
@@ -173,7 +170,7 @@ impl Report {
             self.took_ms / 1_000.0
         );
         text += &format!(
-            "operations: {}, unanswered: {}, errors: {}; latency median {:.2} ms, 99 % {:.2} ms, longest {:.1} ms\n",
+            "operations: {}, unanswered: {}, errors: {}; latency: median {:.2} ms, p99 {:.2} ms, max {:.1} ms\n",
             self.operations,
             self.unanswered,
             self.errors,
@@ -183,13 +180,13 @@ impl Report {
         );
         if self.files > 0 {
             text += &format!(
-                "files written, synced and read again: {} with {} bytes\n",
+                "files written and verified: {} ({} bytes)\n",
                 self.files, self.bytes
             );
         }
         if self.failover.count > 0 || self.never_recovered > 0 {
             text += &format!(
-                "faults of the leader: {}; until the next acknowledged write: median {:.0} ms, 99 % {:.0} ms, longest {:.0} ms; never: {}\n",
+                "leader faults: {}; time to the next acknowledged write: median {:.0} ms, p99 {:.0} ms, max {:.0} ms; not recovered: {}\n",
                 self.failover.count + self.never_recovered,
                 self.failover.median_ms,
                 self.failover.p99_ms,
@@ -198,9 +195,7 @@ impl Report {
             );
         }
         match self.losses.as_slice() {
-            [] => {
-                text += "every history is linearizable, and nothing that was acknowledged is lost"
-            }
+            [] => text += "every history is linearizable, and no acknowledged write was lost",
             losses => {
                 for loss in losses {
                     text += &format!("LOST: {}: {}\n", loss.what, loss.why);
@@ -213,22 +208,18 @@ impl Report {
     /// As a page.
     pub fn html(&self) -> String {
         let mut page = String::from(HEAD);
-        let verdict = if self.is_clean() {
-            "clean"
-        } else {
-            "not clean"
-        };
+        let verdict = if self.is_clean() { "passed" } else { "failed" };
         put(
             &mut page,
             format_args!(
-                "<h1>Drill: {}</h1><p>{}: {verdict}</p><pre>{}</pre>",
+                "<h1>Drill: {}</h1><p>{}.</p><p>Result: {verdict}</p><pre>{}</pre>",
                 escape(&self.scenario),
                 escape(Scenario::of(&self.scenario).map_or(SCHEDULE, Scenario::about)),
                 escape(&self.text())
             ),
         );
         self.picture(&mut page);
-        page += "<h2>Faults</h2><table><tr><th>from, s<th>to, s<th>what</tr>";
+        page += "<h2>Faults</h2><table><tr><th>Start (s)<th>End (s)<th>Fault</tr>";
         for fault in &self.faults {
             put(
                 &mut page,
@@ -255,7 +246,7 @@ impl Report {
         put(
             page,
             format_args!(
-                "<h2>Operations</h2><p>Each dot is an operation: when it began, and how long it took. Writes are dark, reads light, unanswered ones red at the top. Faults are shaded.</p><div class=\"scroll\"><svg width=\"{width:.0}\" height=\"{height:.0}\">"
+                "<h2>Operations</h2><p>Each dot shows the start time and latency of one operation. Writes are dark blue, reads are light blue, and unanswered operations are red, at the top. Faults are shaded.</p><div class=\"scroll\"><svg width=\"{width:.0}\" height=\"{height:.0}\">"
             ),
         );
         for fault in &self.faults {
@@ -305,7 +296,7 @@ impl Report {
 }
 
 /// What a schedule does.
-const SCHEDULE: &str = "faults at the times that a schedule names";
+const SCHEDULE: &str = "Inject faults at the times listed in a schedule file";
 
 /// Operations in the picture, about.
 const MOST_DOTS: usize = 40_000;
@@ -409,7 +400,7 @@ mod tests {
             "class=\"write\"",
             "class=\"lost\"",
             "LOST: a file: gone",
-            "not clean",
+            "Result: failed",
             "median 400 ms",
         ] {
             assert!(page.contains(part), "{part} is missing in {page}");

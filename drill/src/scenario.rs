@@ -92,46 +92,40 @@ impl Scenario {
     pub fn about(self) -> &'static str {
         match self {
             Scenario::KillLeader => {
-                "kill -9 of the NameNode that leads; it is started again when another one has taken over"
+                "Kill the leader (SIGKILL); restart it after another NameNode takes over"
             }
-            Scenario::PauseLeader => {
-                "SIGSTOP of the NameNode that leads for two seconds, then SIGCONT"
-            }
+            Scenario::PauseLeader => "Pause the leader (SIGSTOP) for 2 s",
             Scenario::CutLeader => {
-                "the NameNode that leads reaches nobody for two seconds (in a network namespace; needs root)"
+                "Partition the leader from all nodes and clients for 2 s (requires root)"
             }
             Scenario::StopLeader => {
-                "SIGTERM of the NameNode that leads, which hands over; it is started again"
+                "Stop the leader (SIGTERM), which transfers leadership; then restart it"
             }
             Scenario::FillDisk => {
-                "the disk of the NameNode that leads has no more room until another one leads (a small disk in memory; needs root)"
+                "Fill the leader's disk, a small tmpfs, until another NameNode takes over (requires root)"
             }
-            Scenario::PauseFollower => {
-                "SIGSTOP of a NameNode that does not lead for two seconds, then SIGCONT"
+            Scenario::PauseFollower => "Pause a follower (SIGSTOP) for 2 s",
+            Scenario::CutFollower => {
+                "Partition a follower from all nodes and clients for 2 s (requires root)"
             }
-            Scenario::CutFollower => "another NameNode reaches nobody for two seconds (needs root)",
-            Scenario::KillFollower => {
-                "kill -9 of a NameNode that does not lead; it is started again after a second"
-            }
+            Scenario::KillFollower => "Kill a follower; restart it after 1 s",
             Scenario::KillMinority => {
-                "kill -9 of the NameNode that leads and of as many others as can be missing, at once; they are started again two seconds after another one has taken over"
+                "Kill the largest minority of NameNodes, including the leader; restart them 2 s after failover"
             }
             Scenario::KillMajority => {
-                "kill -9 of the NameNode that leads and of as many others as leave no majority, at once; they are started again after ten seconds"
+                "Kill enough NameNodes to lose the quorum, including the leader; restart them after 10 s"
             }
-            Scenario::KillAll => "kill -9 of all NameNodes at once; all are started again",
+            Scenario::KillAll => "Kill all NameNodes at once, then restart them",
             Scenario::LoseNamenode => {
-                "kill -9 of any NameNode, whose data folder is removed; one with a new folder takes its place"
+                "Kill a random NameNode, delete its data directory and replace it with a new NameNode"
             }
             Scenario::ChangeNamenodes => {
-                "any NameNode is removed from the cluster, and one with a new folder added; during both changes kill -9 of the NameNode that leads, which is started again"
+                "Remove a random NameNode and add a new one; kill and restart the leader during each change"
             }
-            Scenario::KillDatanode => {
-                "kill -9 of a DataNode; it is started again after two seconds"
-            }
-            Scenario::PauseDatanode => "SIGSTOP of a DataNode for two seconds, then SIGCONT",
-            Scenario::Random => "one of the others each time, by chance",
-            Scenario::Calm => "nothing goes wrong: what to compare with",
+            Scenario::KillDatanode => "Kill a random DataNode; restart it after 2 s",
+            Scenario::PauseDatanode => "Pause a random DataNode (SIGSTOP) for 2 s",
+            Scenario::Random => "Inject a randomly chosen fault in each round",
+            Scenario::Calm => "Inject no faults, as a baseline",
         }
     }
 
@@ -143,7 +137,7 @@ impl Scenario {
     /// The names of all, for who gave another.
     pub fn names() -> String {
         let all: Vec<&str> = Scenario::ALL.iter().map(|s| s.name()).collect();
-        format!("the scenarios are {}", all.join(", "))
+        format!("the scenario must be one of: {}", all.join(", "))
     }
 
     /// It is a DataNode that is harmed.

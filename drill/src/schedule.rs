@@ -71,23 +71,30 @@ fn parse(text: &str) -> Result<Vec<Due>> {
         let due = due(said).with_context(|| format!("line {number}, {:?}", line.trim()))?;
         if let Some(before) = all.last().filter(|before| before.at > due.at) {
             let before = before.at.as_secs_f64();
-            bail!("line {number} is for before {before} s, when the one above it is: sort them");
+            bail!(
+                "line {number} is earlier than the previous entry ({before} s); entries must be sorted by time"
+            );
         }
         all.push(due);
     }
-    ensure!(!all.is_empty(), "nothing is in it");
+    ensure!(
+        !all.is_empty(),
+        "the schedule must contain at least one entry"
+    );
     Ok(all)
 }
 
 fn due(said: &str) -> Result<Due> {
     let words: Vec<&str> = said.split_whitespace().collect();
     let [seconds, name] = words.as_slice() else {
-        bail!("a line is a number of seconds and the name of a scenario");
+        bail!("each line must have the form SECONDS SCENARIO");
     };
-    let at: f64 = seconds.parse().context("the seconds are no number")?;
+    let at: f64 = seconds
+        .parse()
+        .context("the time must be a number of seconds")?;
     ensure!(
         (0.0..=LONGEST).contains(&at),
-        "the seconds are from 0 to {LONGEST}, a week"
+        "the time must be between 0 and {LONGEST} seconds (one week)"
     );
     let scenario = Scenario::of(name).with_context(Scenario::names)?;
     let at = Duration::from_secs_f64(at);
@@ -118,15 +125,18 @@ mod tests {
     #[test]
     fn a_line_that_is_none_is_refused() {
         for (text, why) in [
-            ("", "nothing is in it"),
-            ("1", "line 1, \"1\": a line is a number"),
-            ("1 calm calm", "a line is a number"),
-            ("\nx calm", "line 2, \"x calm\": the seconds are no number"),
-            ("-1 calm", "from 0 to"),
-            ("NaN calm", "from 0 to"),
-            ("1e99 calm", "from 0 to"),
-            ("1 kill", "the scenarios are kill-leader, "),
-            ("2 calm\n1 calm", "line 2 is for before 2 s"),
+            ("", "at least one entry"),
+            ("1", "line 1, \"1\": each line must have the form"),
+            ("1 calm calm", "each line must have the form"),
+            ("\nx calm", "line 2, \"x calm\": the time must be a number"),
+            ("-1 calm", "between 0 and"),
+            ("NaN calm", "between 0 and"),
+            ("1e99 calm", "between 0 and"),
+            ("1 kill", "must be one of: kill-leader, "),
+            (
+                "2 calm\n1 calm",
+                "line 2 is earlier than the previous entry (2 s)",
+            ),
         ] {
             let error = format!("{:#}", parse(text).unwrap_err());
             assert!(error.contains(why), "{error}");

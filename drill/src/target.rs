@@ -60,7 +60,8 @@ impl Deed {
 }
 
 /// Why no NameNode is lost of a cluster that was given.
-const NOT_OURS: &str = "a drill removes no folder of a cluster that is not its own: run this one without a cluster file";
+const NOT_OURS: &str =
+    "this scenario deletes a data directory and cannot run on an existing cluster; omit --cluster";
 
 /// See the module.
 pub enum Target {
@@ -104,18 +105,21 @@ impl Target {
         for deed in scenario.deeds() {
             match self {
                 Target::Own(cluster) => match deed {
-                    Deed::Cut => ensure!(cluster.has_namespaces(), "no network namespaces"),
-                    Deed::Fill => ensure!(cluster.has_disks(), "no disks of their own"),
+                    Deed::Cut => ensure!(
+                        cluster.has_namespaces(),
+                        "this scenario requires --namespaces"
+                    ),
+                    Deed::Fill => ensure!(cluster.has_disks(), "this scenario requires --disks"),
                     _ => {}
                 },
                 Target::Given(given) if scenario.hits_datanode() => ensure!(
                     given.can_datanodes(*deed),
-                    "the cluster file has no DataNodes, or not for all of them a command \"{}\"",
+                    "the cluster file must list at least one DataNode, with a \"{}\" command for each",
                     deed.name()
                 ),
                 Target::Given(given) => ensure!(
                     given.can(*deed),
-                    "the cluster file has not for all NameNodes a command \"{}\"",
+                    "the cluster file must define a \"{}\" command for every NameNode",
                     deed.name()
                 ),
             }
@@ -128,24 +132,30 @@ impl Target {
             }
             Scenario::LoseNamenode | Scenario::ChangeNamenodes | Scenario::KillMinority => ensure!(
                 namenodes > 2,
-                "of {namenodes} NameNodes none can be missing: the others would be no majority"
+                "this scenario requires at least 3 NameNodes to keep a quorum; the cluster has {namenodes}"
             ),
             Scenario::KillFollower
             | Scenario::PauseFollower
             | Scenario::CutFollower
             | Scenario::KillMajority => {
-                ensure!(namenodes > 1, "one NameNode has no follower");
+                ensure!(
+                    namenodes > 1,
+                    "this scenario requires at least 2 NameNodes; the cluster has no follower"
+                );
             }
             Scenario::FillDisk => ensure!(
                 namenodes > 1,
-                "one NameNode whose disk is full can hand over to nobody"
+                "fill-disk requires at least 2 NameNodes, so that a follower can take over"
             ),
             Scenario::KillDatanode | Scenario::PauseDatanode => {
-                ensure!(self.datanodes() > 0, "there is no DataNode");
+                ensure!(
+                    self.datanodes() > 0,
+                    "this scenario requires at least one DataNode"
+                );
             }
             Scenario::Random => ensure!(
                 !self.possible().is_empty(),
-                "nothing can be done to this cluster: its file has no pair of commands for any scenario"
+                "no scenario can run: the cluster file must define a pair of commands, such as \"kill\" and \"start\""
             ),
             _ => {}
         }
@@ -255,7 +265,7 @@ impl Target {
             Deed::Start => cluster.start_datanode(at),
             Deed::Pause | Deed::Resume => cluster.pause_datanode(at, deed == Deed::Pause),
             Deed::Stop | Deed::Cut | Deed::Join | Deed::Fill | Deed::Free => {
-                bail!("{} is for NameNodes", deed.name())
+                bail!("the \"{}\" action applies only to NameNodes", deed.name())
             }
         }
     }

@@ -22,7 +22,7 @@ pub fn eventually<T>(
         match ask() {
             Ok(answer) => return Ok(answer),
             Err(why) if start.elapsed() >= deadline => {
-                bail!("{what}: not within {deadline:?}: {why:#}")
+                bail!("{what}: timed out after {deadline:?}: {why:#}")
             }
             Err(_) => thread::sleep(PAUSE),
         }
@@ -45,7 +45,7 @@ pub fn within<T: Send + 'static>(
     });
     match done.recv_timeout(deadline) {
         Ok(result) => result,
-        Err(_) => bail!("{what}: not done within {deadline:?}"),
+        Err(_) => bail!("{what}: timed out after {deadline:?}"),
     }
 }
 
@@ -57,7 +57,10 @@ mod tests {
     fn an_answer_that_never_comes_is_named() {
         let error =
             eventually::<()>(Duration::ZERO, "the sun", || bail!("it is dark")).unwrap_err();
-        assert_eq!(error.to_string(), "the sun: not within 0ns: it is dark");
+        assert_eq!(
+            error.to_string(),
+            "the sun: timed out after 0ns: it is dark"
+        );
         let mut tries = 0;
         let answer = eventually(Duration::from_secs(10), "three", || {
             tries += 1;

@@ -257,7 +257,10 @@ impl Worker {
 
     fn failed(&self, directory: &str, e: &Error) {
         self.shared.errors.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!("client {} in {directory}: {e}", self.number);
+        tracing::warn!(
+            "client {}: an operation on {directory} failed: {e}",
+            self.number
+        );
     }
 
     async fn enter(&self, directory: &str, habit: Habit) -> Result<Ino, Error> {
@@ -330,7 +333,7 @@ impl Worker {
             .appender
             .append(log, &self.client, self.number, *ground);
         if let Err(e) = appended.await {
-            self.failed("the log", &e);
+            self.failed("the shared append log", &e);
         }
     }
 
@@ -394,11 +397,11 @@ impl Worker {
         match read.await {
             Ok(got) if got == pattern(seed, len) => Ok(()),
             Ok(got) => bail!(
-                "file {ino} has {} bytes that are not the {len} that were written and synced",
+                "inode {ino}: the {} bytes read differ from the {len} bytes written and synced",
                 got.len()
             ),
             Err(e) => {
-                self.failed(&format!("file {ino}"), &e);
+                self.failed(&format!("inode {ino}"), &e);
                 Ok(())
             }
         }

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The mount point does not exist.
-    #[error("cannot mount on {}: there is no such directory; make it with: mkdir -p {}", .0.display(), .0.display())]
+    #[error("cannot mount on {}: no such directory; create it with: mkdir -p {}", .0.display(), .0.display())]
     Missing(PathBuf),
     /// The mount point is something else than a directory.
-    #[error("cannot mount on {}: it is not a directory; name an empty directory", .0.display())]
+    #[error("cannot mount on {}: not a directory; choose an empty directory", .0.display())]
     NotADirectory(PathBuf),
     /// Something is mounted there already.
     #[error(
-        "cannot mount on {}: {source_name} ({fstype}) is mounted there already; unmount it or name another directory", .path.display()
+        "cannot mount on {}: {source_name} ({fstype}) is already mounted there; unmount it or choose another directory", .path.display()
     )]
     Busy {
         /// The mount point.
@@ -26,7 +26,7 @@ pub enum Error {
     },
     /// A dead mount could not be cleared.
     #[error(
-        "cannot mount on {}: a mount of a process that is gone is still there and could not be cleared: {why}; run as root: umount -l {}", .path.display(), .path.display()
+        "cannot mount on {}: a stale mount whose process has exited could not be removed: {why}; run as root: umount -l {}", .path.display(), .path.display()
     )]
     Dead {
         /// The mount point.
@@ -44,7 +44,7 @@ pub enum Error {
     },
     /// The kernel offers no FUSE.
     #[error(
-        "cannot mount: {why} (/dev/fuse); load the kernel's module with: modprobe fuse. In a container, start it with --device /dev/fuse --cap-add SYS_ADMIN"
+        "cannot open /dev/fuse: {why}; the device must exist (modprobe fuse) and be readable and writable by this user; a container needs --device /dev/fuse --cap-add SYS_ADMIN"
     )]
     NoFuse {
         /// What opening the device said.
@@ -69,7 +69,7 @@ pub enum Error {
         hint: &'static str,
     },
     /// No tokio runtime to run tasks on.
-    #[error("cannot mount on {}: no tokio runtime is running; call this from within one or name one in the options", .0.display())]
+    #[error("cannot mount on {}: no tokio runtime is running; call from within a runtime or set Options::runtime", .0.display())]
     NoRuntime(PathBuf),
     /// Nothing is mounted there.
     #[error("{}: nothing is mounted there", .0.display())]
@@ -83,10 +83,10 @@ pub enum Error {
         fstype: String,
     },
     /// A file is in no boomfs.
-    #[error("{}: this is in no mount of boomfs", .0.display())]
+    #[error("{}: not on a boomfs mount", .0.display())]
     NotBoomfs(PathBuf),
     /// A mount does not say what it has done.
-    #[error("cannot ask the mount of {} what it does: {why}", .path.display())]
+    #[error("cannot read mount statistics for {}: {why}", .path.display())]
     Stats {
         /// A file in it.
         path: PathBuf,
@@ -95,7 +95,7 @@ pub enum Error {
     },
     /// Programs use the mount.
     #[error(
-        "cannot unmount {}: it is in use; end the programs that have files or their working directory there (fuser -vm {} lists them)", .0.display(), .0.display()
+        "cannot unmount {}: the mount is in use; stop the processes that have open files or a working directory in it (fuser -vm {} lists them)", .0.display(), .0.display()
     )]
     InUse(PathBuf),
     /// Unmounting failed.
@@ -107,7 +107,7 @@ pub enum Error {
         why: io::Error,
     },
     /// The kernel does not change the options of a mount.
-    #[error("cannot change the options of {}: {why}", .path.display())]
+    #[error("cannot remount {}: {why}", .path.display())]
     Remount {
         /// The mount point.
         path: PathBuf,
@@ -115,7 +115,7 @@ pub enum Error {
         why: io::Error,
     },
     /// The mount is detached but its last requests did not end in time.
-    #[error("unmounted {}, but {left} of its requests had not ended after {seconds} s; what they were to write may be missing", .path.display())]
+    #[error("unmounted {}, but {left} requests were still running after {seconds} s; their writes may be lost", .path.display())]
     Unfinished {
         /// The mount point.
         path: PathBuf,

@@ -35,9 +35,7 @@ pub(crate) fn flush(path: &Path) -> io::Result<()> {
         Err(Errno::NOTCONN | Errno::ACCESS | Errno::NODATA) => Ok(()),
         Err(why) => Err(io::Error::new(
             why.kind(),
-            format!(
-                "recently closed files may not have been stored: {why}; see the log of the mount"
-            ),
+            format!("recently closed files may not have been stored: {why}; see the mount's log"),
         )),
     }
 }

@@ -203,7 +203,7 @@ impl Mount {
             return Ok(());
         }
         if !self.state.has_ended() {
-            tracing::warn!(path = %self.path.display(), "unmounted while in use; open files are closed");
+            tracing::warn!(path = %self.path.display(), "unmounted while in use; closing the open files");
         }
         let mut closing = std::pin::pin!(close_all(&self.state));
         loop {
@@ -235,7 +235,7 @@ impl Mount {
             .name("boomfs-mount".into())
             .spawn(move || {
                 if let Err(error) = session.join() {
-                    tracing::warn!(path = %path.display(), %error, "the mount ended with an error");
+                    tracing::warn!(path = %path.display(), %error, "the FUSE session ended with an error");
                 }
                 state.end();
                 let runtime = state.runtime.clone();
@@ -256,7 +256,7 @@ impl Drop for Mount {
         let (path, device) = (self.path.clone(), self.device.clone());
         let leave = move || {
             if let Err(error) = leave(&path, device.as_deref()) {
-                tracing::warn!(path = %path.display(), %error, "not unmounted");
+                tracing::warn!(path = %path.display(), %error, "cannot unmount");
             }
         };
         // Not here: this may be a thread of the runtime that serves what the unmount waits for.
@@ -264,7 +264,7 @@ impl Drop for Mount {
             .name("boomfs-umount".into())
             .spawn(leave)
         {
-            tracing::warn!(path = %self.path.display(), %error, "not unmounted");
+            tracing::warn!(path = %self.path.display(), %error, "cannot start the unmount thread");
         }
     }
 }
@@ -278,7 +278,7 @@ async fn close_all(state: &Arc<State>) {
     {
         tracing::warn!(
             left = state.running.count(),
-            "requests are still running after the end of the mount"
+            "requests are still running after the unmount"
         );
     }
     state.release_all().await;
@@ -389,12 +389,15 @@ fn helper_options(options: &Options) -> Vec<MountOption> {
 fn refused(path: &Path, why: io::Error) -> Error {
     let hint = match why.kind() {
         io::ErrorKind::PermissionDenied if is_root() => {
-            "root may not mount here; a container needs --cap-add SYS_ADMIN --device /dev/fuse, and AppArmor may forbid it"
+            "mounting requires CAP_SYS_ADMIN; start a container with --cap-add SYS_ADMIN --device /dev/fuse, and check its AppArmor profile"
         }
         io::ErrorKind::PermissionDenied => {
-            "other users can be let in only with the line user_allow_other in /etc/fuse.conf; without it, leave -o allow_other out"
+            "-o allow_other requires the line user_allow_other in /etc/fuse.conf; add the line or omit the option"
         }
-        _ => "see the kernel's messages (dmesg) for more",
+        _ if !is_root() => {
+            "fusermount3 must be setuid root, and you must have write access to the mount point"
+        }
+        _ => "see the kernel log (dmesg) for details",
     };
     Error::Refused {
         path: path.to_path_buf(),
@@ -410,7 +413,7 @@ fn raise_readahead(device: &str, kb: u32) {
     }
     let file = format!("/sys/class/bdi/{device}/read_ahead_kb");
     if let Err(error) = std::fs::write(&file, kb.to_string()) {
-        tracing::debug!(file, %error, "read-ahead stays as it is");
+        tracing::debug!(file, %error, "cannot set readahead; keeping the kernel's default");
     }
 }
 

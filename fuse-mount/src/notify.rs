@@ -53,7 +53,7 @@ impl Notify {
         if let Some(notifier) = self.notifier.get()
             && let Err(error) = notifier.inval_inode(INodeNo(ino.0), -1, 0)
         {
-            tracing::debug!(%ino, %error, "the kernel's attributes were not dropped");
+            tracing::debug!(%ino, %error, "cannot invalidate the kernel's attribute cache");
         }
     }
 
@@ -65,7 +65,7 @@ impl Notify {
         };
         let store = move || {
             if let Err(error) = notifier.store(INodeNo(ino.0), offset, &[last]) {
-                tracing::debug!(%ino, %error, "the kernel's file size was not updated");
+                tracing::debug!(%ino, %error, "cannot update the file size in the kernel");
             }
             // A concurrent write may have made the byte obsolete.
             drop_pages_of(&notifier, ino);
@@ -79,7 +79,7 @@ impl Notify {
         if let Some(notifier) = self.notifier.get()
             && let Err(error) = notifier.inc_epoch()
         {
-            tracing::debug!(%error, "the kernel's names were not dropped");
+            tracing::debug!(%error, "cannot invalidate the kernel's dentry cache");
         }
     }
 
@@ -98,7 +98,7 @@ impl Notify {
             && self.queued.lock().insert(ino)
             && queue.send(ino).is_err()
         {
-            tracing::debug!(%ino, "pages were not dropped: the notifier thread has ended");
+            tracing::debug!(%ino, "cannot invalidate the page cache: the notifier thread has exited");
         }
     }
 }
@@ -112,6 +112,6 @@ fn drop_pages(notifier: &Notifier, queue: &Receiver<Ino>, queued: &Queued) {
 
 fn drop_pages_of(notifier: &Notifier, ino: Ino) {
     if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
-        tracing::debug!(%ino, %error, "the kernel's pages were not dropped");
+        tracing::debug!(%ino, %error, "cannot invalidate the page cache");
     }
 }

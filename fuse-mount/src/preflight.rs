@@ -112,7 +112,7 @@ fn is_dead(mountpoint: &Path) -> bool {
 /// Nobody can have use of a dead mount.
 fn clear_dead(mountpoint: &Path) -> Result<(), Error> {
     let path = canonical_parent(mountpoint).map_err(|error| explain(mountpoint, error))?;
-    tracing::info!(path = %path.display(), "clearing a mount whose process is gone");
+    tracing::info!(path = %path.display(), "removing a stale mount whose process has exited");
     detach(&path, UnmountFlags::DETACH).map_err(|why| Error::Dead { path, why })
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn detach(path: &Path, flags: UnmountFlags) -> io::Result<()> {
             Some(helper) => detach_by_helper(&helper, path, flags),
             None => Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "not root, and fusermount3 was not found; install package fuse3",
+                "fusermount3 was not found; install the fuse3 package or run as root",
             )),
         },
         result => Ok(result?),
@@ -162,7 +162,7 @@ fn detach_by_helper(helper: &Path, path: &Path, flags: UnmountFlags) -> io::Resu
         return Err(Errno::BUSY.into());
     }
     Err(io::Error::other(if said.is_empty() {
-        "fusermount3 failed and said nothing".to_string()
+        "fusermount3 failed without an error message".to_string()
     } else {
         said
     }))

@@ -67,7 +67,7 @@ impl Served {
     /// In how many microseconds this share of the requests was answered, at most; `None`: there were none.
     pub fn within_us(&self, share: f64) -> Option<u64> {
         let all = self.answered();
-        #[allow(clippy::cast_precision_loss, reason = "a share is no exact number")]
+        #[allow(clippy::cast_precision_loss, reason = "quantiles are approximate")]
         let is_enough = |count: u64| count > 0 && count as f64 >= all as f64 * share;
         let mut count = 0;
         let slot = self.spans.iter().position(|span| {

@@ -186,7 +186,7 @@ pub(crate) fn failed(what: &'static str, error: &boomfs_client::Error) -> Errno 
     if usual.iter().any(|usual| usual.raw_os_error() == number) {
         tracing::trace!(what, %error);
     } else {
-        tracing::warn!(what, number, %error, "a request failed");
+        tracing::warn!(what, number, %error, "a FUSE request failed");
     }
     convert::errno(number)
 }

@@ -59,7 +59,10 @@ impl Copier {
                 match copier.copy(block, generation, length, &target, grant).await {
                     Ok(()) => count(&copier.context.metrics.copies_sent),
                     Err(e) => {
-                        tracing::warn!("block {block}: not copied to node {}: {e}", target.node)
+                        tracing::warn!(
+                            "cannot replicate block {block} to DataNode {}: {e}",
+                            target.node
+                        )
                     }
                 }
             }
@@ -83,12 +86,12 @@ impl Copier {
         let replica = self.context.store.get(block)?;
         let info = replica
             .info()
-            .ok_or_else(|| fail(EIO, format!("block {block}: the replica here is bad")))?;
+            .ok_or_else(|| fail(EIO, format!("block {block}: the replica is marked bad")))?;
         // A later generation may never be committed, for its writer died. The copy gets the one that was ordered:
         // it may lack what is written under the later one.
         if info.generation < generation || info.length < length {
             let why = format!(
-                "block {block}: ordered generation {generation} of {length} bytes, have {} of {}",
+                "block {block}: replication requires generation {generation} with {length} bytes, but the replica has generation {} with {} bytes",
                 info.generation, info.length
             );
             return Err(fail(EAGAIN, why));
@@ -114,7 +117,7 @@ impl Copier {
             if chunks.data.is_empty() {
                 return Err(fail(
                     EAGAIN,
-                    format!("block {block}: became shorter while it was copied"),
+                    format!("block {block}: the replica was truncated during replication"),
                 ));
             }
             offset = chunks.start + chunks.data.len() as u64;
@@ -134,7 +137,7 @@ impl Copier {
             // The connection ends without a close, and the target discards the copy.
             return Err(fail(
                 EBUSY,
-                format!("block {block}: a pipeline was opened while it was copied"),
+                format!("block {block}: a write pipeline was opened during replication"),
             ));
         }
         written(
@@ -150,6 +153,9 @@ fn written(answer: FromDataNode) -> Res<()> {
         FromDataNode::Written { failed } => {
             failed.into_iter().next().map_or(Ok(()), |(_, f)| Err(f))
         }
-        _ => Err(fail(EIO, "the target answered something else than Written")),
+        _ => Err(fail(
+            EIO,
+            "the target DataNode sent an unexpected reply to a write",
+        )),
     }
 }

@@ -29,7 +29,7 @@ impl Request {
     fn filled(&self, context: &Context) -> Res<Vec<Filled>> {
         if self.blocks.len() > MAX_STORED {
             let why = format!(
-                "{} new blocks at a time are over the limit of {MAX_STORED}",
+                "a Store request with {} blocks exceeds the limit of {MAX_STORED}",
                 self.blocks.len()
             );
             return Err(fail(EINVAL, why));
@@ -40,7 +40,7 @@ impl Request {
             let length = usize::try_from(new.length).unwrap_or(usize::MAX);
             if length == 0 || length > rest.len() || new.length > new.block_size {
                 let why = format!(
-                    "block {}: {length} bytes are announced, {} are there, and {} fit into it",
+                    "block {}: length {length} must be positive and fit both the remaining payload ({} bytes) and the block size ({} bytes)",
                     new.block,
                     rest.len(),
                     new.block_size
@@ -52,7 +52,10 @@ impl Request {
             filled.push((new.clone(), data));
         }
         if !rest.is_empty() {
-            let why = format!("{} bytes belong to none of the new blocks", rest.len());
+            let why = format!(
+                "the Store request has {} extra bytes after its last block",
+                rest.len()
+            );
             return Err(fail(EINVAL, why));
         }
         Ok(filled)
@@ -78,7 +81,7 @@ pub(crate) async fn store(
         sync,
     } = store
     else {
-        return Err(fail(EINVAL, "this message brings no new blocks"));
+        return Err(fail(EINVAL, "expected a Store request"));
     };
     let me = context.check_node(cluster, node, &rest).await?;
     let request = Request {
@@ -100,7 +103,7 @@ pub(crate) async fn store(
             // Not ETIMEDOUT: for that, clients leave a DataNode out for a while.
             let failure = fail(
                 context.store.timeout_errno(),
-                format!("the disk did not answer: {e}"),
+                format!("the DataNode's disk is not responding: {e}"),
             );
             failed.extend(request.all_failed(me, &failure));
         }
@@ -173,7 +176,7 @@ async fn pass_to(
         blocks: request.blocks.clone(),
         sync: request.sync,
     };
-    let mut answer = Err(fail(EHOSTUNREACH, "no connection was kept"));
+    let mut answer = Err(fail(EHOSTUNREACH, "no idle connection is available"));
     let mut kept = context.idle.take(io, next);
     if let Some(downstream) = &mut kept {
         answer = downstream.ask(io, &message, &request.body, left).await;

@@ -112,7 +112,7 @@ impl Pipeline {
     /// Opens the pipeline here and at the members behind, at the same time.
     pub async fn open(context: &Arc<Context>, open: ToDataNode) -> Res<(Pipeline, FromDataNode)> {
         let Some(request) = Request::from(open) else {
-            return Err(fail(EINVAL, "this message opens no pipeline"));
+            return Err(fail(EINVAL, "expected an OpenPipeline request"));
         };
         let me = context
             .check_node(request.cluster, request.node, &request.rest)
@@ -125,7 +125,7 @@ impl Pipeline {
         );
         let (here, behind) = tokio::join!(biased; here, open_behind(context, &request, deadline));
         let late = |e| {
-            let why = format!("block {}: opening it: {e}", request.block);
+            let why = format!("block {}: cannot open the replica: {e}", request.block);
             // Not ETIMEDOUT: for that, clients leave a DataNode out for a while, and this one answers.
             fail(context.store.timeout_errno(), why)
         };
@@ -187,16 +187,23 @@ impl Pipeline {
             grant,
         } = copy
         else {
-            return Err(fail(EINVAL, "this message copies nothing"));
+            return Err(fail(EINVAL, "expected a Copy request"));
         };
         let original = self.context.store.get(from)?;
         let read = detached(async move { original.part(generation, offset, length).await });
-        let late = |e| fail(ETIMEDOUT, format!("block {from}: reading it: {e}"));
+        let late = |e| {
+            fail(
+                ETIMEDOUT,
+                format!("block {from}: cannot read the source of a copy: {e}"),
+            )
+        };
         let deadline = within(PACKET, Duration::from_secs(2), self.behind);
         let read = self.context.io.timeout(deadline, read).await;
         let (data, crcs) = read.map_err(late)??;
         if !checksums.is_empty() && checksums != crcs {
-            let why = format!("block {from}: it is written, and replicas differ at byte {offset}");
+            let why = format!(
+                "cannot copy block {from}: it is being written, and its replicas differ at byte {offset}"
+            );
             return Err(fail(EBUSY, why));
         }
         let writer = self.writer.clone();
@@ -235,7 +242,7 @@ impl Pipeline {
             Ok(Ok(())) => {}
             Ok(Err(failure)) => failed.push((self.me, failure)),
             Err(e) => {
-                let why = format!("the disk did not answer: {e}");
+                let why = format!("the DataNode's disk is not responding: {e}");
                 failed.push((self.me, fail(self.context.store.timeout_errno(), why)));
             }
         }
@@ -306,14 +313,14 @@ fn fill(
 ) -> Res<Vec<(Part, Bytes)>> {
     let wrong = |why: &str| fail(EINVAL, format!("block {block}: a packet {why}"));
     if parts.is_empty() || parts.len() > MAX_PARTS {
-        return Err(wrong(&format!("has 1 to {MAX_PARTS} parts")));
+        return Err(wrong(&format!("must have 1 to {MAX_PARTS} byte ranges")));
     }
     let mut rest = body.clone();
     let mut filled = Vec::with_capacity(parts.len());
     for part in parts {
         let length = usize::try_from(part.length).unwrap_or(usize::MAX);
         if length > rest.len() {
-            return Err(wrong("is shorter than its parts"));
+            return Err(wrong("has less data than its byte ranges declare"));
         }
         let data = rest.split_to(length);
         check_packet(context, block, part.offset, &part.checksums, &data)?;
@@ -322,7 +329,7 @@ fn fill(
     if rest.is_empty() {
         Ok(filled)
     } else {
-        Err(wrong("is longer than its parts"))
+        Err(wrong("has more data than its byte ranges declare"))
     }
 }
 
@@ -335,7 +342,7 @@ pub(super) fn check_packet(
 ) -> Res<()> {
     if body.len() as u64 > MAX_READ {
         let why = format!(
-            "block {block}: a packet of {} bytes is over the limit",
+            "block {block}: a packet of {} bytes exceeds the limit of {MAX_READ} bytes",
             body.len()
         );
         return Err(fail(EINVAL, why));
@@ -393,7 +400,10 @@ async fn open_behind(context: &Context, request: &Request, deadline: Duration) -
                 next.node,
                 fail(
                     ETIMEDOUT,
-                    format!("node {}: not reached in time", next.node),
+                    format!(
+                        "pipeline setup timed out before reaching DataNode {}",
+                        next.node
+                    ),
                 ),
             ));
             continue;
@@ -484,7 +494,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
     fail(
         EIO,
         format!(
-            "node {} at {}: answered {kind} to something else",
+            "DataNode {} at {} sent an unexpected {kind} reply",
             node.node, node.addr
         ),
     )

@@ -134,7 +134,7 @@ impl Store {
         }
         // One line a round: a shortage fails thousands of replicas at a time.
         if let Some(e) = failure {
-            tracing::warn!("cannot bring a replica to the disk: {e}");
+            tracing::warn!("cannot flush a replica to disk: {e}");
         }
     }
 
@@ -170,7 +170,7 @@ impl Store {
         self.shared.room.set_stalled(full);
         if let Err(e) = outcome {
             tracing::warn!(
-                "{}: the journal could not be cut: {e}",
+                "{}: cannot checkpoint the journal: {e}",
                 self.shared.names.root().display()
             );
         }
@@ -206,7 +206,7 @@ impl Store {
             // has no names.
             if self.shared.io.exists(&folder).await {
                 let synced = self.shared.io.sync_dir(&folder).await;
-                synced.map_err(|e| crate::errno::disk("cannot sync a folder", 0, &e))?;
+                synced.map_err(|e| crate::errno::disk("cannot sync a directory", 0, &e))?;
             }
         }
         brought.iter().for_each(|replica| replica.named());
@@ -282,7 +282,7 @@ async fn sync_one(replica: Res<Arc<Replica>>, wanted: ReplicaInfo) -> Res<()> {
     let replica = replica?;
     if !replica.is_as_good(wanted.generation, wanted.length) {
         let why = format!(
-            "block {}: the replica here is of before, or lost bytes in a crash",
+            "block {}: the replica is stale or lost bytes in a crash",
             wanted.block
         );
         return Err(fail(ESTALE, why));

@@ -53,7 +53,7 @@ pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Err
     let path = names.identity();
     if !io.exists(&path).await {
         let items = io.read_dir(names.root()).await;
-        let items = items.map_err(Error::io("cannot list the data folder", names.root()))?;
+        let items = items.map_err(Error::io("cannot list the data directory", names.root()))?;
         let ours = ["lock", "lost+found", "identity.tmp", CERTIFICATE];
         // Also a certificate that was being written.
         let is_ours = |name: &str| ours.contains(&name) || name.ends_with(".pem.tmp");
@@ -66,7 +66,7 @@ pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Err
         };
     }
     let bytes = io.read_file(&path).await;
-    let bytes = bytes.map_err(Error::io("cannot read the identity", &path))?;
+    let bytes = bytes.map_err(Error::io("cannot read the identity file", &path))?;
     let found: Identity =
         decode_record(IDENTITY_KIND, VERSION, &bytes).map_err(|e| corrupt(&path, &e))?;
     if found.format > FORMAT {
@@ -84,7 +84,7 @@ pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<
     let path = names.identity();
     let bytes = encode_record(IDENTITY_KIND, VERSION, identity).map_err(|e| corrupt(&path, &e))?;
     let written = io.replace_small(&path, &bytes).await;
-    written.map_err(Error::io("cannot write the identity", &path))
+    written.map_err(Error::io("cannot write the identity file", &path))
 }
 
 /// Reads the highest ballot obeyed; 0 when none was.
@@ -94,7 +94,7 @@ pub(crate) async fn load_ballot(io: &Io, names: &Names) -> Result<u64, Error> {
         return Ok(0);
     }
     let bytes = io.read_file(&path).await;
-    let bytes = bytes.map_err(Error::io("cannot read the ballot", &path))?;
+    let bytes = bytes.map_err(Error::io("cannot read the ballot file", &path))?;
     decode_record(BALLOT_KIND, VERSION, &bytes).map_err(|e| corrupt(&path, &e))
 }
 
@@ -103,5 +103,5 @@ pub(crate) async fn save_ballot(io: &Io, names: &Names, ballot: u64) -> Result<(
     let path = names.ballot();
     let bytes = encode_record(BALLOT_KIND, VERSION, &ballot).map_err(|e| corrupt(&path, &e))?;
     let written = io.replace_small(&path, &bytes).await;
-    written.map_err(Error::io("cannot write the ballot", &path))
+    written.map_err(Error::io("cannot write the ballot file", &path))
 }

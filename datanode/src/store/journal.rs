@@ -155,7 +155,10 @@ impl Journal {
         let first_lsn = next_lsn.saturating_add(SKIPPED);
         let file = create(io, names, number, first_lsn, next_lsn.saturating_sub(1))
             .await
-            .map_err(Error::io("cannot make the journal", &names.journal(number)))?;
+            .map_err(Error::io(
+                "cannot create the journal",
+                &names.journal(number),
+            ))?;
         Ok(Journal::new(
             io,
             names,

@@ -137,14 +137,14 @@ impl Header {
             return Parsed::Blank;
         }
         let Some(covered) = head.get(..CRC_AT) else {
-            return Parsed::Bad("the header is cut short");
+            return Parsed::Bad("the header is truncated");
         };
         if head.get(..8) != Some(&MAGIC) {
-            return Parsed::Bad("the magic number is wrong");
+            return Parsed::Bad("invalid magic number");
         }
         // First, for a version may rot as all else.
         if crc32c::crc32c(covered) != u32_at(head, CRC_AT) {
-            return Parsed::Bad("the header's checksum is wrong");
+            return Parsed::Bad("header checksum mismatch");
         }
         let version = u32_at(head, 8);
         if version > REPLICA_VERSION {
@@ -159,7 +159,7 @@ impl Header {
             lost_writes: u32_at(head, 12) & FLAG_LOST_WRITES != 0,
         };
         if Layout::new(header.block_size).is_none() || header.synced > header.block_size {
-            return Parsed::Bad("the block size is impossible");
+            return Parsed::Bad("invalid block size or length in the header");
         }
         Parsed::Good(header)
     }
@@ -296,7 +296,7 @@ mod tests {
         assert_eq!(Header::parse(&[0; 128]), Parsed::Blank);
         assert_eq!(
             Header::parse(&good[..50]),
-            Parsed::Bad("the header is cut short")
+            Parsed::Bad("the header is truncated")
         );
     }
 

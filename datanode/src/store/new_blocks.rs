@@ -73,7 +73,7 @@ impl Store {
             let footprint = footprint_of(&data);
             let begun = async {
                 if self.get(new.block).is_ok() {
-                    let why = format!("block {}: exists already", new.block);
+                    let why = format!("block {} already exists", new.block);
                     return Err(fail(EEXIST, why));
                 }
                 let header = new_header(new.block, new.generation, new.block_size)?;

@@ -133,7 +133,7 @@ impl Journals {
         if !full.is_full() {
             return created;
         }
-        tracing::warn!("{full}; continuing the previous journal");
+        tracing::warn!("{full}; appending to the previous journal instead");
         let resumed = async {
             let blocks = self.plans.keys().copied().collect();
             let journal = Journal::resume(io, names, metrics, &tail, self.next_lsn, blocks).await?;
@@ -146,7 +146,7 @@ impl Journals {
         let resumed = resumed.await;
         self.numbers.retain(|number| *number < tail.number);
         resumed.map_err(Error::io(
-            "cannot continue the journal",
+            "cannot reopen the journal for appending",
             &names.journal(tail.number),
         ))
     }
@@ -162,12 +162,12 @@ pub(super) async fn open(
 ) -> Result<Arc<Store>, Error> {
     let names = Names::new(&options.data);
     let made = io.create_dir_all(names.root()).await;
-    made.map_err(Error::io("cannot make the data folder", names.root()))?;
+    made.map_err(Error::io("cannot create the data directory", names.root()))?;
     let guard = io.lock(&names.lock()).await.map_err(|e| match e.kind() {
         io::ErrorKind::WouldBlock => Error::InUse {
             path: options.data.clone(),
         },
-        _ => Error::io("cannot lock the data folder", names.root())(e),
+        _ => Error::io("cannot lock the data directory", names.root())(e),
     })?;
     let known = identity::load(io, &names).await?;
     let ballot = identity::load_ballot(io, &names).await?;
@@ -254,7 +254,7 @@ async fn make_folders(shared: &Shared) -> Result<(), Error> {
         names.quarantine(),
     ] {
         let made = shared.io.create_dir_all(&folder).await;
-        made.map_err(Error::io("cannot make a folder", &folder))?;
+        made.map_err(Error::io("cannot create the directory", &folder))?;
     }
     let copies = names.copies();
     let items = shared.io.read_dir(&copies).await;
@@ -264,7 +264,7 @@ async fn make_folders(shared: &Shared) -> Result<(), Error> {
         removed.map_err(Error::io("cannot remove an unfinished copy", &path))?;
     }
     let synced = shared.io.sync_dir(names.root()).await;
-    synced.map_err(Error::io("cannot sync the data folder", names.root()))
+    synced.map_err(Error::io("cannot sync the data directory", names.root()))
 }
 
 fn corrupt(path: &Path, offset: u64, reason: impl Into<String>) -> Error {
@@ -278,7 +278,7 @@ fn corrupt(path: &Path, offset: u64, reason: impl Into<String>) -> Error {
 /// Reads all journals and what they say of each block.
 async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
     let items = io.read_dir(names.root()).await;
-    let items = items.map_err(Error::io("cannot list the data folder", names.root()))?;
+    let items = items.map_err(Error::io("cannot list the data directory", names.root()))?;
     let mut numbers: Vec<u64> = items
         .iter()
         .filter_map(|i| i.name.strip_prefix("journal."))
@@ -317,7 +317,7 @@ async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
             && end <= before
         {
             let why = format!(
-                "the journal before it ends before record {end}, though all up to {before} was synced"
+                "the previous journal ends before record {end}, although records up to {before} were synced"
             );
             return Err(corrupt(&path, 0, why));
         }
@@ -349,7 +349,10 @@ fn check(path: &Path, record: &Record) -> Result<(), Error> {
     Err(corrupt(
         path,
         0,
-        format!("a record of block {} is out of its bounds", record.block),
+        format!(
+            "a journal record for block {} has an invalid size or offset",
+            record.block
+        ),
     ))
 }
 
@@ -371,7 +374,7 @@ async fn scan(io: &Io, names: &Names) -> Result<BTreeMap<BlockId, Found>, Error>
             }
             let block = u64::from_str_radix(&item.name, 16).ok().map(BlockId);
             let Some(block) = block.filter(|b| !item.is_dir && names.replica(*b) == path) else {
-                tracing::warn!("{}: is no replica, left alone", path.display());
+                tracing::warn!("ignoring {}: not a replica file", path.display());
                 continue;
             };
             files.push((block, path, item.len));
@@ -397,7 +400,9 @@ async fn look(io: Io, block: BlockId, path: PathBuf, len: u64) -> Result<(BlockI
                 known: u64::from(REPLICA_VERSION),
             });
         }
-        Parsed::Good(h) if h.block != block => Parsed::Bad("its header names another block"),
+        Parsed::Good(h) if h.block != block => {
+            Parsed::Bad("the block ID in the header does not match the file name")
+        }
         parsed => parsed,
     };
     let mut holes = Holes::default();
@@ -438,7 +443,7 @@ where
             Some(Ok(Ok(done))) => out.push(done),
             Some(Ok(Err(e))) => failed = failed.or(Some(e)),
             Some(Err(e)) => {
-                let ended = Error::io("cannot look through the replicas", Path::new("blocks"));
+                let ended = Error::io("cannot scan the replicas", Path::new("blocks"));
                 failed = failed.or(Some(ended(io::Error::other(e))));
             }
         }
@@ -519,7 +524,10 @@ async fn recover(
                 }
                 replayed => replayed,
             };
-            replayed.map_err(Error::io("cannot replay the journal into", &path))
+            replayed.map_err(Error::io(
+                "cannot replay the journal into the replica",
+                &path,
+            ))
         }
     });
     let mut left = BTreeSet::new();
@@ -557,12 +565,15 @@ async fn recover(
                     ..Record::default()
                 };
                 let moved = shared.room.throw(&here.path, &record, 0).await;
-                moved.map_err(Error::io("cannot move to the trash", &here.path))?;
+                moved.map_err(Error::io("cannot move the file to the trash", &here.path))?;
             }
             Parsed::Bad(why) => {
                 count(&shared.metrics.bad_replicas);
                 unreadable.push(block);
-                tracing::error!("{}: left alone and not served: {why}", here.path.display());
+                tracing::error!(
+                    "{}: corrupt replica: {why}; the file is kept but not served",
+                    here.path.display()
+                );
             }
             Parsed::Newer(_) => {}
         }
@@ -575,7 +586,9 @@ async fn recover(
                 let file = open_replica(&shared, header.block).await?;
                 check_tail(&shared, file, header, &BTreeMap::new()).await
             };
-            let checked = checked.await.map_err(Error::io("cannot check", &path));
+            let checked = checked
+                .await
+                .map_err(Error::io("cannot verify the replica", &path));
             checked.map(|(repair, _)| repair)
         }
     });
@@ -590,9 +603,10 @@ async fn recover(
                     ..plans.remove(&block).unwrap_or_default()
                 };
                 let loaded = deferred::load(shared, plan).await;
-                out.extend(
-                    loaded.map_err(Error::io("cannot check", &shared.names.replica(block)))?,
-                );
+                out.extend(loaded.map_err(Error::io(
+                    "cannot verify the replica",
+                    &shared.names.replica(block),
+                ))?);
             }
         }
         mended => mended?,
@@ -718,7 +732,7 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
                 file.sync_data().await
             };
             let mended = mended.await;
-            mended.map_err(Error::io("cannot bring a replica in order", &path))
+            mended.map_err(Error::io("cannot repair the replica", &path))
         }
     });
     synced.await?;
@@ -742,7 +756,7 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
 async fn sync_folders(shared: &Shared, folders: BTreeSet<PathBuf>) -> Result<(), Error> {
     for folder in folders {
         let synced = shared.io.sync_dir(&folder).await;
-        synced.map_err(Error::io("cannot sync a folder", &folder))?;
+        synced.map_err(Error::io("cannot sync the directory", &folder))?;
     }
     Ok(())
 }

@@ -219,7 +219,7 @@ impl Replica {
                 named: !new,
                 bad: found
                     .bad
-                    .then(|| "marked when it was found corrupt".to_owned()),
+                    .then(|| "corruption or a disk error was detected earlier".to_owned()),
                 deleted: false,
                 token,
                 file: None,
@@ -420,13 +420,13 @@ impl Replica {
         if m.deleted {
             return Err(fail(
                 ENOENT,
-                format!("block {}: no replica here, it was deleted", self.block),
+                format!("block {}: the replica was deleted", self.block),
             ));
         }
         if let Some(reason) = &m.bad {
             return Err(fail(
                 EIO,
-                format!("block {}: the replica here is bad: {reason}", self.block),
+                format!("block {}: the replica is marked bad: {reason}", self.block),
             ));
         }
         Ok(())
@@ -520,13 +520,13 @@ impl Replica {
                 Err(e) if is_passing(&e) => {
                     return Err(disk("cannot read the replica", self.block, &e));
                 }
-                Err(e) => format!("it cannot be read from byte {}: {e}", chunk_start(first)),
+                Err(e) => format!("read error at byte {}: {e}", chunk_start(first)),
             };
         }
         self.mark_bad(&reason).await;
         Err(fail(
             EIO,
-            format!("block {}: the replica here is bad: {reason}", self.block),
+            format!("block {}: the replica is marked bad: {reason}", self.block),
         ))
     }
 
@@ -536,7 +536,7 @@ impl Replica {
         self.usable(&m)?;
         if m.generation < generation {
             let why = format!(
-                "block {}: the replica here is stale: generation {}, asked for {generation}",
+                "block {}: the replica is stale: it has generation {}, but {generation} was requested",
                 self.block, m.generation
             );
             return Err(fail(ESTALE, why));
@@ -619,7 +619,7 @@ impl Replica {
         let wanted = usize::try_from(length).unwrap_or(usize::MAX);
         if !offset.is_multiple_of(CHUNK64) || length == 0 || length > MAX_READ {
             let why = format!(
-                "block {}: {length} bytes from byte {offset} on are no part that can be copied",
+                "block {}: cannot copy {length} bytes at offset {offset}: the offset must be a multiple of {CHUNK} and the length between 1 and {MAX_READ}",
                 self.block
             );
             return Err(fail(EINVAL, why));
@@ -628,7 +628,7 @@ impl Replica {
         let mut data = Bytes::from(data);
         if data.len() < wanted {
             let why = format!(
-                "block {}: the replica here ends before byte {}",
+                "block {}: the replica ends before byte {}",
                 self.block,
                 offset.saturating_add(length)
             );
@@ -705,7 +705,10 @@ impl Replica {
         if matches!(Header::parse(&head), Parsed::Good(header) if header.block == self.block) {
             return Ok(());
         }
-        tracing::warn!("block {}: the replica's header has rotted", self.block);
+        tracing::warn!(
+            "block {}: the replica header is corrupt and will be rewritten",
+            self.block
+        );
         let record = {
             let mut m = lock(&self.meta);
             m.header = None;

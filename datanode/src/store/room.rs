@@ -138,14 +138,14 @@ impl Room {
             emptying: tokio::sync::Mutex::new(()),
         };
         let measured = room.measure().await;
-        measured.map_err(Error::io("cannot ask for free space", &room.root))?;
+        measured.map_err(Error::io("cannot query free space", &room.root))?;
         Ok(room)
     }
 
     /// Asks the disk what is free.
     pub async fn refresh(&self) {
         if let Err(e) = self.measure().await {
-            tracing::warn!("{}: cannot ask for free space: {e}", self.root.display());
+            tracing::warn!("{}: cannot query free space: {e}", self.root.display());
         }
     }
 
@@ -393,7 +393,7 @@ impl Room {
             let gone = match removed {
                 Err(e) if is_shortage(&e) => return any,
                 Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!("{}: cannot be removed from the trash: {e}", oldest.name());
+                    tracing::warn!("cannot remove {} from the trash: {e}", oldest.name());
                     false
                 }
                 // Somebody else may have removed it.

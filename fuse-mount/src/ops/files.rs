@@ -98,7 +98,7 @@ impl State {
             return Err(Error::Invalid {
                 errno: errno::ESTALE,
                 what,
-                why: "it has been removed",
+                why: "the file has been removed",
             });
         }
         if file.opened.truncate {

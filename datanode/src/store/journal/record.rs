@@ -238,14 +238,14 @@ pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
         if bytes.iter().all(|b| *b == 0) {
             return ParsedJournal::Unborn;
         }
-        return ParsedJournal::Bad(0, "the magic number is wrong".into());
+        return ParsedJournal::Bad(0, "invalid magic number".into());
     }
     let covered = head.get(..FILE_HEADER - 4).map(crc32c::crc32c);
     if covered.is_none() || covered != u32_at(head, FILE_HEADER - 4) {
         if bytes.len() <= FILE_HEADER {
             return ParsedJournal::Unborn;
         }
-        return ParsedJournal::Bad(0, "the header's checksum is wrong".into());
+        return ParsedJournal::Bad(0, "header checksum mismatch".into());
     }
     let version = u32_at(head, 8).unwrap_or(0);
     if version > JOURNAL_VERSION {
@@ -279,7 +279,7 @@ pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
         };
         if (next..found.lsn).contains(&found.durable) {
             let why = format!(
-                "record {next} cannot be read, though record {} says that it was synced",
+                "record {next} is unreadable, although record {} shows that it was synced",
                 found.lsn
             );
             return ParsedJournal::Bad(at as u64, why);
@@ -427,7 +427,7 @@ mod tests {
         assert_eq!(at, FILE_HEADER as u64);
         assert_eq!(
             why,
-            "record 10 cannot be read, though record 11 says that it was synced"
+            "record 10 is unreadable, although record 11 shows that it was synced"
         );
     }
 

@@ -139,10 +139,10 @@ pub(in crate::store) async fn verify_tail(
         return Ok(good(length));
     }
     let why = if there < synced {
-        format!("its file holds {there} bytes, though {synced} had been synced")
+        format!("the file has {there} bytes of data, but {synced} were synced")
     } else {
         format!(
-            "the chunk at byte {} does not match its checksum, though it had been synced",
+            "the synced chunk at byte {} does not match its checksum",
             chunk_start(chunk)
         )
     };

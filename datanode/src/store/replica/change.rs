@@ -52,7 +52,7 @@ impl Replica {
             count(&self.shared.metrics.fenced);
             if m.bad.is_none() {
                 let why = format!(
-                    "block {}: this pipeline was superseded, the replica is of generation {} now",
+                    "block {}: this pipeline was superseded by a newer one (generation {})",
                     self.block, m.generation
                 );
                 return Err(fail(ESTALE, why));
@@ -95,7 +95,7 @@ impl Replica {
         let end = offset.saturating_add(data.len() as u64);
         if end > self.layout.block_size {
             let why = format!(
-                "block {}: bytes up to {end} do not fit into a block of {}",
+                "block {}: a write ending at byte {end} exceeds the block size of {} bytes",
                 self.block, self.layout.block_size
             );
             return Err(fail(EFBIG, why));
@@ -279,10 +279,8 @@ impl Replica {
     async fn shrink_back(&self, file: &File, length: u64) {
         let shrink = || file.set_len(self.layout.data_at() + length);
         if let Err(e) = self.shared.persist("undo a write", shrink).await {
-            self.mark_bad(&format!(
-                "a write failed half-way and could not be undone: {e}"
-            ))
-            .await;
+            self.mark_bad(&format!("cannot roll back a partial write: {e}"))
+                .await;
         }
     }
 
@@ -372,14 +370,14 @@ impl Replica {
         let block = self.block;
         if block_size != self.layout.block_size {
             let why = format!(
-                "block {block}: its replica has block size {}, the pipeline {block_size}",
+                "block {block}: the replica has block size {}, but the pipeline requested {block_size}",
                 self.layout.block_size
             );
             return Err(fail(EINVAL, why));
         }
         if generation < m.generation {
             let why = format!(
-                "block {block}: generation {generation} is below {}, the one adopted here",
+                "block {block}: generation {generation} is older than the replica's generation {}",
                 m.generation
             );
             return Err(fail(ESTALE, why));
@@ -389,7 +387,7 @@ impl Replica {
             None if m.length == 0 => Ok(0),
             None => {
                 let why = format!(
-                    "block {block}: exists already with generation {generation} and {} bytes",
+                    "block {block} already exists with generation {generation} and {} bytes",
                     m.length
                 );
                 Err(fail(EEXIST, why))
@@ -397,25 +395,27 @@ impl Replica {
             // Every pipeline on a block that is there has a generation of its own.
             Some(_) if m.written == Some(generation) => {
                 let why = format!(
-                    "block {block}: this came late, generation {generation} is being written"
+                    "block {block}: cannot reopen the pipeline: generation {generation} has already received writes"
                 );
                 Err(fail(ESTALE, why))
             }
             Some((least, _)) if m.generation < least => {
                 let why = format!(
-                    "block {block}: the replica here is stale: generation {}, needs {least}",
+                    "block {block}: the replica is stale: it has generation {}, but at least {least} is required",
                     m.generation
                 );
                 Err(fail(ESTALE, why))
             }
             Some((_, length)) if length > block_size => Err(fail(
                 EINVAL,
-                format!("block {block}: {length} bytes do not fit into a block of {block_size}"),
+                format!(
+                    "block {block}: length {length} exceeds the block size of {block_size} bytes"
+                ),
             )),
             // What a crash took cannot be made up for: zeros in its place would pass for data.
             Some((_, length)) if length > m.length => {
                 let why = format!(
-                    "block {block}: the replica here lost bytes: it has {} of {length}",
+                    "block {block}: the replica lost bytes: its length is {}, expected {length}",
                     m.length
                 );
                 Err(fail(ESTALE, why))

@@ -30,7 +30,7 @@ impl Replica {
             }
             if m.lost_writes {
                 let why = format!(
-                    "block {}: a disk error may have discarded writes, which checksums cannot show",
+                    "block {}: the replica stays out of service: a disk error may have discarded writes, which checksums cannot detect",
                     self.block
                 );
                 return Err(fail(EIO, why));
@@ -54,7 +54,7 @@ impl Replica {
             self.shared.room.adjust(charged, m.footprint());
         }
         tracing::warn!(
-            "block {}: all checksums verify; the replica is back in service",
+            "block {}: all checksums match; the replica is back in service",
             self.block
         );
         if let Some(info) = self.info() {
@@ -85,7 +85,9 @@ impl Replica {
         }
         let length = tail.length;
         if known == 0 && self.layout.data_at() + length < file.len().await? {
-            return Err(invalid(format!("only its first {length} bytes verify")));
+            return Err(invalid(format!(
+                "only the first {length} bytes match their checksums"
+            )));
         }
         let end = chunks_of(length);
         for first in (0..end).step_by(STEP as usize) {

@@ -143,7 +143,7 @@ impl Replica {
         };
         settled
             .await
-            .map_err(|e| disk("cannot write in place", self.block, &e))
+            .map_err(|e| disk("cannot write journaled data to the replica", self.block, &e))
     }
 
     /// The same, where the gate is held. After an error the chunks stay in the journal.
@@ -222,7 +222,9 @@ impl Replica {
             self.finish_cut().await?;
             match self.write_out(alone).await {
                 Ok(()) => Ok(()),
-                Err(e) => Err(self.write_failed("cannot write in place", &e).await),
+                Err(e) => Err(self
+                    .write_failed("cannot write journaled data to the replica", &e)
+                    .await),
             }
         };
         match brought.await {
@@ -285,7 +287,7 @@ impl Replica {
         };
         synced
             .await
-            .map_err(|e| disk("cannot sync a copy", self.block, &e))?;
+            .map_err(|e| disk("cannot sync the incoming copy", self.block, &e))?;
         Ok(header)
     }
 

@@ -100,7 +100,8 @@ fn a_newer_generation_fences_the_older() {
         let lost = open(4, Some((Generation(3), 4505))).await.err().unwrap();
         assert_eq!(lost.errno, ESTALE);
         assert!(
-            lost.message.contains("lost bytes: it has 4504 of 4505"),
+            lost.message
+                .contains("lost bytes: its length is 4504, expected 4505"),
             "{lost:?}"
         );
         assert_eq!(read_all(&store, 1).await.unwrap(), expected);
