@@ -1,6 +1,6 @@
-//! A FUSE filesystem in the memory of one process: a floor for what a mount may cost.
+//! An in-memory FUSE filesystem, as a baseline for the overhead of FUSE itself.
 //!
-//! `cargo run --release -p boomfs-benches --example memory_mount -- DIR` mounts it until DIR is unmounted.
+//! `cargo run --release -p boomfs-benches --example memory_mount -- DIR` runs until DIR is unmounted.
 
 use anyhow::{Context, Result};
 use fuser::{
@@ -98,14 +98,14 @@ impl Tree {
         Ok(())
     }
 
-    /// Calls `add` with each name of a directory behind an offset, until that says the answer is full.
+    /// Calls `add` for each entry after `offset`, until it reports that the reply is full.
     fn list(
         &mut self,
         ino: INodeNo,
         offset: u64,
         mut add: impl FnMut(u64, &OsStr, &FileAttr) -> bool,
     ) -> Result<(), Errno> {
-        // The offset of a name is the number of its inode: all are made in order, and few are moved.
+        // Inode numbers serve as offsets: they increase with creation, and renames are rare.
         let mut names: Vec<(u64, OsString)> = self
             .node(ino)?
             .names
@@ -130,7 +130,7 @@ impl Memory {
     }
 }
 
-/// Answers with what was found, or with the error.
+/// Replies with the result or the error.
 macro_rules! reply {
     ($reply:ident, $outcome:expr, $value:pat => $done:expr) => {
         match $outcome {
@@ -148,7 +148,7 @@ impl Filesystem for Memory {
             InitFlags::FUSE_READDIRPLUS_AUTO,
         ];
         for flag in wanted {
-            // An older kernel works without.
+            // All of these are optional on older kernels.
             let _ = config.add_capabilities(flag);
         }
         let _ = config.set_max_write(1 << 20);

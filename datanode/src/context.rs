@@ -1,4 +1,4 @@
-//! What the parts of a DataNode share.
+//! State shared by a DataNode's tasks.
 
 use crate::downstream::Idle;
 use crate::errno::{EAGAIN, EINVAL, Res, fail};
@@ -12,13 +12,13 @@ use boomfs_wire::{BlockId, ClusterId, DiskState, NodeAddr, NodeId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Replicas that wait to be verified because someone suspects them.
+/// Maximum suspect replicas awaiting verification.
 const MAX_SUSPECTS: usize = 64;
 
-/// DataNodes behind one that passes a message on: a block has 64 replicas at most.
+/// Maximum downstream DataNodes in a pipeline. A block has at most 64 replicas.
 const MAX_BEHIND: usize = 63;
 
-/// Fails where a message would be passed on in circles.
+/// Rejects a pipeline that is too long or contains a cycle.
 fn check_rest(me: NodeId, rest: &[NodeAddr]) -> Res<()> {
     if rest.len() > MAX_BEHIND {
         let why = format!(
@@ -37,26 +37,24 @@ fn check_rest(me: NodeId, rest: &[NodeAddr]) -> Res<()> {
     }
 }
 
-/// What the parts of a DataNode share.
 pub(crate) struct Context {
     pub io: Io,
     pub store: Arc<Store>,
     pub metrics: Arc<Metrics>,
     pub reporter: Arc<Reporter>,
     pub scrubber: Scrubber,
-    /// Who may read and write which blocks.
+    /// Verifies block access tokens.
     pub grants: Grants,
-    /// Blocks go in clear to other DataNodes, and to clients that ask for it.
+    /// Use plaintext connections to other DataNodes, and accept them from clients.
     pub clear_data: bool,
-    /// A NameNode has welcomed this DataNode.
+    /// Set after the first registration with a NameNode.
     pub welcomed: watch::Sender<bool>,
     suspects: Mutex<BTreeSet<BlockId>>,
-    /// Connections to other DataNodes that wait for their next pipeline.
+    /// Pooled connections to other DataNodes.
     pub idle: Idle,
 }
 
 impl Context {
-    /// The parts of a DataNode, put together.
     pub fn new(
         io: Io,
         store: Arc<Store>,
@@ -79,7 +77,7 @@ impl Context {
         }
     }
 
-    /// Whether somebody may connect. What it may do, grants say.
+    /// Whether a peer may connect. Each request is authorized separately.
     pub fn lets_in(&self, met: &Met) -> bool {
         match met {
             Met::Anybody => true,
@@ -89,7 +87,7 @@ impl Context {
         }
     }
 
-    /// Connections to other DataNodes are made with this.
+    /// The [`Io`] for connecting to other DataNodes.
     pub fn outward(&self) -> Io {
         match self.clear_data {
             true => self.io.in_clear(),
@@ -97,7 +95,7 @@ impl Context {
         }
     }
 
-    /// Fails for a peer of another cluster. Answers this node's id.
+    /// Rejects a request for another cluster. Returns this node's ID.
     pub async fn check_cluster(&self, cluster: ClusterId) -> Res<NodeId> {
         let identity = self.store.identity().await;
         if identity.cluster.0 == 0 {
@@ -116,7 +114,7 @@ impl Context {
         Ok(identity.node)
     }
 
-    /// Fails for who means another node, or would have the rest send a message in circles. Answers this one's id.
+    /// Rejects a request for another node or with an invalid pipeline. Returns this node's ID.
     pub async fn check_node(
         &self,
         cluster: ClusterId,
@@ -133,7 +131,7 @@ impl Context {
         check_rest(me, rest).map(|()| me)
     }
 
-    /// Verifies a replica in the background; one that is bad reports itself.
+    /// Verifies a replica in the background. Corruption is reported to the NameNodes.
     pub fn suspect(self: &Arc<Self>, block: BlockId) {
         {
             let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
@@ -156,7 +154,7 @@ impl Context {
         });
     }
 
-    /// What NameNodes are told of the disk and the replicas on it.
+    /// Disk usage and scrub progress, as reported to the NameNodes.
     pub fn disk(&self) -> DiskState {
         let mut disk = self.store.shared().room.disk();
         self.scrubber.tell(scrub::size(&self.store), &mut disk);

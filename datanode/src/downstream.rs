@@ -1,4 +1,4 @@
-//! Connections to other DataNodes, on which replicas are written.
+//! Connections for writing replicas to other DataNodes.
 
 mod idle;
 
@@ -12,10 +12,10 @@ use tokio::io::BufReader;
 
 pub(crate) use idle::Idle;
 
-/// For connecting.
+/// Connection timeout.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// A connection to another DataNode with a pipeline on it.
+/// A connection to the next DataNode in a pipeline.
 pub(crate) struct Downstream {
     node: NodeAddr,
     reader: BufReader<ReadHalf>,
@@ -23,13 +23,12 @@ pub(crate) struct Downstream {
 }
 
 impl Downstream {
-    /// Connects.
     pub async fn connect(io: &Io, node: &NodeAddr, deadline: Duration) -> Res<Downstream> {
         let stream = io
             .connect(&node.addr, part::DATANODE, deadline.min(CONNECT))
             .await;
         let stream = stream.map_err(|e| {
-            // A client leaves out for a while who does not answer, and not who refuses.
+            // Clients temporarily exclude a DataNode that times out, but not one that refuses a connection.
             let errno = match e.kind() {
                 ErrorKind::TimedOut => ETIMEDOUT,
                 _ if boomfs_io::is_full(&e) => EHOSTUNREACH,
@@ -51,12 +50,11 @@ impl Downstream {
         })
     }
 
-    /// Whom it leads to.
     pub fn node(&self) -> &NodeAddr {
         &self.node
     }
 
-    /// Sends a message and waits for its answer. After an error the connection is of no use.
+    /// Sends a request and waits for the reply. After a timeout or transport error, discard the connection.
     pub async fn ask(
         &mut self,
         io: &Io,

@@ -21,7 +21,6 @@ pub(crate) const ESTALE: i32 = 116;
 /// The result of an operation on a block.
 pub(crate) type Res<T> = Result<T, Failure>;
 
-/// A failure with its number and sentence.
 pub(crate) fn fail(errno: i32, message: impl Into<String>) -> Failure {
     Failure {
         errno,

@@ -1,30 +1,30 @@
-//! Why a DataNode does not start, or stops.
+//! Fatal DataNode errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why a DataNode does not start, or stopped.
+/// An error that prevents a DataNode from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process holds the data folder's lock.
+    /// Another process has locked the data directory.
     #[error(
         "data directory {path} is in use by another process; stop that process or choose another directory"
     )]
     InUse {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
     },
-    /// The folder holds something else.
+    /// The directory is neither empty nor a DataNode's data directory.
     #[error(
         "data directory {path} contains {found} but no DataNode identity file; choose an empty directory or an existing DataNode data directory"
     )]
     Foreign {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
-        /// A name found in it.
+        /// An unexpected entry.
         found: String,
     },
-    /// The folder or a file in it was written by a newer program.
+    /// A newer release wrote the data directory or a file in it.
     #[error(
         "{path}: format {found} is newer than the latest supported format ({known}); upgrade boomfs"
     )]
@@ -36,16 +36,16 @@ pub enum Error {
         /// The newest format known.
         known: u64,
     },
-    /// A record cannot be trusted.
+    /// A stored record is corrupt.
     #[error(
         "{path}: corrupt at byte {offset}: {reason}; nothing was changed; restore the file or start with an empty data directory"
     )]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where in the file.
+        /// The byte offset of the corruption.
         offset: u64,
-        /// What is wrong with it.
+        /// The check that failed.
         reason: String,
     },
     /// The NameNode serves another cluster.
@@ -53,34 +53,34 @@ pub enum Error {
         "data directory {path} does not match the cluster of the NameNode at {namenode}: {reason}; check --data and --namenodes"
     )]
     OtherCluster {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
         /// The NameNode's address.
         namenode: String,
-        /// What the handshake said.
+        /// The mismatch found in the handshake.
         reason: String,
     },
-    /// A sync failed or the journal cannot be written: what is on the disk is no longer known.
+    /// A sync or journal write failed, so the state on disk is unknown.
     #[error(
         "data directory {path} is out of service: {reason}; check the disk, then restart the DataNode to recover from its journal and the other replicas"
     )]
     DiskFailed {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
-        /// What failed.
+        /// The operation that failed, and its error.
         reason: String,
     },
-    /// The address cannot be listened on.
+    /// The listen address cannot be bound.
     #[error("DataNode: {0}; choose another address or stop the process that is using it")]
     Listen(io::Error),
     /// An operating system call failed.
     #[error("{path}: {what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// On which file or address.
+        /// The file or address.
         path: PathBuf,
-        /// Why it failed.
+        /// The underlying error.
         source: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! Who may read and write which blocks: what NameNodes have granted, checked here alone.
+//! Verification of block access tokens ([`Grant`]), without a round trip to the NameNode that issued them.
 
 use crate::errno::{EACCES, EINVAL, Res, fail};
 use boomfs_io::seal::SealingKey;
@@ -9,24 +9,23 @@ use boomfs_wire::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What somebody wants to do with a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Act {
     Read,
     Write,
 }
 
-/// The keys that one NameNode told last.
+/// The latest signing keys from one NameNode.
 struct Told {
     keys: Vec<(u64, SealingKey)>,
     until_ns: u64,
 }
 
-/// What NameNodes have told about grants.
+/// Signing keys and revocations received from the NameNodes.
 pub(crate) struct Grants {
-    /// With what they are sealed, by the NameNode that told it.
+    /// Keys by NameNode address.
     told: Mutex<BTreeMap<String, Told>>,
-    /// The numbers of certificates that are worth nothing any more. None of them comes back.
+    /// IDs of revoked certificates. Revocation is permanent.
     revoked: watch::Sender<Arc<BTreeSet<u64>>>,
 }
 
@@ -39,9 +38,8 @@ impl Default for Grants {
     }
 }
 
-/// Who asks whom, and when.
+/// The context of a request: peer, recipient and time.
 pub(crate) struct Visit<'a> {
-    /// Who asks.
     pub met: &'a Met,
     /// This DataNode.
     pub me: NodeId,
@@ -59,12 +57,11 @@ fn refused(block: BlockId, why: &str) -> Failure {
     fail(EACCES, format!("block {block}: {why}"))
 }
 
-/// By which numbers NameNodes revoke what somebody does: that of his certificate, and that of who was granted it, if
-/// this is somebody else, or speaks in clear.
+/// The IDs to check for revocation: the peer's certificate and, if different, the token holder's.
 fn numbers_of(met: &Met, holder: Option<u64>) -> [Option<u64>; 2] {
     let badge = met.badge();
     let own = badge.map(|badge| match badge.part == part::DATANODE {
-        // It is known by its nonce: all bits of its number but the last.
+        // A DataNode is revoked by its nonce, which is its certificate ID without the lowest bit.
         true => badge.number >> 1,
         false => badge.number,
     });
@@ -78,7 +75,7 @@ fn is_among(revoked: &BTreeSet<u64>, numbers: [Option<u64>; 2]) -> bool {
 }
 
 impl Grants {
-    /// A NameNode tells which certificates are worth nothing any more.
+    /// Records revoked certificate IDs.
     pub fn revoke(&self, numbers: &[u64]) {
         self.revoked.change(|revoked| {
             let before = revoked.len();
@@ -87,20 +84,20 @@ impl Grants {
         });
     }
 
-    /// Whether somebody's certificate was revoked, or that of the holder of the grant that he shows.
+    /// Whether the peer's certificate or the token holder's has been revoked.
     pub fn is_revoked(&self, met: &Met, holder: Option<u64>) -> bool {
         is_among(&self.revoked.get(), numbers_of(met, holder))
     }
 
-    /// Returns when this is so.
+    /// Completes when [`Grants::is_revoked`] becomes true.
     pub async fn until_revoked(&self, met: &Met, holder: Option<u64>) {
         let numbers = numbers_of(met, holder);
         let mut revoked = self.revoked.subscribe();
-        // The sender is there for as long as this waits.
+        // Cannot fail: `self` owns the sender.
         let _ = revoked.wait_for(|now| is_among(now, numbers)).await;
     }
 
-    /// A NameNode tells its keys.
+    /// Replaces a NameNode's signing keys.
     pub fn learn(&self, namenode: &str, told: &GrantKeys, now_ns: u64) {
         let keys = told.keys.iter();
         let keys = keys.map(|(period, key)| (*period, SealingKey::new(key)));
@@ -112,10 +109,10 @@ impl Grants {
         all.insert(namenode.to_owned(), told);
     }
 
-    /// Whether a message may be obeyed. In a cluster without certificates everything may.
+    /// Authorizes a request. A cluster without certificates allows everything.
     ///
     /// # Errors
-    /// It lacks a grant, or has one that is not for this; [`GRANT_EXPIRED`].
+    /// The token is missing or invalid, or has expired ([`GRANT_EXPIRED`]).
     pub fn check(&self, visit: &Visit<'_>, message: &ToDataNode) -> Res<()> {
         if *visit.met == Met::Anybody {
             return Ok(());
@@ -155,7 +152,7 @@ impl Grants {
                 grant,
                 ..
             } => need(block, *generation, Act::Write, grant),
-            // It would need no grant, and be passed on all the same.
+            // An empty request would be forwarded without any token being checked.
             ToDataNode::Store { blocks, .. } if blocks.is_empty() => Err(fail(
                 EINVAL,
                 "a Store request must contain at least one block",
@@ -167,7 +164,7 @@ impl Grants {
                 EACCES,
                 "starting a scrub requires an admin certificate",
             )),
-            // What is written goes to the pipeline that is open; to have something on disk that is there harms nobody.
+            // Packets belong to a pipeline that was authorized at open, and syncing existing data is harmless.
             ToDataNode::Scrub { .. }
             | ToDataNode::Packet { .. }
             | ToDataNode::ClosePipeline
@@ -175,8 +172,7 @@ impl Grants {
         }
     }
 
-    /// Whether a message shows that a NameNode knows who sends it: it has a grant, and may be obeyed. In a cluster
-    /// without certificates everybody is known.
+    /// Whether a request authenticates its sender with a valid token. Always true in a cluster without certificates.
     pub fn knows(&self, visit: &Visit<'_>, message: &ToDataNode) -> bool {
         let has_grant = match message {
             ToDataNode::Read { grant, .. }
@@ -204,7 +200,7 @@ impl Grants {
     ) -> Res<()> {
         let grant =
             grant.ok_or_else(|| refused(block, "the request must carry a block access token"))?;
-        // One DataNode passes on to the other what it was granted itself to do, and who speaks in clear does not say who it is.
+        // DataNodes forward their clients' tokens, and a plaintext peer has no identity to compare.
         let badge = visit.met.badge();
         let is_holder = badge.is_none_or(|badge| badge.number == grant.holder);
         if !is_holder && !visit.is(part::DATANODE) {
@@ -341,7 +337,7 @@ mod tests {
                 "{message:?}"
             );
         }
-        // Who changes anything in it has none.
+        // Changing any field invalidates the token.
         type Change = fn(&mut Grant);
         let changes: [Change; 5] = [
             |grant| grant.writes = true,
@@ -368,7 +364,7 @@ mod tests {
         let scrub = || ToDataNode::Scrub { cluster };
         assert_eq!(check(&holder, 2, 1050, scrub()), Err(EACCES));
         assert_eq!(check(&met(part::ADMIN, 11), 2, 1050, scrub()), Ok(()));
-        // Another NameNode has told newer keys.
+        // Another NameNode has sent newer keys.
         let newer = GrantKeys {
             keys: vec![(6, KEY)],
             life_ns: 100,
@@ -398,7 +394,7 @@ mod tests {
         // A DataNode's number lacks its last bit.
         grants.revoke(&[6]);
         assert_eq!(all.map(check), [true, false, true]);
-        // Nobody passes on what the holder was granted, nor does he use it in clear.
+        // A revoked holder's token can be neither forwarded nor used over plaintext.
         grants.revoke(&[11]);
         assert_eq!(all.map(check), [false, false, false]);
     }

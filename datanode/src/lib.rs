@@ -1,16 +1,15 @@
-//! The DataNode: a store of checksummed, replicated blocks and the server in front of it.
+//! The DataNode: a store of checksummed block replicas, and its server.
 //!
-//! * `store` keeps replicas in a data folder; `docs/FORMATS.md` draws its files byte by byte.
-//! * `server` speaks [`boomfs_wire::ToDataNode`]: pipelines that write, reads that verify.
-//! * `grants` says who may read and write which blocks.
-//! * `scrub` reads all replicas again and again.
-//! * `link` keeps a connection to each NameNode: reports, heartbeats, orders.
-//! * `reporter` collects for the links what becomes of replicas; `downstream` is a connection to another DataNode;
-//!   `context` is what all of these share.
+//! * `store` keeps replicas in a data directory; `docs/FORMATS.md` specifies the files.
+//! * `server` handles [`boomfs_wire::ToDataNode`]: write pipelines and verified reads.
+//! * `downstream` connects to the next DataNode in a pipeline.
+//! * `grants` verifies block access tokens.
+//! * `scrub` periodically verifies all replicas.
+//! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
+//! * `reporter` queues incremental block reports for the links.
 //!
-//! **Architecture invariant:** a DataNode decides nothing about a cluster. It never deletes a
-//! replica without an order, and obeys only orders of the highest ballot that it has stored.
-//! It never serves a byte that does not match its checksum.
+//! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
+//! commands only with the highest ballot that it has stored, and never serves data that fails its checksum.
 
 mod context;
 mod downstream;

@@ -1,4 +1,4 @@
-//! The link to one NameNode: registration, reports, heartbeats, orders.
+//! The connection to one NameNode: registration, block reports, heartbeats and commands.
 
 mod copy;
 
@@ -20,18 +20,18 @@ use tokio::sync::mpsc;
 
 const CONNECT: Duration = Duration::from_secs(2);
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// For a message on its way out.
+/// Timeout for sending a message.
 const SEND: Duration = Duration::from_secs(10);
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// A full report without need, to mend what a fault may have left wrong.
+/// Interval between full block reports, which correct any drift in the NameNode's view.
 const FULL_REPORT: Duration = Duration::from_secs(3600);
-/// Pause between attempts to connect: from the first, doubled up to the second.
+/// Initial and maximum delay of the exponential reconnect backoff.
 const BACKOFF_MS: (u64, u64) = (100, 2000);
-/// Replicas in one part of a full report.
+/// Replicas per message of a block report.
 const PART: usize = 10_000;
-/// Orders that were received and not obeyed yet; beyond, the NameNode waits.
+/// Maximum queued commands before backpressure applies.
 const MAX_ORDERS: usize = 256;
-/// What is wrong with a NameNode is said at once, and again after so long while it is the same.
+/// Minimum interval between log messages about the same connection error.
 const REMIND: Duration = Duration::from_secs(60);
 
 /// The link to one NameNode.
@@ -43,17 +43,17 @@ pub(crate) struct Link {
     copier: Arc<Copier>,
 }
 
-/// What a DataNode says of itself that no folder holds.
+/// Registration details that come from the configuration.
 pub(crate) struct About {
-    /// Where it listens, `host:port`.
+    /// The advertised `host:port`.
     pub addr: String,
-    /// Where it stands.
+    /// Host and rack.
     pub site: Site,
 }
 
 /// Why a link ended.
 enum Ended {
-    /// It can be tried again.
+    /// A retryable error.
     Lost(String),
     /// The disk failed.
     Fatal(Error),
@@ -88,7 +88,7 @@ impl From<boomfs_io::Elapsed> for Ended {
 }
 
 impl Link {
-    /// A link to the NameNode at an address, which is number `at` in the configuration.
+    /// `at` is the NameNode's index in the configuration.
     pub fn new(context: Arc<Context>, namenode: String, at: usize, about: Arc<About>) -> Link {
         let queue = context.reporter.queues().get(at).cloned();
         let copier = Arc::new(Copier::new(context.clone()));
@@ -179,7 +179,7 @@ impl Link {
         if let Some(queue) = &self.queue {
             queue.set_leads(false);
         }
-        // Orders that were received are obeyed: their sender counts on it.
+        // Detach the task: the NameNode expects delivered commands to be executed.
         drop(obeying);
         ended
     }
@@ -231,7 +231,7 @@ impl Link {
             )) => {
                 match self.context.store.join(cluster, node, &self.namenode).await {
                     Ok(()) => Ok(ballot),
-                    // The right one may come back: nothing here is touched until then.
+                    // Keep the data and retry, since the correct NameNode may return to this address.
                     Err(other @ Error::OtherCluster { .. }) => Err(Ended::Lost(other.to_string())),
                     Err(failed) => Err(failed.into()),
                 }
@@ -246,7 +246,7 @@ impl Link {
         }
     }
 
-    /// Reports, changes and heartbeats, until the connection fails.
+    /// Sends block reports and heartbeats until the connection fails.
     async fn speak(&self, writer: &mut WriteHalf) -> Result<(), Ended> {
         let Some(queue) = &self.queue else {
             return Ok(());
@@ -302,7 +302,7 @@ impl Link {
         Ok(sent??)
     }
 
-    /// A full report, in parts, then what the changes say of replicas that are gone.
+    /// Sends a full block report, split into messages.
     async fn report(
         &self,
         writer: &mut WriteHalf,
@@ -324,7 +324,7 @@ impl Link {
             };
             self.send(writer, &message).await?;
         }
-        // What changed before the report is in it, and what is not in it is gone.
+        // The full report supersedes earlier changes, including deletions.
         drop(changes);
         Ok(())
     }
@@ -346,7 +346,7 @@ impl Link {
     }
 }
 
-/// Takes in what a NameNode says about grants; `false`: it is about something else.
+/// Applies a signing key or revocation message. Returns false for any other message.
 fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
     match said {
         FromNameNode::GrantKeys(keys) => {
@@ -359,7 +359,7 @@ fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
     true
 }
 
-/// Reads what the NameNode says, until the connection ends.
+/// Reads NameNode messages until the connection closes.
 async fn read_orders(
     context: Arc<Context>,
     namenode: String,
@@ -382,14 +382,14 @@ async fn read_orders(
     Ok(())
 }
 
-/// What a NameNode says to a DataNode.
+/// A NameNode message that is fenced by its ballot.
 enum Word {
     Order(Order),
-    /// It leads now, and wants a full report.
+    /// The sender has become leader and needs a full block report.
     Leads,
 }
 
-/// Obeys what one NameNode orders.
+/// Executes one NameNode's commands.
 struct Orders {
     queue: Option<Arc<Queue>>,
     context: Arc<Context>,

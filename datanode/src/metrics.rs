@@ -1,10 +1,10 @@
-//! Counters of a DataNode, read by whoever shows them.
+//! DataNode counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! metrics {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counters since the start; each only grows.
+        /// Monotonic counters since startup.
         #[derive(Debug, Default)]
         pub struct Metrics {
             $($(#[$doc])* pub $name: AtomicU64,)*
@@ -24,7 +24,7 @@ metrics! {
     connections,
     /// Connections closed at once because too many were open.
     connections_refused,
-    /// Connections closed because of a frame that could not be understood.
+    /// Connections closed because of a malformed frame.
     malformed_frames,
     /// Pipelines opened.
     pipelines,
@@ -54,18 +54,16 @@ metrics! {
     journal_syncs,
     /// Syncs of replica files.
     replica_syncs,
-    /// Orders obeyed.
+    /// NameNode commands executed.
     orders,
-    /// Orders ignored because their ballot is below the highest seen.
+    /// NameNode commands ignored because of an old ballot.
     orders_stale,
 }
 
-/// Counts one.
 pub(crate) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Counts several.
 pub(crate) fn add(counter: &AtomicU64, n: u64) {
     counter.fetch_add(n, Ordering::Relaxed);
 }

@@ -1,4 +1,4 @@
-//! A DataNode as a whole: starts its parts and stops them.
+//! DataNode configuration, startup and shutdown.
 
 use crate::context::Context;
 use crate::error::Error;
@@ -15,37 +15,38 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How a clean stop may last before it is given up.
+/// Timeout for a clean shutdown.
 const STOP: Duration = Duration::from_secs(30);
 
-/// The rack of who names none.
+/// The rack used when none is configured.
 pub const DEFAULT_RACK: &str = "default";
 
-/// How to run a DataNode.
+/// The configuration of a DataNode.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// The data folder; made when it is missing.
+    /// The data directory, created if missing.
     pub data: PathBuf,
-    /// Where to listen, `host:port`; port 0 picks one.
+    /// The listen address, as `host:port`. Port 0 selects a free port.
     pub listen: String,
-    /// The address that others are told, where it is not the one listened on.
+    /// The address to advertise, if it differs from the listen address.
     pub advertise: Option<String>,
-    /// Where it stands: no two replicas of a block go to one host, nor all to one rack, while there is a choice.
+    /// Host and rack. Where possible, a block's replicas go to distinct hosts and to more than one rack.
     pub site: Site,
     /// Addresses of the NameNodes.
     pub namenodes: Vec<String>,
-    /// Most bytes that replicas may take; `None` is all that the disk has.
+    /// Maximum bytes for replicas; `None` allows the whole disk.
     pub capacity: Option<u64>,
-    /// Bytes that stay free on the disk; `None` is 16 MiB.
+    /// Bytes to keep free on the disk; `None` means 16 MiB.
     pub reserve: Option<u64>,
-    /// How replicas are read that nobody asks for.
+    /// Background scrub settings.
     pub scrub: Scrub,
-    /// Blocks go in clear to other DataNodes, and to clients that ask for it. Nobody gets them without a grant all the same.
+    /// Use plaintext connections to other DataNodes, and accept them from clients. Block access tokens are still
+    /// required.
     pub clear_data: bool,
 }
 
 impl Config {
-    /// A DataNode that may use all of its disk, on the host that its address names.
+    /// A default configuration, with the host taken from the listen address.
     pub fn new(
         data: impl Into<PathBuf>,
         listen: impl Into<String>,
@@ -66,7 +67,7 @@ impl Config {
     }
 }
 
-/// A DataNode that runs. Dropping it stops it as a crash would; see [`DataNode::shutdown`].
+/// A running DataNode. Dropping it is equivalent to a crash; see [`DataNode::shutdown`].
 pub struct DataNode {
     addr: String,
     context: Arc<Context>,
@@ -76,12 +77,12 @@ pub struct DataNode {
 }
 
 impl DataNode {
-    /// Opens the data folder, recovers what a crash left, listens, and begins to look for its
-    /// NameNodes. Does not wait for them: see [`DataNode::registered`].
+    /// Opens and recovers the data directory and starts serving. Registration continues in the background; see
+    /// [`DataNode::registered`].
     ///
     /// # Errors
-    /// A data folder that is in use, foreign, of a newer format or corrupt (nothing in it is
-    /// changed then), a disk that fails, an address that cannot be listened on.
+    /// The disk fails, the address cannot be bound, or the data directory is rejected as locked, foreign, too new or
+    /// corrupt. A rejected directory is left unchanged.
     pub fn start(io: Io, config: Config) -> Boxed<'static, Result<DataNode, Error>> {
         Box::pin(DataNode::begin(io, config))
     }
@@ -121,7 +122,7 @@ impl DataNode {
             stop.subscribe(),
             async |context: &Context| context.store.tick().await,
         ));
-        // Apart: much may have to be removed, and writes have to reach the disk meanwhile.
+        // A separate task, so that emptying a large trash does not delay flushes.
         tasks.spawn(every_second(
             context.clone(),
             stop.subscribe(),
@@ -148,36 +149,35 @@ impl DataNode {
         })
     }
 
-    /// Where clients and other DataNodes reach it, `host:port`.
+    /// The advertised `host:port`.
     pub fn addr(&self) -> String {
         self.addr.clone()
     }
 
-    /// Its counters.
+    /// The node's counters.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.context.metrics.clone()
     }
 
-    /// Its cluster and id, 0 before the first NameNode said which.
+    /// The cluster and node IDs, which are 0 before the first registration.
     pub async fn identity(&self) -> (ClusterId, NodeId) {
         let identity = self.context.store.identity().await;
         (identity.cluster, identity.node)
     }
 
-    /// Waits until a NameNode has welcomed it since the start. Answers `false` at the deadline.
+    /// Waits for registration with any NameNode. Returns false on timeout.
     pub async fn registered(&self, deadline: Duration) -> bool {
         let mut welcomed = self.context.welcomed.subscribe();
         let come = self.context.io.timeout(deadline, welcomed.wait_for(|w| *w));
         matches!(come.await, Ok(Ok(_)))
     }
 
-    /// The replicas that it has, as NameNodes are told of them: one that has rotted has generation 0.
+    /// The full block report. Bad replicas have generation 0.
     pub fn replicas(&self) -> Vec<ReplicaInfo> {
         self.context.store.report()
     }
 
-    /// Waits until the DataNode cannot go on, and answers why: its disk failed. Waits for ever while
-    /// all is well.
+    /// Waits for a fatal disk error and returns it. Never completes on a healthy node.
     pub async fn failed(&self) -> Arc<Error> {
         let mut failed = self.failed.clone();
         match failed.wait_for(Option::is_some).await {
@@ -187,7 +187,7 @@ impl DataNode {
         }
     }
 
-    /// Stops: ends connections, brings everything to the disk, lets go of the data folder.
+    /// Closes connections, flushes all data and unlocks the data directory.
     pub async fn shutdown(mut self) {
         self.stop.set(true);
         let io = self.context.io.clone();
@@ -206,13 +206,12 @@ impl DataNode {
 
 impl Drop for DataNode {
     fn drop(&mut self) {
-        // Tasks end by themselves, between two changes of the disk.
+        // Tasks must not be aborted in the middle of a disk update.
         self.stop.set(true);
         self.tasks.detach_all();
     }
 }
 
-/// Does something every second.
 async fn every_second(
     context: Arc<Context>,
     mut stop: watch::Receiver<bool>,

@@ -1,4 +1,4 @@
-//! What is to be told to each NameNode: a bounded list of changes a link.
+//! Incremental block reports: a bounded queue of replica changes for each NameNode.
 
 use boomfs_io::{Io, watch};
 use boomfs_wire::{BlockId, ReplicaInfo};
@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Changes that wait for one NameNode; beyond, it gets a full report instead.
+/// Maximum queued changes. On overflow, a full report is sent instead.
 const MAX_WAITING: usize = 65_536;
 
-/// Something about a block that a NameNode should know.
+/// A change to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// The replica is as this says.
+    /// The replica's current state.
     There(ReplicaInfo),
     /// The replica is gone.
     Gone,
@@ -22,38 +22,36 @@ pub(crate) enum Change {
 #[derive(Default)]
 struct Waiting {
     changes: BTreeMap<BlockId, Change>,
-    /// Too many: a full report is due.
+    /// A full report is due.
     overflow: bool,
-    /// Some of the changes should leave at once.
+    /// Send without waiting for the next heartbeat.
     urgent: bool,
-    /// Counts what was put in.
+    /// The sequence number of the latest change.
     added: u64,
 }
 
-/// What waits for one NameNode.
+/// Unsent changes for one NameNode.
 pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     wake: Notify,
-    /// What has been sent.
     sent: watch::Sender<Sent>,
 }
 
-/// What one NameNode has been told.
+/// Reporting progress for one NameNode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sent {
-    /// Everything up to this number.
+    /// The sequence number of the last change sent.
     number: u64,
-    /// It leads, as far as it has said.
+    /// Whether the NameNode has announced itself as leader.
     leads: bool,
 }
 
 /// Changes taken out to be sent.
 pub(crate) struct Batch {
-    /// The changes.
     pub changes: Vec<(BlockId, Change)>,
     /// A full report is due instead.
     pub full: bool,
-    /// To hand back with [`Queue::sent`].
+    /// The sequence number to pass to [`Queue::sent`].
     pub number: u64,
 }
 
@@ -87,14 +85,14 @@ impl Queue {
         w.added
     }
 
-    /// Returns when something waits that should leave at once.
+    /// Waits for an urgent change.
     pub async fn urgent(&self) {
         while !self.lock().urgent {
             self.wake.notified().await;
         }
     }
 
-    /// Takes out everything that waits.
+    /// Drains the queue.
     pub fn take(&self) -> Batch {
         let mut w = self.lock();
         w.urgent = false;
@@ -105,7 +103,7 @@ impl Queue {
         }
     }
 
-    /// A batch has been sent, as changes or as part of a full report.
+    /// Marks a batch as sent, either incrementally or in a full report.
     pub fn sent(&self, number: u64) {
         self.sent.change(|now| {
             let more = number > now.number;
@@ -118,7 +116,7 @@ impl Queue {
         self.sent.get().leads
     }
 
-    /// The NameNode leads, or does not, or is not connected any more.
+    /// Records whether the NameNode is a connected leader.
     pub fn set_leads(&self, leads: bool) {
         self.sent.change(|now| {
             let other = now.leads != leads;
@@ -127,7 +125,7 @@ impl Queue {
         });
     }
 
-    /// A full report is due, at once.
+    /// Requests an immediate full report.
     pub fn want_full(&self) {
         let mut w = self.lock();
         w.overflow = true;
@@ -137,29 +135,28 @@ impl Queue {
     }
 }
 
-/// Tells all NameNodes.
+/// Distributes changes to the queues of all NameNodes.
 pub(crate) struct Reporter {
     queues: Vec<Arc<Queue>>,
 }
 
-/// What [`Reporter::wait`] waits for.
+/// A change's sequence number in each queue, for [`Reporter::wait`].
 pub(crate) struct Ticket(Vec<u64>);
 
 impl Reporter {
-    /// A reporter to this many NameNodes.
     pub fn new(links: usize) -> Reporter {
         Reporter {
             queues: (0..links).map(|_| Arc::new(Queue::new())).collect(),
         }
     }
 
-    /// The queues, one a NameNode.
+    /// One queue per NameNode.
     pub fn queues(&self) -> &[Arc<Queue>] {
         &self.queues
     }
 
-    /// `urgent`: for the NameNode that leads. The others need to know it only when one of them comes to lead, and hear it
-    /// with the next heartbeat: a small file costs each of them a message otherwise.
+    /// `urgent` applies only to the leader, if one is known. Followers get the change with the next heartbeat, which
+    /// saves them a message per small file.
     fn put(&self, block: BlockId, change: Change, urgent: bool) -> Ticket {
         let leads: Vec<bool> = self.queues.iter().map(|q| q.leads()).collect();
         let nobody = !leads.contains(&true);
@@ -170,23 +167,23 @@ impl Reporter {
         )
     }
 
-    /// A replica has changed; told with the next heartbeat at the latest.
+    /// Reports a change no later than the next heartbeat.
     pub fn changed(&self, info: ReplicaInfo) {
         self.put(info.block, Change::There(info), false);
     }
 
-    /// A replica has changed; told at once.
+    /// Reports a change immediately.
     pub fn changed_now(&self, info: ReplicaInfo) -> Ticket {
         self.put(info.block, Change::There(info), true)
     }
 
-    /// A replica is gone; told at once.
+    /// Reports a deletion immediately.
     pub fn gone(&self, block: BlockId) {
         self.put(block, Change::Gone, true);
     }
 
-    /// Waits until the NameNode that leads was told, but no longer than a second. The others, of which one may be gone or
-    /// slow, hear it when they can; if one of them comes to lead, it asks for a full report.
+    /// Waits up to one second for a change to be sent to the leader. Followers may lag, because a new leader requests a
+    /// full report.
     pub async fn wait(&self, io: &Io, ticket: Ticket) {
         let told = async {
             for (queue, number) in self.queues.iter().zip(ticket.0) {

@@ -1,8 +1,7 @@
-//! The scrub: all replicas are read again and again, each once in two weeks, so that what rots where nobody reads is found
-//! while others are good.
+//! Background scrubbing, which finds corruption in rarely read replicas while good copies still exist.
 //!
-//! A round goes through the blocks in the order of their numbers. So what was read longest ago comes next, and a restart
-//! goes on where the last life was: nothing is remembered of a single replica.
+//! Each pass takes two weeks by default and visits blocks in ID order. A single saved position is therefore enough to
+//! resume after a restart.
 
 use crate::metrics::Metrics;
 use crate::store::{Replica, Store, detached};
@@ -17,22 +16,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Kind and version of the record of how far it is.
+/// Record type and version of the progress file.
 const KIND: u16 = 0x202;
 const VERSION: u16 = 1;
-/// A replica counts as so many bytes more than it has: the disk has to find it.
+/// The cost of seeking to a replica, expressed in bytes.
 const SEEK: u64 = 64 << 10;
-/// How often it looks whether something is due, where a round is long, and at most stores how far it is.
+/// The maximum polling interval, and the minimum interval between progress saves.
 const LOOK: Duration = Duration::from_secs(60);
-/// Of the disk's time it leaves so many parts to others for each that it takes.
+/// Idle time after a read, as a multiple of the read's duration.
 const OTHERS: u32 = 4;
 
-/// How much is read, and when.
+/// Scrub settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scrub {
-    /// Most bytes a second; 0: nothing is read.
+    /// Maximum bytes per second; 0 disables scrubbing.
     pub rate: u64,
-    /// How long a round takes where the rate allows.
+    /// The target duration of a pass, subject to `rate`.
     pub round: Duration,
 }
 
@@ -45,33 +44,32 @@ impl Default for Scrub {
     }
 }
 
-/// How far it is. Times are ns since the epoch.
+/// Saved progress. Times are ns since the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
-    /// The block from which on replicas are still to be read in this round.
+    /// The next block to verify.
     next: BlockId,
-    /// When this round began.
+    /// The start of this pass.
     began_ns: i64,
-    /// What was read in it, bytes.
+    /// Bytes read in this pass.
     read: u64,
-    /// When the last round that was finished began; 0: none was.
+    /// The start of the last completed pass, or 0.
     before_ns: i64,
-    /// This round does not wait.
+    /// This pass was requested and runs at the full rate.
     now: bool,
-    /// Replicas that were found bad before the start, by whoever read them.
+    /// Bad replicas found before this process started, by scrubs or client reads.
     bad: u64,
 }
 
-/// See the module.
 pub(crate) struct Scrubber {
     io: Io,
     path: PathBuf,
     how: Scrub,
     metrics: Arc<Metrics>,
-    /// Bad replicas that the start itself counted: it may have counted them before.
+    /// Bad replicas counted during startup, which `Progress::bad` may already include.
     at_start: u64,
     progress: Mutex<Progress>,
-    /// A round is to begin.
+    /// Signals a requested pass.
     wake: Notify,
 }
 
@@ -87,7 +85,7 @@ async fn load(io: &Io, path: &Path) -> io::Result<Option<Progress>> {
 }
 
 impl Scrubber {
-    /// Goes on where the last user of a data folder was.
+    /// Loads the progress saved in the data directory.
     pub async fn open(io: &Io, data: &Path, how: Scrub, metrics: &Arc<Metrics>) -> Scrubber {
         let path = data.join("scrub");
         let known = load(io, &path).await.unwrap_or_else(|e| {
@@ -116,7 +114,7 @@ impl Scrubber {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a round that does not wait. Answers false where nothing is ever read.
+    /// Starts a pass at the full rate. Returns false if scrubbing is disabled.
     pub fn start_now(&self) -> bool {
         {
             let mut progress = self.progress();
@@ -136,7 +134,7 @@ impl Scrubber {
         progress.bad + self.metrics.bad_replicas.load(Ordering::Relaxed) - self.at_start
     }
 
-    /// Says how it stands, where so many bytes are to be read in a round.
+    /// Fills in the scrub status. `all` is the size of a pass in bytes.
     pub fn tell(&self, all: u64, disk: &mut DiskState) {
         let progress = self.progress();
         let percent = u128::from(progress.read) * 100 / u128::from(all.max(1));
@@ -145,14 +143,14 @@ impl Scrubber {
         disk.bad = self.bad(&progress);
     }
 
-    /// How long this round has lasted. The clock may have been put back since it began.
+    /// The time since this pass started, allowing for a clock that was set back.
     fn passed(&self, progress: &mut Progress) -> Duration {
         let now_ns = self.io.now_ns();
         progress.began_ns = progress.began_ns.min(now_ns);
         Duration::from_nanos((now_ns - progress.began_ns).unsigned_abs())
     }
 
-    /// Whether so many bytes more are due by now, of all that are read in a round.
+    /// Whether pacing allows another `bytes` of a pass of `all` bytes.
     fn is_due(&self, bytes: u64, all: u64) -> bool {
         let mut progress = self.progress();
         let passed = self.passed(&mut progress);
@@ -160,7 +158,7 @@ impl Scrubber {
         progress.now || wanted * self.how.round.as_nanos() <= u128::from(all) * passed.as_nanos()
     }
 
-    /// All blocks were read. Begins the next round, if it is time.
+    /// Starts the next pass if it is due. Called after the last block.
     fn end_round(&self) -> bool {
         let mut progress = self.progress();
         let passed = self.passed(&mut progress);
@@ -178,7 +176,7 @@ impl Scrubber {
         true
     }
 
-    /// What the next life goes on with.
+    /// The progress to persist.
     fn to_save(&self) -> Progress {
         let progress = self.progress();
         Progress {
@@ -200,14 +198,14 @@ impl Scrubber {
         }
     }
 
-    /// Reads a replica, in steps, and rests after each.
+    /// Verifies a replica in rate-limited steps.
     async fn read(&self, replica: Arc<Replica>) {
         let mut next = Some(0);
         let mut bytes = SEEK;
         while let Some(first) = next {
             let started = self.io.mono_ns();
             let reading = replica.clone();
-            // It may find something, and has to end then.
+            // Marking a replica bad must not be cancelled halfway.
             let step = detached(async move { reading.verify_from(first).await });
             next = match step.await {
                 Ok(done) => {
@@ -227,18 +225,18 @@ impl Scrubber {
     }
 }
 
-/// What a replica takes of a round, bytes.
+/// A replica's share of a pass, in bytes.
 fn cost(replica: &Replica) -> u64 {
     replica.footprint() + SEEK
 }
 
-/// What is read in a round, bytes.
+/// The size of a pass in bytes.
 pub(crate) fn size(store: &Store) -> u64 {
     let (replicas, bytes) = store.size();
     bytes + replicas * SEEK
 }
 
-/// Reads what is due, until told to stop.
+/// Runs the scrubber until shutdown.
 pub(crate) async fn scrub(scrubber: &Scrubber, store: &Store, mut stop: watch::Receiver<bool>) {
     if scrubber.how.rate == 0 {
         return;
@@ -264,7 +262,7 @@ async fn go_on(scrubber: &Scrubber, store: &Store) {
                 let (block, cost) = (replica.block, cost(&replica));
                 scrubber.read(replica).await;
                 let mut progress = scrubber.progress();
-                // Unless another round has begun meanwhile.
+                // A new pass may have been requested during the read.
                 if progress.next == now.next && progress.began_ns == now.began_ns {
                     progress.next = BlockId(block.0 + 1);
                     progress.read += cost;
@@ -363,7 +361,7 @@ mod tests {
             assert_eq!((next.before_ns, next.bad), (began_ns, 1), "{next:?}");
             let told = context.store.report();
             assert_eq!(told.iter().filter(|r| r.generation.0 > 0).count(), 9);
-            // One that is asked for does not wait.
+            // A requested pass runs at the full rate.
             let asked_ns = io.now_ns();
             assert!(context.scrubber.start_now());
             let soon = go_on_for(&context, 5).await;

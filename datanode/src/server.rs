@@ -1,4 +1,4 @@
-//! The block server: connections of clients and of other DataNodes.
+//! The block server for clients and other DataNodes.
 
 mod intake;
 mod new_blocks;
@@ -23,21 +23,21 @@ use std::time::Duration;
 use tokio::io::BufReader;
 use tokio::sync::Semaphore;
 
-/// Connections at the same time; besides, there may be so many of which nobody knows yet who it is.
+/// Maximum authenticated connections. Unauthenticated ones have a separate limit of the same size.
 const MAX_CONNECTIONS: usize = 1024;
-/// Of these, those of one address, or of one network in IPv6.
+/// Maximum unauthenticated connections per IPv4 address or IPv6 network.
 const STRANGERS_EACH: usize = MAX_CONNECTIONS / 4;
-/// Connections of one certificate.
+/// Maximum connections per certificate.
 const OF_ONE: usize = MAX_CONNECTIONS / 2;
-/// For who connects to say who it is.
+/// Handshake timeout.
 const GREETING: Duration = Duration::from_secs(5);
-/// A connection without a pipeline that says nothing for so long is closed.
+/// Idle timeout without an open pipeline.
 const IDLE: Duration = Duration::from_secs(60);
-/// The same with a pipeline.
+/// Idle timeout with an open pipeline.
 const PIPELINE_IDLE: Duration = Duration::from_secs(600);
-/// For a large message that has begun, or an answer on its way out.
+/// Timeout for receiving a large message or sending a reply.
 const TRANSFER: Duration = Duration::from_secs(30);
-/// For a read from the disk.
+/// Timeout for a disk read.
 const READ: Duration = Duration::from_secs(10);
 
 /// Accepts connections until told to stop.
@@ -129,18 +129,18 @@ fn not_admitted(met: &Met) -> Failure {
 /// Tells a peer why it is refused, and closes the connection.
 async fn turn_away(context: &Context, stream: Stream, failure: Failure) {
     let answer = encode_message(&FromDataNode::Failed(failure), 0);
-    // Whoever does not listen has heard enough.
+    // Best effort: the peer may not be reading.
     let said = async { stream.say_last(&answer.unwrap_or_default()).await };
     let _ = context.io.timeout(GREETING, said).await;
 }
 
 struct Connection {
     context: Arc<Context>,
-    /// Who is at the other side.
+    /// The peer's identity.
     met: Met,
     reader: BufReader<ReadHalf>,
     writer: WriteHalf,
-    /// For what it sends, while that is read.
+    /// The memory budget for receiving large messages.
     room: Arc<Semaphore>,
     pipeline: Option<Pipeline>,
 }
@@ -160,7 +160,8 @@ impl Connection {
         }
     }
 
-    /// Serves it to its end. Who shows no certificate keeps its place among strangers until it shows a grant.
+    /// Serves the connection. A peer without a certificate counts as unauthenticated until it presents a valid block
+    /// access token.
     async fn run(&mut self, mut stranger: Place, places: Arc<Semaphore>) -> Result<(), FrameError> {
         let mut first = None;
         let certificate = self.met.badge().map(|badge| badge.number);
@@ -195,7 +196,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Serves it until a message shows who it is, and gives that one; `None`: it has ended.
+    /// Serves requests until one authenticates the peer, and returns that request; `None` on disconnect.
     async fn introduction(&mut self) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
         while let Some((message, body)) = self.next().await? {
             let visit = self.visit().await;
@@ -207,15 +208,14 @@ impl Connection {
         Ok(None)
     }
 
-    /// The next message; `None` at the end, when none came for too long, or when the other side was revoked.
+    /// The next request; `None` on disconnect, idle timeout or revocation.
     async fn next(&mut self) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
         let idle = if self.pipeline.is_some() {
             PIPELINE_IDLE
         } else {
             IDLE
         };
-        // The idle time includes the message's own: a peer that sends a byte now and then
-        // does not hold its place for ever.
+        // The timeout covers the whole message, so a peer cannot hold a connection by trickling bytes.
         let read = intake::read(&self.context.io, &mut self.reader, &self.room);
         let holder = self.pipeline.as_ref().and_then(|pipeline| pipeline.holder);
         let read = tokio::select! {
@@ -309,7 +309,7 @@ impl Connection {
         }
     }
 
-    /// Whether the other side may ask for this.
+    /// Authorizes a request.
     async fn may(&self, message: &ToDataNode) -> Res<()> {
         self.context.grants.check(&self.visit().await, message)
     }
@@ -390,7 +390,7 @@ impl Connection {
         Ok(FromDataNode::Found { offset })
     }
 
-    /// Waits for what a disk is asked for. It is a task of its own: what a bad chunk sets off has to end.
+    /// Runs a disk read with a timeout. It is detached so that marking a replica bad always completes.
     async fn ask_disk<T: Send + 'static>(
         &self,
         block: BlockId,

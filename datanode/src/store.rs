@@ -1,8 +1,7 @@
-//! The block store: a data folder of replicas, its journal, its trash.
+//! The block store: the replicas, journal and trash in one data directory.
 //!
-//! **Architecture invariant:** whatever changes the disk runs to its end once it has begun; callers
-//! that may be dropped (a deadline, a connection that closes) run it as a task of its own, see
-//! [`detached`]. Otherwise a lock would be let go of while a write is still on its way.
+//! **Architecture invariant:** disk updates always run to completion. Callers that can be cancelled by a timeout or
+//! disconnect use [`detached`]. Cancellation would release a lock while a write is still in flight.
 
 mod flush;
 mod identity;
@@ -42,47 +41,44 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// How to open a store.
 pub(crate) struct Options {
-    /// The data folder.
+    /// The data directory.
     pub data: PathBuf,
-    /// Most bytes that replicas may take; 0 is no limit.
+    /// Maximum bytes for replicas; 0 means unlimited.
     pub capacity: u64,
     /// Bytes that must stay free on the disk.
     pub reserve: u64,
 }
 
-/// A data folder, open.
+/// An open data directory.
 pub(crate) struct Store {
     shared: Arc<Shared>,
     index: Mutex<BTreeMap<BlockId, Arc<Replica>>>,
-    /// Makes the making, replacing and deleting of one block's replica happen one at a time. Each has the deletions
-    /// that are not at their end.
+    /// Striped locks that serialize the creation, replacement and deletion of a replica. Each guards its stripe's
+    /// unfinished deletions.
     making: Vec<tokio::sync::Mutex<Retired>>,
-    /// Folders that are known to be there.
+    /// Block directories known to exist.
     folders: tokio::sync::Mutex<BTreeSet<PathBuf>>,
     identity: tokio::sync::Mutex<Identity>,
     ballot: tokio::sync::Mutex<u64>,
     copies: AtomicU64,
     flushing: tokio::sync::Mutex<flush::Pending>,
-    /// Files with the names of replicas whose headers were corrupt at the start.
+    /// Replicas whose headers were corrupt at startup.
     unreadable: Vec<BlockId>,
 }
 
-/// Deleted replicas of which the journal does not know yet, with their bytes: it had no room. The next order tries
-/// again.
+/// Deletions that could not be journaled yet, with the replicas' sizes. The next delete command retries them.
 type Retired = Vec<(Record, u64)>;
 
-/// A replica with the right to write to it.
+/// Write access to a replica.
 #[derive(Clone)]
 pub(crate) struct Writer {
-    /// The replica.
     pub replica: Arc<Replica>,
-    /// Proof that no later pipeline has it.
+    /// A fencing token, which a newer pipeline invalidates.
     pub token: u64,
 }
 
-/// Runs something as a task of its own, so that it ends even if nobody waits for it any more.
+/// Runs `work` as a separate task, so that it completes even if the caller is cancelled.
 pub(crate) async fn detached<T: Send + 'static>(
     work: impl Future<Output = Res<T>> + Send + 'static,
 ) -> Res<T> {
@@ -102,8 +98,7 @@ impl Store {
             .unwrap_or(EIO)
     }
 
-    /// Opens a data folder: locks it, recovers what a crash left. A folder that is refused is
-    /// unchanged.
+    /// Locks and recovers a data directory. A rejected directory is left unchanged.
     pub async fn open(
         io: &Io,
         options: Options,
@@ -141,18 +136,15 @@ impl Store {
         })
     }
 
-    /// What its replicas share.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
-    /// Who the folder belongs to.
     pub async fn identity(&self) -> Identity {
         *self.identity.lock().await
     }
 
-    /// Takes over the cluster and id that a NameNode said, durably. Another cluster than the
-    /// folder's, or another id, is refused.
+    /// Persists the cluster and node IDs that a NameNode assigned. Fails if they conflict with the stored IDs.
     pub async fn join(
         &self,
         cluster: ClusterId,
@@ -190,7 +182,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether an order of this ballot is to be obeyed; a higher one than ever is stored first.
+    /// Whether to accept a command with this ballot. A new highest ballot is persisted first.
     pub async fn obeys(&self, ballot: u64) -> Result<bool, Error> {
         let mut highest = self.ballot.lock().await;
         if ballot > *highest {
@@ -211,7 +203,7 @@ impl Store {
         })
     }
 
-    /// What NameNodes are told: all replicas, and which have rotted.
+    /// The full block report, including bad replicas.
     pub fn report(&self) -> Vec<ReplicaInfo> {
         let index = lock(&self.index);
         let unreadable = self.unreadable.iter().filter(|b| !index.contains_key(b));
@@ -219,19 +211,19 @@ impl Store {
         known.chain(unreadable.map(|b| rotten(*b))).collect()
     }
 
-    /// The first good replica from a block on.
+    /// The first good replica with an ID of at least `block`.
     pub fn next_from(&self, block: BlockId) -> Option<Arc<Replica>> {
         let index = lock(&self.index);
         let mut later = index.range(block..).map(|(_, replica)| replica);
         later.find(|replica| replica.info().is_some()).cloned()
     }
 
-    /// The number of replicas, and what they take, bytes.
+    /// The number of replicas and their total bytes.
     pub fn size(&self) -> (u64, u64) {
         (lock(&self.index).len() as u64, self.shared.room.used())
     }
 
-    /// Where the turn of a block is among all.
+    /// The index of a block's stripe lock.
     fn place_of(&self, block: BlockId) -> usize {
         usize::try_from(block.0).unwrap_or(0) % self.making.len().max(1)
     }
@@ -243,7 +235,7 @@ impl Store {
         }
     }
 
-    /// Opens a block for a new pipeline, and makes its replica where `existing` is `None`.
+    /// Opens a block for a new pipeline. Creates the replica if `existing` is `None`.
     pub async fn open_block(
         &self,
         block: BlockId,
@@ -259,7 +251,7 @@ impl Store {
                 let token = replica.adopt(generation, existing, block_size).await?;
                 return Ok(Writer { replica, token });
             }
-            // A bad replica makes room, but its bytes are kept.
+            // Quarantine the bad replica, so that its data is preserved.
             self.put_away(&replica).await?;
         } else if existing.is_some() {
             return Err(fail(
@@ -273,8 +265,7 @@ impl Store {
         Ok(Writer { replica, token })
     }
 
-    /// Makes an empty replica. Its name and header are on disk with its first sync: before,
-    /// there is nothing in it that anyone was promised.
+    /// Creates an empty replica. Its name and header need not be durable until its first sync.
     async fn make(&self, block: BlockId, generation: Generation, block_size: u64) -> Res<Replica> {
         let header = new_header(block, generation, block_size)?;
         self.shared.room.take(CHUNK64, block).await?;
@@ -309,7 +300,7 @@ impl Store {
         Ok((replica, record))
     }
 
-    /// Makes a block's folder, durably.
+    /// Creates a block's directory durably.
     async fn folder_of(&self, block: BlockId) -> io::Result<PathBuf> {
         let folder = self.shared.names.folder(block);
         let mut known = self.folders.lock().await;
@@ -324,7 +315,7 @@ impl Store {
         Ok(folder)
     }
 
-    /// Moves a bad replica out of the way. The block's turn is held.
+    /// Quarantines a bad replica. The caller holds the stripe lock.
     async fn put_away(&self, replica: &Arc<Replica>) -> Res<()> {
         let block = replica.block;
         let Some(record) = replica.retire().await else {
@@ -339,7 +330,7 @@ impl Store {
             self.shared.io.create_dir_all(&quarantine).await?;
             let from = self.shared.names.replica(block);
             match self.shared.io.rename(&from, &aside).await {
-                // That it was gone was what was bad.
+                // The replica is bad because its file is missing.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
                 moved => moved?,
             }
@@ -350,21 +341,21 @@ impl Store {
             .map_err(|e| disk("cannot quarantine the bad replica", block, &e))
     }
 
-    /// Moves replicas to the trash, those whose generation is not above the one given.
+    /// Moves replicas to the trash, except those newer than the given generation.
     pub async fn delete(&self, blocks: &[(BlockId, Generation)]) -> Res<()> {
         let (mut gone, mut last) = (Vec::new(), None);
         let mut outcome = Ok(());
         for (place, turn) in self.making.iter().enumerate() {
             let is_here = |(block, _): &(BlockId, Generation)| self.place_of(*block) == place;
             let here: Vec<_> = blocks.iter().copied().filter(is_here).collect();
-            // Up to the end: a copy must not take the place of a file that has not left yet.
+            // Hold the lock until the files have moved, so that an incoming copy cannot take their paths first.
             let mut retired = turn.lock().await;
             match self.delete_in_turn(&here, &mut retired, &mut gone).await {
                 Ok(lsn) => last = lsn.or(last),
                 Err(failure) => outcome = Err(failure),
             }
         }
-        // Nobody has to wait for this: where it is not on disk yet a start finds a block without a file.
+        // Safe outside the locks: after a crash before this sync, recovery just finds a block without a file.
         if let (Some(lsn), Some(block)) = (last, gone.last()) {
             self.shared.sync_journal(*block, lsn).await?;
         }
@@ -375,15 +366,14 @@ impl Store {
         outcome
     }
 
-    /// The same for blocks of one turn, which is held. Adds those that have left, and answers the number of the last record
-    /// that says so.
+    /// Deletes blocks of one locked stripe and adds them to `gone`. Returns the last deletion's LSN.
     async fn delete_in_turn(
         &self,
         blocks: &[(BlockId, Generation)],
         retired: &mut Retired,
         gone: &mut Vec<BlockId>,
     ) -> Res<Option<u64>> {
-        // One that has come back since is another replica.
+        // A block that is in the index again has a new replica.
         retired.retain(|(record, _)| self.get(record.block).is_err());
         for (block, most) in blocks {
             let Ok(replica) = self.get(*block) else {
@@ -419,7 +409,7 @@ impl Store {
         }
     }
 
-    /// Opens a copy that another DataNode sends. Nobody sees it before [`Store::finish_copy`].
+    /// Opens an incoming copy, which stays invisible until [`Store::finish_copy`].
     pub async fn open_copy(
         &self,
         block: BlockId,
@@ -461,7 +451,7 @@ impl Store {
         })
     }
 
-    /// Ends a copy that will not be finished.
+    /// Discards an incomplete copy.
     pub async fn drop_copy(&self, copy: &Replica) {
         if let Some(path) = copy.copy_path()
             && copy.retire().await.is_some()
@@ -481,8 +471,7 @@ impl Store {
         }
     }
 
-    /// Makes a complete copy the replica of its block: synced, in its place, known to all. Answers
-    /// the replica.
+    /// Syncs a complete copy and installs it as the block's replica.
     pub async fn finish_copy(&self, copy: &Replica) -> Res<Arc<Replica>> {
         let Some(from) = copy.copy_path() else {
             return Err(fail(
@@ -498,7 +487,7 @@ impl Store {
             if there.bad().is_some() {
                 self.put_away(&there).await?;
             } else if there.is_as_good(header.generation, header.synced) {
-                // Another copy was faster, or a client's pipeline has come.
+                // Another copy or a client's pipeline got there first.
                 return Ok(there);
             } else if let Some(record) = there.retire().await {
                 lock(&self.index).remove(&block);
@@ -515,8 +504,8 @@ impl Store {
             .shared
             .persist("sync a directory", || io.sync_dir(&folder));
         synced.await.map_err(failed)?;
-        // Older records may say that the block was deleted: this one says that it is back. It comes last: a power cut
-        // may give the replica of before its place again, which must not pass for the copy.
+        // This record overrides earlier deletions. It must follow the directory sync: otherwise a power failure could
+        // restore the old file, which recovery would mistake for the copy.
         let record = Record {
             block,
             generation: header.generation,

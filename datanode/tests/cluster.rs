@@ -1,5 +1,4 @@
-//! Whole DataNodes with a NameNode that the test plays: pipelines, fences, copies, deletion,
-//! reports.
+//! DataNodes with a mock NameNode: pipelines, fencing, re-replication, deletion and block reports.
 
 #![allow(
     clippy::unwrap_used,
@@ -94,9 +93,9 @@ fn new_blocks_come_with_all_their_bytes_many_at_a_time() {
             let mut reader = Peerage::to(&io, &nodes[node as usize - 1].addr).await;
             assert_eq!(reader.read(1, 0, SIZE).await.unwrap().1, data);
         }
-        // Whoever had no answer sends them again.
+        // A retry after a lost reply.
         assert_eq!(client.ask(store(all), &body).await.0, stored);
-        // Who is gone is named for each; the others have them.
+        // The dead node is reported for each block; the other nodes store them.
         let gone = cluster.nodes.remove(1);
         gone.shutdown().await;
         let more = vec![new(77, &data), new(78, b"x")];
@@ -235,7 +234,7 @@ fn members_keep_their_connections_for_the_next_pipeline() {
             // A slow disk may have cost one of them.
             assert!(connections < 5, "{connections}");
         }
-        // One that leads nowhere any more is noticed, and the members behind are still reached.
+        // A dead pooled connection is detected, and the downstream members are still reached.
         let gone = cluster.nodes.remove(1);
         gone.shutdown().await;
         let FromDataNode::Opened { members, .. } = client.open(6, Some((5, 10)), &nodes).await
@@ -290,7 +289,7 @@ fn an_open_that_comes_late_takes_nothing_from_its_pipeline() {
         let data = pattern(10_000);
         for (generation, from, to) in [(1, 0, 9000), (2, 9000, 10_000)] {
             let existing = (from > 0).then_some((generation - 1, from as u64));
-            // Whoever had no answer asks again.
+            // A retry after a lost reply.
             for peer in [&mut unheard, &mut client] {
                 let answer = peer.open(generation, existing, nodes).await;
                 assert_eq!(answer, opened(&[1, 2, 3]));
@@ -642,7 +641,7 @@ fn one_address_without_certificates_leaves_places_for_others() {
         let cluster = sim_cluster(&world, &[world.node("dn0")], &io).await;
         one_replica(&cluster, 1000).await;
         let (addr, busy) = (&cluster.addrs[0].addr, world.node("busy"));
-        // Who has asked for something keeps its connections.
+        // Peers that have sent a request keep their connections.
         let mut asking = Vec::new();
         for _ in 0..800 {
             let mut peer = Peerage::to(&busy, addr).await;
@@ -753,7 +752,7 @@ fn a_namenode_of_another_cluster_is_left_alone() {
             namenodes: vec![other.addr, first.addr],
             ..config
         };
-        // The folder is free when the last task of the first life has let go of it.
+        // The directory is unlocked when the previous instance's last task ends.
         let started = async {
             loop {
                 match DataNode::start(io.clone(), config.clone()).await {

@@ -1,4 +1,4 @@
-//! A DataNode with several NameNodes: which of them leads, and who was revoked.
+//! A DataNode with several NameNodes: leader changes and revocation.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,7 +27,7 @@ struct Link {
 }
 
 impl Link {
-    /// Takes a connection and its hello; gives the node that says hello. Connections of a life that is over are passed over.
+    /// Accepts a handshake and returns the node's ID. Skips connections from earlier instances.
     async fn accept(io: &Io, listener: &Listener) -> (Link, NodeId) {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
@@ -201,7 +201,7 @@ fn a_follower_welcomes_without_a_ballot_and_later_leads() {
         until(&ios[0], "ignored", || stale() == 1).await;
         follower.say(FromNameNode::Leads { ballot: 9 }).await;
         assert_eq!(follower.report().await, [BLOCK]);
-        // The one that led is not obeyed any more, nor when it says that it leads still.
+        // The former leader is ignored, even if it still claims leadership.
         leader.delete(4).await;
         until(&ios[0], "ignored", || stale() == 2).await;
         leader.say(FromNameNode::Leads { ballot: 4 }).await;
@@ -262,7 +262,7 @@ fn a_namenode_that_is_down_does_not_hold_up_a_close() {
     });
 }
 
-/// Asks a DataNode for something that needs no grant; `None`: it has closed the connection.
+/// Sends a request that needs no block access token; `None` if the DataNode closes the connection.
 async fn ask(stream: &mut Stream) -> Option<FromDataNode> {
     let sync = ToDataNode::Sync {
         cluster: CLUSTER,

@@ -1,4 +1,4 @@
-//! A cluster of processes: NameNodes and DataNodes that can be killed, stopped and started again where they were.
+//! A local cluster whose processes can be killed, paused and restarted. Node indexes start at 0.
 
 use crate::disk::Disk;
 use crate::network::Network;
@@ -14,48 +14,48 @@ use std::sync::Arc;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-/// How long a part may take to start or stop.
+/// Timeout for a node to start or stop.
 const PART: Duration = Duration::from_secs(60);
-/// The port of who is alone in a network namespace.
+/// The port of a NameNode that has its own network namespace.
 const ALONE: u16 = 9000;
-/// Pause between two looks at who leads.
+/// Polling interval for finding the leader.
 const LOOK: Duration = Duration::from_millis(50);
-/// Segments of the log on a small disk: one that is full is noticed after three of them at most.
+/// Log segment size on a tmpfs. A NameNode notices a full disk within three segments.
 const SMALL_SEGMENT: &str = "256K";
 
-/// What to start.
+/// The configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The `boomfs` binary.
     pub binary: PathBuf,
-    /// Where the parts have their data folders.
+    /// The parent of the nodes' data directories.
     pub folder: PathBuf,
-    /// Where those who use the cluster have their credentials, as `XDG_CONFIG_HOME` says it.
+    /// The `XDG_CONFIG_HOME` that holds the clients' credentials.
     pub config: PathBuf,
-    /// NameNodes.
+    /// The number of NameNodes.
     pub namenodes: usize,
-    /// DataNodes.
+    /// The number of DataNodes.
     pub datanodes: usize,
-    /// Each NameNode in a network namespace of its own, so that it can be cut off; needs root.
+    /// Run each NameNode in its own network namespace, for partitions. Requires root.
     pub namespaces: bool,
-    /// Each NameNode on a small disk of its own, with room for so many files, so that it can be filled; needs root.
+    /// Run each NameNode on a tmpfs sized for this many files, for disk-full faults. Requires root.
     pub disks: Option<u64>,
-    /// How leaders make sure that they lead before they answer a read, as `boomfs namenode --reads` has it.
+    /// The value of `boomfs namenode --reads`.
     pub reads: &'static str,
 }
 
 impl Plan {
-    /// The binary, for who has its credentials there.
+    /// A `boomfs` command that uses the cluster's credentials.
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         command.env("XDG_CONFIG_HOME", &self.config);
         command
     }
 
-    /// Connections with these credentials.
+    /// An [`Io`] that uses the cluster's credentials.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// The credentials cannot be read.
     pub fn io(&self) -> Result<Io> {
         let all = keyring::read_all(&self.config.join("boomfs"))?;
         Ok(match all.is_empty() {
@@ -65,30 +65,29 @@ impl Plan {
     }
 }
 
-/// A part of a cluster.
+/// A NameNode or DataNode.
 struct Part {
     /// `namenode-1`, `datanode-2`, ..
     name: String,
     args: Vec<String>,
     addr: String,
-    /// Its own also while it is dead.
+    /// Reserves the port while the process is down.
     _port: Option<Port>,
-    /// Its network namespace.
     namespace: Option<String>,
     process: Option<Process>,
 }
 
-/// A command of the binary that was begun.
+/// A running `boomfs` command.
 pub struct Running {
     what: String,
     process: Process,
 }
 
 impl Running {
-    /// Waits for its end, and gives what it printed.
+    /// Waits for the command to exit and returns its stdout.
     ///
     /// # Errors
-    /// It fails; what it said is in the message.
+    /// The command fails or times out. The error includes its stderr.
     pub fn end(mut self) -> Result<String> {
         let status = self.process.wait(PART * 2)?;
         if !status.success() {
@@ -99,21 +98,21 @@ impl Running {
     }
 }
 
-/// See the module.
+/// A running cluster. Dropping it kills its processes.
 pub struct Cluster {
     plan: Plan,
     namenodes: Vec<Part>,
     datanodes: Vec<Part>,
-    /// Removed after the processes that use them.
+    /// Declared after the nodes, so that the network and disks are dropped last.
     network: Option<Network>,
     disks: Vec<Disk>,
 }
 
 impl Cluster {
-    /// Starts one: the first NameNode founds it, the others join and are admitted.
+    /// Bootstraps the first NameNode, adds the others, and starts the DataNodes.
     ///
     /// # Errors
-    /// A part does not start, or is not admitted.
+    /// A node fails to start or join.
     pub fn start(plan: &Plan) -> Result<Cluster> {
         let mut cluster = Cluster {
             plan: plan.clone(),
@@ -158,14 +157,14 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a part for the first time, on a port that it keeps from then on.
+    /// Starts a new node on a port that it keeps across restarts.
     fn part(&self, kind: &str, number: usize, more: Vec<String>) -> Result<Part> {
         let name = format!("{kind}-{number}");
         let data = self.data(kind, number - 1);
         let mut args = vec![kind.to_owned(), "--data".to_owned()];
         args.push(data.display().to_string());
         args.extend(more);
-        // DataNodes stay where the clients are.
+        // DataNodes stay in the clients' namespace.
         let network = self.network.as_ref().filter(|_| kind == "namenode");
         let namespace = network.map(|n| n.namespace(number - 1));
         let (addr, port) = match network {
@@ -188,7 +187,6 @@ impl Cluster {
         })
     }
 
-    /// The data folder of a part, counted from 0.
     fn data(&self, kind: &str, at: usize) -> PathBuf {
         let disk = self.disks.get(at).filter(|_| kind == "namenode");
         let place = disk.map_or(self.plan.folder.as_path(), Disk::place);
@@ -197,7 +195,7 @@ impl Cluster {
 
     fn launch(&self, name: &str, namespace: Option<&str>, args: &[String]) -> Result<Process> {
         let mut command = match namespace {
-            // It becomes the program: signals reach that.
+            // `ip netns exec` replaces itself with the node, so signals reach the node.
             Some(namespace) => {
                 let mut command = Command::new("ip");
                 command.env("XDG_CONFIG_HOME", &self.plan.config);
@@ -210,25 +208,25 @@ impl Cluster {
         Process::start(name, command.args(args))
     }
 
-    /// Runs a command of the binary to its end, and gives what it printed.
+    /// Runs a `boomfs` command and returns its stdout.
     ///
     /// # Errors
-    /// It fails; what it said is in the message.
+    /// The command fails. The error includes its stderr.
     pub fn boomfs(&self, args: &[&str]) -> Result<String> {
         self.begin(args)?.end()
     }
 
-    /// Begins to run a command of the binary.
+    /// Starts a `boomfs` command in the background.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The process cannot be spawned.
     pub fn begin(&self, args: &[&str]) -> Result<Running> {
         let what = args.join(" ");
         let process = Process::start(&what, self.plan.command().args(args))?;
         Ok(Running { what, process })
     }
 
-    /// Connections of who uses the cluster.
+    /// An [`Io`] that uses the cluster's credentials.
     ///
     /// # Errors
     /// As [`Plan::io`].
@@ -236,60 +234,60 @@ impl Cluster {
         self.plan.io()
     }
 
-    /// Where the NameNodes listen.
+    /// The NameNode addresses.
     pub fn addrs(&self) -> Vec<String> {
         self.namenodes.iter().map(|n| n.addr.clone()).collect()
     }
 
-    /// The numbers of the NameNodes' processes, those that run.
+    /// The PIDs of the running NameNodes.
     pub fn pids(&self) -> Vec<u32> {
         let running = self.namenodes.iter().filter_map(|n| n.process.as_ref());
         running.map(Process::pid).collect()
     }
 
-    /// How many NameNodes there are.
+    /// The number of NameNodes.
     pub fn namenodes(&self) -> usize {
         self.namenodes.len()
     }
 
-    /// How many DataNodes there are.
+    /// The number of DataNodes.
     pub fn datanodes(&self) -> usize {
         self.datanodes.len()
     }
 
-    /// Kills a NameNode, counted from 0.
+    /// Kills a NameNode.
     ///
     /// # Errors
-    /// It does not run.
+    /// The node is not running.
     pub fn kill_namenode(&mut self, at: usize) -> Result<()> {
         kill(&mut self.namenodes, at)
     }
 
-    /// Kills a DataNode, counted from 0.
+    /// Kills a DataNode.
     ///
     /// # Errors
-    /// It does not run.
+    /// The node is not running.
     pub fn kill_datanode(&mut self, at: usize) -> Result<()> {
         kill(&mut self.datanodes, at)
     }
 
-    /// Stops a NameNode where it stands (SIGSTOP), or lets it go on.
+    /// Pauses (SIGSTOP) or resumes a NameNode.
     ///
     /// # Errors
-    /// It does not run.
+    /// The node is not running.
     pub fn pause_namenode(&self, at: usize, pause: bool) -> Result<()> {
         self::pause(&self.namenodes, at, pause)
     }
 
-    /// The same with a DataNode.
+    /// Pauses (SIGSTOP) or resumes a DataNode.
     ///
     /// # Errors
-    /// It does not run.
+    /// The node is not running.
     pub fn pause_datanode(&self, at: usize, pause: bool) -> Result<()> {
         self::pause(&self.datanodes, at, pause)
     }
 
-    /// Cuts a NameNode off from everybody, or joins it again.
+    /// Partitions or reconnects a NameNode.
     ///
     /// # Errors
     /// The cluster was not started in namespaces.
@@ -300,15 +298,15 @@ impl Cluster {
         network.cut(at, cut)
     }
 
-    /// Whether NameNodes can be cut off.
+    /// Whether NameNodes can be partitioned.
     pub fn has_namespaces(&self) -> bool {
         self.network.is_some()
     }
 
-    /// Takes all that is free on a NameNode's disk, or gives it back.
+    /// Fills a NameNode's disk, or frees the space again.
     ///
     /// # Errors
-    /// It has no small disk of its own; it cannot be written to.
+    /// The NameNode has no tmpfs, or the I/O fails.
     pub fn fill_namenode(&self, at: usize, fill: bool) -> Result<()> {
         let disk = self.disks.get(at);
         let disk =
@@ -321,10 +319,10 @@ impl Cluster {
         !self.disks.is_empty()
     }
 
-    /// Asks a NameNode to stop, and waits until it has.
+    /// Sends SIGTERM to a NameNode and waits for it to exit.
     ///
     /// # Errors
-    /// It does not run, or does not stop cleanly.
+    /// The node is not running or does not exit cleanly.
     pub fn stop_namenode(&mut self, at: usize) -> Result<()> {
         let part = self.namenodes.get_mut(at).context("no such NameNode")?;
         let mut process = part
@@ -334,10 +332,10 @@ impl Cluster {
         process.stop(PART)
     }
 
-    /// Starts a NameNode that was killed, where it was.
+    /// Restarts a NameNode with its previous data directory and address.
     ///
     /// # Errors
-    /// It does not start.
+    /// The node fails to start.
     pub fn start_namenode(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.namenodes, at)?;
         if let Some(part) = self.namenodes.get_mut(at) {
@@ -346,10 +344,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts all NameNodes that were killed, at the same time.
+    /// Restarts all stopped NameNodes concurrently.
     ///
     /// # Errors
-    /// One does not start.
+    /// A node fails to start.
     pub fn start_namenodes(&mut self) -> Result<()> {
         let ended: Vec<usize> = (0..self.namenodes.len())
             .filter(|at| self.namenodes.get(*at).is_some_and(|n| n.process.is_none()))
@@ -375,10 +373,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes the folder of a NameNode that was killed, and starts one with a new folder in its place.
+    /// Replaces a killed NameNode with a new member that has an empty data directory.
     ///
     /// # Errors
-    /// It does not start, or the others do not admit it.
+    /// The node fails to start or join.
     pub fn replace_namenode(&mut self, at: usize, node: NodeId) -> Result<()> {
         self.renew_namenode(at)?;
         let (all, node) = (self.addrs(), node.0.to_string());
@@ -388,11 +386,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes the folder of a NameNode that was killed, and starts one with a new folder where it was, which is not
-    /// admitted yet.
+    /// Restarts a killed NameNode with an empty data directory, without making it a member.
     ///
     /// # Errors
-    /// It does not start.
+    /// The node fails to start.
     pub fn renew_namenode(&mut self, at: usize) -> Result<()> {
         let folder = self.data("namenode", at);
         std::fs::remove_dir_all(&folder)
@@ -412,10 +409,10 @@ impl Cluster {
         self.start_namenode(at)
     }
 
-    /// Starts a DataNode that was killed, where it was.
+    /// Restarts a DataNode with its previous data directory and address.
     ///
     /// # Errors
-    /// It does not start.
+    /// The node fails to start.
     pub fn start_datanode(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.datanodes, at)?;
         if let Some(part) = self.datanodes.get_mut(at) {
@@ -424,21 +421,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// What a NameNode says of itself; `None` if it does not answer.
+    /// A NameNode's identity; `None` if it does not respond.
     pub async fn identity(&self, at: usize) -> Option<Identity> {
         look::identity(&self.io().ok()?, &self.namenodes.get(at)?.addr).await
     }
 
-    /// Which NameNode leads, counted from 0.
+    /// The index of the leader.
     pub async fn leader(&self) -> Option<usize> {
         let runs = |at: usize| self.namenodes.get(at).is_some_and(|n| n.process.is_some());
         look::leader(&self.io().ok()?, &self.addrs(), runs).await
     }
 
-    /// Waits until a NameNode leads, and tells which, counted from 0: after a death there is none for a while.
+    /// Waits for a leader and returns its index.
     ///
     /// # Errors
-    /// None does within a minute.
+    /// No leader is elected within a minute.
     pub async fn wait_leader(&self) -> Result<usize> {
         let io = self.io()?;
         let looking = async {
@@ -457,7 +454,7 @@ impl Cluster {
 
     fn relaunch(&self, parts: &[Part], at: usize) -> Result<Process> {
         let part = parts.get(at).context("no such node")?;
-        // Its port is free at once; what else it held may take a moment.
+        // The previous process may take a moment to release its resources.
         eventually(PART, &format!("restarting {}", part.name), || {
             let mut process = self.launch(&part.name, part.namespace.as_deref(), &part.args)?;
             process.ready(PART)?;

@@ -1,4 +1,4 @@
-//! The search for an order is held against another one's: `todc-utils` has the same algorithm, written by others.
+//! Compares the linearizability checker with the independent implementation in `todc-utils`.
 
 use crate::history::Operation;
 use crate::linear::{Model, Verdict, check};
@@ -12,7 +12,7 @@ use todc_utils::specifications::Specification;
 
 type Did = Operation<Op, Answer>;
 
-/// A directory, as the other search wants it.
+/// Adapts the directory model to `todc-utils`.
 struct Other;
 
 impl Specification for Other {
@@ -31,7 +31,7 @@ impl Specification for Other {
     }
 }
 
-/// The other search does not know of operations without an answer: each is tried as one that came to pass, and as none.
+/// `todc-utils` does not support unanswered operations, so each is tried both as applied and as omitted.
 fn other_holds(history: &[Did]) -> bool {
     let lost: Vec<usize> = (0..history.len())
         .filter(|at| history[*at].ended.is_none())
@@ -62,7 +62,7 @@ fn other_holds(history: &[Did]) -> bool {
     })
 }
 
-/// What a directory answers.
+/// The correct result of an operation.
 fn answer(state: &BTreeMap<String, u64>, op: &Op, fresh: u64) -> Answer {
     match op {
         Op::Create(name) if state.contains_key(name) => Answer::Exists,
@@ -76,7 +76,7 @@ fn answer(state: &BTreeMap<String, u64>, op: &Op, fresh: u64) -> Answer {
     }
 }
 
-/// An operation, when it takes effect, and how long before and after that it begins and ends; `None`: no answer.
+/// An operation, its linearization point, and the distances to its start and end (`None` if unanswered).
 type Step = (Op, u64, u64, Option<u64>);
 
 fn step() -> impl Strategy<Value = Step> {
@@ -92,7 +92,7 @@ fn step() -> impl Strategy<Value = Step> {
     (op, 20_u64..120, 0_u64..20, after)
 }
 
-/// What clients of a real directory saw; no more than four operations have no answer.
+/// Builds a valid history with at most four unanswered operations.
 fn history(mut steps: Vec<Step>) -> Vec<Did> {
     steps.sort_by_key(|(_, effect, ..)| *effect);
     let (mut state, mut lost) = (Directory.start(), 0);

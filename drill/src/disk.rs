@@ -1,6 +1,4 @@
-//! Small disks of NameNodes' own, which can be filled without harm to anybody else's.
-//!
-//! Each is a filesystem in memory (tmpfs) with a file beside the NameNode's folder that takes what is free. It needs root.
+//! A small tmpfs per NameNode, which can be filled without affecting other filesystems. Requires root.
 
 use anyhow::{Context, Result, ensure};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -9,24 +7,24 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// What a disk holds besides its share of files, bytes: two checkpoints and some segments of the log.
+/// Base size in bytes, for two checkpoints and a few log segments.
 const LEAST: u64 = 48 << 20;
-/// What a file that is there from the beginning takes in two checkpoints, bytes.
+/// Bytes that each preloaded file adds to two checkpoints.
 const PER_FILE: u64 = 2 << 10;
-/// What is written at once to fill it, bytes: the largest first.
+/// Write sizes for filling the disk, largest first.
 const PIECES: [usize; 2] = [1 << 20, 4 << 10];
 
-/// One disk. It is gone with everything on it when this is dropped.
+/// A tmpfs, unmounted on drop.
 #[derive(Debug)]
 pub struct Disk {
     place: PathBuf,
 }
 
 impl Disk {
-    /// Mounts one on a new folder, with room for so many files.
+    /// Mounts a tmpfs sized for the metadata of `files` files.
     ///
     /// # Errors
-    /// Whoever runs this is not root; the folder cannot be made or mounted on.
+    /// The caller is not root, or the mount fails.
     pub fn make(place: &Path, files: u64) -> Result<Disk> {
         ensure!(
             rustix::process::geteuid().is_root(),
@@ -47,7 +45,7 @@ impl Disk {
         })
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn place(&self) -> &Path {
         &self.place
     }
@@ -56,10 +54,10 @@ impl Disk {
         self.place.join("filler")
     }
 
-    /// Takes all that is free now.
+    /// Consumes all free space with a filler file.
     ///
     /// # Errors
-    /// A write fails for another reason than a full disk.
+    /// A write fails with an error other than ENOSPC.
     pub fn fill(&self) -> Result<()> {
         let path = self.filler();
         let what = || format!("cannot fill {}", path.display());
@@ -81,10 +79,10 @@ impl Disk {
         Ok(())
     }
 
-    /// Gives it back.
+    /// Removes the filler file.
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// The file cannot be removed.
     pub fn free(&self) -> Result<()> {
         let path = self.filler();
         fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))
@@ -93,7 +91,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Nobody is there to hear of it; lazily, for a process may not be quite gone.
+        // Detach lazily, because a process may still be exiting.
         let _ = unmount(&self.place, UnmountFlags::DETACH);
         let _ = fs::remove_dir(&self.place);
     }

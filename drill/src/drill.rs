@@ -1,4 +1,4 @@
-//! A drill from beginning to end.
+//! Runs a drill: starts the workload, injects faults and checks the results.
 
 use crate::cluster::{Cluster, Plan};
 use crate::given::Given;
@@ -23,49 +23,49 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// How long the cluster may take until it is whole again after a fault.
+/// Timeout for the cluster to recover from a fault.
 const CALM: Duration = Duration::from_secs(60);
-/// How long one operation may wait for the cluster: longer than that may take.
+/// Timeout for one client operation. It exceeds the recovery timeout.
 pub const OPERATION: Duration = Duration::from_secs(90);
-/// How long a part stays paused, or cut off, and a DataNode dead.
+/// Duration of a pause, a partition or a DataNode outage.
 const PAUSED: Duration = Duration::from_secs(2);
-/// How long a majority of the NameNodes stays dead.
+/// Duration of a quorum loss.
 const DEAD: Duration = Duration::from_secs(10);
-/// A leader is killed within so many ms from when a change of the members was asked for: before, while or just after it
-/// takes effect.
+/// Maximum delay, in ms, from requesting a membership change to killing the leader. The kill can fall before, during or
+/// just after the change.
 const CHANGING: u64 = 300;
-/// Pause between two looks at the cluster.
+/// Polling interval for the cluster's state.
 const LOOK: Duration = Duration::from_millis(50);
-/// A NameNode that knows all but so many slots of the leader's has caught up.
+/// A NameNode that lags by at most this many log slots counts as caught up.
 const NEAR: u64 = 200;
-/// Steps of the search for an order in one directory.
+/// Step limit for the linearizability check of one directory.
 const STEPS: u64 = 20_000_000;
-/// Acknowledgements that come so soon after the harm was done may still be those of before.
+/// Acknowledgments this soon after a fault may come from the old leader.
 const ECHO_NS: u64 = 10_000_000;
 
-/// What a drill does.
+/// The configuration of a drill.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The cluster that is started, and the binary of the mount.
+    /// The cluster to start, and the binary to mount with.
     pub plan: Plan,
-    /// A cluster that runs already: none is started.
+    /// An existing cluster to use instead.
     pub given: Option<Given>,
-    /// What goes wrong, and when.
+    /// The faults and their timing.
     pub course: Course,
-    /// Clients that work; one more only reads.
+    /// The number of read-write clients. One read-only client is always added.
     pub clients: u64,
     /// Pause between two operations of one client.
     pub pause: Duration,
-    /// One more client works through a mount.
+    /// Add a client that uses a FUSE mount.
     pub mount: bool,
-    /// Files that are there before anything goes wrong.
+    /// The number of files to create before the first fault.
     pub files: u64,
 }
 
-/// Runs a drill; `tell` hears how it goes on. When `stop` says why, it ends early: everything is mended and cleared away.
+/// Runs a drill and passes progress messages to `tell`. If `stop` completes, undoes active faults and ends early.
 ///
 /// # Errors
-/// The cluster does not start, or does not recover; it was stopped. That something was lost is no error but in the report.
+/// The cluster fails to start or recover, or the drill is stopped. Data loss is returned in the report instead.
 pub fn run<'a>(
     settings: &'a Settings,
     tell: impl FnMut(&str) + 'a,
@@ -92,7 +92,7 @@ async fn drive(
     mut tell: Tell<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
-    // Not cut short: a part that is starting would be left behind.
+    // Not cancellable: that would leak a starting process.
     let target = start(settings).await?;
     for scenario in settings.course.scenarios() {
         target.can(scenario)?;
@@ -139,11 +139,10 @@ async fn drive(
                 "cannot undo a fault; restore the node manually: {why:#}"
             ));
         }
-        // Nobody asks any more what they saw.
         clients.iter().for_each(JoinHandle::abort);
         if let Some((mount, worker)) = mounted {
             mount.give_up();
-            // What it was doing has failed.
+            // The worker's error is expected after the mount was killed.
             let _ = worker.await;
         }
         return Err(why);
@@ -180,7 +179,7 @@ async fn drive(
     ))
 }
 
-/// What the clients did, once they have ended, and what they could not read any more.
+/// Waits for the clients, then returns the histories by directory and any lost data.
 async fn gather(
     shared: &Arc<Shared>,
     addrs: &[String],
@@ -213,7 +212,7 @@ async fn gather(
     Ok((directories, losses))
 }
 
-/// Does something, unless it is stopped before.
+/// Runs `act`, cancelling it if `stop` completes first.
 async fn unless<T>(
     stop: Pin<&mut dyn Future<Output = &'static str>>,
     act: impl Future<Output = Result<T>>,
@@ -225,7 +224,7 @@ async fn unless<T>(
     }
 }
 
-/// The cluster that was given, or one of its own.
+/// Starts a cluster, unless an existing one was specified.
 async fn start(settings: &Settings) -> Result<Target> {
     if let Some(given) = &settings.given {
         return Ok(Target::Given(given.clone()));
@@ -241,7 +240,7 @@ async fn start(settings: &Settings) -> Result<Target> {
     ))
 }
 
-/// How many DataNodes live. Those of the drill's own cluster may not have said so yet.
+/// The number of live DataNodes. Those that the drill just started count even if they have not registered yet.
 async fn data_nodes(io: &Io, addrs: &[String], target: &Target) -> Result<usize> {
     if let Target::Own(cluster) = target {
         return Ok(cluster.datanodes());
@@ -252,7 +251,7 @@ async fn data_nodes(io: &Io, addrs: &[String], target: &Target) -> Result<usize>
     Ok(status?.nodes.iter().filter(|d| d.live).count())
 }
 
-/// Mounts the filesystem beside the cluster's folders, and lets a client work there.
+/// Mounts the filesystem and starts the mount workload.
 async fn start_mounted(
     settings: &Settings,
     shared: &Arc<Shared>,
@@ -268,10 +267,10 @@ async fn start_mounted(
     Ok((mount, work))
 }
 
-/// What was done in one directory.
+/// The operations on one directory.
 pub type History = Vec<Operation<Op, Answer>>;
 
-/// Sorts operations by where they were done.
+/// Groups operations by directory.
 pub fn by_directory(all: Vec<InDirectory>) -> BTreeMap<String, History> {
     let mut directories: BTreeMap<String, History> = BTreeMap::new();
     for Operation {
@@ -291,7 +290,7 @@ pub fn by_directory(all: Vec<InDirectory>) -> BTreeMap<String, History> {
     directories
 }
 
-/// Directories whose histories no single machine could have had.
+/// Reports each directory whose history cannot be shown to be linearizable.
 pub fn broken(directories: &BTreeMap<String, History>) -> Vec<Loss> {
     let mut losses = Vec::new();
     for (name, history) in directories {
@@ -318,12 +317,12 @@ pub fn broken(directories: &BTreeMap<String, History>) -> Vec<Loss> {
     losses
 }
 
-/// Does harm, and waits until it is mended.
+/// Injects faults and waits for recovery.
 struct Chaos {
     shared: Arc<Shared>,
     target: Target,
     faults: Vec<Fault>,
-    /// When the harm of now was done.
+    /// When injection of the current fault completed.
     done_ns: u64,
 }
 
@@ -360,7 +359,7 @@ impl Chaos {
         Ok(())
     }
 
-    /// One fault, until it is mended; tells what it was.
+    /// Injects and undoes one fault, and returns its description.
     async fn fault(&mut self, scenario: Scenario) -> Result<String> {
         let scenario = self.pick(scenario);
         let from_ns = self.shared.now();
@@ -389,14 +388,14 @@ impl Chaos {
         all.get(at).copied().unwrap_or(Scenario::Calm)
     }
 
-    /// Waits until all NameNodes answer, one of them leads, and none is far behind.
+    /// Waits until all NameNodes respond and have caught up, and one is the leader.
     async fn calm(&self) -> Result<()> {
         let started = self.shared.now();
         loop {
             let mut slots = Vec::new();
             let mut leads = false;
             for at in 0..self.target.namenodes() {
-                // One that was just admitted may not know its number yet.
+                // A new member may not know its ID yet.
                 let identity = self.target.identity(&self.shared.io, at).await;
                 if let Some(identity) = identity.filter(|i| i.node != NodeId(0)) {
                     leads |= identity.leads;
@@ -418,7 +417,7 @@ impl Chaos {
         }
     }
 
-    /// Waits until one other than this one leads.
+    /// Waits for a leader other than `but`.
     async fn taken_over(&self, but: usize) -> Result<usize> {
         let next = async || {
             let leader = self.target.leader(&self.shared.io).await;
@@ -438,7 +437,7 @@ impl Chaos {
         self.until(&silent, identity).await
     }
 
-    /// Asks until there is an answer; `silent` says what it means if there is none.
+    /// Polls until `ask` returns a value. `silent` is the error message on timeout.
     async fn until<T>(&self, silent: &str, ask: impl AsyncFn() -> Option<T>) -> Result<T> {
         let started = self.shared.now();
         loop {
@@ -451,7 +450,6 @@ impl Chaos {
         }
     }
 
-    /// One that does not lead.
     async fn follower(&self) -> Result<usize> {
         let leader = self.leader().await?;
         let count = self.target.namenodes();
@@ -459,7 +457,7 @@ impl Chaos {
         Ok((leader + step) % count)
     }
 
-    /// One thing, and a while later the other.
+    /// Injects a NameNode fault and undoes it after [`PAUSED`].
     async fn for_a_while(&mut self, at: usize, harm: Deed, mend: Deed) -> Result<()> {
         self.target.namenode(at, harm)?;
         self.done_ns = self.shared.now();
@@ -467,7 +465,7 @@ impl Chaos {
         self.target.namenode(at, mend)
     }
 
-    /// The same to any DataNode, which is told.
+    /// Injects and undoes a fault on a random DataNode. Returns its number, starting at 1.
     async fn datanode_for_a_while(&mut self, harm: Deed, mend: Deed) -> Result<usize> {
         let count = self.target.datanodes() as u64;
         let at = usize::try_from(self.draw(count)).unwrap_or(0);
@@ -477,12 +475,12 @@ impl Chaos {
         Ok(at + 1)
     }
 
-    /// Its disk is full until another one leads.
+    /// Keeps the leader's disk full until another NameNode takes over.
     async fn fill_disk(&mut self) -> Result<String> {
         let leader = self.leader().await?;
         let started = self.shared.now();
         let next = loop {
-            // What it removes meanwhile is taken too.
+            // Refill, because the NameNode may have freed space.
             self.target.namenode(leader, Deed::Fill)?;
             if let Some(next) = self
                 .target
@@ -508,9 +506,9 @@ impl Chaos {
         ))
     }
 
-    /// One that leads or not, and whose place another takes.
+    /// Replaces a random NameNode.
     async fn lose_namenode(&mut self) -> Result<String> {
-        // The others must have what it has.
+        // The other NameNodes must have caught up before a data directory is deleted.
         self.calm().await?;
         let count = self.target.namenodes();
         let at = usize::try_from(self.draw(count as u64)).unwrap_or(0);
@@ -531,9 +529,9 @@ impl Chaos {
         ))
     }
 
-    /// Any of them is removed, and another one added where it was.
+    /// Removes a random NameNode and adds a new one at the same address.
     async fn change_namenodes(&mut self) -> Result<String> {
-        // The others must have what it has.
+        // The other NameNodes must have caught up before a data directory is deleted.
         self.calm().await?;
         let count = self.target.namenodes();
         let at = usize::try_from(self.draw(count as u64)).unwrap_or(0);
@@ -553,14 +551,14 @@ impl Chaos {
         ))
     }
 
-    /// A change of the members, during which the leader is killed and started again; tells which one.
+    /// Kills and restarts the leader during a membership change. Returns its number, starting at 1.
     async fn change_under_kill(&mut self, args: &[&str]) -> Result<usize> {
         let change = self.target.begin(args)?;
         let wait = self.draw(CHANGING);
         self.shared.io.sleep(Duration::from_millis(wait)).await;
         let leader = self.leader().await?;
         self.target.namenode(leader, Deed::Kill)?;
-        // At once: with one removed the others may need it.
+        // Restart immediately: with a member removed, the quorum may need this node.
         self.target.namenode(leader, Deed::Start)?;
         change.end()?;
         Ok(leader + 1)
@@ -583,7 +581,7 @@ impl Chaos {
         ))
     }
 
-    /// The leader and as many others as can be missing. The rest works without them for a while.
+    /// Kills the largest minority, including the leader.
     async fn kill_minority(&mut self) -> Result<String> {
         let leader = self.leader().await?;
         let killed = self.kill_with(leader, (self.target.namenodes() - 1) / 2 - 1)?;
@@ -596,7 +594,7 @@ impl Chaos {
         ))
     }
 
-    /// The leader and as many others as leave no majority. For a while nobody can lead.
+    /// Kills enough NameNodes to lose the quorum, including the leader.
     async fn kill_majority(&mut self) -> Result<String> {
         let leader = self.leader().await?;
         let killed = self.kill_with(leader, (self.target.namenodes() - 1) / 2)?;
@@ -607,7 +605,7 @@ impl Chaos {
         ))
     }
 
-    /// Kills the leader and so many others at once; tells which.
+    /// Kills the leader and `others` followers. Returns their numbers for the report.
     fn kill_with(&mut self, leader: usize, others: usize) -> Result<String> {
         let count = self.target.namenodes();
         let first = usize::try_from(self.draw(count as u64 - 1)).unwrap_or(0);
@@ -686,7 +684,7 @@ impl Chaos {
     }
 }
 
-/// For each fault that hit the leader, ns from it to the next write that a client was told is done.
+/// For each leader fault: its start and the time to the next acknowledged write, in ns.
 pub fn failovers(history: &History, faults: &[Fault]) -> Vec<(u64, Option<u64>)> {
     let mut acked: Vec<u64> = history
         .iter()

@@ -1,4 +1,4 @@
-//! A cluster that runs already, and the commands that harm and mend its parts.
+//! Fault injection on an existing cluster, using the commands in a cluster file.
 
 use crate::Process;
 use crate::target::Deed;
@@ -12,29 +12,29 @@ use std::time::Duration;
 /// How long a command may take.
 const COMMAND: Duration = Duration::from_secs(60);
 
-/// A NameNode, and what harms and mends it. Each is a command line for `sh`, which ends when it is done.
+/// A NameNode entry. Each command runs with `sh -c` and must exit only after it has taken effect.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NameNode {
-    /// Where it listens, `host:port`.
+    /// The address, as `host:port`.
     pub addr: String,
     /// Ends the process with SIGKILL.
     pub kill: Option<String>,
-    /// Asks it to stop (SIGTERM), and waits until it has.
+    /// Sends SIGTERM and waits for the process to exit.
     pub stop: Option<String>,
-    /// Starts it again, on the same folder and address.
+    /// Restarts the node with the same data directory and address.
     pub start: Option<String>,
     /// SIGSTOP.
     pub pause: Option<String>,
     /// SIGCONT.
     pub resume: Option<String>,
-    /// Cuts it off from everybody.
+    /// Partitions the node from the network.
     pub cut: Option<String>,
-    /// Joins it again.
+    /// Ends the partition.
     pub join: Option<String>,
-    /// Takes what is free on its disk; run again and again while another is to take over.
+    /// Fills the node's disk. Runs repeatedly until another NameNode takes over.
     pub fill: Option<String>,
-    /// Gives it back.
+    /// Releases the space that `fill` consumed.
     pub free: Option<String>,
 }
 
@@ -44,7 +44,7 @@ pub struct NameNode {
 pub struct DataNode {
     /// Ends the process with SIGKILL.
     pub kill: Option<String>,
-    /// Starts it again.
+    /// Restarts the node with the same data directory and address.
     pub start: Option<String>,
     /// SIGSTOP.
     pub pause: Option<String>,
@@ -60,16 +60,16 @@ struct File {
     datanodes: Vec<DataNode>,
 }
 
-/// See the module.
+/// An existing cluster.
 #[derive(Clone, Debug)]
 pub struct Given {
     namenodes: Vec<NameNode>,
     datanodes: Vec<DataNode>,
-    /// What is still to be done so that all is as it was.
+    /// The actions that undo the active faults.
     open: BTreeMap<Part, Deed>,
 }
 
-/// A part, counted from 0.
+/// A node, by its index in the cluster file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     NameNode(usize),
@@ -106,10 +106,10 @@ impl DataNode {
 }
 
 impl Given {
-    /// Reads a cluster file: JSON, see docs/DRILLS.md.
+    /// Reads a JSON cluster file; see docs/DRILLS.md.
     ///
     /// # Errors
-    /// It cannot be read, is not such a file, or names no NameNode.
+    /// The file is unreadable or invalid, or lists no NameNodes.
     pub fn read(path: &Path) -> Result<Given> {
         let what = || format!("cluster file {}", path.display());
         let text = std::fs::read_to_string(path).with_context(what)?;
@@ -126,46 +126,46 @@ impl Given {
         })
     }
 
-    /// Where the NameNodes listen.
+    /// The NameNode addresses.
     pub fn addrs(&self) -> Vec<String> {
         self.namenodes.iter().map(|n| n.addr.clone()).collect()
     }
 
-    /// How many NameNodes it names.
+    /// The number of NameNodes in the file.
     pub fn namenodes(&self) -> usize {
         self.namenodes.len()
     }
 
-    /// How many DataNodes it names.
+    /// The number of DataNodes in the file.
     pub fn datanodes(&self) -> usize {
         self.datanodes.len()
     }
 
-    /// False while a NameNode is ended by this drill.
+    /// False if the drill has stopped this NameNode and not restarted it.
     pub fn runs(&self, at: usize) -> bool {
         self.open.get(&Part::NameNode(at)) != Some(&Deed::Start)
     }
 
-    /// The file has a command for it, for every NameNode.
+    /// Whether every NameNode defines this command.
     pub fn can(&self, deed: Deed) -> bool {
         self.namenodes.iter().all(|n| n.command(deed).is_some())
     }
 
-    /// The file has a command for it, for every DataNode, of which there is one at least.
+    /// Whether there are DataNodes and each defines this command.
     pub fn can_datanodes(&self, deed: Deed) -> bool {
         let mut all = self.datanodes.iter();
         !self.datanodes.is_empty() && all.all(|n| n.command(deed).is_some())
     }
 
-    /// Does it to a NameNode, counted from 0.
+    /// Runs a command for the NameNode at index `at`.
     ///
     /// # Errors
-    /// The file has no command for it; the command fails, or takes too long.
+    /// The command is undefined, fails or times out.
     pub fn namenode(&mut self, at: usize, deed: Deed) -> Result<()> {
         self.act(Part::NameNode(at), deed)
     }
 
-    /// Does it to a DataNode, counted from 0.
+    /// Runs a command for the DataNode at index `at`.
     ///
     /// # Errors
     /// As [`Given::namenode`].
@@ -188,7 +188,7 @@ impl Given {
         let Some(command) = command else {
             bail!("the cluster file has no command \"{name}\" for {list}[{at}]");
         };
-        // Noted first: one that fails may have done a part of it.
+        // Record the undo action first: a failed command may have had a partial effect.
         if let Some(undo) = deed.undo() {
             self.open.insert(part, undo);
         }
@@ -199,7 +199,7 @@ impl Given {
         Ok(())
     }
 
-    /// Does what is still to be done so that all is as it was; gives what cannot be.
+    /// Undoes all active faults and returns any errors.
     pub fn mend(&mut self) -> Vec<anyhow::Error> {
         let open: Vec<(Part, Deed)> = self.open.iter().map(|(p, d)| (*p, *d)).collect();
         open.into_iter()

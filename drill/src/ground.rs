@@ -1,17 +1,15 @@
-//! The directory that a drill has to itself.
+//! The drill's working directory in the filesystem under test.
 
 use anyhow::{Context, Result};
 use boomfs_client::{At, Caller, Client, Config, Entry, Error, Ino, Kind};
 use boomfs_io::Io;
 
-/// Names that a listing asks for.
+/// Entries per readdir request.
 const PAGE: u32 = 500;
 
-/// See the module.
+/// A uniquely named directory under the root.
 pub struct Ground {
-    /// Its name in the root.
     pub name: String,
-    /// Its number.
     pub ino: Ino,
 }
 
@@ -23,7 +21,7 @@ fn at(base: Ino, name: &[u8]) -> At {
 }
 
 impl Ground {
-    /// Makes it, under a name that is new.
+    /// Creates the directory.
     ///
     /// # Errors
     /// The cluster cannot be reached, or refuses.
@@ -37,10 +35,10 @@ impl Ground {
         Ok(Ground { name, ino })
     }
 
-    /// Removes it with all that is in it.
+    /// Removes the directory recursively.
     ///
     /// # Errors
-    /// Something cannot be removed.
+    /// An entry cannot be removed.
     pub async fn remove(&self, io: Io, namenodes: Vec<String>) -> Result<()> {
         let client = Client::connect(io, Config::new(namenodes, "drill")).await?;
         let removed = self.empty(&client).await;
@@ -50,7 +48,7 @@ impl Ground {
 
     async fn empty(&self, client: &Client) -> Result<(), Error> {
         let caller = Caller::default();
-        // Of a directory that is open: where it is, and what it is called there.
+        // A stack of (parent, name, inode).
         let mut open = vec![(Ino::ROOT, self.name.clone().into_bytes(), self.ino)];
         while let Some((parent, name, ino)) = open.last().cloned() {
             let (_, entries, _) = client.readdir(&caller, ino, 0, PAGE).await?;

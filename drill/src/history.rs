@@ -1,4 +1,4 @@
-//! What clients did, and when.
+//! Timed histories of client operations.
 
 use serde::{Deserialize, Serialize};
 use std::sync::{Mutex, PoisonError};
@@ -6,13 +6,13 @@ use std::sync::{Mutex, PoisonError};
 /// One operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation<O, A> {
-    /// Who did it: one operation at a time.
+    /// The client, which runs one operation at a time.
     pub process: u64,
-    /// What it was.
+    /// The request.
     pub op: O,
-    /// When it began, ns since the drill did.
+    /// Start time, in ns since the drill started.
     pub begun_ns: u64,
-    /// When its answer came, and the answer; `None` if none did: it may have taken effect at any time since, or never.
+    /// End time and result. If `None`, the operation may have taken effect at any time after its start, or never.
     pub ended: Option<(u64, A)>,
 }
 
@@ -27,13 +27,13 @@ impl<O, A> Default for Recorder<O, A> {
 }
 
 impl<O, A> Recorder<O, A> {
-    /// Adds an operation that is over, or given up.
+    /// Records a completed or abandoned operation.
     pub fn add(&self, operation: Operation<O, A>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(operation);
     }
 
-    /// Everything that was added, in the order of beginnings.
+    /// Removes and returns all operations, sorted by start time.
     pub fn take(&self) -> Vec<Operation<O, A>> {
         let mut all = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         all.sort_by_key(|operation| operation.begun_ns);

@@ -1,12 +1,10 @@
-//! Drills: clusters of real processes that are worked with while their parts are killed, stopped and started again, and
-//! the proof that nothing was lost by it.
+//! Fault-injection tests on clusters of real processes.
 //!
-//! Every operation of every client is written down with when it began and ended ([`history`]); afterwards
-//! [`linear`] looks for an order of all of them that a single machine could have had. What was found, and how long each
-//! failover took, is a report for people and programs ([`report`]).
+//! Clients record their operations ([`history`]) while nodes are killed, paused and partitioned. [`linear`] checks the
+//! histories for linearizability, and [`report`] presents the results and failover times.
 //!
-//! **Invariant:** only processes that the drill itself started are ever signalled; what happens to a cluster that runs
-//! already, the commands of its file do.
+//! **Invariant:** a drill signals only processes that it started. Faults on an existing cluster are injected only
+//! through the commands in its cluster file.
 #![allow(clippy::disallowed_methods)] // Drills are about real processes, with real clocks and files.
 
 pub mod cluster;

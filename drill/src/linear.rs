@@ -1,21 +1,21 @@
-//! Is a history linearizable? The search of Wing and Gong (1993), which tries what can have come first, with the
-//! memory of Lowe (2017), which never looks twice at the same operations done and the same state.
+//! A linearizability checker: the backtracking search of Wing and Gong (1993), with Lowe's (2017) memoization of
+//! (linearized operations, state) pairs.
 
 use crate::history::Operation;
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// An object that does one operation at a time.
+/// The sequential specification of an object.
 pub trait Model {
-    /// Its state.
+    /// The object's state.
     type State: Clone + Eq + Hash;
-    /// What can be done.
+    /// An operation.
     type Op;
-    /// What comes of it.
+    /// An operation's result.
     type Answer;
-    /// The state at the beginning.
+    /// The initial state.
     fn start(&self) -> Self::State;
-    /// The state after an operation with this answer (`None`: whichever it was), or `None`: it cannot have that answer.
+    /// The state after `op`, or `None` if `op` cannot return `answer`. An `answer` of `None` matches any result.
     fn step(
         &self,
         state: &Self::State,
@@ -24,26 +24,26 @@ pub trait Model {
     ) -> Option<Self::State>;
 }
 
-/// What was found.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// A valid sequential order exists.
     Linearizable,
-    /// There is none.
+    /// No valid sequential order exists.
     Broken {
-        /// How many operations the longest order that was found has.
+        /// The length of the longest valid prefix found.
         placed: usize,
-        /// Operations, by their place in the history, of which one cannot follow it.
+        /// History indexes of the operations that could not extend that prefix.
         stuck: Vec<usize>,
     },
-    /// The search was given up after so many steps.
+    /// The search reached its step limit.
     Unknown {
-        /// Steps.
+        /// The step limit.
         steps: u64,
     },
 }
 
-/// Operations as a list of their beginnings and ends, from which what is placed is taken out.
+/// A doubly linked list of call and return events. Linearized operations are unlinked.
 struct Events {
     /// Operation and whether it ends here.
     items: Vec<(usize, bool)>,
@@ -54,7 +54,7 @@ struct Events {
 }
 
 impl Events {
-    /// Item 0 is a head that stays.
+    /// Item 0 is a sentinel.
     fn new<O, A>(history: &[Operation<O, A>]) -> Events {
         let mut order: Vec<(u64, bool, usize)> = Vec::new();
         for (at, operation) in history.iter().enumerate() {
@@ -62,7 +62,7 @@ impl Events {
             let end = operation.ended.as_ref().map_or(u64::MAX, |(ns, _)| *ns);
             order.push((end, true, at));
         }
-        // What begins in the moment in which another ends may have overlapped it.
+        // Calls sort before returns with the same timestamp, because the operations may have overlapped.
         order.sort_unstable();
         let count = order.len() + 1;
         let mut events = Events {
@@ -123,7 +123,7 @@ impl Events {
         }
     }
 
-    /// Puts back what was taken out last.
+    /// Undoes the most recent `take_out`.
     fn put_back(&mut self, operation: usize) {
         if let Some((begin, end)) = self.places.get(operation).copied() {
             self.link(end);
@@ -132,7 +132,7 @@ impl Events {
     }
 }
 
-/// Which operations are placed.
+/// A bitset of the linearized operations.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Placed(Vec<u64>);
 
@@ -144,7 +144,7 @@ impl Placed {
     }
 }
 
-/// Looks for an order. `most`: steps after which it is given up.
+/// Checks a history, giving up after `most` steps.
 pub fn check<M: Model>(model: &M, history: &[Operation<M::Op, M::Answer>], most: u64) -> Verdict {
     let mut events = Events::new(history);
     let mut placed = Placed(vec![0; history.len().div_ceil(64)]);
@@ -179,7 +179,7 @@ pub fn check<M: Model>(model: &M, history: &[Operation<M::Op, M::Answer>], most:
             cursor = cursor.and_then(|at| events.after(at));
             continue;
         }
-        // An end: whatever ends here must come before it. What never ended need not come at all.
+        // Reaching a return event forces a backtrack, unless only unanswered operations remain.
         let ended = item.and_then(|(_, (at, _))| history.get(at));
         if ended.is_none_or(|operation| operation.ended.is_none()) {
             return Verdict::Linearizable;

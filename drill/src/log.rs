@@ -1,4 +1,4 @@
-//! A log that all clients append to. What was synced is in it once, and nothing is but what somebody appended.
+//! A file that all clients append to. It must contain each synced record exactly once, and only appended records.
 
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, FileWriter, Ino};
@@ -7,15 +7,15 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Bytes of a record. Blocks are multiples of it, so that none is in two of them.
+/// Record size in bytes. It divides the block size, so records never span blocks.
 const RECORD: usize = 64;
-/// So many records a client appends through one open.
+/// Records that a client appends before it reopens the file.
 const OPEN_FOR: u64 = 5;
 
 /// A client and the number of its record.
 type Record = (u64, u64);
 
-/// What was appended: each record, and whether it was synced.
+/// All attempted appends, and whether each was synced.
 #[derive(Default)]
 pub struct Log(Mutex<BTreeMap<Record, bool>>);
 
@@ -44,10 +44,10 @@ impl Log {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the log, and compares.
+    /// Compares the file with the recorded appends.
     ///
     /// # Errors
-    /// Something is missing, twice there, or was never appended; the cluster cannot be reached.
+    /// A record is missing, duplicated or unknown, or the cluster is unreachable.
     pub async fn check(&self, io: Io, namenodes: Vec<String>, ground: Ino) -> Result<()> {
         if self.records().is_empty() {
             return Ok(());
@@ -94,7 +94,7 @@ async fn read(client: &Client, ground: Ino) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// One client's part.
+/// One client's writer.
 #[derive(Default)]
 pub struct Appender {
     open: Option<FileWriter>,
@@ -102,10 +102,10 @@ pub struct Appender {
 }
 
 impl Appender {
-    /// Appends a record and syncs it, now through an open of before and now through another.
+    /// Appends and syncs a record, reopening the file periodically.
     ///
     /// # Errors
-    /// What the client gives. Whether the record is there is unknown then.
+    /// Any client error. The record may or may not have been stored.
     pub async fn append(
         &mut self,
         log: &Log,
@@ -125,7 +125,7 @@ impl Appender {
             writer.fsync().await
         };
         if let Err(error) = appended.await {
-            // It says the same again.
+            // Closing would only repeat the error.
             let _ = writer.close().await;
             return Err(error);
         }
@@ -141,7 +141,7 @@ impl Appender {
     /// Closes the log.
     pub async fn close(&mut self) {
         if let Some(writer) = self.open.take() {
-            // All that it wrote was synced.
+            // All records are already synced.
             let _ = writer.close().await;
         }
     }

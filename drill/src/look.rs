@@ -1,13 +1,13 @@
-//! What NameNodes say of themselves.
+//! Probes for NameNode identity and leadership.
 
 use boomfs_client::{Client, Config, Identity};
 use boomfs_io::Io;
 use std::time::Duration;
 
-/// How long a NameNode may take to say who it is; one that is stopped does not.
+/// Probe timeout. A paused NameNode never responds.
 const IDENTIFY: Duration = Duration::from_millis(500);
 
-/// What the NameNode of an address says of itself; `None` if it does not answer.
+/// A NameNode's identity; `None` if it does not respond.
 pub async fn identity(io: &Io, addr: &str) -> Option<Identity> {
     let config = Config {
         deadline: IDENTIFY,
@@ -16,12 +16,11 @@ pub async fn identity(io: &Io, addr: &str) -> Option<Identity> {
     };
     let client = Client::observer(io.clone(), config).await.ok()?;
     let identity = client.identify().await.ok();
-    // It is gone with the client anyway.
     let _ = client.close().await;
     identity
 }
 
-/// Which of them leads, counted from 0. Those that are known not to run are not asked.
+/// The index of the leader. Skips the NameNodes for which `runs` is false.
 pub async fn leader(io: &Io, addrs: &[String], runs: impl Fn(usize) -> bool) -> Option<usize> {
     for (at, addr) in addrs.iter().enumerate() {
         if runs(at) && identity(io, addr).await.is_some_and(|i| i.leads) {

@@ -1,4 +1,4 @@
-//! Many files that are there before a drill begins, so that NameNodes have something to restore and to hand over.
+//! Preloaded files (`--files`), which give NameNodes a large state to restore and transfer.
 
 use crate::report::Loss;
 use anyhow::{Context, Result};
@@ -9,22 +9,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Files in one directory.
 const PER_DIRECTORY: u64 = 1_000;
-/// Files that are made at the same time.
+/// Concurrent creates.
 const AT_ONCE: u64 = 64;
-/// Names that a listing asks for.
+/// Entries per readdir request.
 const PAGE: u32 = 500;
 
-/// See the module.
 pub struct Many {
     files: u64,
     directories: Vec<Ino>,
 }
 
 impl Many {
-    /// Makes them, in directories of this one.
+    /// Creates the files in subdirectories of `ground`.
     ///
     /// # Errors
-    /// A file cannot be made.
+    /// A file cannot be created.
     pub async fn make(io: Io, namenodes: Vec<String>, ground: Ino, files: u64) -> Result<Many> {
         let mut many = Many {
             files,
@@ -67,7 +66,7 @@ impl Many {
         Ok(many)
     }
 
-    /// Directories that do not have all of them.
+    /// Reports each directory with the wrong number of files.
     ///
     /// # Errors
     /// A directory cannot be listed.
@@ -92,7 +91,7 @@ impl Many {
     }
 }
 
-/// Makes one file after another.
+/// Creates files until the shared counter reaches `files`.
 async fn fill(
     client: Client,
     directories: Vec<Ino>,

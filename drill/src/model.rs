@@ -1,18 +1,18 @@
-//! A directory, as its clients may see it: names that are there or not, and which file each is.
+//! The sequential model of a directory: a map from names to inode numbers.
 
 use crate::linear::Model;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a client does in a directory.
+/// A directory operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Op {
-    /// Makes a file, if there is none of that name.
+    /// Creates a file exclusively.
     Create(String),
     /// Removes a file.
     Unlink(String),
-    /// Moves a file, over another one if there is one.
+    /// Renames a file, replacing any existing target.
     Rename(String, String),
     /// Looks a name up.
     Lookup(String),
@@ -21,29 +21,29 @@ pub enum Op {
 }
 
 impl Op {
-    /// It changes something when it succeeds.
+    /// Whether the operation modifies the directory when it succeeds.
     pub fn writes(&self) -> bool {
         matches!(self, Op::Create(_) | Op::Unlink(_) | Op::Rename(..))
     }
 }
 
-/// What came of it.
+/// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// Done.
+    /// Success without a value.
     Done,
-    /// The file that was made, moved or found.
+    /// The inode that was created, renamed or found.
     File(u64),
-    /// Names and files.
+    /// The directory's entries.
     Names(BTreeMap<String, u64>),
-    /// There is one already.
+    /// EEXIST.
     Exists,
-    /// There is none.
+    /// ENOENT.
     Missing,
 }
 
-/// A file whose number nobody has been told yet.
+/// Stands for an inode number that no client has observed yet.
 const UNTOLD: u64 = 0;
 
 /// One directory, empty at the beginning.
@@ -85,13 +85,13 @@ impl Model for Directory {
                 (Some(file), Some(Answer::File(told))) if same(file, *told) => {
                     next.insert(to.clone(), *told)
                 }
-                // Whoever was not told its number moved it all the same.
+                // The rename takes effect even if the client did not learn the inode number.
                 (Some(file), Some(Answer::Done) | None) => next.insert(to.clone(), file),
                 (None, Some(Answer::Missing) | None) => None,
                 _ => return None,
             },
             (Op::Lookup(name), answer) => match (state.get(name), answer) {
-                // Now its number is known.
+                // The lookup reveals the inode number.
                 (Some(file), Some(Answer::File(told))) if same(*file, *told) => {
                     next.insert(name.clone(), *told)
                 }

@@ -1,4 +1,4 @@
-//! A client that works through a mount, as any program does: it writes small trees, reads them again and compares.
+//! A workload that writes and verifies small directory trees through a FUSE mount.
 
 use crate::Process;
 use crate::drill::OPERATION;
@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a mount may take to come and go.
+/// Timeout for mounting and unmounting.
 const MOUNT: Duration = Duration::from_secs(60);
-/// Directories of a tree.
+/// Directories per tree.
 const DIRECTORIES: u64 = 4;
-/// Files in each.
+/// Files per directory.
 const FILES: u64 = 12;
 /// The longest file, bytes.
 const LONGEST: u64 = 64 << 10;
@@ -28,10 +28,10 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Mounts the filesystem on an empty folder, which is made.
+    /// Creates the mount point and mounts the filesystem.
     ///
     /// # Errors
-    /// It cannot be mounted: the process says why.
+    /// The mount fails. The error includes the process's output.
     pub fn start(mut boomfs: Command, place: &Path, namenodes: &[String]) -> Result<Mount> {
         fs::create_dir_all(place).with_context(|| format!("cannot create {}", place.display()))?;
         boomfs.arg("mount").arg(place);
@@ -45,22 +45,22 @@ impl Mount {
         })
     }
 
-    /// Ends it at once: calls that wait for the cluster fail.
+    /// Kills the mount process, which fails any blocked system calls.
     pub fn give_up(&self) {
-        // One that is gone already is as it should be.
+        // The process may have exited already.
         let _ = self.process.signal(Signal::KILL);
         self.detach();
     }
 
     fn detach(&self) {
-        // A dead mount would be in everybody's way. There may be none.
+        // Remove the stale mount, if there is one.
         let _ = Command::new("umount").arg("-l").arg(&self.place).output();
     }
 
-    /// Works in a directory until told to stop.
+    /// Runs the workload until the drill stops.
     ///
     /// # Errors
-    /// A call failed, or something is not as it was written: which, and how.
+    /// A system call fails, or the data read differs from the data written.
     pub fn work(&self, ground: &str, shared: &Arc<Shared>) -> Result<()> {
         let ground = self.place.join(ground);
         let mut round = 0;
@@ -94,7 +94,7 @@ fn directory(top: &Path, number: u64) -> PathBuf {
     top.join(format!("d{number}"))
 }
 
-/// What is in one file of a round.
+/// The seed and length of a file's contents.
 fn contents(round: u64, directory: u64, file: u64) -> (u64, usize) {
     let seed = (round * DIRECTORIES + directory) * FILES + file;
     // Some are empty, most are short.

@@ -1,22 +1,22 @@
-//! Network namespaces: NameNodes on networks of their own, which can be cut off.
+//! Network namespaces for partitioning NameNodes. Requires root and `ip` (iproute2).
 //!
-//! Each has a namespace with one end of a veth pair; the other ends are ports of a bridge, on which this machine has an
-//! address. Nothing of it touches another network. It needs root and the command `ip` (package iproute2).
+//! A veth pair connects each namespace to a private bridge, on which the host also has an address. Other networks are
+//! not affected.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-/// Networks that are tried until one is free.
+/// The number of candidate subnets.
 const TRIES: u32 = 200;
 
-/// Networks that this process has made.
+/// The number of networks that this process has created.
 static MADE: Mutex<u32> = Mutex::new(0);
 
 /// A bridge with namespaces on it. All are removed when this is dropped.
 #[derive(Debug)]
 pub struct Network {
-    /// What all names begin with.
+    /// The prefix of interface and namespace names.
     tag: String,
     /// `10.x.y`.
     prefix: String,
@@ -39,16 +39,16 @@ fn ip(args: &[&str]) -> Result<String> {
 }
 
 impl Network {
-    /// An empty one.
+    /// Creates a bridge with no nodes.
     ///
     /// # Errors
-    /// Whoever runs this is not root; `ip` is missing or fails; no network is free.
+    /// The caller is not root, `ip` is missing or fails, or no subnet is free.
     pub fn make() -> Result<Network> {
         ensure!(
             rustix::process::geteuid().is_root(),
             "network partitions require network namespaces; run the drill as root"
         );
-        // One is made after the other, so that each sees which network the last one took.
+        // Serialize creation, so that concurrent callers choose different subnets.
         let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
         *made += 1;
         let pid = std::process::id();
@@ -81,12 +81,12 @@ impl Network {
         format!("{}n{at}", self.tag)
     }
 
-    /// This machine's address on it.
+    /// The host's address on the bridge.
     pub fn bridge_address(&self) -> String {
         format!("{}.254", self.prefix)
     }
 
-    /// Where a node listens.
+    /// A node's IP address.
     pub fn host(&self, at: usize) -> String {
         format!("{}.{}", self.prefix, at + 1)
     }
@@ -106,7 +106,7 @@ impl Network {
             self.port(at),
             format!("{}e{at}", self.tag),
         );
-        // Counted first: what is half made is removed too.
+        // Count the node first, so that a partial setup is cleaned up too.
         self.nodes += 1;
         ip(&["netns", "add", &namespace])?;
         ip(&[
@@ -121,7 +121,7 @@ impl Network {
         Ok(())
     }
 
-    /// Cuts a node off from everybody, or joins it again.
+    /// Partitions or reconnects a node.
     ///
     /// # Errors
     /// `ip` fails.
@@ -133,7 +133,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Each is tried: one that was never made is no trouble, and nobody is there to hear of others.
+        // Best effort: some of these may never have been created.
         for at in 0..self.nodes {
             let _ = ip(&["link", "del", &self.port(at)]);
             let _ = ip(&["netns", "del", &self.namespace(at)]);

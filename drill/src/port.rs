@@ -1,4 +1,4 @@
-//! Ports that stay with a part while it is dead.
+//! Port reservations that survive a node's restart.
 
 use anyhow::{Context, Result};
 use rustix::net::{
@@ -7,8 +7,8 @@ use rustix::net::{
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 
-/// A port of 127.0.0.1 that nobody is given who asks for any: a socket that does not listen is bound to it. Who asks for
-/// it by its number, and lets it be reused as servers do, can listen there.
+/// A reserved port on 127.0.0.1. A bound, non-listening socket keeps it out of ephemeral allocation, while a server
+/// that sets `SO_REUSEADDR` can still listen on it.
 #[derive(Debug)]
 pub struct Port {
     addr: SocketAddr,
@@ -16,10 +16,10 @@ pub struct Port {
 }
 
 impl Port {
-    /// One that is free.
+    /// Reserves a free port.
     ///
     /// # Errors
-    /// There is none.
+    /// No port is available.
     pub fn take() -> Result<Port> {
         let held = socket_with(
             AddressFamily::INET,

@@ -1,4 +1,4 @@
-//! A child process whose output is listened to.
+//! A child process with captured output.
 
 use crate::eventually;
 use anyhow::{Context, Result, bail};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// How long to listen after a process has ended.
+/// How long to wait for remaining output after the process exits.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// Lines that a process has written so far.
@@ -44,10 +44,10 @@ fn copy(lines: &Lines) -> Vec<String> {
 }
 
 impl Process {
-    /// Starts it.
+    /// Spawns the process.
     ///
     /// # Errors
-    /// The operating system refuses.
+    /// The command cannot be executed.
     pub fn start(name: &str, command: &mut Command) -> Result<Process> {
         command
             .stdin(Stdio::null())
@@ -67,28 +67,28 @@ impl Process {
         })
     }
 
-    /// Its number.
+    /// The process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has written to stdout so far.
+    /// The lines written to stdout so far.
     pub fn stdout(&self) -> Vec<String> {
         copy(&self.stdout)
     }
 
-    /// What it has written to stderr so far.
+    /// The lines written to stderr so far.
     pub fn stderr(&self) -> Vec<String> {
         copy(&self.stderr)
     }
 
-    /// Waits for a line on stdout.
+    /// Waits for a matching line on stdout.
     ///
     /// # Errors
-    /// It does not come within the deadline, or the process ends before; its stderr is shown.
+    /// The deadline passes or the process exits first. The error includes its output.
     pub fn line(&mut self, deadline: Duration, fits: impl Fn(&str) -> bool) -> Result<String> {
         let found = eventually(deadline, "waiting for output", || {
-            // Asked first: what an ended process wrote is complete a moment after it ended.
+            // Check for exit first, so that a line printed just before it is not missed.
             let ended = self.child.try_wait()?.is_some();
             match copy(&self.stdout).into_iter().find(|line| fits(line)) {
                 Some(line) => Ok(Some(line)),
@@ -132,10 +132,10 @@ impl Process {
         )
     }
 
-    /// Sends it a signal.
+    /// Sends a signal.
     ///
     /// # Errors
-    /// It is gone already.
+    /// The process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = i32::try_from(self.child.id())
             .ok()
@@ -144,19 +144,19 @@ impl Process {
         kill_process(pid, signal).with_context(|| format!("cannot signal {}", self.name))
     }
 
-    /// Kills it (SIGKILL) and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// It was gone already, or does not go.
+    /// The signal cannot be sent, or the wait times out.
     pub fn kill(&mut self) -> Result<()> {
         self.child.kill()?;
         self.wait(Duration::from_secs(30)).map(|_| ())
     }
 
-    /// Asks it to stop (SIGTERM), waits until it has, and checks that it stopped cleanly.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// It does not stop within the deadline, or not cleanly.
+    /// The deadline passes, or the exit status is not 0.
     pub fn stop(&mut self, deadline: Duration) -> Result<()> {
         self.signal(Signal::TERM)?;
         let status = self.wait(deadline)?;
@@ -166,10 +166,10 @@ impl Process {
         Ok(())
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// It does not come within the deadline.
+    /// The deadline passes.
     pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
         let ended = eventually(deadline, "waiting for exit", || {
             self.child
@@ -177,7 +177,7 @@ impl Process {
                 .context("the process is still running")
         });
         let ended = ended.map_err(|why| why.context(self.said()))?;
-        // Its last lines come a moment later; who has inherited its outputs may keep them open for long.
+        // Output can lag behind the exit. The wait is bounded because descendants may keep the pipes open.
         let heard = || self.listeners.iter().all(JoinHandle::is_finished);
         let _ = eventually(LAST_WORDS, "reading the remaining output", || {
             heard().then_some(()).context("the pipes are still open")
@@ -188,7 +188,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Gone already is fine.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = eventually(Duration::from_secs(10), "waiting for exit", || {
             self.child

@@ -1,4 +1,4 @@
-//! What a drill found, for programs (JSON) and for people (one HTML page that needs nothing else).
+//! Drill reports as text, JSON and self-contained HTML.
 
 use crate::drill::{Settings, failovers};
 use crate::history::Operation;
@@ -9,40 +9,40 @@ use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-/// Something that went wrong on purpose.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// Which kind.
+    /// The fault type.
     pub scenario: Scenario,
-    /// What exactly.
+    /// A human-readable description.
     pub what: String,
-    /// When it began, ns since the drill did.
+    /// Start time, in ns since the drill started.
     pub from_ns: u64,
-    /// When the harm was done: acknowledgements before may still be those of whom it hits.
+    /// When injection completed. Earlier acknowledgments may come from the affected node.
     pub done_ns: u64,
-    /// When it was mended.
+    /// When the fault was undone.
     pub to_ns: u64,
 }
 
-/// Something that must not be.
+/// A data loss or consistency violation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// What.
+    /// The affected object.
     pub what: String,
-    /// How that is known.
+    /// The evidence.
     pub why: String,
 }
 
-/// Times in milliseconds.
+/// A latency distribution in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Spread {
-    /// How many.
+    /// The number of samples.
     pub count: usize,
-    /// Half are shorter.
+    /// The median.
     pub median_ms: f64,
-    /// 99 of 100 are shorter.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// The longest.
+    /// The maximum.
     pub most_ms: f64,
 }
 
@@ -62,44 +62,44 @@ impl Spread {
     }
 }
 
-/// See the module.
+/// The results of a drill.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// What went wrong: the name of a scenario, or `schedule`.
+    /// The scenario's name, or `schedule`.
     pub scenario: String,
-    /// NameNodes, DataNodes and clients.
+    /// The number of NameNodes.
     pub namenodes: usize,
-    /// See `namenodes`.
+    /// The number of DataNodes.
     pub datanodes: usize,
-    /// See `namenodes`.
+    /// The number of read-write clients.
     pub clients: u64,
-    /// How long it took, ms.
+    /// The duration of the drill.
     pub took_ms: f64,
-    /// Operations, and those of them that were never answered.
+    /// The number of recorded operations.
     pub operations: usize,
-    /// See `operations`.
+    /// The number of operations without a result.
     pub unanswered: usize,
-    /// Calls that ended with an error that a single machine would not have given.
+    /// The number of unexpected errors.
     pub errors: u64,
-    /// Files whose contents were written, synced, and read again.
+    /// The number of files written and verified.
     pub files: u64,
-    /// Bytes in them.
+    /// The total size of those files.
     pub bytes: u64,
     /// Latency of operations that were answered.
     pub latency: Spread,
-    /// From a fault of the leader to the next write that a client was told is done.
+    /// Time from each leader fault to the next acknowledged write.
     pub failover: Spread,
-    /// Faults after which no write was acknowledged any more.
+    /// The number of leader faults that no acknowledged write followed.
     pub never_recovered: usize,
-    /// What was lost. Nothing may be here.
+    /// The violations found. Must be empty for the drill to pass.
     pub losses: Vec<Loss>,
-    /// What went wrong, in order.
+    /// The injected faults, in order.
     pub faults: Vec<Fault>,
     #[serde(skip)]
     dots: Vec<Dot>,
 }
 
-/// An operation in the picture.
+/// An operation in the latency plot.
 #[derive(Clone, Debug, PartialEq)]
 struct Dot {
     process: u64,
@@ -114,7 +114,7 @@ fn ms(ns: u64) -> f64 {
 }
 
 impl Report {
-    /// From what a drill has gathered: of how many NameNodes and DataNodes, and what.
+    /// Summarizes a finished drill.
     pub fn new(
         settings: &Settings,
         (namenodes, datanodes): (usize, usize),
@@ -151,7 +151,7 @@ impl Report {
         }
     }
 
-    /// Nothing was lost, nothing failed, and the cluster always recovered.
+    /// Whether the drill passed: no losses, no errors, and recovery from every fault.
     pub fn is_clean(&self) -> bool {
         self.losses.is_empty()
             && self.never_recovered == 0
@@ -159,7 +159,7 @@ impl Report {
             && self.errors == 0
     }
 
-    /// In a few lines.
+    /// Renders a plain-text summary.
     pub fn text(&self) -> String {
         let mut text = format!(
             "{}: {} NameNodes, {} DataNodes, {} clients, {:.1} s\n",
@@ -205,7 +205,7 @@ impl Report {
         text
     }
 
-    /// As a page.
+    /// Renders an HTML page.
     pub fn html(&self) -> String {
         let mut page = String::from(HEAD);
         let verdict = if self.is_clean() { "passed" } else { "failed" };
@@ -235,7 +235,7 @@ impl Report {
         page
     }
 
-    /// Time goes to the right, latency up on a scale of powers of ten; faults are shaded.
+    /// Plots latency, on a logarithmic scale, against time.
     fn picture(&self, page: &mut String) {
         let width = 1_200.0_f64.max(self.took_ms / 25.0).min(30_000.0);
         let (height, low, high) = (320.0, 0.1_f64, 60_000.0_f64);
@@ -270,7 +270,7 @@ impl Report {
                 ),
             );
         }
-        // Of very many, the slow ones and a part of the others are shown.
+        // Sample long histories, but keep every slow operation.
         let thin = (self.dots.len() / MOST_DOTS).max(1);
         for (at, dot) in self.dots.iter().enumerate() {
             let slow = dot.took_ns.is_none_or(|ns| ns > 100_000_000);
@@ -295,14 +295,14 @@ impl Report {
     }
 }
 
-/// What a schedule does.
+/// Replaces the scenario description when the drill follows a schedule.
 const SCHEDULE: &str = "Inject faults at the times listed in a schedule file";
 
-/// Operations in the picture, about.
+/// The approximate limit on plotted operations.
 const MOST_DOTS: usize = 40_000;
 
 fn put(page: &mut String, what: std::fmt::Arguments<'_>) {
-    // A string takes everything.
+    // Writing to a String cannot fail.
     let _ = page.write_fmt(what);
 }
 

@@ -1,9 +1,9 @@
-//! What goes wrong in a drill.
+//! Fault scenarios.
 
 use crate::target::Deed;
 use serde::{Deserialize, Serialize};
 
-/// One kind of fault, again and again.
+/// A type of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Scenario {
@@ -44,7 +44,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// All of them.
+    /// All scenarios.
     pub const ALL: &[Scenario] = &[
         Scenario::KillLeader,
         Scenario::PauseLeader,
@@ -65,7 +65,7 @@ impl Scenario {
         Scenario::Calm,
     ];
 
-    /// Its name on the command line.
+    /// The name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Scenario::KillLeader => "kill-leader",
@@ -88,7 +88,7 @@ impl Scenario {
         }
     }
 
-    /// What it does, for people.
+    /// The description shown by `--list` and in reports.
     pub fn about(self) -> &'static str {
         match self {
             Scenario::KillLeader => {
@@ -129,23 +129,23 @@ impl Scenario {
         }
     }
 
-    /// The scenario of a name.
+    /// Finds a scenario by name.
     pub fn of(name: &str) -> Option<Scenario> {
         Scenario::ALL.iter().copied().find(|s| s.name() == name)
     }
 
-    /// The names of all, for who gave another.
+    /// The error message for an unknown name, which lists the valid ones.
     pub fn names() -> String {
         let all: Vec<&str> = Scenario::ALL.iter().map(|s| s.name()).collect();
         format!("the scenario must be one of: {}", all.join(", "))
     }
 
-    /// It is a DataNode that is harmed.
+    /// Whether the fault affects a DataNode.
     pub fn hits_datanode(self) -> bool {
         matches!(self, Scenario::KillDatanode | Scenario::PauseDatanode)
     }
 
-    /// The leader is out of action by it: a failover is measured.
+    /// Whether the fault takes the leader down, so that failover time is measured.
     pub fn hits_leader(self) -> bool {
         matches!(
             self,
@@ -159,7 +159,7 @@ impl Scenario {
         )
     }
 
-    /// What is done to a part in it.
+    /// The actions that the scenario performs on nodes.
     pub fn deeds(self) -> &'static [Deed] {
         match self {
             Scenario::KillLeader
@@ -180,12 +180,12 @@ impl Scenario {
         }
     }
 
-    /// It cuts NameNodes off: the cluster must be in network namespaces.
+    /// Whether the scenario partitions NameNodes, which requires network namespaces.
     pub fn needs_namespaces(self) -> bool {
         self.deeds().contains(&Deed::Cut)
     }
 
-    /// It fills NameNodes' disks: each must have a small one of its own.
+    /// Whether the scenario fills disks, which requires a tmpfs per NameNode.
     pub fn needs_disks(self) -> bool {
         self.deeds().contains(&Deed::Fill)
     }

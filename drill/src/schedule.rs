@@ -1,50 +1,50 @@
-//! When what goes wrong.
+//! The timing of faults.
 
 use crate::scenario::Scenario;
 use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;
 use std::time::Duration;
 
-/// The most seconds that a schedule may last: a week.
+/// The maximum length of a schedule in seconds: one week.
 const LONGEST: f64 = 7.0 * 24.0 * 3_600.0;
 
-/// The course of a drill.
+/// The sequence of faults in a drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Course {
-    /// The same again and again, each time when the cluster is whole.
+    /// Repeat one scenario, waiting for a healthy cluster before each round.
     Rounds {
-        /// What.
+        /// The fault to inject.
         scenario: Scenario,
-        /// How often.
+        /// The number of repetitions.
         rounds: u32,
-        /// The longest time between two; the shortest is a tenth of it.
+        /// The maximum delay before a fault. The minimum is a tenth of this.
         interval: Duration,
     },
-    /// At certain times, whether the cluster is whole or not.
+    /// Inject faults at fixed times, without waiting for a healthy cluster.
     Schedule(Vec<Due>),
 }
 
-/// A fault of a schedule.
+/// A schedule entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// When it begins, from when the clients work; later if the one before it still lasts.
+    /// Time since the workload started. The fault is delayed while the previous one is active.
     pub at: Duration,
-    /// What goes wrong.
+    /// The fault to inject.
     pub scenario: Scenario,
 }
 
 impl Course {
-    /// Reads a schedule: see docs/DRILLS.md.
+    /// Reads a schedule file; see docs/DRILLS.md.
     ///
     /// # Errors
-    /// It cannot be read, or has a line that is none.
+    /// The file is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Course> {
         let what = || format!("schedule {}", path.display());
         let text = std::fs::read_to_string(path).with_context(what)?;
         parse(&text).map(Course::Schedule).with_context(what)
     }
 
-    /// Its name in a report.
+    /// The name shown in reports.
     pub fn name(&self) -> &'static str {
         match self {
             Course::Rounds { scenario, .. } => scenario.name(),
@@ -52,7 +52,7 @@ impl Course {
         }
     }
 
-    /// What goes wrong in it.
+    /// The scenarios used.
     pub fn scenarios(&self) -> Vec<Scenario> {
         match self {
             Course::Rounds { scenario, .. } => vec![*scenario],

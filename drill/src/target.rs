@@ -1,4 +1,4 @@
-//! What a drill harms: a cluster of processes of its own, or one that runs already.
+//! A common interface for injecting faults into local and existing clusters.
 
 use crate::cluster::{Cluster, Running};
 use crate::given::Given;
@@ -8,31 +8,31 @@ use anyhow::{Result, bail, ensure};
 use boomfs_client::{Identity, NodeId};
 use boomfs_io::Io;
 
-/// What can be done to a part.
+/// An action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deed {
     /// SIGKILL.
     Kill,
-    /// SIGTERM; it is waited for.
+    /// Send SIGTERM and wait for the exit.
     Stop,
-    /// Starts it again where it was.
+    /// Restart with the same data directory and address.
     Start,
     /// SIGSTOP.
     Pause,
     /// SIGCONT.
     Resume,
-    /// Cuts it off from everybody.
+    /// Partition the node from the network.
     Cut,
-    /// Joins it again.
+    /// End the partition.
     Join,
-    /// Takes what is free on its disk.
+    /// Fill the node's disk.
     Fill,
-    /// Gives it back.
+    /// Release the space that `Fill` consumed.
     Free,
 }
 
 impl Deed {
-    /// Its name in a cluster file.
+    /// The key in a cluster file.
     pub fn name(self) -> &'static str {
         match self {
             Deed::Kill => "kill",
@@ -47,7 +47,7 @@ impl Deed {
         }
     }
 
-    /// What undoes it, if it is a harm.
+    /// The action that undoes this one, if this one is a fault.
     pub fn undo(self) -> Option<Deed> {
         match self {
             Deed::Kill | Deed::Stop => Some(Deed::Start),
@@ -59,20 +59,19 @@ impl Deed {
     }
 }
 
-/// Why no NameNode is lost of a cluster that was given.
 const NOT_OURS: &str =
     "this scenario deletes a data directory and cannot run on an existing cluster; omit --cluster";
 
-/// See the module.
+/// The cluster under test.
 pub enum Target {
-    /// The drill's own.
+    /// A cluster that the drill started.
     Own(Cluster),
-    /// Somebody else's.
+    /// An existing cluster, described by a cluster file.
     Given(Given),
 }
 
 impl Target {
-    /// Where the NameNodes listen.
+    /// The NameNode addresses.
     pub fn addrs(&self) -> Vec<String> {
         match self {
             Target::Own(cluster) => cluster.addrs(),
@@ -80,7 +79,7 @@ impl Target {
         }
     }
 
-    /// How many NameNodes there are.
+    /// The number of NameNodes.
     pub fn namenodes(&self) -> usize {
         match self {
             Target::Own(cluster) => cluster.namenodes(),
@@ -88,7 +87,7 @@ impl Target {
         }
     }
 
-    /// How many DataNodes can be harmed.
+    /// The number of DataNodes that the drill can control.
     pub fn datanodes(&self) -> usize {
         match self {
             Target::Own(cluster) => cluster.datanodes(),
@@ -96,10 +95,10 @@ impl Target {
         }
     }
 
-    /// A scenario can be played here, as far as what it does goes.
+    /// Checks that the cluster supports a scenario.
     ///
     /// # Errors
-    /// What is missing for it.
+    /// Names the unmet requirement.
     pub fn can(&self, scenario: Scenario) -> Result<()> {
         let namenodes = self.namenodes();
         for deed in scenario.deeds() {
@@ -166,14 +165,14 @@ impl Target {
     pub fn possible(&self) -> Vec<Scenario> {
         let possible = |s: &Scenario| match s {
             Scenario::Random | Scenario::Calm => false,
-            // Without any DataNode nothing can be read or written.
+            // Losing the only DataNode would stop all reads and writes.
             _ if s.hits_datanode() && self.datanodes() == 1 => false,
             _ => self.can(*s).is_ok(),
         };
         Scenario::ALL.iter().copied().filter(possible).collect()
     }
 
-    /// Mends what is still open, of a cluster that is not the drill's own; gives what cannot be.
+    /// Undoes the active faults on an existing cluster and returns any errors.
     pub fn mend(&mut self) -> Vec<anyhow::Error> {
         match self {
             Target::Own(_) => Vec::new(),
@@ -181,10 +180,10 @@ impl Target {
         }
     }
 
-    /// Does it to a NameNode, counted from 0.
+    /// Applies an action to the NameNode at index `at`.
     ///
     /// # Errors
-    /// It cannot be done.
+    /// The action is unsupported or fails.
     pub fn namenode(&mut self, at: usize, deed: Deed) -> Result<()> {
         let cluster = match self {
             Target::Own(cluster) => cluster,
@@ -200,10 +199,10 @@ impl Target {
         }
     }
 
-    /// Starts all NameNodes again that were killed: its own at the same time, others one after the other.
+    /// Restarts all killed NameNodes: concurrently in a local cluster, sequentially in an existing one.
     ///
     /// # Errors
-    /// One does not start.
+    /// A node fails to start.
     pub fn start_namenodes(&mut self) -> Result<()> {
         match self {
             Target::Own(cluster) => cluster.start_namenodes(),
@@ -217,10 +216,10 @@ impl Target {
         }
     }
 
-    /// Lets another NameNode take the place of one that was killed.
+    /// Replaces a killed NameNode with a new member.
     ///
     /// # Errors
-    /// It does not start, or is not admitted; the cluster is not the drill's own.
+    /// The node fails to start or join, or the drill did not start the cluster.
     pub fn replace_namenode(&mut self, at: usize, node: NodeId) -> Result<()> {
         match self {
             Target::Own(cluster) => cluster.replace_namenode(at, node),
@@ -228,10 +227,10 @@ impl Target {
         }
     }
 
-    /// Starts a NameNode with a new folder where one was killed; it is not admitted yet.
+    /// Restarts a killed NameNode with an empty data directory, without making it a member.
     ///
     /// # Errors
-    /// It does not start; the cluster is not the drill's own.
+    /// The node fails to start, or the drill did not start the cluster.
     pub fn renew_namenode(&mut self, at: usize) -> Result<()> {
         match self {
             Target::Own(cluster) => cluster.renew_namenode(at),
@@ -239,10 +238,10 @@ impl Target {
         }
     }
 
-    /// Begins to run a command of the binary on the cluster.
+    /// Starts a `boomfs` command against the cluster.
     ///
     /// # Errors
-    /// It cannot be started; the cluster is not the drill's own.
+    /// The process cannot be spawned, or the drill did not start the cluster.
     pub fn begin(&self, args: &[&str]) -> Result<Running> {
         let Target::Own(cluster) = self else {
             bail!("{NOT_OURS}")
@@ -251,10 +250,10 @@ impl Target {
         cluster.begin(&[args, &["--namenodes", &all]].concat())
     }
 
-    /// Does it to a DataNode, counted from 0: it is killed or started, paused or resumed.
+    /// Kills, starts, pauses or resumes the DataNode at index `at`.
     ///
     /// # Errors
-    /// It cannot be done.
+    /// The action is unsupported or fails.
     pub fn datanode(&mut self, at: usize, deed: Deed) -> Result<()> {
         let cluster = match self {
             Target::Own(cluster) => cluster,
@@ -270,12 +269,12 @@ impl Target {
         }
     }
 
-    /// What a NameNode says of itself; `None` if it does not answer.
+    /// A NameNode's identity; `None` if it does not respond.
     pub async fn identity(&self, io: &Io, at: usize) -> Option<Identity> {
         look::identity(io, self.addrs().get(at)?).await
     }
 
-    /// Which NameNode leads, counted from 0.
+    /// The index of the leader.
     pub async fn leader(&self, io: &Io) -> Option<usize> {
         match self {
             Target::Own(cluster) => cluster.leader().await,

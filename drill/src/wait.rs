@@ -5,13 +5,13 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at.
+/// The minimum polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Asks until there is an answer. `what` says for what is waited.
+/// Retries `ask` until it succeeds. `what` names the condition in the error.
 ///
 /// # Errors
-/// There is none within the deadline (the last reason is named), which is given by the question as an error.
+/// The deadline passes. The error includes the last failure.
 pub fn eventually<T>(
     deadline: Duration,
     what: &str,
@@ -29,10 +29,10 @@ pub fn eventually<T>(
     }
 }
 
-/// Does something that may hang, such as a call on a mount, on a thread of its own.
+/// Runs an operation that may hang, such as a system call on a mount, on a separate thread.
 ///
 /// # Errors
-/// It is not done within the deadline (the thread is left behind), or what it gives itself.
+/// The operation fails, or the deadline passes, in which case the thread is leaked.
 pub fn within<T: Send + 'static>(
     deadline: Duration,
     what: &str,
@@ -40,7 +40,7 @@ pub fn within<T: Send + 'static>(
 ) -> Result<T> {
     let (sender, done) = mpsc::channel();
     thread::spawn(move || {
-        // Nobody listens any more after the deadline.
+        // The receiver is gone after a timeout.
         let _ = sender.send(act());
     });
     match done.recv_timeout(deadline) {

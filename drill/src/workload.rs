@@ -1,4 +1,4 @@
-//! Clients that work without pause, and remember everything they did.
+//! Clients that run random operations and record their history.
 
 use crate::drill::OPERATION;
 use crate::history::{Operation, Recorder};
@@ -13,46 +13,46 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Clients move on to new directories after this time, so that no history gets long.
+/// Clients switch to new directories at this interval, which keeps each history short enough to check.
 const EPOCH: Duration = Duration::from_secs(5);
 /// Directories of one epoch.
 const DIRECTORIES: u64 = 4;
 /// Names in a directory.
 const NAMES: u64 = 4;
-/// Names that a listing asks for.
+/// Entries per readdir request.
 const PAGE: u32 = 64;
 
 /// An operation in one of the directories.
 pub type InDirectory = Operation<(String, Op), Answer>;
 
-/// What all clients share.
+/// State shared by all clients.
 pub struct Shared {
-    /// The clock.
+    /// Clock, randomness and network access.
     pub io: Io,
     /// When the drill began, monotonic clock, ns.
     pub began_ns: u64,
-    /// What was done.
+    /// The operation history.
     pub recorder: Recorder<(String, Op), Answer>,
-    /// Clients end.
+    /// Set to stop the clients.
     pub stop: AtomicBool,
-    /// Operations that failed with an error that no directory gives.
+    /// The number of unexpected errors.
     pub errors: AtomicU64,
-    /// Files whose contents were written and read again.
+    /// The number of files written and verified.
     pub files: AtomicU64,
-    /// Bytes in them.
+    /// The total size of those files.
     pub bytes: AtomicU64,
     /// Pause between two operations of one client.
     pub pause: Duration,
-    /// DataNodes are there: write files.
+    /// Whether to write file data, which requires DataNodes.
     pub data: bool,
-    /// The directory that all happens in.
+    /// The drill's working directory.
     pub ground: Ino,
-    /// A file that all clients write.
+    /// The file that all clients append to.
     pub log: Log,
 }
 
 impl Shared {
-    /// For clients that begin now.
+    /// Creates the state and starts the drill's clock.
     pub fn new(io: Io, pause: Duration, data: bool, ground: Ino) -> Shared {
         Shared {
             began_ns: io.mono_ns(),
@@ -81,28 +81,28 @@ struct Worker {
     client: Client,
     number: u64,
     caller: Caller,
-    /// Directories and their numbers.
+    /// Directory inodes by name.
     known: BTreeMap<String, Ino>,
-    /// Files that it wrote, and the seeds of their contents.
+    /// The inode, content seed and length of each file written.
     written: Vec<(Ino, u64, usize)>,
     appender: Appender,
-    /// What it makes is lent to it, as to a mount.
+    /// Whether the client uses directory delegations, as a mount does.
     borrows: bool,
 }
 
-/// What a client does.
+/// A client's mix of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Habit {
-    /// It changes directories and reads them, and writes files.
+    /// Reads and modifies directories, and writes files.
     Changes,
-    /// It only reads: nothing that it asks for would make it leave a NameNode that no longer leads.
+    /// Only reads. No write redirects this client to a new leader, so it exposes stale reads.
     Reads,
 }
 
-/// Works until told to stop.
+/// Runs one client until the drill stops.
 ///
 /// # Errors
-/// It cannot connect; or contents differ from what was written, which is a loss.
+/// The client cannot connect, or reads data that differs from what it wrote.
 pub async fn work(
     shared: Arc<Shared>,
     namenodes: Vec<String>,
@@ -142,12 +142,12 @@ pub async fn work(
     }
     worker.appender.close().await;
     worker.read_all().await?;
-    // The session would end by itself.
+    // If this fails, the session expires.
     let _ = worker.client.close().await;
     Ok(())
 }
 
-/// Lists every directory once more: what is in it is part of the history.
+/// Adds a final listing of every directory to the history.
 ///
 /// # Errors
 /// The cluster cannot be reached.
@@ -172,7 +172,7 @@ pub async fn list_all(shared: &Arc<Shared>, namenodes: Vec<String>, all: &[Strin
     Ok(())
 }
 
-/// Bytes that differ everywhere, and from those of other seeds.
+/// Deterministic pseudorandom bytes.
 pub fn pattern(seed: u64, len: usize) -> Bytes {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let bytes = (0..len).map(|_| {
@@ -192,7 +192,7 @@ impl Worker {
         }
     }
 
-    /// A name in a directory that it knows. A mount gives the directory's number, others a path.
+    /// Addresses a name by parent inode when using delegations, as a mount does, and by path otherwise.
     fn within(&self, directory: &str, name: &str) -> At {
         match self.known.get(directory) {
             Some(ino) if self.borrows => At {
@@ -207,7 +207,7 @@ impl Worker {
         self.shared.io.random_u64() % below.max(1)
     }
 
-    /// One operation in one of the directories of now.
+    /// Runs a random operation in a directory of the current epoch.
     async fn operation(&mut self, habit: Habit) {
         let epoch = Duration::from_nanos(self.shared.now()).as_secs() / EPOCH.as_secs();
         let directory = format!("d{epoch}.{}", self.draw(DIRECTORIES));
@@ -232,7 +232,7 @@ impl Worker {
         if !self.known.contains_key(&directory) {
             match self.enter(&directory, habit).await {
                 Ok(ino) => self.known.insert(directory.clone(), ino),
-                // Nobody has made it yet.
+                // No client has created the directory yet.
                 Err(e) if habit == Habit::Reads && e.errno() == errno::ENOENT => return,
                 Err(e) => return self.failed(&directory, &e),
             };
@@ -326,7 +326,7 @@ impl Worker {
         }
     }
 
-    /// Appends to the log that all write.
+    /// Appends a record to the shared file.
     async fn append(&mut self) {
         let Shared { log, ground, .. } = &*self.shared;
         let appended = self
@@ -337,7 +337,7 @@ impl Worker {
         }
     }
 
-    /// Writes a file of its own, and reads one that it wrote before.
+    /// Writes a new file and verifies a random earlier one.
     async fn file(&mut self, turn: u64) -> Result<()> {
         let seed = self.number << 32 | turn;
         let len = usize::try_from(1_000 + self.draw(200_000)).unwrap_or(1_000);

@@ -1,4 +1,4 @@
-//! Access lists as Linux has them in extended attributes: a version, and entries of 8 bytes, each kind in its place. Pure.
+//! The Linux xattr encoding of POSIX ACLs: a version followed by 8-byte entries, ordered by tag.
 
 use boomfs_client::Acl;
 
@@ -9,10 +9,9 @@ const GROUP: u16 = 0x04;
 const NAMED_GROUP: u16 = 0x08;
 const MASK: u16 = 0x10;
 const OTHERS: u16 = 0x20;
-/// The id of an entry that names nobody.
+/// `ACL_UNDEFINED_ID`, for entries without a named user or group.
 const NOBODY: u32 = u32::MAX;
 
-/// The bytes of a list.
 pub(crate) fn encode(acl: &Acl) -> Vec<u8> {
     let mut out = VERSION.to_le_bytes().to_vec();
     let mut entry = |tag: u16, bits: u32, id: u32| {
@@ -37,7 +36,7 @@ pub(crate) fn encode(acl: &Acl) -> Vec<u8> {
     out
 }
 
-/// The list that bytes are. `Some(None)`: one without entries, which takes the list away. `None`: they are none.
+/// Returns `None` for an invalid encoding, and `Some(None)` for an empty list, which removes the ACL.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Option<Acl>> {
     let (version, entries) = bytes.split_first_chunk::<4>()?;
     if u32::from_le_bytes(*version) != VERSION || !entries.len().is_multiple_of(8) {
@@ -132,7 +131,7 @@ mod tests {
         let bad = [
             vec![],
             good[..good.len() - 1].to_vec(),
-            // Another version; bits that are none; a kind that is none; a kind twice; names without a mask.
+            // Wrong version, invalid permission bits, unknown tag, duplicate tag, named entries without a mask.
             with(0, 1),
             with(6, 8),
             with(4, 3),

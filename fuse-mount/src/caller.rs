@@ -10,7 +10,7 @@ use boomfs_client::{Attr, Caller, Ino};
 use fuser::Request;
 use std::sync::OnceLock;
 
-/// The user and group that own nothing.
+/// The UID and GID of `nobody`.
 const NOBODY: u32 = 65534;
 
 // Bits of a capability set; see capabilities(7).

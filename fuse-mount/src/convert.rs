@@ -1,18 +1,17 @@
-//! From our values to fuser's and back. Pure.
+//! Conversions between boomfs and fuser types.
 
 use boomfs_client::{Attr, Kind, SetTime};
 use fuser::{Errno, FileAttr, FileType, INodeNo, OpenAccMode, OpenFlags, RenameFlags, TimeOrNow};
 use rustix::fs::OFlags;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Longest name in a directory, bytes, as on ext4.
+/// Maximum length of a file name in bytes, as on ext4.
 pub(crate) const NAME_MAX: usize = 255;
-/// Bytes that `st_blksize` recommends for one read or write: what stdio buffers.
+/// `st_blksize`, which stdio uses as its buffer size.
 const IO_SIZE: u32 = 64 << 10;
 /// Unit of `st_blocks`, bytes.
 const SECTOR: u64 = 512;
 
-/// Attributes as the kernel takes them.
 pub(crate) fn file_attr(attr: &Attr) -> FileAttr {
     FileAttr {
         ino: INodeNo(attr.ino.0),
@@ -27,14 +26,13 @@ pub(crate) fn file_attr(attr: &Attr) -> FileAttr {
         nlink: attr.nlink,
         uid: attr.uid,
         gid: attr.gid,
-        // The kernel's 32-bit encoding, which is what mknod brought.
+        // Stored as mknod passed it, in the kernel's 32-bit encoding.
         rdev: u32::try_from(attr.rdev).unwrap_or(u32::MAX),
         blksize: IO_SIZE,
         flags: 0,
     }
 }
 
-/// The kind as a directory entry's type.
 pub(crate) fn file_type(kind: Kind) -> FileType {
     match kind {
         Kind::File => FileType::RegularFile,
@@ -47,7 +45,7 @@ pub(crate) fn file_type(kind: Kind) -> FileType {
     }
 }
 
-/// What `mknod` is to make, from the type bits of its mode; `None` for what it cannot.
+/// The file type in a `mknod` mode; `None` if `mknod` cannot create that type.
 pub(crate) fn mknod_kind(mode: u32) -> Option<Kind> {
     use rustix::fs::FileType as Type;
     match Type::from_raw_mode(mode) {
@@ -62,7 +60,7 @@ pub(crate) fn mknod_kind(mode: u32) -> Option<Kind> {
     }
 }
 
-/// Nanoseconds since the epoch, also before it, as a system time.
+/// Converts signed nanoseconds since the epoch.
 pub(crate) fn system_time(ns: i64) -> SystemTime {
     let distance = Duration::from_nanos(ns.unsigned_abs());
     let time = if ns >= 0 {
@@ -73,7 +71,7 @@ pub(crate) fn system_time(ns: i64) -> SystemTime {
     time.unwrap_or(UNIX_EPOCH)
 }
 
-/// A time to set. Those that 64 bits of nanoseconds do not hold (before 1677, after 2262) become the nearest that they do.
+/// Clamps the time to the range of 64-bit nanoseconds (the years 1677 to 2262).
 pub(crate) fn set_time(time: TimeOrNow) -> SetTime {
     match time {
         TimeOrNow::Now => SetTime::Now,
@@ -90,17 +88,14 @@ pub(crate) fn set_time(time: TimeOrNow) -> SetTime {
 /// The flags of `open` that matter here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Opened {
-    /// The file may be written through this handle.
+    /// `O_WRONLY` or `O_RDWR`.
     pub write: bool,
-    /// Writes go to the end.
     pub append: bool,
-    /// Cut it to nothing first.
     pub truncate: bool,
-    /// Fail where the name exists.
     pub exclusive: bool,
-    /// The bytes of each write are on disk when it returns.
+    /// `O_DSYNC` or `O_SYNC`: data is durable when a write returns.
     pub sync: bool,
-    /// And its time.
+    /// `O_SYNC`: the modification time is durable too.
     pub sync_time: bool,
 }
 
@@ -112,14 +107,14 @@ impl Opened {
             append: set(OFlags::APPEND),
             truncate: set(OFlags::TRUNC),
             exclusive: set(OFlags::EXCL),
-            // O_SYNC has the bit of O_DSYNC, and one more.
+            // O_SYNC includes the O_DSYNC bit.
             sync: flags.0 & libc::O_DSYNC != 0,
             sync_time: flags.0 & libc::O_SYNC & !libc::O_DSYNC != 0,
         }
     }
 }
 
-/// `renameat2` flags as (no_replace, exchange); `None` where they are not served or contradict.
+/// `renameat2` flags as (no_replace, exchange); `None` if they are unsupported or conflict.
 pub(crate) fn rename_flags(flags: RenameFlags) -> Option<(bool, bool)> {
     let no_replace = flags.contains(RenameFlags::RENAME_NOREPLACE);
     let exchange = flags.contains(RenameFlags::RENAME_EXCHANGE);
@@ -128,8 +123,8 @@ pub(crate) fn rename_flags(flags: RenameFlags) -> Option<(bool, bool)> {
         .then_some((no_replace, exchange))
 }
 
-/// The one table from the client's errors to what a program sees. The client gives Linux's numbers; what
-/// is none, or one that makes the kernel act (ENOSYS: never ask again) becomes EIO.
+/// Converts a client errno for the kernel. Invalid values become EIO, and so does ENOSYS, which would make the kernel
+/// disable the operation for the whole mount.
 pub(crate) fn errno(number: i32) -> Errno {
     match number {
         1..=4095 if number != rustix::io::Errno::NOSYS.raw_os_error() => Errno::from_i32(number),

@@ -1,11 +1,11 @@
-//! Listing directories.
+//! Directory offsets and buffered listings.
 //!
-//! A position in a listing is 0 at the start, 1 behind `.`, 2 behind `..`, and 2 + c behind the entry whose cookie in
-//! the NameNode is c. Cookies are stable, so a listing that goes on after changes shows every entry that was there
-//! all the time exactly once. It omits entries created after it started, so it ends even if the reader keeps adding some.
+//! The offset is 0 at the start, 1 after `.`, 2 after `..`, and 2 + c after the entry with NameNode cookie c. Cookies
+//! are stable, so an entry that exists throughout a listing appears exactly once. Entries created after the listing
+//! started are omitted, so it ends even if the reader keeps adding files.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::{Entry, Ino};
@@ -14,16 +14,16 @@ use tokio::sync::Mutex;
 
 /// `.` and `..` come before the NameNode's entries.
 const DOTS: u64 = 2;
-/// Entries of the first question; each that follows asks for four times as many.
+/// Entries in the first read request. Each later request asks for four times as many.
 const FIRST_PAGE: u32 = 128;
-/// The most that one question may ask for.
+/// Maximum entries per read request.
 const LARGEST_PAGE: u32 = 1024;
-/// Rows prepared for one reply of the kernel's; more do not fit the usual buffer.
+/// Rows prepared per reply; more would not fit in the kernel's usual buffer.
 pub(crate) const ROWS: usize = 256;
-/// How long the rest of a page may be used.
+/// How long buffered entries remain valid.
 const PAGE_AGE: Duration = Duration::from_secs(1);
 
-/// Where a listing goes on.
+/// Where a listing resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
     /// At `.`.
@@ -43,7 +43,7 @@ impl Position {
         }
     }
 
-    /// The cookie after which the NameNode's entries are wanted.
+    /// The cookie to resume from at the NameNode.
     pub(crate) fn cookie(self) -> u64 {
         match self {
             Position::Start | Position::Parent => 0,
@@ -52,12 +52,12 @@ impl Position {
     }
 }
 
-/// The position behind an entry. The kernel takes offsets as signed.
+/// The offset after an entry. The kernel treats offsets as signed.
 pub(crate) fn offset_behind(cookie: u64) -> u64 {
     cookie.saturating_add(DOTS).min(i64::MAX as u64)
 }
 
-/// One open of a directory.
+/// An open directory handle.
 pub(crate) struct OpenDir {
     pub ino: Ino,
     pub page: Mutex<Page>,
@@ -72,17 +72,17 @@ impl OpenDir {
     }
 }
 
-/// Entries that were asked for ahead: the kernel takes some 25 at a time.
+/// Prefetched entries. The kernel consumes only about 25 per request.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     /// The entries follow this cookie.
     after: u64,
     entries: Vec<Entry>,
-    /// None follow them.
+    /// This is the last page.
     end: bool,
     /// The directory's parent.
     pub parent: Ino,
-    /// The mount's count of changes before the entries were asked for.
+    /// The mount's change counter before the fetch.
     changes: u64,
     fetched: Option<Instant>,
     /// Entries to ask for next.
@@ -92,9 +92,9 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// What follows a cookie; `None` when it is not here. `changes`: where attributes are wanted, the page must not
-    /// be older than the mount's last change. A directory that fits a page is listed as it was at one moment: behind
-    /// its last entry nothing follows, whatever has come since.
+    /// The entries after `cookie`, or `None` if they must be fetched. Pass `changes` when attributes are needed: the
+    /// page must then be newer than the mount's last change. The end of the last page never expires, so a directory
+    /// that fits in one page is listed as a snapshot.
     pub(crate) fn after(
         &self,
         cookie: u64,
@@ -125,7 +125,7 @@ impl Page {
         limit
     }
 
-    /// Puts in an answer of the NameNode.
+    /// Stores a reply from the NameNode.
     pub(crate) fn fill(
         &mut self,
         after: u64,

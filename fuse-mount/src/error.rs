@@ -1,99 +1,99 @@
-//! Why a folder cannot be mounted or unmounted.
+//! Mount errors.
 
 use std::io;
 use std::path::PathBuf;
 
-/// What goes wrong when mounting and unmounting; each says what to do about it.
+/// An error from mounting, remounting, unmounting or reading statistics.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The mount point does not exist.
     #[error("cannot mount on {}: no such directory; create it with: mkdir -p {}", .0.display(), .0.display())]
     Missing(PathBuf),
-    /// The mount point is something else than a directory.
+    /// The mount point is not a directory.
     #[error("cannot mount on {}: not a directory; choose an empty directory", .0.display())]
     NotADirectory(PathBuf),
-    /// Something is mounted there already.
+    /// Another filesystem is mounted on the mount point.
     #[error(
         "cannot mount on {}: {source_name} ({fstype}) is already mounted there; unmount it or choose another directory", .path.display()
     )]
     Busy {
         /// The mount point.
         path: PathBuf,
-        /// Type of what is mounted there.
+        /// The type of that filesystem.
         fstype: String,
-        /// Source of what is mounted there.
+        /// The source of that filesystem.
         source_name: String,
     },
-    /// A dead mount could not be cleared.
+    /// A stale mount could not be removed.
     #[error(
         "cannot mount on {}: a stale mount whose process has exited could not be removed: {why}; run as root: umount -l {}", .path.display(), .path.display()
     )]
     Dead {
         /// The mount point.
         path: PathBuf,
-        /// Why it could not be cleared.
+        /// The underlying error.
         why: io::Error,
     },
-    /// The mount point cannot be looked at.
+    /// The mount point is inaccessible.
     #[error("cannot mount on {}: {why}", .path.display())]
     Unreachable {
         /// The mount point.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         why: io::Error,
     },
-    /// The kernel offers no FUSE.
+    /// `/dev/fuse` cannot be opened.
     #[error(
         "cannot open /dev/fuse: {why}; the device must exist (modprobe fuse) and be readable and writable by this user; a container needs --device /dev/fuse --cap-add SYS_ADMIN"
     )]
     NoFuse {
-        /// What opening the device said.
+        /// The underlying error.
         why: io::Error,
     },
-    /// Neither root nor a helper to mount with.
+    /// The user is not root, and `fusermount3` is not installed.
     #[error(
         "cannot mount as user {uid}: fusermount3 was not found; install it (Debian, Ubuntu, Fedora: package fuse3) or run as root"
     )]
     NoHelper {
-        /// The effective user.
+        /// The effective UID.
         uid: u32,
     },
-    /// The kernel or the helper refused.
+    /// The kernel or `fusermount3` refused the mount.
     #[error("cannot mount on {}: {why}; {hint}", .path.display())]
     Refused {
         /// The mount point.
         path: PathBuf,
-        /// What it said.
+        /// The underlying error.
         why: io::Error,
-        /// What to do.
+        /// The suggested remedy.
         hint: &'static str,
     },
     /// No tokio runtime to run tasks on.
     #[error("cannot mount on {}: no tokio runtime is running; call from within a runtime or set Options::runtime", .0.display())]
     NoRuntime(PathBuf),
-    /// Nothing is mounted there.
+    /// The path is not a mount point.
     #[error("{}: nothing is mounted there", .0.display())]
     NotMounted(PathBuf),
-    /// Something else is mounted there.
+    /// The mounted filesystem is not boomfs.
     #[error("{}: a {fstype} filesystem is mounted there, not boomfs; use: umount {}", .path.display(), .path.display())]
     NotOurs {
         /// The mount point.
         path: PathBuf,
-        /// Its type.
+        /// The filesystem type.
         fstype: String,
     },
-    /// A file is in no boomfs.
+    /// The path is not on a boomfs mount.
     #[error("{}: not on a boomfs mount", .0.display())]
     NotBoomfs(PathBuf),
-    /// A mount does not say what it has done.
+    /// The mount's statistics could not be read.
     #[error("cannot read mount statistics for {}: {why}", .path.display())]
     Stats {
-        /// A file in it.
+        /// A path on the mount.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         why: io::Error,
     },
-    /// Programs use the mount.
+    /// The mount is busy.
     #[error(
         "cannot unmount {}: the mount is in use; stop the processes that have open files or a working directory in it (fuser -vm {} lists them)", .0.display(), .0.display()
     )]
@@ -103,15 +103,15 @@ pub enum Error {
     Unmount {
         /// The mount point.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         why: io::Error,
     },
-    /// The kernel does not change the options of a mount.
+    /// Remounting failed.
     #[error("cannot remount {}: {why}", .path.display())]
     Remount {
         /// The mount point.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         why: io::Error,
     },
     /// The mount is detached but its last requests did not end in time.
@@ -121,7 +121,7 @@ pub enum Error {
         path: PathBuf,
         /// Requests that are still running.
         left: usize,
-        /// How long was waited.
+        /// The timeout.
         seconds: u64,
     },
 }

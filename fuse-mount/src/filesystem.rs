@@ -1,4 +1,4 @@
-//! The requests of the kernel: each is taken apart, and answered by a task.
+//! FUSE request handlers, which decode the arguments and dispatch to [`State`].
 
 use crate::caller::Requester;
 use crate::convert::{self, Opened};
@@ -28,17 +28,20 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::SystemTime;
 
-/// The most that one write request carries, bytes: what the kernel sends at most, too.
+/// Maximum bytes per write request, equal to the kernel's own limit.
 const MAX_WRITE: u32 = 1 << 20;
-/// Read-ahead and other requests in the background.
+/// Maximum outstanding background requests, such as readahead.
 const MAX_BACKGROUND: u16 = 64;
-/// Inode numbers are never used again, so one generation does.
+/// Inode numbers are never reused, so the generation is constant.
 const GENERATION: Generation = Generation(0);
 
-/// What is wanted of the kernel. Left out on purpose: the writeback cache (it would own size and times), AUTO_INVAL_DATA
-/// (it drops the pages that this mount itself wrote; versions are compared at open instead). POSIX_ACL needs DONT_MASK: a
-/// default access list takes the place of the umask. With HANDLE_KILLPRIV_V2 it is for us to take set-id bits and
-/// capabilities from a file that is written; without, the kernel would ask for them before every write.
+/// The kernel features to request.
+///
+/// The writeback cache is omitted because the kernel would own sizes and times. AUTO_INVAL_DATA is omitted because it
+/// drops pages that this mount wrote; versions are compared at open instead.
+///
+/// POSIX_ACL needs DONT_MASK, since a default ACL replaces the umask. HANDLE_KILLPRIV_V2 makes the mount clear set-id
+/// bits and capabilities, which saves a getxattr request before every write.
 const WANTED: [InitFlags; 12] = [
     InitFlags::FUSE_EXPORT_SUPPORT,
     InitFlags::FUSE_ATOMIC_O_TRUNC,
@@ -54,7 +57,7 @@ const WANTED: [InitFlags; 12] = [
     InitFlags::FUSE_HANDLE_KILLPRIV_V2,
 ];
 
-/// Gives what fits into so many bytes, or, for 0, how many there are.
+/// Replies with the value, or with its length if `size` is 0.
 fn tell(reply: ReplyXattr, value: &[u8], size: u32) {
     match u32::try_from(value.len()) {
         Ok(length) if size == 0 => reply.size(length),
@@ -69,7 +72,7 @@ pub(crate) struct Kernel {
 }
 
 impl Kernel {
-    /// Serves a request. What needs to wait for nobody is done at once, on the kernel's thread.
+    /// Serves a request on the FUSE thread if it completes without waiting, and on the runtime otherwise.
     fn serve<F: Future<Output = ()> + Send + 'static>(&self, call: Call, work: F) {
         let serving = self.state.running.enter(call);
         let mut work = Box::pin(async move {
@@ -79,7 +82,7 @@ impl Kernel {
         let _runtime = self.state.runtime.enter();
         let mut nobody = Context::from_waker(Waker::noop());
         if work.as_mut().poll(&mut nobody).is_pending() {
-            // Polled again there, it knows whom to wake.
+            // The runtime's first poll registers a real waker.
             self.state.runtime.spawn(work);
         }
     }
@@ -93,7 +96,7 @@ impl Kernel {
     }
 }
 
-/// Answers with an error and leaves the handler.
+/// On error, replies and returns from the handler.
 macro_rules! or_reply {
     ($value:expr, $reply:expr) => {
         match $value {
@@ -103,8 +106,8 @@ macro_rules! or_reply {
     };
 }
 
-/// Runs an operation of the state and replies with its result. If the request is abandoned, the `else` arm takes back
-/// what the reply would have handed to the kernel.
+/// Runs an operation and replies with its result. If the request is abandoned, the `else` arm releases the handles and
+/// lookup counts that the kernel never received.
 macro_rules! answer {
     ($self:ident, $ticket:ident, $reply:ident, |$state:ident| $work:expr, $value:pat => $done:expr
         $(, else $unused:pat => $discard:expr)?) => {{
@@ -134,7 +137,7 @@ fn is_direct(flags: OpenFlags) -> bool {
     flags.0 & libc::O_DIRECT != 0
 }
 
-/// The mode of a new inode, without the bits that say what it is.
+/// The mode of a new inode, without the file type bits.
 fn new_mode(mode: u32, umask: u32) -> Mode {
     Mode {
         bits: mode & 0o7777,
@@ -149,7 +152,7 @@ fn ino(number: INodeNo) -> Ino {
 impl Filesystem for Kernel {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
         for flag in WANTED {
-            // An older kernel works without.
+            // All of these are optional on older kernels.
             let _ = config.add_capabilities(flag);
         }
         let _ = config.set_max_write(MAX_WRITE);
@@ -759,7 +762,7 @@ impl Filesystem for Kernel {
         _out_size: u32,
         reply: ReplyIoctl,
     ) {
-        // What ioctl says of a command that a file does not know.
+        // The conventional errno for an unsupported ioctl.
         reply.error(Errno::ENOTTY);
     }
 }

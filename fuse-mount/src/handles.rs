@@ -1,4 +1,4 @@
-//! Open files and directories, by the number that the kernel holds for each.
+//! Open file and directory handles.
 
 use crate::convert::Opened;
 use boomfs_client::{Closing, FileReader, FileWriter, Ino};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
-/// Numbers and what they stand for. Numbers are not used again.
+/// A handle table. Numbers are never reused.
 #[derive(Debug)]
 pub(crate) struct Handles<T> {
     next: AtomicU64,
@@ -42,25 +42,24 @@ impl<T> Handles<T> {
         self.with(|table| table.remove(&number))
     }
 
-    /// Takes out all.
     pub(crate) fn drain(&self) -> Vec<(u64, Arc<T>)> {
         self.with(|table| table.drain().collect())
     }
 }
 
-/// One open of a file.
+/// An open file description.
 pub(crate) struct OpenFile {
     pub ino: Ino,
     pub opened: Opened,
     pub reader: FileReader,
-    /// Set when this handle shares the write lease: at its first write, or when the open made or cut the file.
+    /// This handle's share of the write lease. Set by the first write, or by an open that creates or truncates.
     pub writer: OnceCell<FileWriter>,
-    /// A `close` has returned before its bytes had left.
+    /// Set if `close` returned before the data was flushed.
     pub closing: Mutex<Option<Closing>>,
 }
 
 impl OpenFile {
-    /// Its bytes are still to leave.
+    /// Takes responsibility for a deferred flush, if one is pending.
     pub(crate) fn take_closing(&self) -> Option<Closing> {
         let mut closing = self.closing.lock().unwrap_or_else(PoisonError::into_inner);
         closing.take()

@@ -1,11 +1,11 @@
-//! The inodes that the kernel knows, and which version of each file its caches may hold.
+//! Tracks the inodes that the kernel references and the file versions in its caches.
 //!
-//! Close-to-open rests on two facts kept per inode. `told` is the version that the last attributes given
-//! to the kernel showed. `data` says which contents its page cache may hold pages of, `None` when that is
-//! not known. Pages outlive an open only if these are exactly what the NameNode says at the next open.
+//! Close-to-open consistency relies on two values per inode. `told` is the version in the attributes last sent to the
+//! kernel. `data` is the content version in the page cache, or `None` if unknown. An open keeps cached pages only if
+//! `data` matches the NameNode's current version.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::{Attr, Ino, Kind, Turn, Wrote};
@@ -13,10 +13,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// What a program could see of a change.
+/// The attributes that reveal a change to a file's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// [`Attr::contents`]: what alone tells whether the bytes are others, for times can be set.
+    /// [`Attr::contents`]. Only this field is reliable, because applications can set the times.
     pub contents: u64,
     /// Last change of contents, ns since the epoch.
     pub mtime_ns: i64,
@@ -36,7 +36,7 @@ impl Version {
 
 #[derive(Debug, Default)]
 struct Inode {
-    /// References the kernel holds: one for each entry answered, less those it forgot.
+    /// The FUSE lookup count.
     lookups: u64,
     /// Open handles of this mount.
     opens: u64,
@@ -46,26 +46,25 @@ struct Inode {
     has_pages: bool,
     /// The size from the last attributes or write. Unlike `told`, it is unaffected by invalidations.
     kernel_size: u64,
-    /// Of what is used without a word to us, which are directories, pipes, sockets and devices: its attributes when the
-    /// kernel was last told. One that is removed while a process has it open, or works in it, still has some.
+    /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
+    /// needed for `fstat` after a removal.
     last: Option<Box<Attr>>,
-    /// When it was last said that it has no extended attributes.
+    /// When the inode was last seen without extended attributes.
     plain: Option<Instant>,
-    /// It may give rights to whoever runs it.
+    /// The inode may have set-id bits or file capabilities.
     privileged: bool,
     /// It was created as a temporary file in an overlayfs work directory and has no name yet.
     copy_up: bool,
     /// The thread that last removed its file capabilities.
     capability_remover: Option<u32>,
-    /// How many writes came from the kernel's pages, where programs change what they have mapped.
+    /// The number of writes from mmap writeback.
     from_pages: u64,
-    /// So many of these have been brought to their replicas.
+    /// How many of those writes have been flushed to the replicas.
     pages_brought: u64,
 }
 
 impl Inode {
-    /// Whether the kernel's pages hold these contents, too: the same, or others that only this mount has made of them, in
-    /// its turn at writing the file.
+    /// Whether the page cache is known to be valid for this content version.
     fn holds(&self, contents: u64, turn: Option<Turn>) -> bool {
         self.data
             .is_some_and(|data| is_current(data, contents, turn))
@@ -85,12 +84,12 @@ fn is_current(cached: u64, contents: u64, turn: Option<Turn>) -> bool {
     cached == contents || turn.is_some_and(|turn| turn.begun <= cached.min(contents))
 }
 
-/// What the kernel must be told when a file is opened.
+/// Cache instructions for the kernel at open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenAdvice {
-    /// The pages it has are those of this version.
+    /// The cached pages are current.
     pub keep_cache: bool,
-    /// The attributes it has are older.
+    /// The cached attributes are stale.
     pub forget_attributes: bool,
 }
 
@@ -105,9 +104,8 @@ impl Inodes {
         act(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Attributes are about to be given to the kernel, `looked_up` with a reference to the inode. `turn`: the one
-    /// that this mount has at writing the file now. True when the kernel's pages are of other contents than these
-    /// attributes, and should be dropped.
+    /// Records attributes that are about to be sent to the kernel. `looked_up` increments the lookup count, and `turn`
+    /// is this mount's current write lease. Returns true if the page cache must be invalidated.
     pub(crate) fn told(&self, attr: &Attr, looked_up: bool, turn: Option<Turn>) -> bool {
         let (ino, version) = (attr.ino, Version::of(attr));
         self.with(|table| {
@@ -126,7 +124,7 @@ impl Inodes {
             if !matches!(attr.kind, Kind::File | Kind::Symlink) {
                 inode.last = Some(Box::new(attr.clone()));
             }
-            // An answer may be older than the last commit.
+            // A reply may predate the last commit.
             let newest = |data: u64| data.max(version.contents);
             inode.data = inode.data.filter(|_| !stale).map(newest);
             stale && inode.opens > 0
@@ -147,13 +145,13 @@ impl Inodes {
         self.with(|table| Some(table.get(&ino)?.told?.size))
     }
 
-    /// It was said within this time that an inode has no extended attributes.
+    /// Whether the inode was seen without extended attributes within `ttl`.
     pub(crate) fn is_plain(&self, ino: Ino, ttl: Duration) -> bool {
         let plain = self.with(|table| table.get(&ino)?.plain);
         plain.is_some_and(|since| since.elapsed() < ttl)
     }
 
-    /// An inode has no extended attributes now.
+    /// Records that the inode has no extended attributes.
     pub(crate) fn found_plain(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -162,7 +160,7 @@ impl Inodes {
         });
     }
 
-    /// A file may have set-id bits or capabilities.
+    /// Whether the file may have set-id bits or capabilities.
     pub(crate) fn may_be_privileged(&self, ino: Ino) -> bool {
         self.with(|table| table.get(&ino).is_some_and(|inode| inode.privileged))
     }
@@ -199,7 +197,7 @@ impl Inodes {
         self.with(|table| Some(table.get(&dir)?.last.as_ref()?.mode & 0o777)) == Some(0)
     }
 
-    /// A file has neither, until attributes say otherwise.
+    /// Records that the file has no set-id bits or capabilities.
     pub(crate) fn found_unprivileged(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -208,7 +206,7 @@ impl Inodes {
         });
     }
 
-    /// A directory, pipe, socket or device that the kernel knows and that was removed: it has no name and no entries.
+    /// Attributes for a removed directory or special file that the kernel still references.
     pub(crate) fn removed(&self, ino: Ino) -> Option<Attr> {
         let last = self.with(|table| table.get(&ino)?.last.clone())?;
         Some(Attr {
@@ -218,7 +216,7 @@ impl Inodes {
         })
     }
 
-    /// The kernel gave back this many references.
+    /// Decrements the lookup count.
     pub(crate) fn forget(&self, ino: Ino, lookups: u64) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -228,12 +226,12 @@ impl Inodes {
         });
     }
 
-    /// A handle is being opened; [`Inodes::closed`] takes it back.
+    /// Counts a new handle. Must be paired with [`Inodes::closed`].
     pub(crate) fn opening(&self, ino: Ino) {
         self.with(|table| table.entry(ino).or_default().opens += 1);
     }
 
-    /// How many handles there are, those included that are being opened.
+    /// The number of handles, including opens in progress.
     pub(crate) fn opens(&self, ino: Ino) -> u64 {
         self.with(|table| table.get(&ino).map_or(0, |inode| inode.opens))
     }
@@ -246,8 +244,8 @@ impl Inodes {
         })
     }
 
-    /// The file that is being opened is of this version now. `fresh`: it was made or cut to nothing by this
-    /// open, so the kernel cannot hold pages of it.
+    /// Records the version found at open. `fresh` means that the open created or truncated the file, so no pages are
+    /// cached.
     pub(crate) fn opened(&self, ino: Ino, version: Version, fresh: bool) -> OpenAdvice {
         self.with(|table| {
             let inode = table.entry(ino).or_default();
@@ -261,7 +259,6 @@ impl Inodes {
         })
     }
 
-    /// A handle was closed.
     pub(crate) fn closed(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -271,8 +268,8 @@ impl Inodes {
         });
     }
 
-    /// A handle of this mount wrote, and the kernel has the same bytes in its pages. True when another mount had changed
-    /// the file between the kernel's look at it and this turn: the pages should be dropped.
+    /// Records a write through the page cache. Returns true if the cache must be invalidated, because another mount
+    /// changed the file before this one acquired the lease.
     pub(crate) fn wrote(&self, ino: Ino, wrote: &Wrote) -> bool {
         let contents = wrote.turn.contents;
         self.with(|table| {
@@ -291,7 +288,7 @@ impl Inodes {
         })
     }
 
-    /// A write came from the kernel's pages.
+    /// Counts a write from mmap writeback.
     pub(crate) fn wrote_pages(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -300,7 +297,7 @@ impl Inodes {
         });
     }
 
-    /// How many such writes there were, if some have not been brought to their replicas.
+    /// The total number of mmap writes, if any are unflushed.
     pub(crate) fn pages_to_bring(&self, ino: Ino) -> Option<u64> {
         self.with(|table| {
             let inode = table.get(&ino)?;
@@ -308,7 +305,7 @@ impl Inodes {
         })
     }
 
-    /// The first so many have been. Others may have come meanwhile.
+    /// Marks the first `count` mmap writes as flushed. More may have arrived during the flush.
     pub(crate) fn brought_pages(&self, ino: Ino, count: u64) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -317,7 +314,7 @@ impl Inodes {
         });
     }
 
-    /// What this mount wrote in its turn was committed.
+    /// Advances the cached versions after this mount commits its writes.
     pub(crate) fn committed(&self, ino: Ino, turn: Turn) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -335,7 +332,7 @@ impl Inodes {
         });
     }
 
-    /// A file was locked that others may have written before: it is this now. True if the kernel may hold something else.
+    /// Records the version found after taking a file lock. Returns true if the kernel's caches may be stale.
     pub(crate) fn locked(&self, attr: &Attr, turn: Option<Turn>) -> bool {
         let version = Version::of(attr);
         self.with(|table| {
@@ -366,7 +363,7 @@ impl Inodes {
         })
     }
 
-    /// What the kernel's pages hold is no longer known.
+    /// Marks the version in the page cache as unknown.
     pub(crate) fn doubt(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -498,7 +495,7 @@ mod tests {
         assert!(inodes.wrote(INO, &wrote(turn(2, 2), 30)));
         inodes.committed(INO, turn(2, 3));
         assert_eq!(open(&inodes, version(3, 30), false), advice(false, true));
-        // The next turn begins with what this one left, and the one after it with what another mount wrote.
+        // The next lease starts from this mount's version, and the one after it from another mount's.
         assert!(!inodes.wrote(INO, &wrote(turn(3, 3), 40)));
         inodes.committed(INO, turn(3, 4));
         assert!(inodes.wrote(INO, &wrote(turn(5, 5), 60)));

@@ -1,18 +1,12 @@
-//! The filesystem as the kernel sees it: boomfs through FUSE.
+//! The FUSE mount of boomfs. `docs/SEMANTICS.md` lists its guarantees.
 //!
-//! [`Mount::new`] checks the mount point, mounts, and serves requests on several threads. A thread
-//! only takes a request apart, copies what it needs and starts a task on the tokio runtime; the task
-//! asks the client library and replies. So a request that waits (for a NameNode that fails over, for a
-//! slow DataNode) holds up no other.
+//! [`Mount::new`] checks the mount point, mounts, and reads requests on several threads. A request that must wait, for
+//! example for a NameNode failover, continues as a tokio task and does not block other requests.
 //!
-//! What applications may rely on is written, promise by promise, in `docs/SEMANTICS.md`.
+//! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks only the kernel's inode
+//! references, open handles and cached file versions.
 //!
-//! **Invariant:** this crate decides nothing about the namespace and keeps no file bytes. It holds what
-//! the kernel holds (inodes it knows, open files, open directories) and, per inode, which version of
-//! the file the kernel's page cache may have.
-//!
-//! **Invariant:** nothing here waits for the kernel while the kernel may wait for it: pages are
-//! invalidated only on a thread of their own (`notify`).
+//! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
 
 mod acl;
 mod caller;

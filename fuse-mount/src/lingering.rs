@@ -4,7 +4,7 @@
 //! handle in this state may therefore have no descriptor left: only a mapping, or nothing at all.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::Ino;

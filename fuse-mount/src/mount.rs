@@ -1,7 +1,7 @@
 //! Mounting and unmounting.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use crate::Error;
@@ -26,34 +26,34 @@ use tokio::runtime::Handle;
 
 /// How long an unmount waits without any file being flushed.
 const UNMOUNT_DEADLINE: Duration = Duration::from_secs(40);
-/// How long the end of a session waits for its own requests before it closes files under them.
+/// How long to wait for running requests after the FUSE session ends, before closing their files.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(20);
 /// How long an unmount waits for the end of the session before it closes files that programs still use.
 const SESSION_DEADLINE: Duration = Duration::from_secs(1);
 
-/// How to mount.
+/// Mount options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Threads that take requests from the kernel, at least 1.
+    /// Number of threads that read requests from the kernel; at least 1.
     pub n_threads: usize,
     /// Source shown by `mount` and `df`.
     pub fs_name: String,
-    /// Nothing can be changed through this mount.
+    /// Mount read-only.
     pub read_only: bool,
-    /// Users other than the one who mounts may use it; permissions are checked by the kernel. As another user than
-    /// root this needs the line `user_allow_other` in `/etc/fuse.conf`, and is the default only where that is there.
+    /// Let other users access the mount, subject to the kernel's permission checks. On by default where permitted: for
+    /// root, or if `/etc/fuse.conf` contains `user_allow_other`.
     pub allow_other: bool,
-    /// Device nodes work.
+    /// Allow access to device nodes.
     pub dev: bool,
-    /// Set-user-id and set-group-id bits work.
+    /// Honor setuid and setgid bits.
     pub suid: bool,
-    /// Programs can be run.
+    /// Allow execution of files.
     pub exec: bool,
-    /// Every write is on the disk of all replicas when it returns.
+    /// Make every write durable on all replicas before it returns.
     pub sync: bool,
-    /// How long the kernel may use names and attributes without asking again.
+    /// How long the kernel may cache directory entries and attributes.
     pub attr_timeout: Duration,
-    /// How far the kernel reads ahead, KiB; 0 leaves its default. Only as root.
+    /// Kernel readahead in KiB; 0 keeps the default. Takes effect only for root.
     pub readahead_kb: u32,
     /// The runtime that serves requests; `None`: the current one.
     pub runtime: Option<Handle>,
@@ -93,17 +93,16 @@ impl Options {
 pub struct Mount {
     state: Arc<State>,
     path: PathBuf,
-    /// `major:minor`, by which it is told from what others mount at the same place.
+    /// `major:minor`, which distinguishes this mount from others at the same path.
     device: Option<String>,
     ended: watch::Receiver<bool>,
 }
 
 impl Mount {
-    /// Checks the mount point, mounts and serves. The mount works when this returns, as far as the NameNode does.
+    /// Checks the mount point, mounts, and starts serving requests.
     ///
     /// # Errors
-    /// What [`crate::check_mountpoint`] gives; [`Error::Refused`] with what the kernel or `fusermount3` said;
-    /// [`Error::NoRuntime`].
+    /// Those of [`crate::check_mountpoint`], [`Error::Refused`] and [`Error::NoRuntime`].
     pub fn new(client: Client, mountpoint: &Path, options: Options) -> Result<Mount, Error> {
         Mount::with_flags(client, mountpoint, options, &Flags::default())
     }
@@ -167,26 +166,26 @@ impl Mount {
         Ok(mount)
     }
 
-    /// Where it is mounted: the canonical path.
+    /// The canonical path of the mount point.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Waits until it is unmounted, by [`Mount::unmount`] or by anyone else, and all that was open is closed.
+    /// Waits until any process has unmounted the filesystem and all its files are closed.
     pub async fn wait(&self) {
-        // An error is the end of the runtime, and so of the session.
+        // An error means that the runtime has shut down, which also ends the session.
         let _ = self.ended.clone().wait_for(|ended| *ended).await;
     }
 
-    /// Unmounts and waits until all that was written is flushed. A mount in use is taken out of the tree at
-    /// once; what programs have open in it is flushed and closed.
+    /// Unmounts and waits for all writes to be flushed. A busy mount is detached lazily, and its open files are flushed
+    /// and closed.
     ///
     /// # Errors
-    /// [`Error::Unmount`]; [`Error::Unfinished`] when requests do not end.
+    /// [`Error::Unmount`], or [`Error::Unfinished`] if flushing stops making progress.
     pub async fn unmount(self) -> Result<(), Error> {
         self.state.client.stop_closing_behind();
         let (path, device) = (self.path.clone(), self.device.clone());
-        // The kernel writes mapped pages back first, which we must serve meanwhile.
+        // The unmount blocks on writeback of mapped pages, which the runtime must stay free to serve.
         let outcome = tokio::task::spawn_blocking(move || leave(&path, device.as_deref())).await;
         outcome
             .unwrap_or_else(|why| Err(io::Error::other(why)))
@@ -194,8 +193,7 @@ impl Mount {
                 path: self.path.clone(),
                 why,
             })?;
-        // The session goes on while a program has something open, or a container has the mount bound into it, which the
-        // kernel does not call busy.
+        // Open files and bind mounts in containers keep the session alive. The latter do not cause EBUSY.
         if tokio::time::timeout(SESSION_DEADLINE, self.wait())
             .await
             .is_ok()
@@ -226,8 +224,8 @@ impl Mount {
         })
     }
 
-    /// Starts the thread that waits for the session's end and then closes what is still open. Requests to release
-    /// files are lost when the kernel ends a connection.
+    /// Starts a thread that closes the remaining files when the session ends. The kernel discards pending RELEASE
+    /// requests at that point.
     fn watch_end(&self, session: BackgroundSession, sender: watch::Sender<bool>) -> io::Result<()> {
         let state = self.state.clone();
         let path = self.path.clone();
@@ -259,7 +257,7 @@ impl Drop for Mount {
                 tracing::warn!(path = %path.display(), %error, "cannot unmount");
             }
         };
-        // Not here: this may be a thread of the runtime that serves what the unmount waits for.
+        // Unmounting here could block the runtime thread that must serve the unmount's requests.
         if let Err(error) = std::thread::Builder::new()
             .name("boomfs-umount".into())
             .spawn(leave)
@@ -269,7 +267,7 @@ impl Drop for Mount {
     }
 }
 
-/// Closes what is open, or waits until somebody else who is at it has done so.
+/// Closes all handles, or waits for a concurrent call to do so.
 async fn close_all(state: &Arc<State>) {
     let _closing = state.closing.lock().await;
     if tokio::time::timeout(DRAIN_DEADLINE, state.running.none_left())
@@ -286,8 +284,8 @@ async fn close_all(state: &Arc<State>) {
     state.client.wait_closed().await;
 }
 
-/// Mounts. As root without a helper, so that the mount and its end are ours alone: fuser unmounts the path
-/// once more when a session has ended, whatever is mounted there by then.
+/// Mounts the filesystem. Root calls mount(2) directly, so that fuser does not unmount the path again when the session
+/// ends, by which time it may hold another filesystem. Other users go through `fusermount3`.
 fn attach(
     kernel: Kernel,
     path: &Path,
@@ -328,7 +326,7 @@ fn attach(
     let session =
         Session::from_fd(kernel, OwnedFd::from(device), acl, config).and_then(Session::spawn);
     if session.is_err() {
-        // Nobody serves it.
+        // Do not leave a mount without a server.
         let _ = rustix::mount::unmount(path, UnmountFlags::DETACH);
     }
     session
@@ -406,7 +404,7 @@ fn refused(path: &Path, why: io::Error) -> Error {
     }
 }
 
-/// The kernel offers FUSE filesystems 128 KiB when they start; more can only be set from outside.
+/// FUSE_INIT caps readahead at 128 KiB; only sysfs can raise it.
 fn raise_readahead(device: &str, kb: u32) {
     if kb == 0 {
         return;
@@ -417,7 +415,7 @@ fn raise_readahead(device: &str, kb: u32) {
     }
 }
 
-/// Unmounts, lazily where it is in use. Nothing to do where it is no longer mounted.
+/// Unmounts, lazily if the mount is busy. Does nothing if it is already gone.
 fn leave(path: &Path, device: Option<&str>) -> io::Result<()> {
     if let (Some(device), Ok(entry)) = (device, mountinfo::mounted_at(path))
         && entry.is_none_or(|entry| entry.device != device)
@@ -435,8 +433,7 @@ fn is(error: &io::Error, number: Errno) -> bool {
     error.raw_os_error() == Some(number.raw_os_error())
 }
 
-/// Unmounts a boomfs that any process mounted, also one whose process is gone, and waits until the files that were
-/// closed in it are stored.
+/// Unmounts a boomfs mount of any process, including a stale one, and waits until its closed files are stored.
 ///
 /// # Errors
 /// [`Error::NotMounted`], [`Error::NotOurs`], [`Error::InUse`], [`Error::Unmount`].
@@ -444,7 +441,7 @@ pub fn unmount(mountpoint: &Path) -> Result<(), Error> {
     unmount_with(mountpoint, UnmountFlags::empty())
 }
 
-/// As [`unmount`], but takes a mount in use out of the tree at once; it ends when nobody uses it.
+/// Like [`unmount`], but detaches a busy mount immediately. The mount ends when its last user does.
 ///
 /// # Errors
 /// As [`unmount`], without [`Error::InUse`].
@@ -462,8 +459,7 @@ pub fn unmount_force(mountpoint: &Path, lazy: bool) -> Result<(), Error> {
     unmount_with(mountpoint, flags)
 }
 
-/// Changes what the kernel lets programs do in a mount: whether they write, run programs, use devices and set-id bits, and
-/// whether each write is synced.
+/// Applies the `read_only`, `exec`, `dev`, `suid` and `sync` options to an existing mount.
 ///
 /// # Errors
 /// [`Error::NotMounted`], [`Error::NotOurs`], [`Error::Remount`].
@@ -517,7 +513,7 @@ fn unmount_with(mountpoint: &Path, flags: UnmountFlags) -> Result<(), Error> {
     }
 }
 
-/// Where a boomfs is mounted.
+/// Checks that the path is a boomfs mount point and returns its canonical form.
 fn ours(mountpoint: &Path, fail: impl Fn(io::Error) -> Error) -> Result<PathBuf, Error> {
     let path = preflight::canonical_parent(mountpoint).map_err(|why| match why.kind() {
         io::ErrorKind::NotFound => Error::NotMounted(mountpoint.to_path_buf()),

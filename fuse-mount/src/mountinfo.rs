@@ -1,7 +1,7 @@
-//! What is mounted where: `/proc/self/mountinfo`.
+//! A parser for `/proc/self/mountinfo`.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use std::ffi::OsString;
@@ -9,16 +9,13 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-/// One mount, as far as it is of interest here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MountEntry {
     /// `major:minor` of the filesystem's device number.
     pub device: String,
-    /// Where it is mounted.
     pub mountpoint: PathBuf,
     /// Its type, with a subtype as in `fuse.boomfs`.
     pub fstype: String,
-    /// What is mounted.
     pub source: String,
 }
 
@@ -41,8 +38,7 @@ pub(crate) fn options_at(path: &Path) -> io::Result<String> {
         .join(","))
 }
 
-/// As [`mounted_at`], from the text of the file. Later lines lie over earlier ones. Where autofs waits for somebody to come
-/// nothing is mounted yet.
+/// Later lines cover earlier ones. An autofs trigger does not count as a mount.
 fn topmost(text: &[u8], path: &Path) -> Option<MountEntry> {
     text.split(|byte| *byte == b'\n')
         .filter_map(parse_line)
@@ -84,7 +80,7 @@ fn unescape(field: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Three octal digits at the start and what follows them.
+/// Parses three leading octal digits and returns the remaining input.
 fn octal(text: &[u8]) -> Option<(u8, &[u8])> {
     let (digits, after) = text.split_at_checked(3)?;
     let mut value = 0u32;

@@ -1,10 +1,10 @@
-//! Telling the kernel that what it holds is old.
+//! Kernel cache invalidation.
 //!
-//! **Invariant:** pages are dropped only on threads that serve no request. The kernel waits for locks on the pages,
-//! and whoever holds them may wait for a request that is still to be served.
+//! **Invariant:** pages are invalidated only on threads that serve no requests. Invalidation waits for page locks,
+//! whose holders may be waiting for a FUSE reply.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::Ino;
@@ -23,7 +23,7 @@ impl Queued {
     }
 }
 
-/// The way back to the kernel. Before it is connected, and after the mount is gone, nothing happens.
+/// Sends notifications to the kernel. Does nothing before it is connected or after the unmount.
 #[derive(Debug, Default)]
 pub(crate) struct Notify {
     notifier: OnceLock<Notifier>,
@@ -32,10 +32,10 @@ pub(crate) struct Notify {
 }
 
 impl Notify {
-    /// Starts the thread.
+    /// Starts the invalidation thread.
     ///
     /// # Errors
-    /// When no thread can be started.
+    /// The thread cannot be spawned.
     pub(crate) fn connect(&self, notifier: Notifier) -> std::io::Result<()> {
         let (sender, receiver) = channel();
         let queued = self.queued.clone();
@@ -48,7 +48,7 @@ impl Notify {
         Ok(())
     }
 
-    /// The kernel asks again for the attributes of this inode. Takes no lock that a request could hold.
+    /// Invalidates cached attributes. Takes no lock that a request could hold.
     pub(crate) fn forget_attributes(&self, ino: Ino) {
         if let Some(notifier) = self.notifier.get()
             && let Err(error) = notifier.inval_inode(INodeNo(ino.0), -1, 0)
@@ -73,8 +73,7 @@ impl Notify {
         let _ = tokio::task::spawn_blocking(store).await;
     }
 
-    /// The kernel asks again for every name before it uses it. One before Linux 6.17 cannot, and uses them for as long as it
-    /// was told.
+    /// Invalidates all cached directory entries. Before Linux 6.17 this fails, and they stay until their timeout.
     pub(crate) fn forget_names(&self) {
         if let Some(notifier) = self.notifier.get()
             && let Err(error) = notifier.inc_epoch()
@@ -83,16 +82,15 @@ impl Notify {
         }
     }
 
-    /// The kernel has dropped its attributes and pages of this inode when this returns. Only for a request that the kernel
-    /// holds no page for.
+    /// Invalidates attributes and pages before returning. The calling request must not have any pages locked.
     pub(crate) async fn drop_pages_first(&self, ino: Ino) {
         if let Some(notifier) = self.notifier.get().cloned() {
-            // A thread that no request needs. It has nothing to say.
+            // Must run on a thread that serves no requests.
             let _ = tokio::task::spawn_blocking(move || drop_pages_of(&notifier, ino)).await;
         }
     }
 
-    /// The kernel drops its attributes and pages of this inode, soon.
+    /// Queues an invalidation of attributes and pages.
     pub(crate) fn drop_pages(&self, ino: Ino) {
         if let Some(queue) = self.queue.get()
             && self.queued.lock().insert(ino)

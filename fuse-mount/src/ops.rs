@@ -1,4 +1,4 @@
-//! What each request does, as methods of [`State`](crate::state::State); the errors are what programs see.
+//! Filesystem operations, as methods of [`State`](crate::state::State). Their errnos go directly to applications.
 
 mod attrs;
 mod export;

@@ -1,7 +1,7 @@
-//! Checks before mounting, so that what is wrong is said plainly.
+//! Checks before mounting, which give clearer errors than mount(2).
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use crate::Error;
@@ -15,8 +15,7 @@ use std::process::{Command, Stdio};
 /// Type of our mounts in `/proc/self/mountinfo`.
 pub(crate) const FSTYPE: &str = "fuse.boomfs";
 
-/// Checks that a directory can be mounted on, and clears a dead FUSE mount of before from it.
-/// Returns its canonical path.
+/// Validates a mount point, removes any stale FUSE mount from it, and returns its canonical path.
 ///
 /// # Errors
 /// [`Error::Missing`], [`Error::NotADirectory`], [`Error::Busy`], [`Error::Dead`], [`Error::Unreachable`],
@@ -40,7 +39,7 @@ pub fn check(mountpoint: &Path) -> Result<PathBuf, Error> {
             source_name: entry.source,
         }),
         Ok(None) => Ok(path),
-        // Without /proc there is nothing to check against; mount(2) will say.
+        // Without /proc, leave the check to mount(2).
         Err(_) => Ok(path),
     }
 }
@@ -74,18 +73,18 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Whether who mounts can let other users in.
+/// Whether this user may mount with `allow_other`.
 pub(crate) fn may_allow_other() -> bool {
     is_root() || std::fs::read_to_string("/etc/fuse.conf").is_ok_and(|text| allows_other(&text))
 }
 
-/// Whether `/etc/fuse.conf` lets everybody do so: `fusermount3` refuses it otherwise.
+/// Whether the text of `/etc/fuse.conf` enables `user_allow_other`.
 fn allows_other(conf: &str) -> bool {
     let mut lines = conf.lines().filter_map(|line| line.split('#').next());
     lines.any(|line| line.trim() == "user_allow_other")
 }
 
-/// `fusermount3` (or the older `fusermount`) in the path, or where `FUSERMOUNT_PATH` says.
+/// Finds `fusermount3`, or the older `fusermount`. `FUSERMOUNT_PATH` overrides the search.
 fn helper() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("FUSERMOUNT_PATH") {
         return Some(PathBuf::from(path));
@@ -100,8 +99,7 @@ fn helper() -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
-/// A mount whose process is gone answers everything with ENOTCONN. Asked by statfs, which always goes to the
-/// process: attributes may still come from the kernel's cache.
+/// A mount whose process has exited fails with ENOTCONN. Unlike stat, statfs is never answered from a cache.
 fn is_dead(mountpoint: &Path) -> bool {
     matches!(
         rustix::fs::statfs(mountpoint),
@@ -109,14 +107,13 @@ fn is_dead(mountpoint: &Path) -> bool {
     )
 }
 
-/// Nobody can have use of a dead mount.
 fn clear_dead(mountpoint: &Path) -> Result<(), Error> {
     let path = canonical_parent(mountpoint).map_err(|error| explain(mountpoint, error))?;
     tracing::info!(path = %path.display(), "removing a stale mount whose process has exited");
     detach(&path, UnmountFlags::DETACH).map_err(|why| Error::Dead { path, why })
 }
 
-/// The canonical path of a folder that cannot be looked at itself: its parent's, and its name.
+/// Canonicalizes a path. If the last component is inaccessible, as on a stale mount, resolves only its parent.
 pub(crate) fn canonical_parent(path: &Path) -> io::Result<PathBuf> {
     if let Ok(path) = path.canonicalize() {
         return Ok(path);
@@ -148,7 +145,7 @@ pub(crate) fn detach(path: &Path, flags: UnmountFlags) -> io::Result<()> {
 
 fn detach_by_helper(helper: &Path, path: &Path, flags: UnmountFlags) -> io::Result<()> {
     let mut command = Command::new(helper);
-    // Not -q: only its words tell why it failed.
+    // No -q: the message is the only way to recognize EBUSY.
     command.arg("-u");
     if flags.contains(UnmountFlags::DETACH) {
         command.arg("-z");

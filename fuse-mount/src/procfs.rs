@@ -3,7 +3,7 @@
 //! A thread outside the pid namespace of the mount has the id 0 and is not visible.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::Ino;
@@ -132,7 +132,7 @@ fn system_call(thread: u32) -> Option<i64> {
     text.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// Whether a thread may be in a call that writes; one that cannot be seen, or that runs, may.
+/// Whether a thread may be in a write system call. True if it is running or not visible.
 pub(crate) fn may_write(thread: u32) -> bool {
     const WRITE: [i64; 8] = [
         libc::SYS_write,
@@ -157,15 +157,14 @@ pub(crate) fn open_files(pid: u32) -> Option<BTreeSet<Ino>> {
     Some(files.filter_map(number).collect())
 }
 
-/// The number behind a name at the start of a line.
+/// Parses the number on the line that starts with `name`.
 fn parse_number(text: &[u8], name: &[u8], radix: u32) -> Option<u64> {
     let mut lines = text.split(|byte| *byte == b'\n');
     let digits = lines.find_map(|line| line.strip_prefix(name))?;
     u64::from_str_radix(std::str::from_utf8(digits).ok()?.trim(), radix).ok()
 }
 
-/// Whether a process has mapped a file to write to it, so that others who map it see that. One that cannot be seen has
-/// not.
+/// Whether a process has a shared writable mapping of the file. False if the process is not visible.
 pub(crate) fn has_mapped(pid: u32, ino: Ino) -> bool {
     let maps = read(pid, "maps").unwrap_or_default();
     parse_mapped(&maps, ino)
@@ -173,7 +172,7 @@ pub(crate) fn has_mapped(pid: u32, ino: Ino) -> bool {
 
 fn parse_mapped(maps: &[u8], ino: Ino) -> bool {
     maps.split(|byte| *byte == b'\n').any(|line| {
-        // Addresses, rights, offset, device, inode, path.
+        // The fields are address, permissions, offset, device, inode and path.
         let mut words = line.split(u8::is_ascii_whitespace).skip(1);
         let rights = words.next().unwrap_or_default();
         let number = words.nth(2).and_then(|word| std::str::from_utf8(word).ok());
@@ -236,7 +235,7 @@ mod tests {
         assert!(!may_write(thread));
         drop(writer);
         assert_eq!(sleeper.join().unwrap(), 0);
-        // Nobody knows of one that is gone, and it goes a moment after it was waited for.
+        // An exited thread is not visible, but it stays in /proc briefly after being joined.
         while !may_write(thread) {
             std::thread::yield_now();
         }

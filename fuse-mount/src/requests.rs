@@ -10,7 +10,7 @@
 //! released the inode lock by then, and a late write or truncation would otherwise destroy newer data.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use crate::procfs;

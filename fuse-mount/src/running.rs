@@ -1,7 +1,7 @@
-//! The requests that a mount serves: how many there were of each kind, how long they took, and which are not answered yet.
+//! Request counts and latency histograms.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 macro_rules! calls {
     ($($name:ident)*) => {
-        /// What the kernel asks for.
+        /// A FUSE request type.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         #[allow(missing_docs, reason = "system calls have these names")]
@@ -31,30 +31,30 @@ calls! {
 }
 
 const KINDS: usize = ALL.len();
-/// Requests that took up to 2^n microseconds are counted together; the last are 36 minutes.
+/// Number of power-of-two histogram buckets. The last bound, 2^31 microseconds, is 36 minutes.
 const SPANS: usize = 32;
 
-/// The requests of one kind since the mount began.
+/// Statistics for one request type since the mount started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Served {
-    /// So many came.
+    /// Requests received.
     pub begun: u64,
-    /// How many took up to 2^n microseconds and no less than half of that, for each n from 0 on.
+    /// Latency histogram: bucket n counts the requests that took 2^(n-1) to 2^n microseconds.
     pub spans: Vec<u64>,
 }
 
 impl Served {
-    /// So many were answered.
+    /// Requests completed.
     pub fn answered(&self) -> u64 {
         self.spans.iter().sum()
     }
 
-    /// So many have no answer yet.
+    /// Requests in progress.
     pub fn waiting(&self) -> u64 {
         self.begun.saturating_sub(self.answered())
     }
 
-    /// What came since `before`.
+    /// The difference from an earlier sample.
     pub fn since(&self, before: &Served) -> Served {
         let at = |spans: &[u64], n: usize| spans.get(n).copied().unwrap_or(0);
         let less = |n| at(&self.spans, n).saturating_sub(at(&before.spans, n));
@@ -64,7 +64,7 @@ impl Served {
         }
     }
 
-    /// In how many microseconds this share of the requests was answered, at most; `None`: there were none.
+    /// An upper bound on the latency quantile `share`, in microseconds; `None` if no request has completed.
     pub fn within_us(&self, share: f64) -> Option<u64> {
         let all = self.answered();
         #[allow(clippy::cast_precision_loss, reason = "quantiles are approximate")]
@@ -85,7 +85,6 @@ struct Counter {
     total_us: AtomicU64,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Running {
     count: AtomicUsize,
@@ -134,12 +133,11 @@ impl Running {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// Each kind that there was.
     pub(crate) fn served(&self) -> BTreeMap<Call, Served> {
         let all = ALL.iter().zip(&self.counters);
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let served = all.map(|(call, counter)| {
-            // In this order, so that no answer is counted whose request is not.
+            // Read completions first, so that they never exceed the requests received.
             let spans = counter.spans.iter().map(load).collect();
             let begun = load(&counter.begun);
             (*call, Served { begun, spans })
@@ -147,12 +145,12 @@ impl Running {
         served.filter(|(_, served)| served.begun > 0).collect()
     }
 
-    /// Waits until none is left.
+    /// Waits until no request is in progress.
     pub(crate) async fn none_left(&self) {
         loop {
             let fewer = self.fewer.notified();
             tokio::pin!(fewer);
-            // From here on a wakeup is not missed.
+            // Register before checking, to avoid a lost wakeup.
             fewer.as_mut().enable();
             if self.count() == 0 {
                 return;

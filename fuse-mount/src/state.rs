@@ -1,7 +1,7 @@
-//! What all requests of a mount share.
+//! State shared by all requests of a mount.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use crate::convert;
@@ -24,11 +24,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-/// One mount: the client it asks, and what the kernel holds of it.
+/// A mount's client, handles and record of the kernel's caches.
 pub(crate) struct State {
     pub client: Client,
     pub runtime: Handle,
-    /// How long the kernel may use names and attributes without asking again.
+    /// How long the kernel may cache directory entries and attributes.
     pub ttl: Duration,
     /// Every write is on disk when it returns.
     pub sync: bool,
@@ -40,7 +40,7 @@ pub(crate) struct State {
     pub parents: Parents,
     pub notify: Notify,
     pub running: Arc<Running>,
-    /// Held by who closes all that is open.
+    /// Held while closing all handles at unmount.
     pub closing: Mutex<()>,
     changes: AtomicU64,
     flushed: AtomicU64,
@@ -69,7 +69,7 @@ impl State {
         }
     }
 
-    /// The kernel has ended the mount: nobody waits for answers any more.
+    /// Whether the kernel has closed the FUSE connection.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Relaxed)
     }
@@ -88,7 +88,7 @@ impl State {
         self.flushed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts changes that this mount made to names and attributes: what was listed before one is old.
+    /// Counts this mount's metadata changes. Each one invalidates the attributes in buffered listings.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::SeqCst)
     }
@@ -97,8 +97,8 @@ impl State {
         self.changes.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Lays what an own writer knows over attributes: kernels read the size back right after a write. Gives the turn
-    /// that this mount has at writing the file, if it has one.
+    /// Applies uncommitted local writes to `attr`, since the kernel rereads the size right after a write. Returns this
+    /// mount's write lease, if any.
     pub(crate) fn lay_over(&self, attr: &mut Attr) -> Option<Turn> {
         if attr.kind == Kind::File {
             self.client.lay_over(attr)
@@ -107,8 +107,8 @@ impl State {
         }
     }
 
-    /// Attributes on their way to the kernel. `looked_up`: with a reference to the inode, which it gives back by
-    /// `forget`; counted before the answer leaves, since that can follow at once.
+    /// Prepares attributes for a reply. `looked_up` increments the lookup count, which must happen before the reply
+    /// because FORGET can follow immediately.
     pub(crate) fn present(&self, mut attr: Attr, looked_up: bool) -> FileAttr {
         if self.outdates_pages(&mut attr, looked_up) {
             self.notify.drop_pages(attr.ino);
@@ -142,7 +142,7 @@ impl State {
 /// A name in a directory.
 ///
 /// # Errors
-/// ENAMETOOLONG; the kernel passes longer names than a directory takes.
+/// ENAMETOOLONG: the kernel does not enforce `NAME_MAX`.
 pub(crate) fn name_at(parent: Ino, name: &OsStr) -> Result<At, Errno> {
     if name.len() > convert::NAME_MAX {
         return Err(Errno::ENAMETOOLONG);
@@ -161,10 +161,10 @@ pub(crate) fn inode_at(ino: Ino) -> At {
     }
 }
 
-/// What a program sees of a client's error; the sentence goes to the log.
+/// Logs a client error and returns its errno.
 pub(crate) fn failed(what: &'static str, error: &boomfs_client::Error) -> Errno {
     let number = error.errno();
-    // Answers of everyday use are no news.
+    // Routine errors do not merit a warning.
     let usual = [
         Number::NOENT,
         Number::EXIST,
@@ -191,8 +191,8 @@ pub(crate) fn failed(what: &'static str, error: &boomfs_client::Error) -> Errno 
     convert::errno(number)
 }
 
-/// As [`failed`], of a request that names an inode and no name: that it is gone is ESTALE. The kernel then looks
-/// its name up again, which finds what another mount has put there.
+/// Like [`failed`], for a request by inode number. ENOENT becomes ESTALE, so that the kernel repeats the lookup and
+/// finds any replacement that another mount created.
 pub(crate) fn failed_inode(what: &'static str, error: &boomfs_client::Error) -> Errno {
     if error.errno() == Number::NOENT.raw_os_error() {
         Errno::ESTALE

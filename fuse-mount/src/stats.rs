@@ -1,4 +1,4 @@
-//! What a mount has done: anybody who sees it can ask, for its answer is an extended attribute of every file in it.
+//! Mount statistics, exposed as an extended attribute of every file in the mount.
 
 use crate::Error;
 use crate::running::{Call, Served};
@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// The attribute. It is not listed.
+/// The attribute's name, which listxattr omits.
 pub(crate) const NAME: &str = "boomfs.stats";
 
-/// Counts since a mount began.
+/// Counters since the mount started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
-    /// What the kernel asked for.
+    /// FUSE requests by type.
     pub calls: BTreeMap<Call, Served>,
-    /// What was exchanged with NameNodes and DataNodes for it.
+    /// Traffic to and from NameNodes and DataNodes.
     pub traffic: Traffic,
 }
 
@@ -28,12 +28,12 @@ impl State {
             calls: self.running.served(),
             traffic: self.client.traffic(),
         };
-        // Numbers under names: nothing of it cannot be written.
+        // Serializing counters cannot fail.
         serde_json::to_vec(&stats).unwrap_or_default()
     }
 }
 
-/// Asks the mount that a file or directory is in.
+/// Reads the statistics of the mount that contains `path`.
 ///
 /// # Errors
 /// [`Error::NotBoomfs`], [`Error::Stats`].

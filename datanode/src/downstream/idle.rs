@@ -1,5 +1,4 @@
-//! Connections to other DataNodes on which no pipeline is open, kept for the next one: a file of
-//! a few bytes is a pipeline of its own.
+//! A pool of connections to other DataNodes. Without it, every small file would need a new connection.
 
 use super::Downstream;
 use boomfs_io::Io;
@@ -8,13 +7,13 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Connections kept in all, at most, and how many descriptors the process must be allowed for each.
+/// The pool holds at most `MOST` connections, and one per `DESCRIPTORS_EACH` of the descriptor limit.
 const MOST: u64 = 64;
 const DESCRIPTORS_EACH: u64 = 64;
-/// For how long; less than the other side bears with one that says nothing.
+/// Must be shorter than the peer's idle timeout.
 const KEPT: Duration = Duration::from_secs(20);
 
-/// Connections that wait, those kept first in front, each with the time since when (monotonic ns).
+/// Idle connections, oldest first, with the monotonic time in ns at which each was returned.
 #[derive(Default)]
 pub(crate) struct Idle(Mutex<VecDeque<(u64, Downstream)>>);
 
@@ -23,16 +22,16 @@ impl Idle {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection to a DataNode, which may have gone since.
+    /// Takes a pooled connection. The peer may have closed it.
     pub fn take(&self, io: &Io, node: &NodeAddr) -> Option<Downstream> {
         let mut waiting = self.lock();
         drop_old(io, &mut waiting);
-        // The one that was used last is the least likely to be dead.
+        // The most recently used connection is the most likely to be alive.
         let at = waiting.iter().rposition(|(_, d)| d.node() == node)?;
         waiting.remove(at).map(|(_, downstream)| downstream)
     }
 
-    /// Keeps a connection all of whose answers were read.
+    /// Returns a connection to the pool. It must have no unread replies.
     pub fn keep(&self, io: &Io, downstream: Downstream) {
         let mut waiting = self.lock();
         drop_old(io, &mut waiting);

@@ -1,4 +1,4 @@
-//! Copying a finished replica to another DataNode, on order.
+//! Re-replication: copying a replica to another DataNode on a NameNode's command.
 
 use crate::context::Context;
 use crate::downstream::Downstream;
@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Copies at the same time.
+/// Maximum concurrent copies.
 const PARALLEL: usize = 4;
-/// Copies that wait; beyond, orders are dropped, for they are repeated.
+/// Maximum queued copies. Further commands are dropped; the NameNode repeats them.
 const MAX_WAITING: usize = 1024;
 const OPEN: Duration = Duration::from_secs(5);
 const PACKET: Duration = Duration::from_secs(10);
@@ -28,7 +28,6 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    /// A copier without work.
     pub fn new(context: Arc<Context>) -> Copier {
         Copier {
             context,
@@ -37,7 +36,7 @@ impl Copier {
         }
     }
 
-    /// Copies in the background. What is on its way already is not copied twice.
+    /// Starts a copy in the background, unless the same copy is already pending.
     pub fn start(
         self: &Arc<Self>,
         block: BlockId,
@@ -87,8 +86,8 @@ impl Copier {
         let info = replica
             .info()
             .ok_or_else(|| fail(EIO, format!("block {block}: the replica is marked bad")))?;
-        // A later generation may never be committed, for its writer died. The copy gets the one that was ordered:
-        // it may lack what is written under the later one.
+        // A newer generation stays uncommitted if its writer dies. The copy gets the requested generation, because it
+        // may miss writes of the newer one.
         if info.generation < generation || info.length < length {
             let why = format!(
                 "block {block}: replication requires generation {generation} with {length} bytes, but the replica has generation {} with {} bytes",
@@ -134,7 +133,7 @@ impl Copier {
         }
         let now = replica.info().map(|i| i.generation);
         if now != Some(info.generation) {
-            // The connection ends without a close, and the target discards the copy.
+            // Disconnecting without ClosePipeline makes the target discard the copy.
             return Err(fail(
                 EBUSY,
                 format!("block {block}: a write pipeline was opened during replication"),

@@ -1,4 +1,4 @@
-//! Reading messages. Large ones take room until they are here: who sends many, or slowly, waits for himself.
+//! Receives messages under per-certificate memory budgets, so that a slow or busy sender delays only itself.
 
 use super::TRANSFER;
 use boomfs_io::Io;
@@ -10,30 +10,28 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::io::AsyncRead;
 use tokio::sync::Semaphore;
 
-/// The longest message, bytes: 1 MiB of blocks, and all that can be said about them.
+/// Maximum message size in bytes: 1 MiB of data plus its metadata.
 const LONGEST: usize = 2 << 20;
-/// Longer messages are large, bytes.
+/// Messages above this size count against the budget.
 const LARGE: usize = 64 << 10;
-/// Bytes of large messages that each one has on their way here at a time.
+/// The budget per certificate, in bytes.
 const MOST: usize = 128 << 20;
 
-/// Room for large messages.
+/// Memory budgets for large messages.
 #[derive(Clone)]
 pub(super) struct Rooms {
-    /// That of each certificate, by its number.
+    /// Budgets by certificate ID.
     known: Arc<Mutex<BTreeMap<u64, Weak<Semaphore>>>>,
 }
 
 impl Rooms {
-    /// All of it is free.
     pub fn new() -> Rooms {
         Rooms {
             known: Arc::default(),
         }
     }
 
-    /// For a new connection, by the number of the certificate that it has shown. In clear each has its own: nobody waits
-    /// for others who are silent.
+    /// The budget for a new connection. Each plaintext connection has its own, so a stalled peer cannot block others.
     pub fn of(&self, certificate: Option<u64>) -> Arc<Semaphore> {
         let Some(certificate) = certificate else {
             return Arc::new(Semaphore::new(LONGEST));
@@ -70,8 +68,8 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
     if len <= LARGE {
         return message.await.map(Some);
     }
-    // Not while it is handled: that may take other DataNodes, which would wait for one another's room in a circle. Who
-    // sends has all of it, and waits for nobody.
+    // Hold the budget only while receiving. Handling a message may wait for another DataNode's budget, which could
+    // deadlock. Receiving cannot, because the sender already has the whole message.
     let _room = room
         .acquire_many(u32::try_from(len).unwrap_or(u32::MAX))
         .await;

@@ -1,4 +1,4 @@
-//! New blocks that come with all their bytes: made here, and passed on to the other members at the same time.
+//! Store requests: complete new blocks, written locally and forwarded downstream concurrently.
 
 use super::pipeline::{PACKET, check_packet, unexpected, within};
 use crate::context::Context;
@@ -13,10 +13,10 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Which blocks a member has not, and why.
+/// Failures by block and pipeline member.
 type Failed = Vec<(BlockId, NodeId, Failure)>;
 
-/// What [`ToDataNode::Store`] says.
+/// The contents of [`ToDataNode::Store`].
 struct Request {
     cluster: ClusterId,
     blocks: Vec<NewBlock>,
@@ -25,7 +25,7 @@ struct Request {
 }
 
 impl Request {
-    /// The blocks with their bytes, if these are as their checksums say.
+    /// Splits the payload into blocks and verifies their checksums.
     fn filled(&self, context: &Context) -> Res<Vec<Filled>> {
         if self.blocks.len() > MAX_STORED {
             let why = format!(
@@ -67,7 +67,7 @@ impl Request {
     }
 }
 
-/// Makes the blocks here and at the members behind.
+/// Stores the blocks locally and downstream.
 pub(crate) async fn store(
     context: &Arc<Context>,
     store: ToDataNode,
@@ -100,7 +100,7 @@ pub(crate) async fn store(
         Ok(Ok(mine)) => failed.extend(mine.into_iter().map(|(block, why)| (block, me, why))),
         Ok(Err(failure)) => failed.extend(request.all_failed(me, &failure)),
         Err(e) => {
-            // Not ETIMEDOUT: for that, clients leave a DataNode out for a while.
+            // Not ETIMEDOUT, which would make clients exclude this DataNode temporarily.
             let failure = fail(
                 context.store.timeout_errno(),
                 format!("the DataNode's disk is not responding: {e}"),
@@ -111,7 +111,7 @@ pub(crate) async fn store(
     Ok(FromDataNode::Stored { failed })
 }
 
-/// Makes the blocks here. The NameNode that leads knows of them before this returns.
+/// Stores the blocks locally and reports them to the leader before returning.
 async fn make(
     context: Arc<Context>,
     filled: Vec<Filled>,
@@ -130,7 +130,7 @@ async fn make(
     Ok(failed)
 }
 
-/// Has the first of the rest that can be reached make them, too, which passes them on.
+/// Forwards the request to the first reachable downstream node, which forwards it in turn.
 async fn pass_on(
     context: &Context,
     request: &Request,
@@ -181,7 +181,7 @@ async fn pass_to(
     if let Some(downstream) = &mut kept {
         answer = downstream.ask(io, &message, &request.body, left).await;
     }
-    // It may have gone while the connection waited. If it did get this, the same once more does no harm.
+    // The pooled connection may be dead. Store is idempotent, so retrying is safe.
     if matches!(&answer, Err(e) if e.errno == EHOSTUNREACH) {
         let mut new = Downstream::connect(&context.outward(), next, left).await?;
         answer = new.ask(io, &message, &request.body, left).await;

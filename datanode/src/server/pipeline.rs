@@ -1,4 +1,4 @@
-//! A pipeline: what comes is written here and passed on to the next member at the same time.
+//! Write pipelines. Each packet is written locally and forwarded downstream concurrently.
 
 use crate::context::Context;
 use crate::downstream::Downstream;
@@ -14,15 +14,15 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For the whole of an open, at its first member.
+/// Timeout for opening a pipeline, at its first member.
 const OPEN: Duration = Duration::from_secs(5);
-/// For a packet or close, at its first member.
+/// Timeout for a packet or close, at the first member.
 pub(super) const PACKET: Duration = Duration::from_secs(10);
 
 type Failed = Vec<(NodeId, Failure)>;
 
-/// Members nearer to the end wait less, so that who names a failure is the one who saw it.
-/// `behind` counts the members behind this one.
+/// The timeout for a member with `behind` downstream nodes. Timeouts shrink along the pipeline, so the node next to a
+/// failure detects it first and blames the right member.
 pub(super) fn within(whole: Duration, step: Duration, behind: usize) -> Duration {
     let steps = u32::try_from(3usize.saturating_sub(behind)).unwrap_or(0);
     whole.saturating_sub(step.saturating_mul(steps)).max(step)
@@ -32,18 +32,18 @@ pub(super) fn within(whole: Duration, step: Duration, behind: usize) -> Duration
 pub(crate) struct Pipeline {
     context: Arc<Context>,
     me: NodeId,
-    /// The number in the certificate of who was granted it.
+    /// The certificate ID in the block access token.
     pub holder: Option<u64>,
     writer: Writer,
     copy: bool,
     next: Option<Downstream>,
-    /// Members behind this one.
+    /// The number of downstream members.
     behind: usize,
     /// Members that failed since the open.
     failed: Failed,
 }
 
-/// What [`ToDataNode::OpenPipeline`] says.
+/// The contents of [`ToDataNode::OpenPipeline`].
 struct Request {
     cluster: ClusterId,
     block: BlockId,
@@ -100,7 +100,7 @@ impl Request {
     }
 }
 
-/// What became of the members behind.
+/// The result of opening the downstream members.
 #[derive(Default)]
 struct Behind {
     next: Option<Downstream>,
@@ -109,7 +109,7 @@ struct Behind {
 }
 
 impl Pipeline {
-    /// Opens the pipeline here and at the members behind, at the same time.
+    /// Opens the pipeline locally and downstream, concurrently.
     pub async fn open(context: &Arc<Context>, open: ToDataNode) -> Res<(Pipeline, FromDataNode)> {
         let Some(request) = Request::from(open) else {
             return Err(fail(EINVAL, "expected an OpenPipeline request"));
@@ -126,7 +126,7 @@ impl Pipeline {
         let (here, behind) = tokio::join!(biased; here, open_behind(context, &request, deadline));
         let late = |e| {
             let why = format!("block {}: cannot open the replica: {e}", request.block);
-            // Not ETIMEDOUT: for that, clients leave a DataNode out for a while, and this one answers.
+            // Not ETIMEDOUT, which would make clients exclude a DataNode that is still responding.
             fail(context.store.timeout_errno(), why)
         };
         let writer = here.map_err(late)??;
@@ -150,7 +150,7 @@ impl Pipeline {
         Ok((pipeline, opened))
     }
 
-    /// Writes a packet here and behind.
+    /// Writes a packet locally and downstream.
     pub async fn packet(&mut self, parts: Vec<Part>, sync: bool, body: Bytes) -> Res<FromDataNode> {
         let block = self.writer.replica.block;
         let filled = fill(&self.context, block, &parts, &body)?;
@@ -176,7 +176,7 @@ impl Pipeline {
         Ok(self.both(here, &message, &body, deadline).await)
     }
 
-    /// Copies bytes from another replica, here and behind.
+    /// Makes each member copy a range from its own replica of another block.
     pub async fn copy(&mut self, copy: ToDataNode) -> Res<FromDataNode> {
         let ToDataNode::Copy {
             from,
@@ -225,7 +225,7 @@ impl Pipeline {
         Ok(self.both(here, &message, &[], deadline).await)
     }
 
-    /// Does something here and has it done behind; names those that failed.
+    /// Runs `here` while forwarding `message`. The reply lists the members that failed.
     async fn both(
         &mut self,
         here: impl Future<Output = Res<()>>,
@@ -254,7 +254,7 @@ impl Pipeline {
         FromDataNode::Written { failed }
     }
 
-    /// Closes: the replica is finished, and the NameNodes know it, before this is answered.
+    /// Finalizes the replica and reports it to the leader before replying.
     pub async fn close(mut self) -> Res<FromDataNode> {
         let context = self.context.clone();
         let (writer, copy) = (self.writer.clone(), self.copy);
@@ -284,7 +284,7 @@ impl Pipeline {
         Ok(closed)
     }
 
-    /// The connection has ended without a close: the replica stays as it is, a copy is discarded.
+    /// Handles a disconnect without a close: keeps a client's replica, but discards an incomplete copy.
     pub async fn abandon(self) {
         let (context, writer, copy) = (self.context.clone(), self.writer.clone(), self.copy);
         let ended = detached(async move {
@@ -294,17 +294,17 @@ impl Pipeline {
             }
             writer.replica.sync_overwritten().await?;
             if let Some(info) = writer.replica.info() {
-                // At once: its last generation may have been committed, and nobody else would say that it is here.
+                // Report immediately: the generation may already be committed.
                 context.reporter.changed_now(info);
             }
             Ok(())
         });
-        // Nothing is left to be told to anyone.
+        // There is no peer left to receive an error.
         let _ = ended.await;
     }
 }
 
-/// The parts of a packet with their bytes, which are as their checksums say.
+/// Splits a packet into its byte ranges and verifies their checksums.
 fn fill(
     context: &Context,
     block: BlockId,
@@ -356,7 +356,7 @@ pub(super) fn check_packet(
     Ok(())
 }
 
-/// NameNodes know a replica before whoever wrote it goes on.
+/// Reports a replica to the leader before the writer can continue.
 async fn tell(context: &Context, replica: &Replica) {
     if let Some(info) = replica.info() {
         let ticket = context.reporter.changed_now(info);
@@ -385,7 +385,7 @@ async fn open_here(context: Arc<Context>, request: Arc<Request>) -> Res<Writer> 
     Ok(writer)
 }
 
-/// Opens the pipeline at the first of the rest that can be reached, which passes it on.
+/// Opens the pipeline at the first reachable downstream node, which opens the rest.
 async fn open_behind(context: &Context, request: &Request, deadline: Duration) -> Behind {
     let io = &context.io;
     let mut behind = Behind::default();
@@ -432,15 +432,14 @@ async fn open_at(
     let started = io.mono_ns();
     let open = request.for_next(next.node, others);
     if let Some(mut downstream) = context.idle.take(io, next) {
-        // With all the time that is left: it may have to wait in vain for one behind it.
+        // Allow all the remaining time: the next node may have to wait for its own downstream timeout.
         match downstream.ask(io, &open, &[], left).await {
             Ok(answer) => return opened(downstream, answer),
-            // It may have gone while the connection waited. If it did get this, the same open
-            // once more does no harm: it takes over from the first. One that comes when bytes
-            // were written is refused.
+            // The pooled connection may be dead. Retrying is safe: a duplicate open supersedes the first, and is
+            // refused once data has been written.
             Err(e) if e.errno == EHOSTUNREACH => {}
             Err(failure) => {
-                // What did not answer in time may still do so.
+                // After a timeout, a late reply could still arrive on this connection.
                 if failure.errno != ETIMEDOUT {
                     context.idle.keep(io, downstream);
                 }

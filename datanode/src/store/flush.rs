@@ -1,4 +1,4 @@
-//! What the store does by itself: brings writes to the disk within seconds, cuts the journal.
+//! Background flushing and journal checkpoints.
 
 use super::Store;
 use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
@@ -11,43 +11,41 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long a write may stay unsynced before it is brought to the disk; with the second that a
-/// round may take and the sync itself it is there within 5 s.
+/// The age at which writes are flushed. With the 1 s tick and the sync itself, they are durable within 5 s.
 const MAX_UNSYNCED: Duration = Duration::from_secs(2);
-/// A journal of more bytes, or older, is cut.
+/// A checkpoint starts when the journal exceeds this size or age.
 const MAX_JOURNAL: u64 = 64 << 20;
 const MAX_JOURNAL_AGE: Duration = Duration::from_secs(60);
-/// So is one to which nothing was added for so long: a start has nothing to replay then.
+/// An idle journal is also checkpointed, so that a restart has nothing to replay.
 const QUIET: Duration = Duration::from_secs(5);
-/// Handles that were not used for so long are closed.
+/// Idle timeout for cached file handles.
 const MAX_IDLE: Duration = Duration::from_secs(10);
-/// Replicas brought to the disk at the same time.
+/// Maximum concurrent replica syncs.
 const PARALLEL: usize = 32;
 
-/// Journal files to which nothing is added any more.
+/// Journal files that no longer receive records.
 pub(crate) struct Old {
     /// Their numbers, ascending.
     pub numbers: Vec<u64>,
-    /// The blocks that they speak of.
+    /// The blocks that they refer to.
     pub blocks: BTreeSet<BlockId>,
 }
 
-/// A journal cut that has begun.
+/// Checkpoint progress.
 #[derive(Default)]
 pub(crate) struct Pending {
-    /// What is to be removed.
+    /// The journals to remove.
     old: Option<Old>,
     /// The last attempt did not finish.
     unfinished: bool,
-    /// When the last cut ended, monotonic ns.
+    /// The end of the last checkpoint, in monotonic ns.
     cut_at: u64,
-    /// Bytes of the newest file when last looked at, and since when it has had so many,
-    /// monotonic ns.
+    /// The last observed journal size, and when it changed in monotonic ns.
     grown: (u64, u64),
 }
 
 impl Pending {
-    /// A start has left journals that are to be removed.
+    /// `old` lists the journals that recovery kept.
     pub fn new(old: Option<Old>) -> Pending {
         Pending {
             old,
@@ -55,7 +53,7 @@ impl Pending {
         }
     }
 
-    /// Whether the journal is to be cut, which has so many bytes now.
+    /// Whether a checkpoint is due, given the journal's current size.
     fn is_due(&mut self, bytes: u64, now: u64) -> bool {
         if self.grown.0 != bytes {
             self.grown = (bytes, now);
@@ -74,14 +72,13 @@ fn ns(d: Duration) -> u64 {
 }
 
 impl Store {
-    /// One round; every second. A cut of the journal goes on behind it:
-    /// meanwhile writes still have to reach the disk in time.
+    /// Runs every second. Checkpoints run in the background, so that they do not delay flushes.
     pub async fn tick(self: &Arc<Store>) {
         self.shared.room.refresh().await;
         let now = self.shared.io.mono_ns();
         self.flush_since(now.saturating_sub(ns(MAX_UNSYNCED))).await;
         let bytes = self.shared.journal.bytes();
-        // Who holds it is cutting.
+        // The lock is held while a checkpoint runs.
         let due = self.flushing.try_lock();
         if due.is_ok_and(|mut pending| pending.is_due(bytes, now)) {
             let store = self.clone();
@@ -101,7 +98,7 @@ impl Store {
         }
     }
 
-    /// Brings to the disk what was written before a moment (monotonic ns).
+    /// Flushes replicas that became dirty by `before` (monotonic ns).
     pub async fn flush_since(&self, before: u64) {
         let blocks: Vec<BlockId> = lock(&self.shared.dirty).iter().copied().collect();
         let mut running = JoinSet::new();
@@ -113,7 +110,7 @@ impl Store {
                 Some(Some(_)) => {}
                 Some(None) | None => {
                     lock(&self.shared.dirty).remove(&block);
-                    // A writer may have come in between.
+                    // A concurrent write may have dirtied the replica again.
                     if replica.is_some_and(|r| r.dirty_since().is_some()) {
                         lock(&self.shared.dirty).insert(block);
                     }
@@ -132,21 +129,20 @@ impl Store {
         while let Some(done) = running.join_next().await {
             failure = failure.or(done.ok().and_then(Result::err));
         }
-        // One line a round: a shortage fails thousands of replicas at a time.
+        // Log once per tick: a shortage fails thousands of replicas at a time.
         if let Some(e) = failure {
             tracing::warn!("cannot flush a replica to disk: {e}");
         }
     }
 
-    /// Brings to the disk those replicas that have at least this generation and length. Answers which have not, or
-    /// cannot be.
+    /// Syncs replicas, which must have at least the given generation and length. Returns the failures.
     pub async fn sync(&self, wanted: &[ReplicaInfo]) -> Vec<(BlockId, Failure)> {
         let mut failed = Vec::new();
         let mut running = JoinSet::new();
         let mut note = |done: Result<(BlockId, Res<()>), tokio::task::JoinError>| match done {
             Ok((_, Ok(()))) => {}
             Ok((block, Err(failure))) => failed.push((block, failure)),
-            // It panicked, and nobody knows which it was.
+            // The block of a panicked task is unknown, so fail them all.
             Err(e) => failed.extend(wanted.iter().map(|r| (r.block, fail(EIO, e.to_string())))),
         };
         for info in wanted {
@@ -176,7 +172,7 @@ impl Store {
         }
     }
 
-    /// Cuts the journal: what it says is brought in place and synced there, then it is removed.
+    /// Applies the journal to the replica files, syncs them, and removes the journal.
     pub async fn checkpoint(&self) -> Res<()> {
         let mut pending = self.flushing.lock().await;
         pending.unfinished = true;
@@ -191,10 +187,10 @@ impl Store {
         let Some(old) = &pending.old else {
             return Ok(());
         };
-        // A new block is in the journal before it is in the index: those of these journals get there first.
+        // New blocks are journaled before they are indexed. Wait until they are in the index.
         self.wait_for_turns().await;
         let (brought, outcome) = self.bring_in_place(&old.blocks).await?;
-        // What was being deleted was left out: its file has left, which is on disk with its folder before the journals go.
+        // Replicas being deleted were skipped. Their files must move before the directory syncs below.
         self.wait_for_turns().await;
         let folders: BTreeSet<_> = old
             .blocks
@@ -202,8 +198,7 @@ impl Store {
             .map(|b| self.shared.names.folder(*b))
             .collect();
         for folder in folders {
-            // Names of new replicas, and those that went to the trash. A folder that is not there
-            // has no names.
+            // Persist the creation and deletion of replica files.
             if self.shared.io.exists(&folder).await {
                 let synced = self.shared.io.sync_dir(&folder).await;
                 synced.map_err(|e| crate::errno::disk("cannot sync a directory", 0, &e))?;
@@ -222,14 +217,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns when all who were making, replacing or deleting a replica have ended.
+    /// Waits for the replica creations, replacements and deletions in progress.
     async fn wait_for_turns(&self) {
         for turn in &self.making {
             drop(turn.lock().await);
         }
     }
 
-    /// Answers the replicas that were written to, whose names may not be on disk yet, and why others were not.
+    /// Checkpoints replicas. Returns those written, whose directories still need a sync, and any error.
     async fn bring_in_place(
         &self,
         blocks: &BTreeSet<BlockId>,
@@ -265,7 +260,7 @@ impl Store {
         }
     }
 
-    /// Brings everything to the disk and cuts the journal; for a clean end.
+    /// Flushes and checkpoints everything for a clean shutdown.
     pub async fn close(&self) {
         self.flush_since(u64::MAX).await;
         let left = self.flushing.lock().await.old.is_some();
@@ -290,7 +285,7 @@ async fn sync_one(replica: Res<Arc<Replica>>, wanted: ReplicaInfo) -> Res<()> {
     replica.sync().await
 }
 
-/// Brings one replica to the disk.
+/// Syncs a replica and applies its journaled chunks.
 async fn bring(replica: Arc<Replica>) -> Res<()> {
     let done = async {
         replica.sync().await?;

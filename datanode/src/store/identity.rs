@@ -1,4 +1,4 @@
-//! Who a data folder belongs to: the identity file, and the highest ballot obeyed.
+//! The identity and ballot files of a data directory.
 
 use super::layout::Names;
 use crate::error::Error;
@@ -9,25 +9,25 @@ use boomfs_wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The newest format of data folders that this program knows.
+/// The latest supported data directory format.
 pub(crate) const FORMAT: u64 = 1;
 
 const IDENTITY_KIND: u16 = 0x200;
 const BALLOT_KIND: u16 = 0x201;
 const VERSION: u16 = 1;
 
-/// Who a data folder belongs to.
+/// The cluster and node that own a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// Format of the whole folder.
+    /// The format version of the data directory.
     pub format: u64,
-    /// The cluster; 0 until the first NameNode said which.
+    /// Assigned at the first registration; 0 until then.
     pub cluster: ClusterId,
-    /// The node, as the NameNode registered it; 0 until then.
+    /// Assigned at the first registration; 0 until then.
     pub node: NodeId,
     /// Counts the starts.
     pub incarnation: u64,
-    /// Chosen at random when the folder was made.
+    /// Chosen at random when the directory was initialized.
     pub nonce: u64,
 }
 
@@ -48,14 +48,14 @@ fn corrupt(path: &Path, error: &FrameError) -> Error {
     }
 }
 
-/// Reads the identity of a folder; `None` for a fresh one. Changes nothing.
+/// Reads the identity without modifying anything; `None` for a new directory.
 pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Error> {
     let path = names.identity();
     if !io.exists(&path).await {
         let items = io.read_dir(names.root()).await;
         let items = items.map_err(Error::io("cannot list the data directory", names.root()))?;
         let ours = ["lock", "lost+found", "identity.tmp", CERTIFICATE];
-        // Also a certificate that was being written.
+        // Allow a partially written certificate too.
         let is_ours = |name: &str| ours.contains(&name) || name.ends_with(".pem.tmp");
         return match items.into_iter().find(|i| !is_ours(&i.name)) {
             None => Ok(None),
@@ -87,7 +87,7 @@ pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<
     written.map_err(Error::io("cannot write the identity file", &path))
 }
 
-/// Reads the highest ballot obeyed; 0 when none was.
+/// Reads the highest ballot accepted, or 0 if there is none.
 pub(crate) async fn load_ballot(io: &Io, names: &Names) -> Result<u64, Error> {
     let path = names.ballot();
     if !io.exists(&path).await {
@@ -98,7 +98,7 @@ pub(crate) async fn load_ballot(io: &Io, names: &Names) -> Result<u64, Error> {
     decode_record(BALLOT_KIND, VERSION, &bytes).map_err(|e| corrupt(&path, &e))
 }
 
-/// Writes the highest ballot obeyed durably.
+/// Persists the highest ballot accepted.
 pub(crate) async fn save_ballot(io: &Io, names: &Names, ballot: u64) -> Result<(), Error> {
     let path = names.ballot();
     let bytes = encode_record(BALLOT_KIND, VERSION, &ballot).map_err(|e| corrupt(&path, &e))?;

@@ -1,8 +1,8 @@
-//! The journal: what changes an existing chunk, a generation or a replica's place is here, synced,
-//! before it is changed in place. One sync serves all who wait.
+//! The write-ahead journal. Changes to existing chunks, generations and replica locations are synced here before they
+//! are applied in place. Concurrent writers share a sync (group commit).
 //!
-//! There is one journal file, and two while the older one is being made superfluous: new records
-//! go to the newer, what the older says is synced in place, then the older is removed.
+//! A checkpoint starts a new journal file, applies and syncs the records of the old one, and then removes it. Records
+//! are identified by a log sequence number (LSN).
 
 mod record;
 
@@ -22,37 +22,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Mutex;
 
-/// Space is taken in steps of this, ahead of the records, so that a full disk is noticed before a
-/// record is half-written.
+/// The preallocation step. Preallocating detects a full disk before a record is partially written.
 pub(crate) const STEP: u64 = 1 << 20;
-/// Space that is left to records of deletions: these give room back, also on a disk that has none. As many fit as one
-/// order brings. Half of it is also open to records without data, which checkpoints and recovery need.
+/// Space reserved for the records of one delete command, so that a full disk can be freed. Half of it is also available
+/// to records without data, which checkpoints and recovery need.
 const SPARE: u64 = 512 << 10;
-/// Record numbers left out at each start.
+/// LSNs skipped at each startup.
 const SKIPPED: u64 = 1 << 20;
 const PAGE: u64 = 4096;
-/// Zeros that are written behind a record where syncs follow one another closely. A sync of bytes that were there already
-/// costs half as much as one of bytes that the filesystem has to take note of.
+/// Bytes to zero ahead of the records when syncs are frequent. Syncing an overwrite costs half as much as a sync that
+/// must also update filesystem metadata.
 const AHEAD: u64 = 256 << 10;
-/// With more than this between two syncs it makes no difference.
+/// Zeroing ahead does not help with more than this many bytes between syncs.
 const CLOSE: u64 = 32 << 10;
 
-/// Where the next record goes.
+/// The append position in the newest file.
 struct Writer {
     file: File,
     number: u64,
     offset: u64,
     allocated: u64,
-    /// Up to here something was written, if only zeros.
+    /// The end of the written or zeroed region.
     filled: u64,
     /// Where the last sync began.
     synced: u64,
     /// The records written since then, for a sync that fails and discards them.
     unsynced: Vec<u8>,
     next_lsn: u64,
-    /// The last record that was written.
+    /// The LSN of the last record written.
     last: u64,
-    /// Blocks that records of this file speak of.
+    /// The blocks that this file refers to.
     touched: BTreeSet<BlockId>,
 }
 
@@ -65,13 +64,13 @@ pub(crate) struct Journal {
     syncing: Mutex<()>,
     durable: AtomicU64,
     bytes: AtomicU64,
-    /// Records from this number on are in the newest file.
+    /// The first LSN that this process assigned in the newest file.
     first: AtomicU64,
     failed: OnceLock<String>,
     pub stall: Stall,
 }
 
-/// Makes a file with [`SPARE`] bytes allocated.
+/// Creates a journal file with [`SPARE`] bytes allocated.
 async fn create(
     io: &Io,
     names: &Names,
@@ -89,7 +88,7 @@ async fn create(
         io.sync_dir(names.root()).await
     };
     if let Err(e) = made.await {
-        // Without its header synced it would be taken for an empty one; the name is free again.
+        // Remove the incomplete file, so that a retry can reuse the name.
         let remove = || io.remove_file(&path);
         let _ = io.retry_shortage("remove a new journal", remove).await;
         return Err(e);
@@ -97,7 +96,7 @@ async fn create(
     Ok(file)
 }
 
-/// The newest journal file as a start finds it.
+/// The newest journal file found at startup.
 pub(crate) struct Tail {
     pub number: u64,
     /// The whole file.
@@ -143,7 +142,7 @@ impl Writer {
 }
 
 impl Journal {
-    /// Makes journal file `number`; all records before `next_lsn` are in those before it.
+    /// Creates journal file `number`. Earlier files hold all records before `next_lsn`.
     pub async fn create(
         io: &Io,
         names: &Names,
@@ -151,7 +150,7 @@ impl Journal {
         number: u64,
         next_lsn: u64,
     ) -> Result<Journal, Error> {
-        // Numbers that a torn tail may have used are not used again.
+        // Skip the LSNs that a torn tail may have used.
         let first_lsn = next_lsn.saturating_add(SKIPPED);
         let file = create(io, names, number, first_lsn, next_lsn.saturating_sub(1))
             .await
@@ -167,7 +166,7 @@ impl Journal {
         ))
     }
 
-    /// Continues the newest file, for a disk that has no room for another. `touched` covers the blocks of its records.
+    /// Reopens the newest file when the disk is too full for a new one. `touched` covers the blocks of its records.
     pub async fn resume(
         io: &Io,
         names: &Names,
@@ -213,7 +212,7 @@ impl Journal {
         lsn >= self.first.load(Ordering::Relaxed)
     }
 
-    /// Why nothing can be written any more, if so.
+    /// The error that disabled the journal, if any.
     pub fn failed(&self) -> Option<&str> {
         self.failed.get().map(String::as_str)
     }
@@ -235,18 +234,18 @@ impl Journal {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Nothing was written to the newest file.
+    /// Whether the newest file has no records.
     pub fn is_idle(&self) -> bool {
         self.bytes() == 0
     }
 
-    /// All records up to this number are on disk.
+    /// The highest LSN known to be durable.
     pub fn durable(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Writes records, in this order, and answers the number of the last. They are not on disk
-    /// before [`Journal::sync`]. An error leaves nothing behind; after a shortage the journal goes on.
+    /// Appends records and returns the last LSN. They are not durable until [`Journal::sync`]. On error, nothing is
+    /// appended; the journal remains usable after a resource shortage.
     pub async fn append(&self, records: &[Record]) -> io::Result<u64> {
         let mut w = self.writer.lock().await;
         self.check()?;
@@ -270,7 +269,7 @@ impl Journal {
                 .await?;
             w.allocated += step;
         }
-        // Numbers are used once even when the write fails: what it left cannot be mistaken.
+        // Consume the LSNs even if the write fails, so that its remains cannot pass for later records.
         w.next_lsn = lsn;
         let len = bytes.len() as u64;
         let kept = w.unsynced.len();
@@ -295,7 +294,7 @@ impl Journal {
         Ok(lsn - 1)
     }
 
-    /// Takes space from `at` on: a whole step, or what is needed where the disk is that full.
+    /// Preallocates a full step at `at`, or only `needed` bytes on a nearly full disk.
     async fn allocate(&self, file: &File, at: u64, needed: u64) -> io::Result<u64> {
         let step = needed.next_multiple_of(STEP);
         match file.allocate(at, step).await {
@@ -307,7 +306,7 @@ impl Journal {
         }
     }
 
-    /// Waits until record `lsn` is on disk. Whoever comes first syncs for all.
+    /// Waits until record `lsn` is durable. The first waiter syncs for all.
     pub async fn sync(&self, lsn: u64) -> io::Result<()> {
         if self.durable() >= lsn {
             return Ok(());
@@ -352,8 +351,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Starts a new file. Answers the old one's number and the blocks it speaks of; all its
-    /// records are on disk.
+    /// Syncs the current file and starts a new one. Returns the old file's number and blocks.
     pub async fn rotate(&self) -> io::Result<(u64, BTreeSet<BlockId>)> {
         let _turn = self.syncing.lock().await;
         let mut w = self.writer.lock().await;
@@ -374,7 +372,7 @@ impl Journal {
         Ok((old.number, old.touched))
     }
 
-    /// Removes a file that is not needed any more.
+    /// Removes a checkpointed file.
     pub async fn remove(&self, number: u64) -> io::Result<()> {
         match self.io.remove_file(&self.names.journal(number)).await {
             // An earlier attempt got this far.

@@ -1,9 +1,9 @@
-//! The bytes of a replica file and the names of files. Pure; `docs/FORMATS.md` draws it.
+//! The replica file format and data directory layout, as specified in `docs/FORMATS.md`.
 
 use boomfs_wire::{BlockId, CHUNK, Generation};
 use std::path::{Path, PathBuf};
 
-/// The newest format of replica files that this program knows.
+/// The latest supported replica format.
 pub(crate) const REPLICA_VERSION: u32 = 1;
 /// Bytes of the header; the checksum slots follow it.
 pub(crate) const HEADER_LEN: usize = 128;
@@ -28,12 +28,12 @@ pub(crate) fn chunk_start(chunk: u32) -> u64 {
     u64::from(chunk) * CHUNK64
 }
 
-/// Bytes that a chunk has in a replica of this length.
+/// The length of a chunk in a replica of this length.
 pub(crate) fn chunk_len(chunk: u32, length: u64) -> usize {
     usize::try_from(length.saturating_sub(chunk_start(chunk)).min(CHUNK64)).unwrap_or(CHUNK)
 }
 
-/// Where things are in a replica file: a function of the block size alone.
+/// Offsets in a replica file, which depend only on the block size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     /// Block size, bytes.
@@ -41,7 +41,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// A layout, if the block size is a possible one.
+    /// Returns `None` for an invalid block size.
     pub fn new(block_size: u64) -> Option<Layout> {
         let fits = block_size > 0 && block_size <= MAX_BLOCK_SIZE;
         (fits && block_size.is_multiple_of(CHUNK64)).then_some(Layout { block_size })
@@ -68,16 +68,14 @@ impl Layout {
     }
 }
 
-/// What a replica's header says.
+/// The header of a replica file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// The block.
     pub block: BlockId,
-    /// The generation adopted.
     pub generation: Generation,
     /// Block size, bytes.
     pub block_size: u64,
-    /// Every byte below was on disk before this header was written.
+    /// The length that was durable before this header was written.
     pub synced: u64,
     /// The replica was found corrupt, or a sync of it failed: not served until it verifies.
     pub bad: bool,
@@ -85,16 +83,15 @@ pub(crate) struct Header {
     pub lost_writes: bool,
 }
 
-/// What the start of a replica file holds.
+/// The result of parsing a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Parsed {
-    /// A header.
     Good(Header),
-    /// Nothing was ever synced here.
+    /// The header was never synced.
     Blank,
-    /// A newer program's file.
+    /// An unsupported format version.
     Newer(u32),
-    /// No header, and why.
+    /// Corruption, with its cause.
     Bad(&'static str),
 }
 
@@ -113,7 +110,6 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Header {
-    /// The header's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER_LEN);
         out.extend_from_slice(&MAGIC);
@@ -142,7 +138,7 @@ impl Header {
         if head.get(..8) != Some(&MAGIC) {
             return Parsed::Bad("invalid magic number");
         }
-        // First, for a version may rot as all else.
+        // Verify the checksum first, because the version field may be corrupt too.
         if crc32c::crc32c(covered) != u32_at(head, CRC_AT) {
             return Parsed::Bad("header checksum mismatch");
         }
@@ -170,7 +166,7 @@ pub(crate) fn encode_slots(crcs: &[u32]) -> Vec<u8> {
     crcs.iter().flat_map(|c| c.to_le_bytes()).collect()
 }
 
-/// Checksum slots from bytes; slots beyond the bytes are 0, which no chunk of zeros has.
+/// Decodes checksum slots. Missing slots are 0, which never matches a chunk of zeros.
 pub(crate) fn decode_slots(bytes: &[u8], count: u32) -> Vec<u32> {
     let mut out: Vec<u32> = bytes
         .chunks_exact(4)
@@ -180,21 +176,20 @@ pub(crate) fn decode_slots(bytes: &[u8], count: u32) -> Vec<u32> {
     out
 }
 
-/// Names of files and folders in a data folder.
+/// Paths within a data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
     root: PathBuf,
 }
 
 impl Names {
-    /// The names below a data folder.
     pub fn new(root: &Path) -> Names {
         Names {
             root: root.to_path_buf(),
         }
     }
 
-    /// The data folder.
+    /// The data directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -209,27 +204,27 @@ impl Names {
         self.root.join("identity")
     }
 
-    /// The file with the highest ballot obeyed.
+    /// The file with the highest ballot accepted.
     pub fn ballot(&self) -> PathBuf {
         self.root.join("ballot")
     }
 
-    /// The folder of replicas.
+    /// The directory of replicas.
     pub fn blocks(&self) -> PathBuf {
         self.root.join("blocks")
     }
 
-    /// The folder of deleted replicas.
+    /// The directory of deleted replicas.
     pub fn trash(&self) -> PathBuf {
         self.root.join("trash")
     }
 
-    /// The folder of copies that are not complete.
+    /// The directory of incomplete incoming copies.
     pub fn copies(&self) -> PathBuf {
         self.root.join("copy")
     }
 
-    /// The folder of bad replicas that made room for good ones.
+    /// The directory of bad replicas that have been replaced.
     pub fn quarantine(&self) -> PathBuf {
         self.root.join("quarantine")
     }
@@ -239,7 +234,7 @@ impl Names {
         self.root.join(format!("journal.{number:016x}"))
     }
 
-    /// The folder of a replica. At most 4,096 blocks share one, and 4,096 of these share a parent.
+    /// A replica's directory. Each holds at most 4,096 blocks, and at most 4,096 share a parent.
     pub fn folder(&self, block: BlockId) -> PathBuf {
         let upper = format!("{:x}", block.0 >> 24);
         let lower = format!("{:03x}", (block.0 >> 12) & 0xfff);

@@ -1,7 +1,7 @@
-//! New blocks that come with all their bytes, many at a time.
+//! Batched creation of complete blocks.
 //!
-//! Small ones go into the journal, all with one write, and are read from memory. They get their files when the journal is
-//! cut: what was deleted by then never had one.
+//! Small blocks share one journal write and are served from memory. Their files are created at the next checkpoint, so
+//! a block deleted before then never needs one.
 
 use super::journal::Record;
 use super::layout::chunks_of;
@@ -21,11 +21,11 @@ use std::sync::atomic::Ordering;
 pub(crate) type Filled = (NewBlock, Bytes);
 
 impl Store {
-    /// Makes replicas. `sync`: they are on the disk when this returns. Answers which could not be made.
+    /// Creates replicas, durably if `sync` is set. Returns the failures.
     pub async fn put_new(&self, new: Vec<Filled>, sync: bool) -> Vec<(BlockId, Failure)> {
         let pressed = self.shared.pending.load(Ordering::Relaxed) > MAX_PENDING;
         let mut named = BTreeSet::new();
-        // A block that is named again is there by then.
+        // A duplicate within the batch is handled as an existing block.
         let is_small = |(new, _): &Filled| {
             !pressed
                 && chunks_of(new.length) <= MAX_JOURNALED
@@ -54,7 +54,7 @@ impl Store {
         if let Ok(there) = self.get(block)
             && there.has(generation, &checksums, data.len() as u64).await
         {
-            // Whoever sent it had no answer, and sends it again.
+            // A retry after a lost reply.
             return if sync { there.sync().await } else { Ok(()) };
         }
         let writer = self.open_block(block, generation, None, block_size).await?;
@@ -141,11 +141,11 @@ impl Store {
         failed
     }
 
-    /// The turns of several blocks, which others may want at the same time.
+    /// Takes the stripe locks of several blocks.
     async fn turns(&self, blocks: &BTreeSet<BlockId>) -> Vec<tokio::sync::MutexGuard<'_, Retired>> {
         let places: BTreeSet<usize> = blocks.iter().map(|block| self.place_of(*block)).collect();
         let mut turns = Vec::with_capacity(places.len());
-        // In one order, so that nobody waits for one who waits for him.
+        // Lock in ascending order to avoid deadlock.
         for place in places {
             if let Some(turn) = self.making.get(place) {
                 turns.push(turn.lock().await);

@@ -1,12 +1,10 @@
-//! Opening a data folder: everything is read and judged first, and only then is anything changed.
+//! Crash recovery. The data directory is read and validated before anything is modified.
 //!
-//! A replica is as long as what was synced, and longer by what of the rest verifies: chunks that
-//! no sync ever covered and that do not match their checksums count as never written. A chunk
-//! below what was synced that does not match makes the replica bad.
+//! A replica keeps its synced length, plus as much of its unsynced tail as matches the checksums. A mismatch within the
+//! synced length marks the replica bad.
 //!
-//! Only a replica that does not end where the journals say, or that has to be changed, is read and
-//! synced before the start goes on. Others get what the journals hold of them and no sync: the
-//! journals stay until the first cut has brought everything in place and synced it there.
+//! Startup verifies and syncs only replicas that have an unexpected length or need repair. The others get their
+//! journaled chunks without a sync, and the journals are kept until the first checkpoint.
 
 mod deferred;
 pub(super) mod tail;
@@ -36,17 +34,17 @@ use std::sync::Arc;
 use tail::{Verified, check_tail, rewrite, shorten};
 use tokio::task::JoinSet;
 
-/// Replicas looked at or synced at the same time.
+/// Maximum replicas processed concurrently.
 const PARALLEL: usize = 16;
 
-/// What the journals say of a block.
+/// The combined journal records of one block.
 #[derive(Clone, Default)]
 struct Plan {
-    /// Its state at the end.
+    /// The final state.
     state: Record,
-    /// In-place content from here on is of before a cut.
+    /// The lowest truncation point. File contents beyond it are obsolete.
     cut: Option<u64>,
-    /// Chunks as they should be.
+    /// The latest image of each chunk.
     images: BTreeMap<u32, Bytes>,
 }
 
@@ -72,7 +70,7 @@ impl Plan {
         };
     }
 
-    /// The images alone make everything that was synced.
+    /// Whether the images cover the whole synced length.
     fn is_whole(&self) -> bool {
         let synced = self.state.synced;
         synced > 0
@@ -102,7 +100,7 @@ impl Plan {
     }
 }
 
-/// A file among the replicas.
+/// A replica file found on disk.
 struct Found {
     path: PathBuf,
     len: u64,
@@ -152,7 +150,7 @@ impl Journals {
     }
 }
 
-/// Opens a data folder.
+/// Opens and recovers a data directory.
 pub(super) async fn open(
     io: &Io,
     options: Options,
@@ -173,7 +171,7 @@ pub(super) async fn open(
     let ballot = identity::load_ballot(io, &names).await?;
     let mut journals = read_journals(io, &names).await?;
     let found = scan(io, &names).await?;
-    // Nothing was changed up to here. What was read has to be on disk before anything rests on it.
+    // Modifications start here. The records must be durable before anything depends on them.
     if let Some(tail) = &journals.tail {
         let secured = tail.secure(io, &names).await;
         secured.map_err(Error::io(
@@ -182,7 +180,7 @@ pub(super) async fn open(
         ))?;
     }
     let room = Room::open(io, &names, options.capacity, options.reserve).await?;
-    // A full disk keeps nobody from starting if something on it can go.
+    // Empty the trash if needed, so that a full disk does not prevent startup.
     room.tidy().await;
     let identity = start_identity(io, &names, known).await?;
     let journal = journals.start(io, &names, metrics).await?;
@@ -234,7 +232,7 @@ async fn start_identity(
         cluster: ClusterId(0),
         node: NodeId(0),
         incarnation: 0,
-        // Its certificate has the same number.
+        // The nonce ties the directory to the node's certificate.
         nonce: io.number().unwrap_or_else(|| io.random_u64() >> 1),
     });
     identity.incarnation += 1;
@@ -275,7 +273,7 @@ fn corrupt(path: &Path, offset: u64, reason: impl Into<String>) -> Error {
     }
 }
 
-/// Reads all journals and what they say of each block.
+/// Reads all journals and combines their records by block.
 async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
     let items = io.read_dir(names.root()).await;
     let items = items.map_err(Error::io("cannot list the data directory", names.root()))?;
@@ -336,7 +334,7 @@ async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
     Ok(out)
 }
 
-/// A record whose checksum is right can be wrong only by a fault of a program: it is not obeyed.
+/// Rejects a record with a valid checksum but impossible values, which only a bug can produce.
 fn check(path: &Path, record: &Record) -> Result<(), Error> {
     let fits = Layout::new(record.block_size).is_some_and(|layout| {
         record.synced <= layout.block_size
@@ -423,7 +421,7 @@ async fn look(io: Io, block: BlockId, path: PathBuf, len: u64) -> Result<(BlockI
     ))
 }
 
-/// Does the same to many, some at a time. Ends with the first failure, once what has begun ended.
+/// Processes items with bounded concurrency. After a failure, waits for the running tasks and returns that error.
 async fn side_by_side<T, R, W>(items: Vec<T>, work: impl Fn(T) -> W) -> Result<Vec<R>, Error>
 where
     R: Send + 'static,
@@ -480,28 +478,27 @@ async fn open_replica(shared: &Shared, block: BlockId) -> io::Result<File> {
     shared.io.open(&shared.names.replica(block), how).await
 }
 
-/// What became of a replica of which the journals speak.
+/// The result of replaying one block's records.
 enum Replayed {
-    /// There is none.
+    /// The replica does not exist.
     Gone,
-    /// It was moved away.
+    /// The file was moved to the trash or to quarantine.
     PutAway(BlockId),
-    /// It has what the journals say, as long as they are kept.
+    /// The replica is current, but its durability depends on the journals.
     Carried(Box<Replica>),
-    /// It has to be synced first.
+    /// The replica must be synced before use.
     Repair(Repair),
 }
 
-/// All replicas, in order.
 struct Recovered {
     replicas: Vec<Replica>,
-    /// Some rely on the journals.
+    /// Whether any replica still depends on the old journals.
     carried: bool,
     /// Files whose headers are corrupt.
     unreadable: Vec<BlockId>,
 }
 
-/// Brings every replica in order.
+/// Recovers every replica.
 async fn recover(
     shared: &Arc<Shared>,
     mut found: BTreeMap<BlockId, Found>,
@@ -543,7 +540,7 @@ async fn recover(
     }
     let mut carried = !out.is_empty();
     if !left.is_empty() {
-        // A block may be made anew from now on: its file must not turn out to be the one of before.
+        // Persist the moves, so that a crash cannot restore an old file after its block is recreated.
         left.extend([shared.names.trash(), shared.names.quarantine()]);
         sync_folders(shared, left).await?;
     }
@@ -636,7 +633,7 @@ fn layout_of(header: &Header) -> Option<Layout> {
     Layout::new(header.block_size)
 }
 
-/// Does what the journals say of one block.
+/// Applies one block's journal records.
 async fn replay(
     shared: &Arc<Shared>,
     path: &Path,
@@ -656,7 +653,7 @@ async fn replay(
     }
     if here.is_none() {
         if !plan.is_whole() && plan.state.synced > 0 {
-            // Somebody has taken its file away: what is synced has its name on disk, or is in the journal.
+            // The file was removed externally: synced data always has a durable file or is in the journal.
             return Ok(Replayed::Gone);
         }
         shared.room.take_inode().await?;
@@ -697,13 +694,13 @@ async fn put_away(shared: &Shared, found: &Found, state: &Record) -> io::Result<
     shared.io.rename(path, &to).await
 }
 
-/// Writes headers and syncs what was repaired.
+/// Writes the headers of repaired replicas and syncs them.
 async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
     if repairs.is_empty() {
         return Ok(());
     }
     let root = shared.names.root().to_path_buf();
-    // If a header is torn by the next crash, these make it again.
+    // These records can rebuild a header that another crash tears.
     let before: Vec<Record> = repairs.iter().map(|r| r.state(r.header.synced)).collect();
     log(shared, &before)
         .await
@@ -740,7 +737,7 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
     let mut folders: BTreeSet<_> = folders.collect();
     folders.extend([shared.names.blocks(), shared.names.trash(), root.clone()]);
     sync_folders(shared, folders).await?;
-    // The journals of before may stay for the sake of others, and are replayed by the next start.
+    // The old journals may be kept for other replicas. Stop the next startup from replaying them over these.
     let after: Vec<Record> = repairs
         .iter()
         .map(|r| Record {

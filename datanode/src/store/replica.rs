@@ -1,11 +1,10 @@
-//! One replica: a file of checksummed chunks, with chunks that wait in the journal above it.
+//! A replica: a file of checksummed chunks, overlaid with journaled chunks that are not yet written in place.
 //!
-//! Two locks order what happens. `gate` orders reads and writes of chunks: readers share it.
-//! `syncing`, taken before `gate`, lets one sync, checkpoint, cut or deletion happen at a time.
+//! `gate` is a reader-writer lock on the chunks. `syncing`, taken before `gate`, serializes syncs, checkpoints,
+//! truncations and deletion.
 //!
-//! **Invariant:** chunks below `floor` are on disk, on their way there by a sync that has begun, or
-//! in the journal; they are never changed in place before the journal has the change on disk.
-//! Chunks from `floor` on were never promised to anyone: after a crash they may be gone.
+//! **Invariant:** chunks below `floor` are durable, being synced, or journaled. They are overwritten in place only
+//! after the change is durable in the journal. Chunks from `floor` on may be lost in a crash.
 
 mod change;
 mod cut;
@@ -49,9 +48,9 @@ struct Pending {
 /// Where a replica's file is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// Among the others.
+    /// In the blocks directory.
     Home,
-    /// A copy on its way here; nobody but its pipeline knows it.
+    /// An incoming copy, visible only to its pipeline.
     Copy(PathBuf),
 }
 
@@ -59,9 +58,9 @@ struct Meta {
     generation: Generation,
     /// Length as readers see it, bytes.
     length: u64,
-    /// Every byte below is on disk, in place or in the journal.
+    /// The length that is durable, in place or in the journal.
     synced: u64,
-    /// As the last record in the journal says; ahead of `synced` while that record is not on disk.
+    /// The synced length in the last journal record. Exceeds `synced` until that record is durable.
     logged: u64,
     /// See the module's invariant.
     floor: u32,
@@ -81,25 +80,24 @@ struct Meta {
     lost_writes: bool,
     /// Something was written in place since the last sync of the file.
     unsynced: bool,
-    /// Bytes that were there were written over, and that is not on disk: a crash now would bring the old ones back, and
-    /// nothing would show it.
+    /// An overwrite is not yet durable. A crash would restore the old data undetectably.
     overwritten: bool,
-    /// The last generation under which something was written since the start.
+    /// The generation of the last write since startup.
     written: Option<Generation>,
-    /// When the first thing that is not on disk was written, monotonic ns.
+    /// The time of the oldest unflushed write, in monotonic ns.
     dirty_since: Option<u64>,
     /// The last record of this replica in the journal.
     lsn: u64,
     /// The header that is on disk.
     header: Option<Header>,
-    /// It has a file. If not, all its chunks are pending.
+    /// If false, all chunks are in `pending`.
     has_file: bool,
-    /// The file's name is on disk.
+    /// The file's directory entry is durable.
     named: bool,
     /// Why it is out of service.
     bad: Option<String>,
     deleted: bool,
-    /// The pipeline that may write.
+    /// The fencing token of the current pipeline.
     token: u64,
     file: Option<File>,
     used_at: u64,
@@ -115,13 +113,12 @@ impl Meta {
         self.bad.is_some() && (self.lost_writes || self.sync_failed)
     }
 
-    /// Nothing is to be put in place before the journal is cut.
+    /// Whether no chunks need to be written in place before the next checkpoint.
     fn is_in_place(&self) -> bool {
         self.pending.is_empty() || !self.has_file
     }
 }
 
-/// One replica.
 pub(crate) struct Replica {
     pub block: BlockId,
     pub layout: Layout,
@@ -136,7 +133,6 @@ pub(crate) struct Replica {
 pub(crate) struct Chunks {
     /// Where they start in the block, bytes.
     pub start: u64,
-    /// Their bytes.
     pub data: Vec<u8>,
     /// CRC-32C of each.
     pub crcs: Vec<u32>,
@@ -144,20 +140,20 @@ pub(crate) struct Chunks {
     pub length: u64,
 }
 
-/// A part of a replica that was verified.
+/// The result of one verification step.
 pub(crate) struct Verified {
-    /// The chunk to go on with; `None`: that was all.
+    /// The next chunk to verify; `None` at the end.
     pub next: Option<u32>,
     /// Bytes that were read.
     pub bytes: u64,
 }
 
-/// The system is short of something, or the process is stopping: the disk is not to blame.
+/// Whether an error comes from a resource shortage or shutdown rather than from the disk.
 fn is_passing(e: &io::Error) -> bool {
     boomfs_io::is_shortage(e) || e.kind() == io::ErrorKind::Other
 }
 
-/// What NameNodes are told of a replica that has rotted.
+/// The block report entry for a bad replica.
 pub(crate) fn rotten(block: BlockId) -> ReplicaInfo {
     ReplicaInfo {
         block,
@@ -166,7 +162,7 @@ pub(crate) fn rotten(block: BlockId) -> ReplicaInfo {
     }
 }
 
-/// A chunk whose bytes do not match its checksum.
+/// The first chunk that does not match its checksum.
 fn first_mismatch(first: u32, data: &[u8], crcs: &[u32]) -> Option<u32> {
     let wrong = data
         .chunks(CHUNK)
@@ -176,7 +172,7 @@ fn first_mismatch(first: u32, data: &[u8], crcs: &[u32]) -> Option<u32> {
 }
 
 impl Replica {
-    /// A replica that was found on disk, all of it synced, or one that is new (`header` `None`).
+    /// Loads a fully synced replica or, with `new`, one whose file is not yet durable.
     pub fn new(
         shared: &Arc<Shared>,
         place: Place,
@@ -228,7 +224,7 @@ impl Replica {
         })
     }
 
-    /// A new one that is in the journal alone: a record of this number has its chunks.
+    /// Creates a replica that exists only in journal record `lsn`.
     pub(super) fn in_journal(
         shared: &Arc<Shared>,
         header: Header,
@@ -294,7 +290,7 @@ impl Replica {
         }
     }
 
-    /// Whether it has exactly these bytes.
+    /// Whether the replica has exactly this generation, length and checksums.
     pub async fn has(&self, generation: Generation, crcs: &[u32], length: u64) -> bool {
         let _shared = self.gate.read().await;
         let now = {
@@ -305,7 +301,7 @@ impl Replica {
             && matches!(self.fetch_verified(0, chunks_of(length), length).await, Ok((_, there)) if there == crcs)
     }
 
-    /// As it is reported; `None` for one that is not served.
+    /// The generation and length; `None` if the replica is bad or deleted.
     pub fn info(&self) -> Option<ReplicaInfo> {
         let m = lock(&self.meta);
         (m.bad.is_none() && !m.deleted).then_some(ReplicaInfo {
@@ -315,31 +311,30 @@ impl Replica {
         })
     }
 
-    /// As NameNodes are told of it; `None` for one that was deleted.
+    /// The block report entry; `None` if the replica is deleted.
     pub fn told(&self) -> Option<ReplicaInfo> {
         let deleted = lock(&self.meta).deleted;
         self.info()
             .or_else(|| (!deleted).then(|| rotten(self.block)))
     }
 
-    /// The generation adopted.
     pub fn generation(&self) -> Generation {
         lock(&self.meta).generation
     }
 
-    /// Whether a copy of this generation and length has nothing that this replica lacks. One that
-    /// lost bytes in a crash keeps its generation and is shorter.
+    /// Whether the replica is at least as recent as this generation and length. The length matters because a crash can
+    /// shorten a replica without changing its generation.
     pub fn is_as_good(&self, generation: Generation, length: u64) -> bool {
         let m = lock(&self.meta);
         (m.generation, m.length) >= (generation, length)
     }
 
-    /// Why it is not served, if so.
+    /// The reason the replica is marked bad, if it is.
     pub fn bad(&self) -> Option<String> {
         lock(&self.meta).bad.clone()
     }
 
-    /// Bytes that it takes on disk, about.
+    /// Approximate disk usage in bytes.
     pub fn footprint(&self) -> u64 {
         lock(&self.meta).footprint()
     }
@@ -355,7 +350,7 @@ impl Replica {
         self.place != Place::Home
     }
 
-    /// The open file; kept open for the next operation unless too many are.
+    /// Opens the file, using the handle cache.
     async fn file(&self) -> io::Result<File> {
         let now = self.shared.io.mono_ns();
         {
@@ -375,7 +370,7 @@ impl Replica {
         Ok(file)
     }
 
-    /// The open file, which is made if everything was in the journal up to now. The gate is held alone.
+    /// Opens the file, creating it for a journal-only replica. The gate is held exclusively.
     async fn file_to_change(&self) -> io::Result<File> {
         if !lock(&self.meta).has_file {
             self.make_file().await?;
@@ -383,7 +378,7 @@ impl Replica {
         self.file().await
     }
 
-    /// Keeps a handle for the next operation.
+    /// Caches a handle, if the limit allows.
     pub fn keep(&self, file: &File) {
         let mut m = lock(&self.meta);
         if m.file.is_none()
@@ -402,7 +397,7 @@ impl Replica {
         }
     }
 
-    /// A record of the state as it stands.
+    /// A journal record of the current state.
     fn record(&self, m: &Meta) -> Record {
         Record {
             block: self.block,
@@ -464,7 +459,7 @@ impl Replica {
         }
     }
 
-    /// Reads chunks `first..end` as they are, not verified. The gate is held.
+    /// Reads chunks `first..end` without verifying them. The gate is held.
     async fn fetch(&self, first: u32, end: u32, length: u64) -> io::Result<(Vec<u8>, Vec<u32>)> {
         let wanted = chunk_start(end)
             .min(length)
@@ -504,8 +499,7 @@ impl Replica {
         Ok(crcs)
     }
 
-    /// Reads chunks and verifies them. What cannot be read, or does not match, is looked at twice; then the replica is
-    /// bad. The gate is held.
+    /// Reads and verifies chunks. Marks the replica bad if two attempts fail. The gate is held.
     async fn fetch_verified(&self, first: u32, end: u32, length: u64) -> Res<(Vec<u8>, Vec<u32>)> {
         let mut reason = String::new();
         for _ in 0..2 {
@@ -530,7 +524,7 @@ impl Replica {
         ))
     }
 
-    /// How long a replica is that may be read as one of this generation.
+    /// The replica's length. Fails if it is unusable or older than `generation`.
     fn length_of(&self, generation: Generation) -> Res<u64> {
         let m = lock(&self.meta);
         self.usable(&m)?;
@@ -544,8 +538,8 @@ impl Replica {
         Ok(m.length)
     }
 
-    /// Where the next data or the next hole is from a byte on; the replica's length if there is none. Checksums say which
-    /// chunks may be holes, and only these are read.
+    /// The offset of the next data or hole, or the length if there is none. Reads only ranges whose checksums indicate
+    /// possible holes.
     pub async fn seek(&self, generation: Generation, what: Seek, offset: u64) -> Res<u64> {
         const STEP: u32 = 256;
         let _shared = self.gate.read().await;
@@ -609,7 +603,7 @@ impl Replica {
         })
     }
 
-    /// Bytes from the start of a chunk on, all of which are there, with the checksum of each chunk.
+    /// Reads exactly `length` bytes from a chunk-aligned offset, with their checksums.
     pub async fn part(
         &self,
         generation: Generation,
@@ -636,13 +630,13 @@ impl Replica {
         }
         data.truncate(wanted);
         if let (Some(last), Some(crc)) = (data.chunks(CHUNK).last(), crcs.last_mut()) {
-            // More may be in the chunk than was asked for.
+            // The range may end within the last chunk.
             *crc = crc32c::crc32c(last);
         }
         Ok((data, crcs))
     }
 
-    /// Reads everything; what does not match makes the replica bad.
+    /// Verifies the whole replica and marks it bad on a mismatch.
     pub async fn verify(&self) -> Res<()> {
         let mut next = Some(0);
         while let Some(first) = next {
@@ -651,7 +645,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Reads some chunks from one on, as the disk has them; what does not match makes the replica bad.
+    /// Verifies a batch of chunks, bypassing the page cache. Marks the replica bad on a mismatch.
     pub async fn verify_from(&self, first: u32) -> Res<Verified> {
         const STEP: u32 = 256;
         let _shared = self.gate.read().await;
@@ -673,7 +667,7 @@ impl Replica {
         let bytes = chunk_start(end).min(length) - chunk_start(first);
         self.forget_cached(first, bytes).await;
         self.fetch_verified(first, end, length).await?;
-        // Nobody asked for it: it is in the way of what is read often.
+        // Keep scrubbed data from displacing frequently read pages.
         self.forget_cached(first, bytes).await;
         Ok(Verified {
             next: (end < chunks_of(length)).then_some(end),
@@ -689,8 +683,7 @@ impl Replica {
         }
     }
 
-    /// Looks at the header on the disk. All that it says is known here, so a wrong one is written anew, with the next cut
-    /// of the journal. The gate is held.
+    /// Verifies the header on disk. The next checkpoint rewrites a corrupt one from memory. The gate is held.
     async fn check_header(&self) -> Res<()> {
         if !lock(&self.meta).has_file {
             return Ok(());
@@ -700,7 +693,7 @@ impl Replica {
             file.forget_cached(0, HEADER_LEN as u64).await;
             file.read_at(0, HEADER_LEN).await
         };
-        // Whoever reads the chunks finds the same error.
+        // Reading the chunks will report the error.
         let Ok(head) = read.await else { return Ok(()) };
         if matches!(Header::parse(&head), Parsed::Good(header) if header.block == self.block) {
             return Ok(());
@@ -720,8 +713,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the replica out of use, for its file is about to move away. Answers the record that
-    /// says so.
+    /// Marks the replica deleted before its file is moved. Returns the record to journal.
     pub async fn retire(&self) -> Option<Record> {
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
@@ -757,7 +749,7 @@ impl Drop for Replica {
     }
 }
 
-/// Checksums of chunks `first..end` of a replica of this length, if they have zeros alone.
+/// The checksums of chunks `first..end` in an all-zero replica of this length.
 fn crcs_of_zeros(first: u32, end: u32, length: u64) -> Vec<u32> {
     let zeros = [0; CHUNK];
     let whole = crc32c::crc32c(&zeros);
@@ -775,7 +767,7 @@ fn image(chunk: u32, data: &Bytes) -> Image {
     }
 }
 
-/// A whole replica as chunks.
+/// Splits a replica's data into chunk images.
 pub(super) fn images_of(data: &Bytes) -> Vec<Image> {
     let chunks = data.chunks(CHUNK).zip(0..);
     let cut = |(bytes, chunk)| image(chunk, &data.slice_ref(bytes));

@@ -1,10 +1,10 @@
-//! Room: what the disk has, what the configuration allows, and what deleted replicas still take of it.
+//! Disk space accounting and the trash.
 //!
-//! Deleted replicas stay in the trash for ten minutes, against mistakes. There they are in nobody's way: as soon as room
-//! is short the oldest go for good. So their bytes count as free.
+//! Deleted replicas stay in the trash for ten minutes, as a safeguard against mistakes. They count as free space,
+//! because the oldest are purged whenever space is needed.
 //!
-//! A disk can have free bytes and still refuse files, for lack of inodes or quota. Small blocks then stay in the journal,
-//! and the DataNode reports only the little space that this leaves, so that NameNodes place blocks elsewhere.
+//! A disk can have free bytes but no inodes or quota left. Small blocks then stay in the journal, and the DataNode
+//! reports little free space, so that NameNodes place blocks elsewhere.
 
 use super::journal::Record;
 use super::layout::{CHUNK64, Names};
@@ -19,29 +19,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// What is deleted stays in the trash for so long, if there is room: counted on a clock that does not jump, from when it
-/// was first there in this life of the DataNode.
+/// Trash retention, on the monotonic clock. It starts over when the DataNode restarts.
 const KEPT: Duration = Duration::from_secs(600);
-/// The trash goes early while less than this part of the capacity is free without it, or less than [`MOST_READY`].
+/// The trash is purged early to keep this fraction of the capacity free, up to [`MOST_READY`].
 const READY_PART: u64 = 32;
 const MOST_READY: u64 = 1 << 30;
-/// The disk is asked again before more than this part of what it had free is taken: as many DataNodes may share one.
+/// Free space is measured again before this fraction of it is used, so this many DataNodes can share a disk.
 const SHARERS: u64 = 8;
 /// Inodes that replicas leave for journals and for a NameNode on the same disk.
 const RESERVED_INODES: u64 = 32;
-/// With fewer free inodes, the disk is asked before each one is taken.
+/// Below this many free inodes, the count is refreshed before each allocation.
 const FEW_INODES: u64 = 4096;
 /// Bytes of new replicas that a DataNode offers to hold in its journal while it cannot create files.
 const JOURNAL_ALLOWANCE: u64 = 32 << 20;
 
-/// A deleted replica, the oldest first. Its file's name says all of this.
+/// A trash entry, ordered by deletion time. All fields are encoded in its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Thrown {
     /// When it was deleted, ms since the epoch.
     ms: i64,
     block: BlockId,
     generation: Generation,
-    /// What its removal frees.
+    /// The space that purging it frees.
     bytes: u64,
 }
 
@@ -70,17 +69,17 @@ impl Thrown {
 
 #[derive(Debug, Default)]
 struct Level {
-    /// The disk when last asked, less what was taken since.
+    /// The last measurement, minus later allocations.
     disk: Space,
-    /// What was taken since.
+    /// Bytes allocated since the last measurement.
     taken: u64,
-    /// Bytes that replicas take.
+    /// Bytes used by replicas.
     used: u64,
-    /// What is in the trash, with since when, monotonic ns.
+    /// Trash entries, with the start of their retention in monotonic ns.
     thrown: BTreeSet<(u64, Thrown)>,
-    /// Its bytes.
+    /// The total size of the trash.
     thrown_bytes: u64,
-    /// Free inodes when last asked, less those taken since; `None` if the filesystem has no limit.
+    /// Estimated free inodes; `None` if the filesystem has no limit.
     inodes: Option<u64>,
     /// The last checkpoint found the disk full.
     stalled: bool,
@@ -94,22 +93,21 @@ impl Level {
     }
 }
 
-/// See the module.
 pub(crate) struct Room {
     io: Io,
     root: PathBuf,
     trash: PathBuf,
-    /// Most bytes that replicas may take; 0 is no limit.
+    /// Maximum bytes for replicas; 0 means unlimited.
     limit: u64,
-    /// Bytes that stay free on the disk for the journal and everyone else.
+    /// Bytes kept free for the journal and other processes.
     reserve: u64,
     level: Mutex<Level>,
-    /// Held by who empties the trash.
+    /// Held while purging the trash.
     emptying: tokio::sync::Mutex<()>,
 }
 
 impl Room {
-    /// Finds out what there is. Nothing is changed.
+    /// Scans the trash and measures free space, without modifying anything.
     ///
     /// # Errors
     /// The trash cannot be listed.
@@ -142,7 +140,7 @@ impl Room {
         Ok(room)
     }
 
-    /// Asks the disk what is free.
+    /// Measures free space again.
     pub async fn refresh(&self) {
         if let Err(e) = self.measure().await {
             tracing::warn!("{}: cannot query free space: {e}", self.root.display());
@@ -211,7 +209,7 @@ impl Room {
         Ok(())
     }
 
-    /// Bytes that can be taken as things are: the trash is in the way.
+    /// Bytes available without purging the trash.
     fn ready(&self, level: &Level) -> u64 {
         let free = level.disk.free.saturating_sub(self.reserve);
         if self.limit == 0 {
@@ -221,7 +219,7 @@ impl Room {
         free.min(self.limit.saturating_sub(taken))
     }
 
-    /// Bytes that should always be ready, so that nobody waits while the trash is emptied.
+    /// The headroom to maintain, so that writers need not wait for a purge.
     fn wanted(&self, level: &Level) -> u64 {
         (self.capacity(level) / READY_PART).min(MOST_READY)
     }
@@ -242,7 +240,7 @@ impl Room {
         (capacity, free.min(most))
     }
 
-    /// The disk, for whoever adds up what several DataNodes have.
+    /// The disk's identity and usage, so that a disk shared by several DataNodes is counted once.
     pub fn disk(&self) -> DiskState {
         let level = lock(&self.level);
         DiskState {
@@ -254,8 +252,8 @@ impl Room {
         }
     }
 
-    /// Takes bytes, if they are ready. Where they are much of that, the disk has to be asked first: others write to it,
-    /// too.
+    /// Reserves bytes if they are available. A large share requires a fresh measurement (`asked`), because other
+    /// processes also write to the disk.
     fn try_take(&self, bytes: u64, asked: bool) -> bool {
         let mut level = lock(&self.level);
         let ready = self.ready(&level);
@@ -269,7 +267,7 @@ impl Room {
         true
     }
 
-    /// Takes bytes, from the trash if need be.
+    /// Reserves bytes, purging the trash if necessary.
     ///
     /// # Errors
     /// ENOSPC.
@@ -290,18 +288,18 @@ impl Room {
         Ok(())
     }
 
-    /// Bytes that replicas take.
+    /// Bytes used by replicas.
     pub fn used(&self) -> u64 {
         lock(&self.level).used
     }
 
-    /// Counts bytes that are taken already.
+    /// Accounts for existing replicas.
     pub fn count(&self, bytes: u64) {
         let mut level = lock(&self.level);
         level.used = level.used.saturating_add(bytes);
     }
 
-    /// Gives back bytes that were taken. What is free the disk says when it is asked again.
+    /// Releases a reservation. Free disk space is updated by the next measurement.
     pub fn give(&self, bytes: u64) {
         let mut level = lock(&self.level);
         level.used = level.used.saturating_sub(bytes);
@@ -313,10 +311,10 @@ impl Room {
         level.used = level.used.saturating_add(actual).saturating_sub(charged);
     }
 
-    /// Moves the file of a deleted replica, which takes so many bytes, to the trash.
+    /// Moves a deleted replica of `bytes` bytes to the trash.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// An I/O error other than a resource shortage.
     pub async fn throw(&self, from: &Path, record: &Record, bytes: u64) -> io::Result<()> {
         let thrown = Thrown {
             ms: self.io.now_ns() / 1_000_000,
@@ -327,7 +325,7 @@ impl Room {
         let to = self.trash.join(thrown.name());
         let leave = || async {
             match self.io.rename(from, &to).await {
-                // It was in the journal alone.
+                // The replica existed only in the journal.
                 Err(e) if e.kind() == io::ErrorKind::NotFound && !self.io.exists(from).await => {
                     Ok(false)
                 }
@@ -352,19 +350,18 @@ impl Room {
         Ok(())
     }
 
-    /// Empties the trash until so many bytes are ready, the oldest first. Answers whether anything went.
+    /// Purges the trash until `bytes` are available. Returns whether anything was removed.
     async fn make(&self, bytes: u64) -> bool {
         self.empty(|room, level, _| room.ready(level) < bytes).await
     }
 
-    /// Removes so many bytes from the trash after the disk refused a write, whatever it reports as free. Answers whether
-    /// anything went.
+    /// Purges `bytes` after ENOSPC, regardless of the reported free space. Returns whether anything was removed.
     pub async fn reclaim(&self, bytes: u64) -> bool {
         let left = lock(&self.level).thrown_bytes.saturating_sub(bytes);
         self.empty(|_, level, _| level.thrown_bytes > left).await
     }
 
-    /// Every second: removes what was in the trash for long enough, and what is in the way.
+    /// Purges expired entries and restores the headroom. Runs every second.
     pub async fn tidy(&self) {
         let now_ns = self.io.mono_ns();
         self.empty(|room, level, since_ns| {
@@ -376,7 +373,7 @@ impl Room {
         .await;
     }
 
-    /// Removes the oldest in the trash as long as it is to go.
+    /// Purges the oldest entry for as long as `goes` is true.
     async fn empty(&self, goes: impl Fn(&Room, &Level, u64) -> bool) -> bool {
         let _turn = self.emptying.lock().await;
         let mut any = false;
@@ -396,11 +393,11 @@ impl Room {
                     tracing::warn!("cannot remove {} from the trash: {e}", oldest.name());
                     false
                 }
-                // Somebody else may have removed it.
+                // The file may have been removed externally.
                 _ => true,
             };
             let mut level = lock(&self.level);
-            // One that cannot be removed is not tried again before the next start.
+            // A failed removal is not retried until the next startup.
             level.thrown.remove(&(since_ns, oldest));
             level.thrown_bytes = level.thrown_bytes.saturating_sub(oldest.bytes);
             if gone {

@@ -1,4 +1,4 @@
-//! What all replicas of a store share.
+//! State shared by all replicas of a store.
 
 use super::journal::{Journal, Record, STEP};
 use super::layout::Names;
@@ -16,16 +16,15 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Files kept open between operations, at most, and how many descriptors the process must be allowed for each.
+/// The handle cache holds at most `MAX_HANDLES` files, and one per `DESCRIPTORS_EACH` of the descriptor limit.
 const MAX_HANDLES: u64 = 512;
 const DESCRIPTORS_EACH: u64 = 16;
 
-/// Locks a mutex; what it guards is whole after every statement, so a panic elsewhere is no harm.
+/// Locks a mutex, ignoring poisoning: the guarded state is consistent after every statement.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What all replicas of a store share.
 pub(crate) struct Shared {
     pub io: Io,
     pub names: Names,
@@ -33,18 +32,18 @@ pub(crate) struct Shared {
     pub metrics: Arc<Metrics>,
     pub reporter: Arc<Reporter>,
     pub room: Room,
-    /// Open handles that are kept.
+    /// The number of cached file handles.
     pub handles: AtomicU64,
     /// Bytes of chunks that are in the journal and not yet in place.
     pub pending: AtomicU64,
-    /// Replicas with something that is not synced or not in place.
+    /// Replicas that need a flush.
     pub dirty: Mutex<BTreeSet<BlockId>>,
     /// Replicas that are marked bad.
     pub rechecks: Mutex<BTreeMap<BlockId, Recheck>>,
-    /// Set once: why the DataNode cannot go on.
+    /// The first fatal error.
     pub failure: watch::Sender<Option<Arc<Error>>>,
     tokens: AtomicU64,
-    // Held until the last operation has ended, or the store was closed after all that writes had.
+    // The data directory lock, held until the store is closed or its last operation ends.
     folder: std::sync::Mutex<Option<LockGuard>>,
 }
 
@@ -77,7 +76,7 @@ impl Shared {
         }
     }
 
-    /// Lets go of the data folder: another life of this DataNode may open it.
+    /// Unlocks the data directory.
     pub fn release(&self) {
         let mut folder = self
             .folder
@@ -91,18 +90,18 @@ impl Shared {
         MAX_HANDLES.min(self.io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH)
     }
 
-    /// A number for a pipeline that no other has had since the start.
+    /// A fencing token that is unique since startup.
     pub fn token(&self) -> u64 {
         self.tokens.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Where something goes that is in a replica's way.
+    /// A new path in the quarantine directory.
     pub fn aside(&self, block: BlockId, generation: Generation) -> PathBuf {
         let name = format!("{:016x}.{}.{}", block.0, generation.0, self.io.now_ns());
         self.names.quarantine().join(name)
     }
 
-    /// Stops the DataNode, for the first reason given.
+    /// Stops the DataNode. Only the first error is kept.
     pub fn fail(&self, error: Error) {
         self.failure.change(|now| {
             if now.is_some() {
@@ -114,7 +113,7 @@ impl Shared {
         });
     }
 
-    /// Turns an error of the journal into the writer's; one that spoiled it stops the DataNode.
+    /// Converts a journal error for the writer, and stops the DataNode if the journal is unusable.
     pub fn journal_failed(&self, block: BlockId, error: &io::Error) -> boomfs_wire::Failure {
         if let Some(reason) = self.journal.failed() {
             self.fail(Error::DiskFailed {
@@ -130,7 +129,7 @@ impl Shared {
         self.append_all(&[record]).await
     }
 
-    /// Appends records, in the place of deleted replicas if need be.
+    /// Appends records, purging the trash if the disk is full.
     pub async fn append_all(&self, records: &[Record]) -> Res<u64> {
         let mut written = self.journal.append(records).await;
         if written.as_ref().is_err_and(boomfs_io::is_full) && self.room.reclaim(STEP).await {

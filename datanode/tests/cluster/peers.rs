@@ -1,4 +1,4 @@
-//! The NameNode that a test plays, connections as a client has them, and DataNodes on real and simulated machines.
+//! A mock NameNode, client connections, and DataNodes on real and simulated hosts.
 
 use boomfs_datanode::{Config, DataNode};
 use boomfs_io::sim::World;

@@ -10,7 +10,7 @@ use rustix::io::Errno as Number;
 const SET_ID_BITS: u32 = 0o6000;
 
 impl State {
-    /// `by_handle`: it came through an open file, whose permissions were checked when it was opened.
+    /// `by_handle` means that the request uses an open file, whose permissions were checked at open.
     pub(crate) async fn setattr(
         &self,
         who: &Requester,
@@ -61,7 +61,7 @@ impl State {
             }
         }
         if change.size.is_some() {
-            // The kernel cuts its own pages; what else it holds is of a version before this one.
+            // The kernel truncates its cache, but the remaining pages belong to an earlier version.
             self.inodes.doubt(ino);
         }
         match self
@@ -76,7 +76,7 @@ impl State {
         }
     }
 
-    /// Cuts or extends a file. Where this mount writes it, the client puts the cut behind all bytes not yet sent.
+    /// Truncates or extends a file. The client orders the change after any buffered writes.
     pub(crate) async fn set_size(
         &self,
         caller: &Caller,
@@ -84,7 +84,7 @@ impl State {
         size: u64,
     ) -> Result<Attr, Error> {
         if self.client.turn(ino).is_none() {
-            // The kernel cuts its own pages; what else it holds is of a version before this one.
+            // The kernel truncates its cache, but the remaining pages belong to an earlier version.
             self.inodes.doubt(ino);
         }
         self.client
@@ -92,9 +92,9 @@ impl State {
             .await
     }
 
-    /// A write by someone who is not the owner takes the set-id bits off. The kernel asks for that in the writer's
-    /// name, whom the NameNode refuses. The kernel itself refuses any other `chmod` by a stranger, so what
-    /// does nothing but take these bits off can be granted.
+    /// Allows a mode change that only clears set-id bits. The kernel requests one under the IDs of a writer that does
+    /// not own the file, which the NameNode refuses. This is safe because the kernel rejects every other `chmod` by a
+    /// non-owner.
     async fn strip_set_id(&self, ino: Ino, change: &SetAttr) -> Result<Option<Attr>, Error> {
         let Some(mode) = change.mode else {
             return Ok(None);
@@ -133,23 +133,23 @@ fn only_strips_set_id(before: u32, after: u32) -> bool {
     before & !SET_ID_BITS == after & !SET_ID_BITS && after & SET_ID_BITS & !before == 0
 }
 
-/// What `statfs` says. Space is what files can still take, so raw space by the default replication.
+/// The `statfs` result. Space is the raw space divided by the default replication factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Space {
     /// In units of [`Space::UNIT`].
     pub blocks: u64,
     /// In units of [`Space::UNIT`].
     pub free: u64,
-    /// Inodes that can be.
+    /// Total inodes.
     pub files: u64,
-    /// Inodes that can still be made.
+    /// Free inodes.
     pub files_free: u64,
 }
 
 impl Space {
     /// Unit of the counts, bytes.
     pub(crate) const UNIT: u32 = 4096;
-    /// Inodes are not limited; programs want a number.
+    /// Inodes are unlimited, but applications expect a finite number.
     const FILES_FREE: u64 = 1 << 32;
 
     fn of(answer: &StatFs) -> Space {

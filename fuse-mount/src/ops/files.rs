@@ -1,7 +1,7 @@
 //! Requests on open files.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use crate::caller::Requester;
@@ -21,27 +21,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// So many bytes are copied sooner by who reads and writes them than by DataNodes that are told to.
+/// Up to this many bytes, reading and writing is faster than a server-side copy.
 const FEW: u64 = 1 << 20;
 
 /// Files that an unmount closes concurrently.
 const CONCURRENT_CLOSES: usize = 128;
 
-/// The smallest page that a kernel has, bytes; larger ones are multiples of it.
+/// The smallest kernel page size. All others are multiples of it.
 const PAGE: u64 = 4096;
 
-/// How long after a `close` that was answered at once its handle may stay open before its bytes are brought all the same.
+/// How long a deferred flush waits for RELEASE before it runs anyway.
 const RELEASE_SOON: Duration = Duration::from_millis(20);
 
-/// Whether more of the same `write` may follow: where a page is not in its cache as a whole, the kernel sends what goes
-/// into it by itself, and the rest when that is answered.
+/// Whether more of the same `write` call may follow. The kernel sends a partial write to an uncached page separately,
+/// and sends the rest after the reply.
 fn is_first_part(offset: u64, length: u64) -> bool {
     !offset.is_multiple_of(PAGE) && (offset + length).is_multiple_of(PAGE)
 }
 
 impl State {
-    /// Opens a file; answers its handle and how the kernel is to open it.
-    /// `kill_set_id`: it is cut, and loses its set-id bits with that.
+    /// Returns the handle and the cache flags. `kill_set_id` means that `O_TRUNC` must clear the set-id bits.
     pub(crate) async fn open(
         &self,
         who: &Requester,
@@ -62,7 +61,7 @@ impl State {
         }
     }
 
-    /// Counts the open first: from here on the inode outlives its last name.
+    /// Registers the open first, so that the inode survives a concurrent unlink.
     async fn begin_open(&self, ino: Ino, opened: Opened) -> Result<OpenFile, Errno> {
         self.client.note_open(ino);
         self.inodes.opening(ino);
@@ -82,7 +81,7 @@ impl State {
         }
     }
 
-    /// Close-to-open: what the file is now decides whether the kernel's pages and attributes are still right.
+    /// Revalidates the kernel's cached pages and attributes for close-to-open consistency.
     async fn finish_open(&self, file: &OpenFile) -> Result<FopenFlags, Error> {
         let mut attr = if file.opened.truncate {
             let attr = self.cut_at_open(file).await;
@@ -93,7 +92,7 @@ impl State {
         };
         self.lay_over(&mut attr);
         if attr.nlink == 0 && self.inodes.opens(file.ino) <= 1 {
-            // Another mount removed it a moment ago: the kernel looks the name up again, and makes a new file if asked to.
+            // Another mount just unlinked the file. ESTALE makes the kernel repeat the lookup and honor O_CREAT.
             let what = format!("open inode {}", file.ino);
             return Err(Error::Invalid {
                 errno: errno::ESTALE,
@@ -129,7 +128,7 @@ impl State {
 
     async fn cut_at_open(&self, file: &OpenFile) -> Result<Attr, Error> {
         if file.opened.write {
-            // It is cut under the lease, so that nobody's write lies between the cut and the first write.
+            // Take the lease first, so that no other client writes between the truncation and the first write.
             self.writer(file).await?;
         }
         self.set_size(&Caller::CHECKED, file.ino, 0).await
@@ -149,7 +148,7 @@ impl State {
         flags
     }
 
-    /// Makes a file and opens it, with its lease when it is opened for writing: one command.
+    /// Creates and opens a file. A writer acquires its lease in the same command.
     pub(crate) async fn create(
         &self,
         who: &Requester,
@@ -183,13 +182,13 @@ impl State {
         self.changed();
         let attr = made.map_err(|error| failed("create", &error))?;
         if attr.kind != Kind::File {
-            // Another mount put something else there a moment ago: the kernel looks again.
+            // Another mount just created an entry of another type. The kernel repeats the lookup.
             return Err(Errno::ESTALE);
         }
         self.open_made(&caller, attr, opened).await
     }
 
-    /// Makes a file without a name and opens it.
+    /// Creates and opens an unnamed file (`O_TMPFILE`).
     pub(crate) async fn tmpfile(
         &self,
         caller: Caller,
@@ -236,7 +235,7 @@ impl State {
         if file.opened.write {
             self.writer(file).await?;
         }
-        // Without O_EXCL it may be a file that another mount made meanwhile.
+        // Without O_EXCL, this may be a file that another mount just created.
         if file.opened.truncate && attr.size > 0 {
             attr = self.set_size(caller, file.ino, 0).await?;
         }
@@ -244,8 +243,8 @@ impl State {
         Ok((attr, flags))
     }
 
-    /// The writer of a handle, opened at the first write, not with the file: programs open much for writing that they
-    /// only read, and a lease is called back from other mounts.
+    /// Opens the handle's writer on first use. That recalls the lease from other mounts, and many files that are opened
+    /// for writing are only read.
     async fn writer<'a>(&self, file: &'a OpenFile) -> Result<&'a FileWriter, Error> {
         let open = || async { self.client.open_write(&Caller::CHECKED, file.ino).await };
         file.writer.get_or_try_init(open).await
@@ -264,8 +263,8 @@ impl State {
         file.reader.read_at(offset, size).await.map_err(fail)
     }
 
-    /// Writes. `flags`: as they are now, `fcntl` may have changed them. `thread`: who writes. `from_pages`: written back
-    /// from a mapping, so it goes where it belongs, even if the handle appends.
+    /// `flags` are the current flags, which `fcntl` may have changed since the open. `from_pages` marks mmap writeback,
+    /// which keeps its offset even on an `O_APPEND` handle.
     pub(crate) async fn write(
         &self,
         file: &OpenFile,
@@ -291,13 +290,13 @@ impl State {
         if from_pages {
             self.inodes.wrote_pages(file.ino);
         }
-        // What was written before may be lost, too.
+        // Earlier buffered writes may be lost too.
         let wrote = wrote.inspect_err(|_| self.distrust_pages(file.ino));
         let wrote = wrote.map_err(fail)?;
         self.inodes
             .kernel_resized(file.ino, Some(offset + u64::from(length)));
         let stale = self.inodes.wrote(file.ino, &wrote);
-        // The kernel put the bytes into its pages where it thought the end was.
+        // The kernel caches an append at its own idea of the end of the file, which may be stale.
         if stale || wrote.offset != offset {
             self.distrust_pages(file.ino);
         }
@@ -324,13 +323,13 @@ impl State {
         Ok(wrote)
     }
 
-    /// The kernel's pages of a file may hold what the file does not.
+    /// Invalidates cached pages that may differ from the file.
     pub(crate) fn distrust_pages(&self, ino: Ino) {
         self.inodes.doubt(ino);
         self.notify.drop_pages(ino);
     }
 
-    /// A writer has committed what it could. What it lost is still in the kernel's pages.
+    /// Records the result of a flush. After a failure, the page cache may still hold the lost writes.
     fn brought<T>(&self, writer: &FileWriter, result: &Result<T, Error>) {
         self.inodes.committed(writer.ino(), writer.last_turn());
         if result.is_err() {
@@ -338,7 +337,7 @@ impl State {
         }
     }
 
-    /// A descriptor is closed, and what its process has locked in this file is unlocked, as POSIX has it.
+    /// Handles `close`: flushes the file and releases the process's POSIX locks on it.
     pub(crate) async fn flush(
         self: &Arc<State>,
         file: Arc<OpenFile>,
@@ -359,11 +358,11 @@ impl State {
         result
     }
 
-    /// Bytes are in the memory of every replica, and the length is committed. `behind`: those of a small file in a lent
-    /// directory may follow a moment later.
+    /// Sends buffered data to every replica, without a disk sync, and commits the length. With `behind`, the flush of a
+    /// small file in a delegated directory may be deferred.
     async fn bring(self: &Arc<State>, file: Arc<OpenFile>, behind: bool) -> Result<(), Errno> {
         let Some(writer) = file.writer.get() else {
-            // The kernel writes what is mapped through the handle that mapped the file last, whoever changed it.
+            // The kernel writes mapped pages back through the handle that mapped the file last.
             if file.opened.write
                 && self.inodes.pages_to_bring(file.ino).is_some()
                 && let Some(writer) = self.client.writer(file.ino)
@@ -405,7 +404,7 @@ impl State {
         result.map_err(|error| failed_inode("close", &error))
     }
 
-    /// Who closed a file has others that still have the same descriptor: its bytes leave all the same.
+    /// Completes a deferred flush when duplicate descriptors keep the handle open.
     async fn bring_closed(&self, file: &OpenFile) {
         let Some(closing) = file.take_closing() else {
             return;
@@ -421,8 +420,8 @@ impl State {
         }
     }
 
-    /// The bytes of a file are on the disk of every replica, whoever of this mount wrote them. `data_only`: the time of
-    /// the last write may follow.
+    /// Makes the writes of all this mount's handles durable on every replica. With `data_only`, the modification time
+    /// may be committed later.
     pub(crate) async fn fsync(&self, file: &OpenFile, data_only: bool) -> Result<(), Errno> {
         let result = match file.writer.get() {
             Some(writer) => {
@@ -440,8 +439,7 @@ impl State {
         result.map_err(|error| failed_inode("fsync", &error))
     }
 
-    /// Copies the next bytes from one file to another where DataNodes can do so by themselves; elsewhere the kernel is to
-    /// copy. Answers how many.
+    /// Performs a server-side copy and returns the bytes copied. EOPNOTSUPP makes the kernel copy instead.
     pub(crate) async fn copy_range(
         &self,
         from: &OpenFile,
@@ -472,8 +470,8 @@ impl State {
         }
     }
 
-    /// Preallocation makes only the length, and only where it grows: nothing is reserved, but what cannot fit is refused.
-    /// A hole that is punched, and a range that is zeroed, has no blocks any more where it covers them.
+    /// Preallocation extends the file without reserving space, but refuses a range that cannot fit. Punching or zeroing
+    /// a range frees the blocks that it fully covers.
     pub(crate) async fn fallocate(
         &self,
         file: &OpenFile,
@@ -515,13 +513,12 @@ impl State {
         done.map_err(fail)
     }
 
-    /// Whether so many bytes could fit at all.
     async fn could_fit(&self, ino: Ino, offset: u64, length: u64) -> Result<bool, Error> {
         let size = self.client.getattr(&Caller::CHECKED, ino).await?.size;
         let more = (offset + length).saturating_sub(offset.max(size));
         let space = self.client.statfs().await?;
         let copies = u64::from(space.replication.max(1));
-        // Without a DataNode nobody knows.
+        // Capacity is unknown while there are no DataNodes.
         let is_too_much =
             space.capacity > 0 && (length > space.capacity / copies || more > space.free / copies);
         Ok(!is_too_much)
@@ -534,7 +531,7 @@ impl State {
         offset: i64,
         whence: i32,
     ) -> Result<i64, Errno> {
-        // The others never reach a filesystem.
+        // The kernel handles the other values itself.
         let what = match whence {
             libc::SEEK_DATA => Seek::Data,
             libc::SEEK_HOLE => Seek::Hole,
@@ -546,8 +543,8 @@ impl State {
         i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)
     }
 
-    /// The last descriptor of a handle is closed, and its mappings are gone. Nobody hears of an error any more: what
-    /// there was to say, [`State::flush`] said.
+    /// Releases a handle after its last descriptor and mapping are gone. Errors can no longer reach the application;
+    /// [`State::flush`] reports them.
     pub(crate) async fn release(&self, number: u64) {
         if let Some(file) = self.files.remove(number) {
             self.client.unlock_handle(file.ino, number).await;
@@ -572,14 +569,14 @@ impl State {
         while closes.join_next().await.is_some() {}
     }
 
-    /// Takes back the handle and the lookup of a new file whose reply the kernel did not get.
+    /// Releases the handle and lookup count of an abandoned create request.
     pub(crate) async fn discard_created(&self, attr: &FileAttr, handle: u64) {
         self.release(handle).await;
         self.inodes.doubt(Ino(attr.ino.0));
         self.discard_entry(attr);
     }
 
-    /// Takes back what an open took.
+    /// Closes the writer and unregisters the open.
     pub(crate) async fn end_open(&self, file: &OpenFile) {
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {

@@ -1,7 +1,7 @@
 //! Requests that list directories.
 #![allow(
     clippy::disallowed_methods,
-    reason = "a mount is of this machine's kernel and clock"
+    reason = "a mount uses the real kernel and clock"
 )]
 
 use crate::convert::{file_attr, file_type};
@@ -14,13 +14,13 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Instant;
 
-/// How often a page is asked for again because this mount changed something meanwhile.
+/// Maximum fetches of a page that concurrent changes on this mount keep invalidating.
 const TRIES: usize = 4;
 
 /// One row of a listing.
 pub(crate) struct Row {
     pub name: OsString,
-    /// Position behind it.
+    /// The offset of the next row.
     pub offset: u64,
     pub attr: Attr,
     /// `.` or `..`: the kernel takes no reference to its inode.
@@ -51,7 +51,7 @@ impl Row {
     }
 }
 
-/// Enough for the kernel, which reads only number and type of `.` and `..`.
+/// The kernel reads only the inode number and type of `.` and `..`.
 fn bare_dir(ino: Ino) -> Attr {
     Attr {
         ino,
@@ -74,7 +74,7 @@ fn bare_dir(ino: Ino) -> Attr {
     }
 }
 
-/// `.` and `..`, as far as the position is not behind them.
+/// The `.` and `..` rows that remain at `position`.
 fn dots(ino: Ino, parent: Ino, position: Position) -> Vec<Row> {
     let parent = if parent == Ino::default() {
         ino
@@ -91,7 +91,7 @@ fn dots(ino: Ino, parent: Ino, position: Position) -> Vec<Row> {
 }
 
 impl State {
-    /// Rows from a position on, none at the end. `attributes`: they are wanted, and as new as this mount's last change.
+    /// Returns the rows from `offset`, or none at the end. With `attributes`, they reflect this mount's last change.
     pub(crate) async fn list(
         &self,
         dir: &OpenDir,
@@ -104,7 +104,7 @@ impl State {
         let mut tries = 0;
         let start_over = position == Position::Start;
         loop {
-            // The last page asked for is served, however much this mount is changing meanwhile.
+            // The last attempt ignores concurrent changes, to guarantee progress.
             let changes = (attributes && tries < TRIES).then(|| self.changes());
             let have = if start_over && tries == 0 {
                 None
@@ -119,7 +119,7 @@ impl State {
                     .collect());
             }
             if tries > TRIES {
-                // A page that was asked for this moment is always of use, unless the clock stands wrong.
+                // Reached only if freshly fetched pages keep expiring.
                 return Err(Errno::EIO);
             }
             tries += 1;
@@ -155,7 +155,7 @@ impl State {
                 }
                 page.fill(cookie, parent, entries, end, changes, Instant::now())
             }
-            // Removed while it is open: it has no entries.
+            // A directory that was removed while open is empty.
             Err(error) if error.errno() == Number::NOENT.raw_os_error() => {
                 page.fill(cookie, dir.ino, Vec::new(), true, changes, Instant::now());
             }
@@ -164,7 +164,7 @@ impl State {
         Ok(())
     }
 
-    /// The attributes of a row; the kernel gets a reference with all but the dots.
+    /// Returns a row's attributes and, except for `.` and `..`, increments its lookup count.
     pub(crate) fn present_row(&self, row: &Row) -> FileAttr {
         if row.dot {
             file_attr(&row.attr)
@@ -173,7 +173,7 @@ impl State {
         }
     }
 
-    /// The row did not fit: no reference went out.
+    /// Undoes the lookup count of a row that did not fit in the reply.
     pub(crate) fn take_back_row(&self, row: &Row) {
         if !row.dot {
             self.inodes.forget(row.attr.ino, 1);

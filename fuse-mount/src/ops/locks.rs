@@ -13,18 +13,17 @@ use boomfs_client::{Attr, Caller, Error, FileLock, Ino, Locker, Locking};
 use fuser::Errno;
 use rustix::process::FlockType;
 
-/// The last byte that can be locked, for `fcntl`; the end of any file.
+/// The last byte that `fcntl` can lock, and the last byte of any file.
 const END: u64 = i64::MAX as u64 - 1;
-/// What `flock` locks.
+/// The byte that represents a `flock`.
 const FLOCK: u64 = i64::MAX as u64;
-/// What a lock of a whole file ends with for the kernel.
+/// The kernel's end offset for a lock that extends to the end of the file.
 const KERNEL_END: u64 = i64::MAX as u64;
 
-/// What a program wants of a part of a file.
+/// A request to lock or unlock a byte range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wish {
     lock: FileLock,
-    /// It is to be unlocked.
     unlocks: bool,
 }
 
@@ -114,8 +113,8 @@ impl State {
         }
     }
 
-    /// Who has a lock sees what others did who had it before: also in files beside this one, as a database has them. So all
-    /// names are asked for again, and what the kernel holds of the files that the process has open is dropped if it is old.
+    /// Makes the previous lock holder's changes visible, including those to related files such as a database's journal.
+    /// Invalidates all directory entries and revalidates every file that the process has open.
     async fn see_afresh(&self, pid: u32, locked: Attr) {
         self.notify.forget_names();
         let ino = locked.ino;
@@ -124,7 +123,7 @@ impl State {
             .unwrap_or_else(|| self.inodes.open())
             .into_iter();
         for other in others.filter(|other| *other != ino && self.inodes.opens(*other) > 0) {
-            // What this mount is writing nobody else has changed.
+            // No other client can have changed a file whose write lease this mount holds.
             if self.client.turn(other).is_none()
                 && let Ok(attr) = self.client.getattr(&Caller::CHECKED, other).await
             {
@@ -141,7 +140,7 @@ impl State {
         }
     }
 
-    /// What `F_GETLK` says: a lock in the way with its kind and process (0: one of another mount), or none.
+    /// `F_GETLK`: returns a conflicting lock, its type and its PID, which is 0 for another mount.
     pub(crate) async fn lock_in_the_way(
         &self,
         file: &OpenFile,
@@ -161,7 +160,7 @@ impl State {
         Ok((lock, kind as i32, pid))
     }
 
-    /// Unlocks everything that somebody has locked in a file.
+    /// Releases all of an owner's locks on a file.
     pub(crate) async fn unlock_all(&self, ino: Ino, owner: u64) {
         self.client.unlock(ino, owner, 0, FLOCK).await;
     }

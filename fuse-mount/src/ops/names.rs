@@ -1,4 +1,4 @@
-//! Requests that find, make, move and remove names.
+//! Namespace operations.
 
 use crate::convert::file_attr;
 use crate::state::{State, failed, failed_inode};
@@ -21,7 +21,7 @@ impl State {
         Ok(self.present(attr, true))
     }
 
-    /// Takes back the lookup of an entry whose reply the kernel did not get.
+    /// Undoes the lookup count of an abandoned request.
     pub(crate) fn discard_entry(&self, attr: &FileAttr) {
         self.inodes.forget(Ino(attr.ino.0), 1);
     }
@@ -121,8 +121,7 @@ impl State {
         done.map(drop).map_err(|error| failed("rename", &error))
     }
 
-    /// What was done to names and attributes is in the NameNode's log, on its disk, and files that were closed have their
-    /// bytes.
+    /// Waits until metadata changes are durable in the NameNode's log and closed files are flushed.
     pub(crate) async fn fsync_names(&self) -> Result<(), Errno> {
         let settled = self.client.settle_closed().await;
         settled.map_err(|error| failed("fsync of a directory", &error))
@@ -132,7 +131,7 @@ impl State {
         match self.client.getattr(&Caller::CHECKED, ino).await {
             Ok(attr) => Ok(self.present_revalidated(attr).await),
             Err(error) => match self.inodes.removed(ino) {
-                // Somebody works in it, or has it open.
+                // The removed inode is still open or is a working directory.
                 Some(attr) if error.errno() == Number::NOENT.raw_os_error() => Ok(file_attr(&attr)),
                 _ => Err(failed_inode("getattr", &error)),
             },

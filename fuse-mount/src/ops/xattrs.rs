@@ -1,4 +1,4 @@
-//! Requests for extended attributes, access lists among them.
+//! Extended attributes and POSIX ACLs.
 
 use super::set_id::CAPABILITY;
 use crate::acl;
@@ -21,8 +21,7 @@ fn is_list(name: &[u8]) -> bool {
 }
 
 impl State {
-    /// The kernel asks for some before it lets a program write or look for a name. Most inodes have none, and what was last
-    /// said of them tells.
+    /// The kernel reads extended attributes before writes and lookups. Most inodes have none, so that case is cached.
     pub(super) async fn xattrs(&self, ino: Ino) -> Result<Vec<(Vec<u8>, Xattr)>, Errno> {
         if self.inodes.is_plain(ino, self.ttl) {
             return Ok(Vec::new());
@@ -47,7 +46,7 @@ impl State {
         }
     }
 
-    /// Names, each with a zero byte behind it.
+    /// Returns NUL-terminated names.
     pub(crate) async fn listxattr(&self, who: &Requester, ino: Ino) -> Result<Vec<u8>, Errno> {
         let mut names = Vec::new();
         for (name, _) in self.xattrs(ino).await? {
@@ -59,7 +58,7 @@ impl State {
         Ok(names)
     }
 
-    /// `there`: whether it must be there already, or must not.
+    /// `there` is `Some(true)` for `XATTR_REPLACE` and `Some(false)` for `XATTR_CREATE`.
     pub(crate) async fn setxattr(
         &self,
         who: &Requester,
@@ -103,7 +102,7 @@ impl State {
         if !is_list(name) {
             return self.put_xattr(caller, ino, name, None, Some(true)).await;
         }
-        // As on a local disk, a list that is not there may be taken away.
+        // As on local filesystems, removing an absent ACL succeeds.
         let all = self.xattrs(ino).await?;
         if all.iter().any(|(known, _)| known == name) {
             self.put_xattr(caller, ino, name, None, None).await?;
@@ -128,7 +127,7 @@ impl State {
         Ok(())
     }
 
-    /// A list that names nobody is a mode. `cp -a` and `install` give one to every file, mostly the one that it has.
+    /// Applies a minimal ACL as a mode. `cp -a` and `install` set one on every file, usually without changing anything.
     async fn list_as_mode(&self, caller: &Caller, ino: Ino, list: Acl) -> Result<(), Errno> {
         let attr = self.client.getattr(&Caller::CHECKED, ino).await;
         let attr = attr.map_err(|error| failed_inode("setxattr", &error))?;

@@ -1,11 +1,11 @@
-//! The bytes of a journal file. Pure; `docs/FORMATS.md` draws them.
+//! Encoding and parsing of journal files, as specified in `docs/FORMATS.md`.
 
 use boomfs_wire::{BlockId, CHUNK, Generation};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-/// The newest format of journal files that this program knows.
+/// The latest supported journal format.
 pub(crate) const JOURNAL_VERSION: u32 = 1;
 /// Bytes before the first record.
 pub(crate) const FILE_HEADER: usize = 64;
@@ -22,27 +22,25 @@ const LOST_WRITES: u32 = 8;
 /// Longest record, bytes; a packet of one MiB needs little more than one MiB.
 const MAX_RECORD: usize = 8 << 20;
 
-/// A chunk as it is after a record.
+/// The after-image of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
-    /// Which chunk.
+    /// The chunk's index in the block.
     pub chunk: u32,
-    /// All its bytes; fewer than [`CHUNK`] only in a replica's last.
+    /// The whole chunk. Only a replica's last chunk may be shorter than [`CHUNK`].
     pub data: Bytes,
 }
 
-/// A change of a replica: its state as it is afterwards, and chunks that are new.
+/// A change to a replica: its new state and the modified chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// The block.
     pub block: BlockId,
-    /// Its generation.
     pub generation: Generation,
     /// Its block size, bytes.
     pub block_size: u64,
-    /// Every byte below was on disk, in place or in this journal, when this record was.
+    /// The length that is durable, in place or in the journal, once this record is.
     pub synced: u64,
-    /// The replica ends here now; comes before `images`.
+    /// Truncate to this length before applying `images`.
     pub cut: Option<u64>,
     /// The replica is in the trash.
     pub deleted: bool,
@@ -154,7 +152,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     word.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// The first bytes of a journal file. `last` is the last record of the file before.
+/// Encodes a file header. `last` is the last LSN of the previous file.
 pub(crate) fn file_header(number: u64, first_lsn: u64, last: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(FILE_HEADER);
     out.extend_from_slice(&FILE_MAGIC);
@@ -172,26 +170,25 @@ pub(crate) fn file_header(number: u64, first_lsn: u64, last: u64) -> Vec<u8> {
 /// The records of a journal file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Contents {
-    /// The last record of the file before; all of that file was synced before this one was made.
+    /// The last LSN of the previous file, which was fully synced before this one was created.
     pub before: u64,
-    /// No record above has this number or a higher one.
+    /// The LSN after the last record.
     pub next: u64,
     /// The records, in order.
     pub records: Vec<Record>,
-    /// Where those are that no later record says were synced: from byte, to byte.
+    /// The byte range of the records that no later record proves durable.
     pub unproven: (usize, usize),
 }
 
-/// What a journal file holds.
+/// The result of parsing a journal file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedJournal {
-    /// What is in it.
     Good(Contents),
-    /// The file was being made when the machine stopped: nothing was in it.
+    /// A crash interrupted the file's creation, so it has no records.
     Unborn,
-    /// A newer program's file.
+    /// An unsupported format version.
     Newer(u32),
-    /// It cannot be trusted: where, and why.
+    /// Corruption, with its offset and cause.
     Bad(u64, String),
 }
 
@@ -202,7 +199,7 @@ struct Found {
     end: usize,
 }
 
-/// A valid record at this place, if it has one of these numbers.
+/// Parses the record at `at`, if it is valid and its LSN is in `numbers`.
 fn record_at(bytes: &Bytes, at: usize, numbers: RangeInclusive<u64>) -> Option<Found> {
     let lsn = u64_at(bytes, at + 8)?;
     if u32_at(bytes, at)? != RECORD_MAGIC || !numbers.contains(&lsn) {
@@ -227,10 +224,11 @@ fn record_at(bytes: &Bytes, at: usize, numbers: RangeInclusive<u64>) -> Option<F
     })
 }
 
-/// Reads a journal file. A record that cannot be read ends it, as a crash leaves it, unless a
-/// record behind it says that what cannot be read had been on disk: then it is corrupt.
-/// One whose making was cut short never had records: a crash while starting may leave one behind,
-/// and so may the next. That none is lost shows in what the journal behind it says was synced.
+/// Parses a journal file. An unreadable record is a torn tail, unless a later record proves that it was synced, in
+/// which case the file is corrupt.
+///
+/// Each crash during startup may leave a file without a header. The next journal's header shows whether any synced
+/// records are missing.
 pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
     let head = bytes.get(..FILE_HEADER).unwrap_or(bytes);
     if head.get(..8) != Some(&FILE_MAGIC) {
@@ -269,8 +267,8 @@ pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
     let unproven = (unproven.front().map_or(at, |(_, from)| *from), at);
     let mut behind = at;
     while behind + RECORD_HEADER <= bytes.len() {
-        // The bytes of files lie there, too, and may look like records. A true one has no higher number than those that
-        // fit in between allow, and calls only lower ones synced.
+        // User data may resemble a record. A real record's LSN is bounded by the number of records that fit in the gap,
+        // and exceeds its own durable LSN.
         let between = (behind - at) / (RECORD_HEADER + FIXED);
         let most = next.saturating_add(between as u64);
         let Some(found) = record_at(bytes, behind, next..=most) else {
@@ -316,7 +314,7 @@ mod tests {
         }
     }
 
-    /// None of them says that one before it was synced.
+    /// No record marks an earlier one as durable.
     fn good(records: Vec<Record>, next: u64) -> ParsedJournal {
         let mut bytes = FILE_HEADER;
         for record in &records {
@@ -341,7 +339,7 @@ mod tests {
                 out.len()
             })
             .collect();
-        // What each record says was on disk, and how many of the four are proven by that.
+        // Each record's durable LSN, and how many of the four records that proves.
         for (durable, proven) in [
             ([9, 9, 9, 9], 0),
             ([9, 10, 11, 11], 2),

@@ -1,4 +1,4 @@
-//! Where a replica ends after a crash.
+//! Determines a replica's length after a crash.
 
 use super::Repair;
 use crate::metrics::count;
@@ -15,14 +15,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How much of a replica is there.
+/// A replica's valid length, and any corruption found.
 pub(in crate::store) struct Verified {
     pub length: u64,
     pub bad: Option<String>,
 }
 
-/// Finds out how long a replica is after a crash, and makes its file end there. Answers also
-/// whether it ended where the header says, with nothing behind.
+/// Truncates a replica to its valid length. Also returns whether it already ended exactly at the synced length.
 pub(super) async fn check_tail(
     shared: &Arc<Shared>,
     file: File,
@@ -106,11 +105,11 @@ pub(in crate::store) async fn verify_tail(
     let there = in_file.max(in_journal).min(layout.block_size);
     let good = |length| Verified { length, bad: None };
     if there == synced {
-        // What was synced is not read again.
+        // Synced data is not verified again at startup.
         return Ok(good(synced));
     }
     let mut chunk = u32::try_from(synced / CHUNK64).unwrap_or(u32::MAX);
-    // What the journal brought back is looked at too: it may begin below what is synced.
+    // Include the replayed chunks, which may start below the synced length.
     if let Some((first, _)) = images.first_key_value() {
         chunk = chunk.min(*first);
     }
@@ -152,10 +151,11 @@ pub(in crate::store) async fn verify_tail(
     })
 }
 
-/// The length that a chunk had when its checksum was written, if it matches at any: its full
-/// length, or, where `synced` bytes of the chunk must be there, whatever it grew to since. (What
-/// is added to a chunk may be in place by a cut of the journal before a sync says so; more bytes
-/// behind it whose record a crash took then hide where the chunk ended.)
+/// The length at which a chunk matches `crc`: its full length or, if partly synced, a prefix of at least `synced`
+/// bytes.
+///
+/// A checkpoint can apply an append before a sync records the new length. Later bytes whose record was lost in a crash
+/// then hide the chunk's real end.
 fn checksummed(data: &[u8], crc: u32, synced: usize) -> Option<usize> {
     let whole = !data.is_empty() && crc32c::crc32c(data) == crc;
     whole.then_some(data.len()).or_else(|| {
@@ -172,8 +172,8 @@ fn checksummed(data: &[u8], crc: u32, synced: usize) -> Option<usize> {
     })
 }
 
-/// Makes a replica end at a length, and leaves no checksum behind the end: a chunk appended later
-/// and lost in a crash must not be taken for one of before. Answers whether anything was changed.
+/// Truncates a replica and clears the checksums beyond its end, so that they cannot validate old data after a later
+/// append is lost in a crash. Returns whether the file changed.
 pub(in crate::store) async fn shorten(
     file: &File,
     layout: Layout,
@@ -181,10 +181,10 @@ pub(in crate::store) async fn shorten(
 ) -> io::Result<bool> {
     let mut changed = false;
     let mut from = layout.slot_at(chunks_of(length));
-    // Behind the data's start there are no slots: a short block has few.
+    // The number of slots depends on the block size.
     let end = layout.slot_at(layout.chunks());
     while from < end {
-        // Most of it was never written to.
+        // Most of the slot area is a hole.
         from = file.next_data(from).await?.max(from);
         let till = (from - from % CHUNK64 + CHUNK64).min(end);
         let wanted = usize::try_from(till.saturating_sub(from)).map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! What changes a replica's bytes, length or generation.
+//! Changes to a replica's data, length and generation.
 
 use super::{MAX_JOURNALED, Meta, Replica, crcs_of_zeros, image};
 use crate::errno::{EEXIST, EFBIG, EINVAL, ENOSPC, ESTALE, Res, disk, fail};
@@ -14,11 +14,10 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use std::sync::atomic::Ordering;
 
-/// Chunks that wait in memory for their place; beyond this many bytes a writer puts its own in
-/// place before it goes on.
+/// Maximum bytes of journaled chunks in memory. Above this, each writer flushes its own replica.
 pub(in crate::store) const MAX_PENDING: u64 = 64 << 20;
 
-/// Where the pieces of a packet end: where chunks of the block end.
+/// The lengths that result from splitting a byte range at chunk boundaries.
 pub(crate) fn piece_lengths(offset: u64, len: usize) -> Vec<usize> {
     let mut out = Vec::with_capacity(len / CHUNK + 2);
     let mut at = offset;
@@ -61,15 +60,14 @@ impl Replica {
         self.usable(m)
     }
 
-    /// Writes bytes whose checksums were verified. They are as durable as [`Replica::sync`] makes
-    /// them.
+    /// Writes data whose checksums have been verified. It is not durable until [`Replica::sync`].
     pub async fn write(&self, token: u64, offset: u64, data: Bytes, crcs: &[u32]) -> Res<()> {
         self.shared.check()?;
         if lock(&self.meta).cut_from.is_some() {
             self.sync().await?;
         }
         let mut written = self.write_alone(token, offset, &data, crcs).await;
-        // The disk was fuller than it had said: others write to it, too. Nothing has changed yet.
+        // Another process may have used the free space. The write can be retried after emptying the trash.
         if written.as_ref().is_err_and(|e| e.errno == ENOSPC)
             && self.shared.room.reclaim(data.len() as u64).await
         {
@@ -124,7 +122,7 @@ impl Replica {
         bytes
     }
 
-    /// Puts bytes at an offset of a replica that was `before` long. There is room for them.
+    /// Writes to a replica of length `before`. The space is already reserved.
     async fn put_at(&self, before: u64, offset: u64, data: &Bytes, crcs: &[u32]) -> Res<()> {
         let end = offset.saturating_add(data.len() as u64);
         let fits_journal = !lock(&self.meta).has_file
@@ -161,7 +159,7 @@ impl Replica {
         opened.map_err(|e| disk("cannot open the replica", self.block, &e))
     }
 
-    /// Cuts a packet into whole chunks, merged with the bytes that stay.
+    /// Splits a packet into whole chunks, merging partial ones with the existing data.
     async fn pieces(
         &self,
         offset: u64,
@@ -202,8 +200,7 @@ impl Replica {
         Ok(out)
     }
 
-    /// Puts chunks where they belong: those below the floor into the journal, others in place.
-    /// The pieces follow one another; the gate is held.
+    /// Writes consecutive chunks: to the journal below the floor, and in place above it. The gate is held.
     async fn put(&self, file: &File, pieces: Vec<Piece>, length: u64) -> Res<()> {
         let (before, floor) = {
             let m = lock(&self.meta);
@@ -220,7 +217,7 @@ impl Replica {
         }
         let fresh = direct.partition_point(|p| p.chunk < chunks_of(before));
         let (existing, fresh) = direct.split_at(fresh);
-        // What needs space goes first: if the disk is full, nothing that was there has changed.
+        // Allocate first, so that a full disk leaves the existing data unchanged.
         let grown = async {
             self.allocate_holes(file, existing).await?;
             self.write_in_place(file, fresh).await
@@ -275,7 +272,7 @@ impl Replica {
         Ok(())
     }
 
-    /// After a write beyond the end failed: the file ends where the replica does again.
+    /// Restores the file's length after a failed append.
     async fn shrink_back(&self, file: &File, length: u64) {
         let shrink = || file.set_len(self.layout.data_at() + length);
         if let Err(e) = self.shared.persist("undo a write", shrink).await {
@@ -293,7 +290,7 @@ impl Replica {
         }
     }
 
-    /// Fills up with zeros to a length. The gate is held.
+    /// Extends the replica with zeros. The gate is held.
     async fn extend(&self, file: &File, to: u64) -> Res<()> {
         let before = lock(&self.meta).length;
         let tail = chunk_len(chunks_of(before).saturating_sub(1), before);
@@ -332,8 +329,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes a new pipeline: adopts its generation durably and cuts the replica to the length
-    /// that it starts from. Answers the token to write with.
+    /// Accepts a new pipeline: persists its generation and truncates to its starting length. Returns its fencing token.
     pub async fn adopt(
         &self,
         generation: Generation,
@@ -346,7 +342,7 @@ impl Replica {
         let (wanted, length, token) = {
             let mut m = lock(&self.meta);
             let wanted = self.admits(&m, generation, existing, block_size)?;
-            // From here on the pipeline of before is fenced, whatever becomes of this one.
+            // Fence the previous pipeline, even if this open fails.
             m.token = self.shared.token();
             (wanted, m.length, m.token)
         };
@@ -358,7 +354,7 @@ impl Replica {
         Ok(token)
     }
 
-    /// The length that a new pipeline starts from, or why it must not.
+    /// Validates a new pipeline and returns its starting length.
     fn admits(
         &self,
         m: &Meta,
@@ -392,7 +388,7 @@ impl Replica {
                 );
                 Err(fail(EEXIST, why))
             }
-            // Every pipeline on a block that is there has a generation of its own.
+            // Each pipeline on an existing block has a new generation, so this is a delayed duplicate.
             Some(_) if m.written == Some(generation) => {
                 let why = format!(
                     "block {block}: cannot reopen the pipeline: generation {generation} has already received writes"
@@ -412,7 +408,7 @@ impl Replica {
                     "block {block}: length {length} exceeds the block size of {block_size} bytes"
                 ),
             )),
-            // What a crash took cannot be made up for: zeros in its place would pass for data.
+            // Padding the lost bytes with zeros would pass them off as data.
             Some((_, length)) if length > m.length => {
                 let why = format!(
                     "block {block}: the replica lost bytes: its length is {}, expected {length}",
@@ -424,7 +420,7 @@ impl Replica {
         }
     }
 
-    /// Adopts a generation: in the journal, on disk.
+    /// Records a new generation durably in the journal.
     async fn raise(&self, generation: Generation) -> Res<()> {
         let record = {
             let m = lock(&self.meta);
@@ -443,7 +439,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The header that says what is on disk.
+    /// The header for the replica's durable state.
     pub(super) fn header_of(&self, m: &Meta) -> Header {
         Header {
             block: self.block,
@@ -455,16 +451,16 @@ impl Replica {
         }
     }
 
-    /// Notes that something of it is not on the disk.
+    /// Schedules the replica for a background flush.
     pub fn is_dirty(&self) {
         self.now_dirty(&mut lock(&self.meta));
     }
 
-    /// Makes its file, with its header.
+    /// Creates the file and writes its header.
     pub async fn make_file(&self) -> io::Result<()> {
         let header = self.header_of(&lock(&self.meta)).encode();
         debug_assert_eq!(header.len(), HEADER_LEN);
-        // The file is as long as the data's start: its length says how long the replica is.
+        // The replica's length is derived from the file size, so an empty one must end at the data offset.
         let len = self.layout.data_at();
         let (io, path) = (&self.shared.io, self.path());
         self.shared.room.take_inode().await?;
@@ -475,7 +471,7 @@ impl Replica {
                 made = io.make(&path, header, len).await;
             }
             (Err(e), _) if e.kind() == io::ErrorKind::AlreadyExists && !self.is_copy() => {
-                // Something that was not recognized as a replica at the start.
+                // Quarantine a file that startup did not recognize as a replica.
                 let aside = self.shared.aside(self.block, Generation(0));
                 io.create_dir_all(&self.shared.names.quarantine()).await?;
                 io.rename(&path, &aside).await?;

@@ -64,7 +64,7 @@ impl Replica {
         }
         let mut record = self.record(&lock(&self.meta));
         (record.synced, record.applied) = (length, true);
-        // Before anything is appended in place, so that a start does not cut it off again.
+        // Must precede any in-place append, or recovery would replay the truncation over it.
         let lsn = self.shared.append(record).await?;
         let mut m = lock(&self.meta);
         (m.synced, m.logged, m.floor) = (length, length, chunks_of(length));

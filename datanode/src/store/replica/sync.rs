@@ -1,4 +1,4 @@
-//! What brings a replica to the disk.
+//! Syncs and checkpoints of a replica.
 
 use super::{Replica, image};
 use crate::errno::{EIO, Res, disk};
@@ -11,12 +11,12 @@ use std::io;
 use std::sync::atomic::Ordering;
 use tokio::sync::RwLockWriteGuard;
 
-/// Up to this many chunks that are not synced go into the journal at a sync, which serves many
-/// replicas with one sync; beyond, the file is synced itself.
+/// Up to this many unsynced chunks are made durable through the journal, where replicas share one sync. With more, the
+/// replica file is synced instead.
 pub(in crate::store) const MAX_JOURNALED: u32 = 16;
 
 impl Replica {
-    /// Returns when all that was written before is on disk, here or in the journal.
+    /// Makes all earlier writes durable, in place or in the journal.
     pub async fn sync(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
         let synced = self.sync_in_turn().await;
@@ -26,8 +26,7 @@ impl Replica {
         synced
     }
 
-    /// Returns when no crash can bring bytes back that were written over. One that takes what was added shows: the
-    /// replica is shorter then.
+    /// Syncs if data was overwritten. A lost overwrite is undetectable, whereas a lost append leaves a shorter replica.
     pub async fn sync_overwritten(&self) -> Res<()> {
         if lock(&self.meta).overwritten {
             self.sync().await?;
@@ -35,10 +34,10 @@ impl Replica {
         Ok(())
     }
 
-    /// The same, where `syncing` is held.
+    /// The caller holds `syncing`.
     async fn sync_in_turn(&self) -> Res<()> {
         if self.is_copy() {
-            // Nobody may rely on a copy before it is finished, and then all of it is synced.
+            // An incoming copy is synced once, when it is complete.
             return Ok(());
         }
         let alone = self.gate.write().await;
@@ -100,7 +99,7 @@ impl Replica {
             .collect()
     }
 
-    /// Says in the journal that everything up to a length is on disk as soon as the record is.
+    /// Journals the new synced length, which holds once the record is durable.
     async fn log_synced(&self, length: u64, images: Vec<crate::store::journal::Image>) -> Res<u64> {
         let mut record = self.record(&lock(&self.meta));
         record.synced = length;
@@ -112,7 +111,7 @@ impl Replica {
         Ok(lsn)
     }
 
-    /// Raises the floor and syncs the file and its name. Readers and writers go on during the sync itself.
+    /// Raises the floor and syncs the file and its directory entry. The gate is released during the sync.
     async fn sync_to_disk(&self, floor: u32, alone: RwLockWriteGuard<'_, ()>) -> Res<()> {
         let synced = async {
             let file = self.file().await?;
@@ -131,7 +130,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Puts in place what the journal has on disk.
+    /// Writes durably journaled chunks in place.
     pub async fn settle(&self) -> Res<()> {
         if lock(&self.meta).is_in_place() {
             return Ok(());
@@ -146,7 +145,7 @@ impl Replica {
             .map_err(|e| disk("cannot write journaled data to the replica", self.block, &e))
     }
 
-    /// The same, where the gate is held. After an error the chunks stay in the journal.
+    /// Like [`Replica::settle`], with the gate held. On error, the chunks stay pending.
     pub(super) async fn settle_alone(&self, file: &File) -> io::Result<()> {
         let durable = self.shared.journal.durable();
         loop {
@@ -175,7 +174,7 @@ impl Replica {
         }
     }
 
-    /// When the first thing that is not on disk was written; `None` if there is nothing to do.
+    /// The time of the oldest unflushed write; `None` if no flush is needed.
     pub fn dirty_since(&self) -> Option<u64> {
         let m = lock(&self.meta);
         if m.deleted || m.bad.is_some() {
@@ -184,12 +183,11 @@ impl Replica {
         m.dirty_since
     }
 
-    /// First half of a checkpoint: writes a record into the newest journal file from which the
-    /// header can be made again if its write is torn, and answers its number. `None` if all is in
-    /// place already.
+    /// Checkpoint, phase 1: journals a record that can rebuild a torn header, and returns its LSN. Returns `None` if
+    /// the file is already current.
     pub async fn checkpoint_record(&self) -> Res<Option<u64>> {
-        // Who has a record in an older journal has also noted it here when both are free; and
-        // nobody can write a later state before this one, which would undo it at a start.
+        // With both locks held, `meta` reflects every record in the older journals. No newer state can be journaled
+        // ahead of this record, which would undo it on replay.
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
         let record = {
@@ -210,8 +208,8 @@ impl Replica {
         Ok(Some(lsn))
     }
 
-    /// Second half: everything that older journal files say is in place and synced afterwards. The
-    /// name is left to whoever does this to many replicas of few folders.
+    /// Checkpoint, phase 2: applies and syncs the records of the older journals. The caller syncs the directory, once
+    /// for many replicas.
     pub async fn checkpoint(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
         if lock(&self.meta).deleted {
@@ -228,7 +226,7 @@ impl Replica {
             }
         };
         match brought.await {
-            // A broken file must not keep the journal from being cut. A shortage must, even for a bad replica.
+            // A broken file must not block the checkpoint. A shortage must, even for a bad replica.
             Err(failure) if failure.errno == EIO && self.bad().is_some() => Ok(()),
             outcome => outcome,
         }
@@ -248,7 +246,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The folder was synced after the file was made.
+    /// Records that the file's directory has been synced.
     pub fn named(&self) {
         let mut m = lock(&self.meta);
         m.named = m.has_file;
@@ -256,7 +254,7 @@ impl Replica {
 }
 
 impl Replica {
-    /// Notes after a flush whether there is something to do again.
+    /// Updates the dirty state after a flush.
     pub fn settled(&self) {
         let durable = self.shared.journal.durable();
         let mut m = lock(&self.meta);
@@ -268,8 +266,8 @@ impl Replica {
         m.dirty_since = (!clean).then(|| self.shared.io.mono_ns());
     }
 
-    /// Ends a copy: everything is synced, the header last in the same sync, for a copy that a
-    /// crash interrupts is thrown away. Answers the header.
+    /// Syncs a complete incoming copy and returns its header. Header and data share one sync, because recovery discards
+    /// unfinished copies.
     pub async fn finish(&self) -> Res<crate::store::layout::Header> {
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
@@ -299,7 +297,7 @@ impl Replica {
         }
     }
 
-    /// The file has become another replica's.
+    /// Retires an incoming copy whose file now belongs to the installed replica.
     pub fn moved(&self) {
         let mut m = lock(&self.meta);
         m.deleted = true;

@@ -1,4 +1,4 @@
-//! One thing at a time.
+//! Individual store operations.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests look at real files and clocks beside the simulator"
@@ -96,7 +96,7 @@ fn a_newer_generation_fences_the_older() {
             ESTALE
         );
         assert_eq!(open(3, None).await.err().unwrap().errno, EEXIST);
-        // Bytes that a crash took are not made up for.
+        // Bytes lost in a crash are not replaced with zeros.
         let lost = open(4, Some((Generation(3), 4505))).await.err().unwrap();
         assert_eq!(lost.errno, ESTALE);
         assert!(
@@ -261,7 +261,7 @@ fn a_replica_that_cannot_be_read_is_bad_and_makes_way() {
         assert_eq!(read_all(&store, 1).await.unwrap_err().errno, EIO);
         let told = opened.reporter.queues()[0].take().changes;
         assert_eq!(told, [(BlockId(1), Change::There(rotten(BlockId(1))))]);
-        // The journal can be cut, also if nobody has read the other one.
+        // The checkpoint succeeds even if the other replica was never read.
         store.checkpoint().await.unwrap();
         assert_eq!(store.report(), [1, 2].map(|b| rotten(BlockId(b))));
         let copy = store.open_copy(BlockId(1), Generation(1), SIZE).await;
@@ -367,7 +367,7 @@ fn a_copy_that_comes_while_its_block_is_deleted_stays() {
     world.run(async {
         let io = world.node("dn");
         let store = open(&io).await;
-        // The order takes long, for the second one is busy.
+        // The deletion is slow because the second replica is busy.
         let order = [1, 2].map(|block| (BlockId(block), Generation(1)));
         new_block(&store, 1, 1, SIZE).await.unwrap();
         let busy = new_block(&store, 2, 1, SIZE).await.unwrap();
@@ -453,7 +453,7 @@ fn a_disk_without_a_free_byte_takes_deletions_and_starts_again() {
         let full = new_block(&store, 4, 1, SIZE).await.err().unwrap();
         assert_eq!(full.errno, ENOSPC);
         store.delete(&[(BlockId(1), Generation(1))]).await.unwrap();
-        // Somebody else takes what is free again.
+        // Another process uses the freed space.
         store.delete(&[(BlockId(2), Generation(1))]).await.unwrap();
         assert_eq!(in_trash(&io).await, 2);
         store.shared().release();
@@ -483,7 +483,7 @@ fn a_full_disk_fails_its_writer_and_nothing_else() {
         write(&large, 0, &pattern(5000, 2)).await.unwrap();
         let used = 64 << 30;
         let free = io.space(Path::new(DATA)).await.unwrap().free;
-        // Of what the store last heard there is room, but the disk is full in the middle.
+        // The last measurement shows free space, but the disk fills during the write.
         world.set_capacity("dn", used - free + 100_000);
         let full = write(&large, 5000, &pattern(200_000, 3)).await.unwrap_err();
         assert_eq!(full.errno, ENOSPC);
@@ -612,7 +612,7 @@ fn tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     out
 }
 
-/// Opens a folder that was spoiled, and checks that it was left as it was.
+/// Opens a corrupted data directory and checks that it is left unchanged.
 async fn refused(spoil: impl Fn(&Path)) -> Error {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
@@ -637,7 +637,7 @@ fn patch(path: &Path, at: usize, bytes: &[u8]) {
     std::fs::write(path, all).unwrap();
 }
 
-/// A version, and a checksum that fits it: of all before it, and of what is behind it in an identity.
+/// Sets a format version and recomputes the checksum that covers it.
 fn as_newer(path: &Path, at: usize, version: u8, crc: std::ops::Range<usize>) {
     patch(path, at, &[version]);
     let all = std::fs::read(path).unwrap();
@@ -708,8 +708,7 @@ async fn a_spoiled_folder_is_refused_and_stays_as_it_was() {
     assert!(matches!(foreign, Error::Foreign { .. }), "{foreign}");
 }
 
-/// A start writes a new journal and repairs replicas: a crash at any moment of it, and of the next
-/// start, leaves what the start after it can go on from.
+/// Recovery must survive a crash at any point, including in two consecutive startups.
 #[test]
 fn crashes_while_starting_are_survived() {
     for unsynced in [Unsynced::Lost, Unsynced::Kept] {
@@ -829,7 +828,7 @@ fn a_journal_that_is_quiet_is_cut() {
         let w = new_block(&store, 1, 1, SIZE).await.unwrap();
         write(&w, 0, &pattern(9000, 1)).await.unwrap();
         w.replica.sync().await.unwrap();
-        // The record from which a torn header can be made again is cut in its turn.
+        // The record that can rebuild a torn header is itself checkpointed later.
         for _ in 0..20 {
             io.sleep(Duration::from_secs(1)).await;
             store.tick().await;

@@ -1,5 +1,4 @@
-//! Power cuts at any moment, against a model in memory: what was synced is there, and no byte
-//! served was never written.
+//! Power failures at any point, checked against a model: synced data survives, and reads return only written data.
 
 use super::*;
 use boomfs_io::sim::Unsynced;
@@ -79,15 +78,15 @@ struct Model {
     there: bool,
     /// Its bytes as a reader sees them now.
     now: Vec<u8>,
-    /// It is at least this long, and what was synced last.
+    /// The last synced contents, which also give the minimum length.
     synced: Vec<u8>,
-    /// Values that a byte may have besides, each written since.
+    /// Other permitted values of each byte, written since the last sync.
     maybe: Vec<Vec<u8>>,
     least_generation: u64,
     generation: u64,
     /// A deletion has begun, or a copy is about to take its place.
     going: bool,
-    /// What a replica of `generation` has, where that is a copy on its way.
+    /// The contents of an incoming copy with this `generation`.
     copied: Option<Vec<u8>>,
 }
 
@@ -131,7 +130,7 @@ impl Model {
         self.maybe.clear();
     }
 
-    /// Checks what a crash left, and goes on from there.
+    /// Checks the state after a crash and adopts it in the model.
     fn check(&mut self, block: u64, found: Option<(u64, Vec<u8>)>) {
         let Some((generation, bytes)) = found else {
             assert!(
@@ -299,7 +298,7 @@ async fn run_ops(io: Io, store: Arc<Store>, models: Models, block: u64, ops: Vec
                 let opening =
                     store.open_block(BlockId(block), Generation(generation), existing, SIZE);
                 if len > with(&models, block, |m| m.now.len() as u64) {
-                    // Nothing has changed then: the writer of before goes on.
+                    // Nothing has changed, so the previous writer continues.
                     let refused = opening.await.err().expect("it cannot become longer");
                     assert_eq!(refused.errno, crate::errno::ESTALE, "{refused}");
                     continue;
@@ -397,8 +396,7 @@ fn simulate(seed: u64, rounds: Vec<Round>) {
     }
 }
 
-/// What a killed process left to the system, or had failed to sync, may be gone after a power cut: a start says
-/// nothing of it before it is on disk.
+/// Data that a killed process left in the page cache must be synced before recovery reports it.
 #[test]
 fn what_a_start_has_read_of_the_journal_is_on_disk() {
     for failed in [false, true] {
@@ -431,8 +429,7 @@ fn what_a_start_has_read_of_the_journal_is_on_disk() {
     }
 }
 
-/// A cut of the journal puts bytes in place that no sync has covered; a crash then takes the record
-/// of those that followed in the same chunk, but not the chunks behind it.
+/// A checkpoint applies unsynced bytes. A crash then loses the next append to that chunk, but keeps later chunks.
 #[test]
 fn a_chunk_that_grew_in_place_before_a_sync_is_recognised() {
     for seed in 0..40 {

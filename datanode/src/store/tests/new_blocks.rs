@@ -1,4 +1,4 @@
-//! Blocks that are made with all their bytes.
+//! Creation of complete blocks.
 
 use super::*;
 use crate::errno::{EEXIST, EINVAL};
@@ -63,7 +63,7 @@ async fn small_blocks(world: World, cut: bool) {
         store.checkpoint().await.unwrap();
         assert_eq!(files(&io).await, 39);
     }
-    // A power cut takes nothing.
+    // A power failure loses nothing.
     drop((store, w));
     world.crash_with("dn", Unsynced::Lost);
     let store = open(&world.node("dn")).await;
@@ -83,7 +83,7 @@ fn a_cut_of_the_journal_takes_no_block_that_is_being_made() {
         let store = open(&io).await;
         let other = new_block(&store, 2, 1, SIZE).await.unwrap();
         write(&other, 0, b"other").await.unwrap();
-        // While the journal is synced, a cut waits for it, and behind the cut a new block.
+        // A checkpoint waits for a journal sync, and a new block waits for the checkpoint.
         world.set_sync_delay_ms("dn", 100_000);
         let (synced, cut, made) = tokio::join!(
             biased;
@@ -141,7 +141,7 @@ fn what_came_already_is_taken_again_and_nothing_else_is_written_over() {
             assert_eq!(other.unwrap_err().errno, EEXIST);
             assert_eq!(read_all(&store, block).await.unwrap(), data);
         }
-        // One that cannot be made is in nobody's way.
+        // A block that fails does not affect the others.
         let new = vec![filled(7, 1, 4097, b"a"), filled(8, 1, SIZE, b"b")];
         let failed = store.put_new(new, false).await;
         let [(block, failure)] = failed.as_slice() else {
