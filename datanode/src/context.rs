@@ -16,13 +16,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 const MAX_SUSPECTS: usize = 64;
 
 /// Maximum downstream DataNodes in a pipeline. A block has at most 64 replicas.
-const MAX_BEHIND: usize = 63;
+const MAX_DOWNSTREAM: usize = 63;
 
 /// Rejects a pipeline that is too long or contains a cycle.
 fn check_rest(me: NodeId, rest: &[NodeAddr]) -> Res<()> {
-    if rest.len() > MAX_BEHIND {
+    if rest.len() > MAX_DOWNSTREAM {
         let why = format!(
-            "the pipeline has {} downstream DataNodes; the limit is {MAX_BEHIND}",
+            "the pipeline has {} downstream DataNodes; the limit is {MAX_DOWNSTREAM}",
             rest.len()
         );
         return Err(fail(EINVAL, why));

@@ -16,7 +16,7 @@ enum Act {
 }
 
 /// The latest signing keys from one NameNode.
-struct Told {
+struct SigningKeys {
     keys: Vec<(u64, SealingKey)>,
     until_ns: u64,
 }
@@ -24,7 +24,7 @@ struct Told {
 /// Signing keys and revocations received from the NameNodes.
 pub(crate) struct Grants {
     /// Keys by NameNode address.
-    told: Mutex<BTreeMap<String, Told>>,
+    told: Mutex<BTreeMap<String, SigningKeys>>,
     /// IDs of revoked certificates. Revocation is permanent.
     revoked: watch::Sender<Arc<BTreeSet<u64>>>,
 }
@@ -101,7 +101,7 @@ impl Grants {
     pub fn learn(&self, namenode: &str, told: &GrantKeys, now_ns: u64) {
         let keys = told.keys.iter();
         let keys = keys.map(|(period, key)| (*period, SealingKey::new(key)));
-        let told = Told {
+        let told = SigningKeys {
             keys: keys.collect(),
             until_ns: now_ns.saturating_add(told.life_ns),
         };

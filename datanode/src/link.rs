@@ -364,12 +364,12 @@ async fn read_orders(
     context: Arc<Context>,
     namenode: String,
     mut reader: BufReader<ReadHalf>,
-    orders: mpsc::Sender<(u64, Word)>,
+    orders: mpsc::Sender<(u64, LeaderMessage)>,
 ) -> Result<(), FrameError> {
     while let Some((message, _)) = read_message::<FromNameNode, _>(&mut reader).await? {
         let word = match message {
-            FromNameNode::Order { ballot, order } => (ballot, Word::Order(order)),
-            FromNameNode::Leads { ballot } => (ballot, Word::Leads),
+            FromNameNode::Order { ballot, order } => (ballot, LeaderMessage::Order(order)),
+            FromNameNode::Leads { ballot } => (ballot, LeaderMessage::Leads),
             other => {
                 learn(&context, &namenode, &other);
                 continue;
@@ -383,7 +383,7 @@ async fn read_orders(
 }
 
 /// A NameNode message that is fenced by its ballot.
-enum Word {
+enum LeaderMessage {
     Order(Order),
     /// The sender has become leader and needs a full block report.
     Leads,
@@ -398,7 +398,7 @@ struct Orders {
 }
 
 impl Orders {
-    async fn obey_all(self, mut received: mpsc::Receiver<(u64, Word)>) {
+    async fn obey_all(self, mut received: mpsc::Receiver<(u64, LeaderMessage)>) {
         while let Some((ballot, word)) = received.recv().await {
             let mut obeys = self.context.store.obeys(ballot).await;
             // A new leader announces itself only once on a connection.
@@ -408,8 +408,8 @@ impl Orders {
             }
             match obeys {
                 Ok(true) => match word {
-                    Word::Order(order) => self.obey(order).await,
-                    Word::Leads => {
+                    LeaderMessage::Order(order) => self.obey(order).await,
+                    LeaderMessage::Leads => {
                         tracing::info!(
                             "NameNode at {} is now the leader (ballot {ballot})",
                             self.namenode

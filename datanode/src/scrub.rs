@@ -352,8 +352,8 @@ mod tests {
             let context = open(&io).await;
             let known = *context.scrubber.progress();
             assert!((3..=4).contains(&known.next.0), "{known:?}");
-            let rotten = Path::new("/data/blocks/0/000/0000000000000009");
-            world.corrupt("dn", rotten, 5000, 1).unwrap();
+            let bad_replica_info = Path::new("/data/blocks/0/000/0000000000000009");
+            world.corrupt("dn", bad_replica_info, 5000, 1).unwrap();
             let most = go_on_for(&context, 900).await;
             assert!((8..=10).contains(&most.next.0), "{most:?}");
             assert_eq!(most.before_ns, 0);

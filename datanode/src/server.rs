@@ -16,7 +16,7 @@ use boomfs_wire::{
     ToDataNode,
 };
 use bytes::Bytes;
-use intake::Rooms;
+use intake::Budgets;
 use pipeline::Pipeline;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +26,11 @@ use tokio::sync::Semaphore;
 /// Maximum authenticated connections. Unauthenticated ones have a separate limit of the same size.
 const MAX_CONNECTIONS: usize = 1024;
 /// Maximum unauthenticated connections per IPv4 address or IPv6 network.
-const STRANGERS_EACH: usize = MAX_CONNECTIONS / 4;
+const MAX_UNAUTHENTICATED_PER_HOST: usize = MAX_CONNECTIONS / 4;
 /// Maximum connections per certificate.
-const OF_ONE: usize = MAX_CONNECTIONS / 2;
+const MAX_PER_CERTIFICATE: usize = MAX_CONNECTIONS / 2;
 /// Handshake timeout.
-const GREETING: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle timeout without an open pipeline.
 const IDLE: Duration = Duration::from_secs(60);
 /// Idle timeout with an open pipeline.
@@ -47,9 +47,9 @@ pub(crate) async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let strangers = Strangers::new(MAX_CONNECTIONS, STRANGERS_EACH);
-    let known = Shares::new(OF_ONE);
-    let rooms = Rooms::new();
+    let strangers = Strangers::new(MAX_CONNECTIONS, MAX_UNAUTHENTICATED_PER_HOST);
+    let known = Shares::new(MAX_PER_CERTIFICATE);
+    let budgets = Budgets::new();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -66,9 +66,9 @@ pub(crate) async fn serve(
         count(&context.metrics.connections);
         let mut stranger = strangers.take(&peer);
         let (context, mut stop) = (context.clone(), stop.clone());
-        let (places, known, rooms) = (places.clone(), known.clone(), rooms.clone());
+        let (places, known, budgets) = (places.clone(), known.clone(), budgets.clone());
         tokio::spawn(async move {
-            let greeting = context.io.greet(stream, GREETING);
+            let greeting = context.io.greet(stream, HANDSHAKE_TIMEOUT);
             let stream = match stranger.during(greeting).await.unwrap_or_else(Err) {
                 Ok(stream) if context.lets_in(stream.met()) => stream,
                 Ok(stream) if *stream.met() != Met::Stranger => {
@@ -89,11 +89,11 @@ pub(crate) async fn serve(
             let share = badge.map(|badge| known.take(badge.number));
             if matches!(share, Some(None)) {
                 count(&context.metrics.connections_refused);
-                let failure = too_many("this certificate", OF_ONE);
+                let failure = too_many("this certificate", MAX_PER_CERTIFICATE);
                 let _ = stranger.during(turn_away(&context, stream, failure)).await;
                 return;
             }
-            let mut connection = Connection::new(context, stream, &rooms);
+            let mut connection = Connection::new(context, stream, &budgets);
             let ended = tokio::select! {
                 biased;
                 _ = stop.wait_for(|s| *s) => Ok(()),
@@ -131,7 +131,7 @@ async fn turn_away(context: &Context, stream: Stream, failure: Failure) {
     let answer = encode_message(&FromDataNode::Failed(failure), 0);
     // Best effort: the peer may not be reading.
     let said = async { stream.say_last(&answer.unwrap_or_default()).await };
-    let _ = context.io.timeout(GREETING, said).await;
+    let _ = context.io.timeout(HANDSHAKE_TIMEOUT, said).await;
 }
 
 struct Connection {
@@ -146,9 +146,9 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(context: Arc<Context>, stream: Stream, rooms: &Rooms) -> Connection {
+    fn new(context: Arc<Context>, stream: Stream, budgets: &Budgets) -> Connection {
         let met = stream.met().clone();
-        let room = rooms.of(met.badge().map(|badge| badge.number));
+        let room = budgets.of(met.badge().map(|badge| badge.number));
         let (reader, writer) = stream.into_split();
         Connection {
             context,

@@ -20,7 +20,7 @@ mod tests;
 
 pub(crate) use identity::Identity;
 pub(crate) use new_blocks::Filled;
-use replica::rotten;
+use replica::bad_replica_info;
 pub(crate) use replica::{Replica, packet_matches};
 pub(crate) use shared::Shared;
 
@@ -56,7 +56,7 @@ pub(crate) struct Store {
     index: Mutex<BTreeMap<BlockId, Arc<Replica>>>,
     /// Striped locks that serialize the creation, replacement and deletion of a replica. Each guards its stripe's
     /// unfinished deletions.
-    making: Vec<tokio::sync::Mutex<Retired>>,
+    stripes: Vec<tokio::sync::Mutex<Retired>>,
     /// Block directories known to exist.
     folders: tokio::sync::Mutex<BTreeSet<PathBuf>>,
     identity: tokio::sync::Mutex<Identity>,
@@ -124,7 +124,7 @@ impl Store {
         Arc::new(Store {
             shared,
             index: Mutex::new(index),
-            making: (0..16)
+            stripes: (0..16)
                 .map(|_| tokio::sync::Mutex::new(Retired::new()))
                 .collect(),
             folders: tokio::sync::Mutex::new(BTreeSet::new()),
@@ -208,7 +208,9 @@ impl Store {
         let index = lock(&self.index);
         let unreadable = self.unreadable.iter().filter(|b| !index.contains_key(b));
         let known = index.values().filter_map(|r| r.told());
-        known.chain(unreadable.map(|b| rotten(*b))).collect()
+        known
+            .chain(unreadable.map(|b| bad_replica_info(*b)))
+            .collect()
     }
 
     /// The first good replica with an ID of at least `block`.
@@ -224,12 +226,12 @@ impl Store {
     }
 
     /// The index of a block's stripe lock.
-    fn place_of(&self, block: BlockId) -> usize {
-        usize::try_from(block.0).unwrap_or(0) % self.making.len().max(1)
+    fn stripe_of(&self, block: BlockId) -> usize {
+        usize::try_from(block.0).unwrap_or(0) % self.stripes.len().max(1)
     }
 
     async fn turn(&self, block: BlockId) -> Option<tokio::sync::MutexGuard<'_, Retired>> {
-        match self.making.get(self.place_of(block)) {
+        match self.stripes.get(self.stripe_of(block)) {
             Some(turn) => Some(turn.lock().await),
             None => None,
         }
@@ -345,12 +347,12 @@ impl Store {
     pub async fn delete(&self, blocks: &[(BlockId, Generation)]) -> Res<()> {
         let (mut gone, mut last) = (Vec::new(), None);
         let mut outcome = Ok(());
-        for (place, turn) in self.making.iter().enumerate() {
-            let is_here = |(block, _): &(BlockId, Generation)| self.place_of(*block) == place;
+        for (place, turn) in self.stripes.iter().enumerate() {
+            let is_here = |(block, _): &(BlockId, Generation)| self.stripe_of(*block) == place;
             let here: Vec<_> = blocks.iter().copied().filter(is_here).collect();
             // Hold the lock until the files have moved, so that an incoming copy cannot take their paths first.
             let mut retired = turn.lock().await;
-            match self.delete_in_turn(&here, &mut retired, &mut gone).await {
+            match self.delete_in_stripe(&here, &mut retired, &mut gone).await {
                 Ok(lsn) => last = lsn.or(last),
                 Err(failure) => outcome = Err(failure),
             }
@@ -367,7 +369,7 @@ impl Store {
     }
 
     /// Deletes blocks of one locked stripe and adds them to `gone`. Returns the last deletion's LSN.
-    async fn delete_in_turn(
+    async fn delete_in_stripe(
         &self,
         blocks: &[(BlockId, Generation)],
         retired: &mut Retired,

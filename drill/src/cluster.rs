@@ -15,11 +15,11 @@ use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 /// Timeout for a node to start or stop.
-const PART: Duration = Duration::from_secs(60);
+const NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The port of a NameNode that has its own network namespace.
-const ALONE: u16 = 9000;
+const NAMESPACE_PORT: u16 = 9000;
 /// Polling interval for finding the leader.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 /// Log segment size on a tmpfs. A NameNode notices a full disk within three segments.
 const SMALL_SEGMENT: &str = "256K";
 
@@ -66,7 +66,7 @@ impl Plan {
 }
 
 /// A NameNode or DataNode.
-struct Part {
+struct Node {
     /// `namenode-1`, `datanode-2`, ..
     name: String,
     args: Vec<String>,
@@ -89,7 +89,7 @@ impl Running {
     /// # Errors
     /// The command fails or times out. The error includes its stderr.
     pub fn end(mut self) -> Result<String> {
-        let status = self.process.wait(PART * 2)?;
+        let status = self.process.wait(NODE_TIMEOUT * 2)?;
         if !status.success() {
             let (what, said) = (self.what, self.process.stderr().join(" "));
             bail!("boomfs {what}: {status}: {said}");
@@ -101,8 +101,8 @@ impl Running {
 /// A running cluster. Dropping it kills its processes.
 pub struct Cluster {
     plan: Plan,
-    namenodes: Vec<Part>,
-    datanodes: Vec<Part>,
+    namenodes: Vec<Node>,
+    datanodes: Vec<Node>,
     /// Declared after the nodes, so that the network and disks are dropped last.
     network: Option<Network>,
     disks: Vec<Disk>,
@@ -158,7 +158,7 @@ impl Cluster {
     }
 
     /// Starts a new node on a port that it keeps across restarts.
-    fn part(&self, kind: &str, number: usize, more: Vec<String>) -> Result<Part> {
+    fn part(&self, kind: &str, number: usize, more: Vec<String>) -> Result<Node> {
         let name = format!("{kind}-{number}");
         let data = self.data(kind, number - 1);
         let mut args = vec![kind.to_owned(), "--data".to_owned()];
@@ -168,7 +168,10 @@ impl Cluster {
         let network = self.network.as_ref().filter(|_| kind == "namenode");
         let namespace = network.map(|n| n.namespace(number - 1));
         let (addr, port) = match network {
-            Some(network) => (format!("{}:{ALONE}", network.host(number - 1)), None),
+            Some(network) => (
+                format!("{}:{NAMESPACE_PORT}", network.host(number - 1)),
+                None,
+            ),
             None => {
                 let port = Port::take()?;
                 (port.addr(), Some(port))
@@ -176,8 +179,8 @@ impl Cluster {
         };
         args.extend(["--listen".to_owned(), addr.clone()]);
         let mut process = self.launch(&name, namespace.as_deref(), &args)?;
-        process.ready(PART)?;
-        Ok(Part {
+        process.ready(NODE_TIMEOUT)?;
+        Ok(Node {
             name,
             args,
             addr,
@@ -329,7 +332,7 @@ impl Cluster {
             .process
             .take()
             .context("cannot stop a NameNode that is not running")?;
-        process.stop(PART)
+        process.stop(NODE_TIMEOUT)
     }
 
     /// Restarts a NameNode with its previous data directory and address.
@@ -443,27 +446,27 @@ impl Cluster {
                 if let Some(leader) = self.leader().await {
                     return leader;
                 }
-                io.sleep(LOOK).await;
+                io.sleep(POLL).await;
             }
         };
-        let found = io.timeout(PART, looking).await;
+        let found = io.timeout(NODE_TIMEOUT, looking).await;
         found
             .ok()
-            .with_context(|| format!("no leader was elected within {PART:?}"))
+            .with_context(|| format!("no leader was elected within {NODE_TIMEOUT:?}"))
     }
 
-    fn relaunch(&self, parts: &[Part], at: usize) -> Result<Process> {
+    fn relaunch(&self, parts: &[Node], at: usize) -> Result<Process> {
         let part = parts.get(at).context("no such node")?;
         // The previous process may take a moment to release its resources.
-        eventually(PART, &format!("restarting {}", part.name), || {
+        eventually(NODE_TIMEOUT, &format!("restarting {}", part.name), || {
             let mut process = self.launch(&part.name, part.namespace.as_deref(), &part.args)?;
-            process.ready(PART)?;
+            process.ready(NODE_TIMEOUT)?;
             Ok(process)
         })
     }
 }
 
-fn pause(parts: &[Part], at: usize, pause: bool) -> Result<()> {
+fn pause(parts: &[Node], at: usize, pause: bool) -> Result<()> {
     let part = parts.get(at).context("no such node")?;
     let process = part
         .process
@@ -472,7 +475,7 @@ fn pause(parts: &[Part], at: usize, pause: bool) -> Result<()> {
     process.signal(if pause { Signal::STOP } else { Signal::CONT })
 }
 
-fn kill(parts: &mut [Part], at: usize) -> Result<()> {
+fn kill(parts: &mut [Node], at: usize) -> Result<()> {
     let part = parts.get_mut(at).context("no such node")?;
     let mut process = part
         .process

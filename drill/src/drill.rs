@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Timeout for the cluster to recover from a fault.
-const CALM: Duration = Duration::from_secs(60);
+const RECOVERY: Duration = Duration::from_secs(60);
 /// Timeout for one client operation. It exceeds the recovery timeout.
 pub const OPERATION: Duration = Duration::from_secs(90);
 /// Duration of a pause, a partition or a DataNode outage.
@@ -35,9 +35,9 @@ const DEAD: Duration = Duration::from_secs(10);
 /// just after the change.
 const CHANGING: u64 = 300;
 /// Polling interval for the cluster's state.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 /// A NameNode that lags by at most this many log slots counts as caught up.
-const NEAR: u64 = 200;
+const MAX_LAG: u64 = 200;
 /// Step limit for the linearizability check of one directory.
 const STEPS: u64 = 20_000_000;
 /// Acknowledgments this soon after a fault may come from the old leader.
@@ -328,7 +328,7 @@ struct Chaos {
 
 impl Chaos {
     async fn go(&mut self, course: &Course, tell: &mut impl FnMut(&str)) -> Result<()> {
-        self.calm().await?;
+        self.wait_healthy().await?;
         match course {
             Course::Rounds {
                 scenario,
@@ -337,7 +337,7 @@ impl Chaos {
             } => {
                 let span = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
                 for round in 1..=*rounds {
-                    self.calm().await?;
+                    self.wait_healthy().await?;
                     let wait = span / 10 + self.draw(span - span / 10);
                     self.shared.io.sleep(Duration::from_millis(wait)).await;
                     let what = self.fault(*scenario).await?;
@@ -354,7 +354,7 @@ impl Chaos {
                 }
             }
         }
-        self.calm().await?;
+        self.wait_healthy().await?;
         self.shared.io.sleep(Duration::from_millis(500)).await;
         Ok(())
     }
@@ -364,7 +364,7 @@ impl Chaos {
         let scenario = self.pick(scenario);
         let from_ns = self.shared.now();
         self.done_ns = from_ns;
-        let what = self.harm(scenario).await?;
+        let what = self.inject(scenario).await?;
         self.faults.push(Fault {
             scenario,
             what: what.clone(),
@@ -389,7 +389,7 @@ impl Chaos {
     }
 
     /// Waits until all NameNodes respond and have caught up, and one is the leader.
-    async fn calm(&self) -> Result<()> {
+    async fn wait_healthy(&self) -> Result<()> {
         let started = self.shared.now();
         loop {
             let mut slots = Vec::new();
@@ -404,16 +404,16 @@ impl Chaos {
             }
             let newest = slots.iter().max().copied().unwrap_or(0);
             let all = slots.len() == self.target.namenodes();
-            if leads && all && slots.iter().all(|slot| newest - slot <= NEAR) {
+            if leads && all && slots.iter().all(|slot| newest - slot <= MAX_LAG) {
                 return Ok(());
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
-            if since > CALM {
+            if since > RECOVERY {
                 bail!(
-                    "the cluster did not recover within {CALM:?} (log slots of the responding NameNodes: {slots:?}, leader elected: {leads})"
+                    "the cluster did not recover within {RECOVERY:?} (log slots of the responding NameNodes: {slots:?}, leader elected: {leads})"
                 );
             }
-            self.shared.io.sleep(LOOK).await;
+            self.shared.io.sleep(POLL).await;
         }
     }
 
@@ -445,8 +445,8 @@ impl Chaos {
                 return Ok(answer);
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
-            ensure!(since < CALM, "{silent} within {CALM:?}");
-            self.shared.io.sleep(LOOK).await;
+            ensure!(since < RECOVERY, "{silent} within {RECOVERY:?}");
+            self.shared.io.sleep(POLL).await;
         }
     }
 
@@ -458,18 +458,18 @@ impl Chaos {
     }
 
     /// Injects a NameNode fault and undoes it after [`PAUSED`].
-    async fn for_a_while(&mut self, at: usize, harm: Deed, mend: Deed) -> Result<()> {
-        self.target.namenode(at, harm)?;
+    async fn for_a_while(&mut self, at: usize, inject: Deed, mend: Deed) -> Result<()> {
+        self.target.namenode(at, inject)?;
         self.done_ns = self.shared.now();
         self.shared.io.sleep(PAUSED).await;
         self.target.namenode(at, mend)
     }
 
     /// Injects and undoes a fault on a random DataNode. Returns its number, starting at 1.
-    async fn datanode_for_a_while(&mut self, harm: Deed, mend: Deed) -> Result<usize> {
+    async fn datanode_for_a_while(&mut self, inject: Deed, mend: Deed) -> Result<usize> {
         let count = self.target.datanodes() as u64;
         let at = usize::try_from(self.draw(count)).unwrap_or(0);
-        self.target.datanode(at, harm)?;
+        self.target.datanode(at, inject)?;
         self.shared.io.sleep(PAUSED).await;
         self.target.datanode(at, mend)?;
         Ok(at + 1)
@@ -492,11 +492,11 @@ impl Chaos {
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
             ensure!(
-                since < CALM,
-                "NameNode {} is still the leader {CALM:?} after its disk was filled",
+                since < RECOVERY,
+                "NameNode {} is still the leader {RECOVERY:?} after its disk was filled",
                 leader + 1
             );
-            self.shared.io.sleep(LOOK).await;
+            self.shared.io.sleep(POLL).await;
         };
         self.target.namenode(leader, Deed::Free)?;
         Ok(format!(
@@ -509,7 +509,7 @@ impl Chaos {
     /// Replaces a random NameNode.
     async fn lose_namenode(&mut self) -> Result<String> {
         // The other NameNodes must have caught up before a data directory is deleted.
-        self.calm().await?;
+        self.wait_healthy().await?;
         let count = self.target.namenodes();
         let at = usize::try_from(self.draw(count as u64)).unwrap_or(0);
         let lost = self.identity(at).await?;
@@ -520,7 +520,7 @@ impl Chaos {
         self.target.namenode(at, Deed::Kill)?;
         let from_ns = self.shared.now();
         self.target.replace_namenode(at, lost.node)?;
-        self.calm().await?;
+        self.wait_healthy().await?;
         let took = Duration::from_nanos(self.shared.now() - from_ns);
         Ok(format!(
             "killed NameNode {} ({what}) and deleted its data directory; its replacement caught up in {:.1} s",
@@ -532,7 +532,7 @@ impl Chaos {
     /// Removes a random NameNode and adds a new one at the same address.
     async fn change_namenodes(&mut self) -> Result<String> {
         // The other NameNodes must have caught up before a data directory is deleted.
-        self.calm().await?;
+        self.wait_healthy().await?;
         let count = self.target.namenodes();
         let at = usize::try_from(self.draw(count as u64)).unwrap_or(0);
         let gone = self.identity(at).await?;
@@ -544,7 +544,7 @@ impl Chaos {
         self.target.renew_namenode(at)?;
         let addr = self.target.addrs().get(at).cloned().unwrap_or_default();
         let second = self.change_under_kill(&["namenode", "add", &addr]).await?;
-        self.calm().await?;
+        self.wait_healthy().await?;
         Ok(format!(
             "removed NameNode {} and added a new one; killed the leader during each change (NameNodes {first} and {second})",
             at + 1
@@ -619,7 +619,7 @@ impl Chaos {
         Ok(numbers.join(" and "))
     }
 
-    async fn harm(&mut self, scenario: Scenario) -> Result<String> {
+    async fn inject(&mut self, scenario: Scenario) -> Result<String> {
         self.target.can(scenario)?;
         Ok(match scenario {
             Scenario::KillLeader => self.kill_leader().await?,

@@ -53,7 +53,7 @@ impl Position {
 }
 
 /// The offset after an entry. The kernel treats offsets as signed.
-pub(crate) fn offset_behind(cookie: u64) -> u64 {
+pub(crate) fn offset_after(cookie: u64) -> u64 {
     cookie.saturating_add(DOTS).min(i64::MAX as u64)
 }
 
@@ -187,9 +187,9 @@ mod tests {
         assert_eq!(Position::from_offset(0), Position::Start);
         assert_eq!(Position::from_offset(1), Position::Parent);
         assert_eq!(Position::from_offset(2), Position::After(0));
-        assert_eq!(Position::from_offset(offset_behind(7)), Position::After(7));
+        assert_eq!(Position::from_offset(offset_after(7)), Position::After(7));
         assert_eq!(Position::from_offset(1).cookie(), 0);
-        assert_eq!(offset_behind(u64::MAX), i64::MAX as u64);
+        assert_eq!(offset_after(u64::MAX), i64::MAX as u64);
     }
 
     #[test]

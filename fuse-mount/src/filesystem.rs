@@ -4,7 +4,7 @@ use crate::caller::Requester;
 use crate::convert::{self, Opened};
 use crate::dirs::OpenDir;
 use crate::handles::OpenFile;
-use crate::ops::{Row, locks::Wish};
+use crate::ops::{Row, locks::LockRequest};
 use crate::requests::Ticket;
 use crate::running::Call;
 use crate::state::{State, name_at};
@@ -58,7 +58,7 @@ const WANTED: [InitFlags; 12] = [
 ];
 
 /// Replies with the value, or with its length if `size` is 0.
-fn tell(reply: ReplyXattr, value: &[u8], size: u32) {
+fn reply_xattr(reply: ReplyXattr, value: &[u8], size: u32) {
     match u32::try_from(value.len()) {
         Ok(length) if size == 0 => reply.size(length),
         Ok(length) if length <= size => reply.data(value),
@@ -624,9 +624,9 @@ impl Filesystem for Kernel {
         reply: ReplyLock,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        let wish = or_reply!(Wish::new(start, end, kind), reply);
+        let wanted_lock = or_reply!(LockRequest::new(start, end, kind), reply);
         let ticket = self.begin(Call::Getlk, request, number);
-        answer!(self, ticket, reply, |state| state.lock_in_the_way(&file, lock_owner.0, wish), (lock, kind, pid) =>
+        answer!(self, ticket, reply, |state| state.lock_in_the_way(&file, lock_owner.0, wanted_lock), (lock, kind, pid) =>
             reply.locked(lock.first, lock.last, kind, pid));
     }
 
@@ -644,13 +644,13 @@ impl Filesystem for Kernel {
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        let wish = or_reply!(Wish::new(start, end, kind), reply);
+        let wanted_lock = or_reply!(LockRequest::new(start, end, kind), reply);
         let by = Locker {
             owner: lock_owner.0,
             pid,
         };
         let ticket = self.begin(Call::Setlk, request, number);
-        answer!(self, ticket, reply, |state| state.set_lock(&file, handle.0, by, wish, sleep.then_some(&ticket)),
+        answer!(self, ticket, reply, |state| state.set_lock(&file, handle.0, by, wanted_lock, sleep.then_some(&ticket)),
             () => reply.ok());
     }
 
@@ -666,13 +666,13 @@ impl Filesystem for Kernel {
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        let wish = or_reply!(Wish::flock(kind), reply);
+        let wanted_lock = or_reply!(LockRequest::flock(kind), reply);
         let by = Locker {
             owner: handle.0,
             pid,
         };
         let ticket = self.begin(Call::Setlk, request, number);
-        answer!(self, ticket, reply, |state| state.set_lock(&file, handle.0, by, wish, sleep.then_some(&ticket)),
+        answer!(self, ticket, reply, |state| state.set_lock(&file, handle.0, by, wanted_lock, sleep.then_some(&ticket)),
             () => reply.ok());
     }
 
@@ -708,17 +708,17 @@ impl Filesystem for Kernel {
         if name == crate::stats::NAME {
             // Statistics must not wait for the requests that they report as stuck.
             let _serving = self.state.running.enter(Call::Getxattr);
-            return tell(reply, &self.state.stats(), size);
+            return reply_xattr(reply, &self.state.stats(), size);
         }
         let name = name.as_bytes().to_vec();
         let ticket = self.begin(Call::Getxattr, request, number);
-        answer!(self, ticket, reply, |state| state.getxattr(ino(number), &name), value => tell(reply, &value, size));
+        answer!(self, ticket, reply, |state| state.getxattr(ino(number), &name), value => reply_xattr(reply, &value, size));
     }
 
     fn listxattr(&self, request: &Request, number: INodeNo, size: u32, reply: ReplyXattr) {
         let who = Requester::of(request);
         let ticket = self.begin(Call::Listxattr, request, number);
-        answer!(self, ticket, reply, |state| state.listxattr(&who, ino(number)), names => tell(reply, &names, size));
+        answer!(self, ticket, reply, |state| state.listxattr(&who, ino(number)), names => reply_xattr(reply, &names, size));
     }
 
     fn removexattr(&self, request: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {

@@ -60,7 +60,7 @@ struct Inode {
     /// The number of writes from mmap writeback.
     from_pages: u64,
     /// How many of those writes have been flushed to the replicas.
-    pages_brought: u64,
+    pages_flushed: u64,
 }
 
 impl Inode {
@@ -298,18 +298,18 @@ impl Inodes {
     }
 
     /// The total number of mmap writes, if any are unflushed.
-    pub(crate) fn pages_to_bring(&self, ino: Ino) -> Option<u64> {
+    pub(crate) fn unflushed_pages(&self, ino: Ino) -> Option<u64> {
         self.with(|table| {
             let inode = table.get(&ino)?;
-            (inode.from_pages > inode.pages_brought).then_some(inode.from_pages)
+            (inode.from_pages > inode.pages_flushed).then_some(inode.from_pages)
         })
     }
 
     /// Marks the first `count` mmap writes as flushed. More may have arrived during the flush.
-    pub(crate) fn brought_pages(&self, ino: Ino, count: u64) {
+    pub(crate) fn mark_pages_flushed(&self, ino: Ino, count: u64) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
-                inode.pages_brought = inode.pages_brought.max(count);
+                inode.pages_flushed = inode.pages_flushed.max(count);
             }
         });
     }
@@ -364,7 +364,7 @@ impl Inodes {
     }
 
     /// Marks the version in the page cache as unknown.
-    pub(crate) fn doubt(&self, ino: Ino) {
+    pub(crate) fn forget_version(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
                 inode.data = None;
@@ -536,15 +536,15 @@ mod tests {
     fn writes_from_pages_are_noted_until_they_are_brought() {
         let inodes = Inodes::default();
         inodes.opening(INO);
-        assert_eq!(inodes.pages_to_bring(INO), None);
+        assert_eq!(inodes.unflushed_pages(INO), None);
         inodes.wrote_pages(INO);
-        assert_eq!(inodes.pages_to_bring(INO), Some(1));
+        assert_eq!(inodes.unflushed_pages(INO), Some(1));
         // Another one comes while the first is on its way.
         inodes.wrote_pages(INO);
-        inodes.brought_pages(INO, 1);
-        assert_eq!(inodes.pages_to_bring(INO), Some(2));
-        inodes.brought_pages(INO, 2);
-        assert_eq!(inodes.pages_to_bring(INO), None);
+        inodes.mark_pages_flushed(INO, 1);
+        assert_eq!(inodes.unflushed_pages(INO), Some(2));
+        inodes.mark_pages_flushed(INO, 2);
+        assert_eq!(inodes.unflushed_pages(INO), None);
     }
 
     #[test]

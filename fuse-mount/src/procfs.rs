@@ -220,11 +220,11 @@ mod tests {
     #[test]
     fn a_thread_that_sleeps_in_another_call_does_not_write() {
         let (mut reader, writer) = std::io::pipe().unwrap();
-        let (tell, told) = std::sync::mpsc::channel();
+        let (reply_xattr, told) = std::sync::mpsc::channel();
         let sleeper = std::thread::spawn(move || {
             let me = std::fs::read_link("/proc/thread-self").unwrap();
             let thread = me.file_name().unwrap().to_str().unwrap();
-            tell.send(thread.parse::<u32>().unwrap()).unwrap();
+            reply_xattr.send(thread.parse::<u32>().unwrap()).unwrap();
             std::io::Read::read(&mut reader, &mut [0]).unwrap()
         });
         let thread = told.recv().unwrap();

@@ -19,14 +19,14 @@ const MOST: usize = 128 << 20;
 
 /// Memory budgets for large messages.
 #[derive(Clone)]
-pub(super) struct Rooms {
+pub(super) struct Budgets {
     /// Budgets by certificate ID.
     known: Arc<Mutex<BTreeMap<u64, Weak<Semaphore>>>>,
 }
 
-impl Rooms {
-    pub fn new() -> Rooms {
-        Rooms {
+impl Budgets {
+    pub fn new() -> Budgets {
+        Budgets {
             known: Arc::default(),
         }
     }
@@ -118,10 +118,10 @@ mod tests {
     /// T9.
     #[test]
     fn each_certificate_has_room_of_its_own() {
-        let rooms = Rooms::new();
-        let one = rooms.of(Some(1));
-        assert!(Arc::ptr_eq(&one, &rooms.of(Some(1))));
-        assert!(!Arc::ptr_eq(&one, &rooms.of(Some(2))));
-        assert!(!Arc::ptr_eq(&rooms.of(None), &rooms.of(None)));
+        let budgets = Budgets::new();
+        let one = budgets.of(Some(1));
+        assert!(Arc::ptr_eq(&one, &budgets.of(Some(1))));
+        assert!(!Arc::ptr_eq(&one, &budgets.of(Some(2))));
+        assert!(!Arc::ptr_eq(&budgets.of(None), &budgets.of(None)));
     }
 }

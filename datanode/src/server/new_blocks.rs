@@ -94,7 +94,7 @@ pub(crate) async fn store(
     let deadline = within(PACKET, Duration::from_secs(2), rest.len());
     let here = detached(make(context.clone(), filled, sync));
     let here = context.io.timeout(deadline, here);
-    let behind = pass_on(context, &request, &rest, deadline);
+    let behind = forward(context, &request, &rest, deadline);
     let (here, mut failed) = tokio::join!(biased; here, behind);
     match here {
         Ok(Ok(mine)) => failed.extend(mine.into_iter().map(|(block, why)| (block, me, why))),
@@ -131,7 +131,7 @@ async fn make(
 }
 
 /// Forwards the request to the first reachable downstream node, which forwards it in turn.
-async fn pass_on(
+async fn forward(
     context: &Context,
     request: &Request,
     mut rest: &[NodeAddr],
@@ -142,7 +142,7 @@ async fn pass_on(
     while let Some((next, others)) = rest.split_first() {
         rest = others;
         let gone = Duration::from_nanos(context.io.mono_ns().saturating_sub(started));
-        match pass_to(
+        match forward_to(
             context,
             request,
             next,
@@ -161,7 +161,7 @@ async fn pass_on(
     failed
 }
 
-async fn pass_to(
+async fn forward_to(
     context: &Context,
     request: &Request,
     next: &NodeAddr,

@@ -123,7 +123,8 @@ impl Pipeline {
             deadline,
             detached(open_here(context.clone(), request.clone())),
         );
-        let (here, behind) = tokio::join!(biased; here, open_behind(context, &request, deadline));
+        let (here, behind) =
+            tokio::join!(biased; here, open_downstream(context, &request, deadline));
         let late = |e| {
             let why = format!("block {}: cannot open the replica: {e}", request.block);
             // Not ETIMEDOUT, which would make clients exclude a DataNode that is still responding.
@@ -235,7 +236,7 @@ impl Pipeline {
     ) -> FromDataNode {
         let io = self.context.io.clone();
         let here = io.timeout(deadline, here);
-        let behind = ask_behind(&io, &mut self.next, message, body, deadline);
+        let behind = ask_downstream(&io, &mut self.next, message, body, deadline);
         let (here, behind) = tokio::join!(biased; here, behind);
         let mut failed = Vec::new();
         match here {
@@ -386,7 +387,7 @@ async fn open_here(context: Arc<Context>, request: Arc<Request>) -> Res<Writer> 
 }
 
 /// Opens the pipeline at the first reachable downstream node, which opens the rest.
-async fn open_behind(context: &Context, request: &Request, deadline: Duration) -> Behind {
+async fn open_downstream(context: &Context, request: &Request, deadline: Duration) -> Behind {
     let io = &context.io;
     let mut behind = Behind::default();
     let started = io.mono_ns();
@@ -460,7 +461,7 @@ fn opened(downstream: Downstream, answer: FromDataNode) -> Res<(Downstream, Vec<
     }
 }
 
-async fn ask_behind(
+async fn ask_downstream(
     io: &Io,
     next: &mut Option<Downstream>,
     message: &ToDataNode,

@@ -123,7 +123,7 @@ impl Store {
                 {
                     failure = Some(e);
                 }
-                running.spawn(bring(replica));
+                running.spawn(flush_replica(replica));
             }
         }
         while let Some(done) = running.join_next().await {
@@ -188,10 +188,10 @@ impl Store {
             return Ok(());
         };
         // New blocks are journaled before they are indexed. Wait until they are in the index.
-        self.wait_for_turns().await;
-        let (brought, outcome) = self.bring_in_place(&old.blocks).await?;
+        self.wait_for_stripes().await;
+        let (brought, outcome) = self.checkpoint_replicas(&old.blocks).await?;
         // Replicas being deleted were skipped. Their files must move before the directory syncs below.
-        self.wait_for_turns().await;
+        self.wait_for_stripes().await;
         let folders: BTreeSet<_> = old
             .blocks
             .iter()
@@ -218,14 +218,14 @@ impl Store {
     }
 
     /// Waits for the replica creations, replacements and deletions in progress.
-    async fn wait_for_turns(&self) {
-        for turn in &self.making {
+    async fn wait_for_stripes(&self) {
+        for turn in &self.stripes {
             drop(turn.lock().await);
         }
     }
 
     /// Checkpoints replicas. Returns those written, whose directories still need a sync, and any error.
-    async fn bring_in_place(
+    async fn checkpoint_replicas(
         &self,
         blocks: &BTreeSet<BlockId>,
     ) -> Res<(Vec<Arc<Replica>>, Res<()>)> {
@@ -286,7 +286,7 @@ async fn sync_one(replica: Res<Arc<Replica>>, wanted: ReplicaInfo) -> Res<()> {
 }
 
 /// Syncs a replica and applies its journaled chunks.
-async fn bring(replica: Arc<Replica>) -> Res<()> {
+async fn flush_replica(replica: Arc<Replica>) -> Res<()> {
     let done = async {
         replica.sync().await?;
         replica.settle().await

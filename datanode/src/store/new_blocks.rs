@@ -134,7 +134,7 @@ impl Store {
             };
             let replica = Arc::new(replica);
             lock(&self.index).insert(new.block, replica.clone());
-            replica.is_dirty();
+            replica.mark_dirty();
             count(&shared.metrics.packets);
             add(&shared.metrics.bytes_written, new.length);
         }
@@ -143,11 +143,11 @@ impl Store {
 
     /// Takes the stripe locks of several blocks.
     async fn turns(&self, blocks: &BTreeSet<BlockId>) -> Vec<tokio::sync::MutexGuard<'_, Retired>> {
-        let places: BTreeSet<usize> = blocks.iter().map(|block| self.place_of(*block)).collect();
+        let places: BTreeSet<usize> = blocks.iter().map(|block| self.stripe_of(*block)).collect();
         let mut turns = Vec::with_capacity(places.len());
         // Lock in ascending order to avoid deadlock.
         for place in places {
-            if let Some(turn) = self.making.get(place) {
+            if let Some(turn) = self.stripes.get(place) {
                 turns.push(turn.lock().await);
             }
         }

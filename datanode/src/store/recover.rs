@@ -301,7 +301,7 @@ async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
             unproven: (from, to),
         } = match parse(&bytes) {
             ParsedJournal::Good(contents) => contents,
-            ParsedJournal::Unborn => continue,
+            ParsedJournal::Uninitialized => continue,
             ParsedJournal::Newer(found) => {
                 return Err(Error::NewerFormat {
                     path,
@@ -378,7 +378,7 @@ async fn scan(io: &Io, names: &Names) -> Result<BTreeMap<BlockId, Found>, Error>
             files.push((block, path, item.len));
         }
     }
-    let looked = side_by_side(files, |(block, path, len)| {
+    let looked = concurrently(files, |(block, path, len)| {
         look(io.clone(), block, path, len)
     });
     Ok(looked.await?.into_iter().collect())
@@ -422,7 +422,7 @@ async fn look(io: Io, block: BlockId, path: PathBuf, len: u64) -> Result<(BlockI
 }
 
 /// Processes items with bounded concurrency. After a failure, waits for the running tasks and returns that error.
-async fn side_by_side<T, R, W>(items: Vec<T>, work: impl Fn(T) -> W) -> Result<Vec<R>, Error>
+async fn concurrently<T, R, W>(items: Vec<T>, work: impl Fn(T) -> W) -> Result<Vec<R>, Error>
 where
     R: Send + 'static,
     W: Future<Output = Result<R, Error>> + Send + 'static,
@@ -511,7 +511,7 @@ async fn recover(
         .map(|(block, plan)| (*block, found.remove(block), plan.clone()))
         .collect();
     let store = shared.clone();
-    let replayed = side_by_side(planned, move |(block, here, plan)| {
+    let replayed = concurrently(planned, move |(block, here, plan)| {
         let shared = store.clone();
         async move {
             let path = shared.names.replica(block);
@@ -576,7 +576,7 @@ async fn recover(
         }
     }
     let store = shared.clone();
-    let checked = side_by_side(tails, move |(path, header)| {
+    let checked = concurrently(tails, move |(path, header)| {
         let shared = store.clone();
         async move {
             let checked = async {
@@ -590,7 +590,7 @@ async fn recover(
         }
     });
     repairs.extend(checked.await?);
-    match mend(shared, &repairs).await {
+    match sync_repairs(shared, &repairs).await {
         Err(e) if e.is_full() => {
             carried = true;
             for repair in repairs.drain(..) {
@@ -695,7 +695,7 @@ async fn put_away(shared: &Shared, found: &Found, state: &Record) -> io::Result<
 }
 
 /// Writes the headers of repaired replicas and syncs them.
-async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
+async fn sync_repairs(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
     if repairs.is_empty() {
         return Ok(());
     }
@@ -713,7 +713,7 @@ async fn mend(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Error> {
         (r.header.synced, header)
     });
     let store = shared.clone();
-    let synced = side_by_side(headers.collect(), move |(before, header)| {
+    let synced = concurrently(headers.collect(), move |(before, header)| {
         let shared = store.clone();
         async move {
             let path = shared.names.replica(header.block);

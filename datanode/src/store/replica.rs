@@ -149,12 +149,12 @@ pub(crate) struct Verified {
 }
 
 /// Whether an error comes from a resource shortage or shutdown rather than from the disk.
-fn is_passing(e: &io::Error) -> bool {
+fn is_transient(e: &io::Error) -> bool {
     boomfs_io::is_shortage(e) || e.kind() == io::ErrorKind::Other
 }
 
 /// The block report entry for a bad replica.
-pub(crate) fn rotten(block: BlockId) -> ReplicaInfo {
+pub(crate) fn bad_replica_info(block: BlockId) -> ReplicaInfo {
     ReplicaInfo {
         block,
         generation: Generation(0),
@@ -268,7 +268,7 @@ impl Replica {
             (m.synced, m.logged, m.cut_from) = (synced, synced, cut);
             m.has_file = holes.is_some();
         }
-        self.is_dirty();
+        self.mark_dirty();
         self.with_holes(holes.unwrap_or_default())
     }
 
@@ -315,7 +315,7 @@ impl Replica {
     pub fn told(&self) -> Option<ReplicaInfo> {
         let deleted = lock(&self.meta).deleted;
         self.info()
-            .or_else(|| (!deleted).then(|| rotten(self.block)))
+            .or_else(|| (!deleted).then(|| bad_replica_info(self.block)))
     }
 
     pub fn generation(&self) -> Generation {
@@ -442,7 +442,9 @@ impl Replica {
         if self.is_copy() {
             return;
         }
-        self.shared.reporter.changed_now(rotten(self.block));
+        self.shared
+            .reporter
+            .changed_now(bad_replica_info(self.block));
         let now_ns = self.shared.io.mono_ns();
         lock(&self.shared.rechecks)
             .entry(self.block)
@@ -511,7 +513,7 @@ impl Replica {
                         chunk_start(chunk)
                     ),
                 },
-                Err(e) if is_passing(&e) => {
+                Err(e) if is_transient(&e) => {
                     return Err(disk("cannot read the replica", self.block, &e));
                 }
                 Err(e) => format!("read error at byte {}: {e}", chunk_start(first)),

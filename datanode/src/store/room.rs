@@ -35,7 +35,7 @@ const JOURNAL_ALLOWANCE: u64 = 32 << 20;
 
 /// A trash entry, ordered by deletion time. All fields are encoded in its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Thrown {
+struct TrashEntry {
     /// When it was deleted, ms since the epoch.
     ms: i64,
     block: BlockId,
@@ -44,9 +44,9 @@ struct Thrown {
     bytes: u64,
 }
 
-impl Thrown {
+impl TrashEntry {
     fn name(&self) -> String {
-        let Thrown {
+        let TrashEntry {
             ms,
             block,
             generation,
@@ -55,9 +55,9 @@ impl Thrown {
         format!("{ms}.{:016x}.{}.{bytes}", block.0, generation.0)
     }
 
-    fn parse(name: &str) -> Option<Thrown> {
+    fn parse(name: &str) -> Option<TrashEntry> {
         let mut parts = name.split('.');
-        let thrown = Thrown {
+        let thrown = TrashEntry {
             ms: parts.next()?.parse().ok()?,
             block: BlockId(u64::from_str_radix(parts.next()?, 16).ok()?),
             generation: Generation(parts.next()?.parse().ok()?),
@@ -76,7 +76,7 @@ struct Level {
     /// Bytes used by replicas.
     used: u64,
     /// Trash entries, with the start of their retention in monotonic ns.
-    thrown: BTreeSet<(u64, Thrown)>,
+    thrown: BTreeSet<(u64, TrashEntry)>,
     /// The total size of the trash.
     thrown_bytes: u64,
     /// Estimated free inodes; `None` if the filesystem has no limit.
@@ -120,7 +120,7 @@ impl Room {
         let now_ns = io.mono_ns();
         let thrown: BTreeSet<_> = items
             .iter()
-            .filter_map(|item| Some((now_ns, Thrown::parse(&item.name)?)))
+            .filter_map(|item| Some((now_ns, TrashEntry::parse(&item.name)?)))
             .collect();
         let room = Room {
             io: io.clone(),
@@ -316,7 +316,7 @@ impl Room {
     /// # Errors
     /// An I/O error other than a resource shortage.
     pub async fn throw(&self, from: &Path, record: &Record, bytes: u64) -> io::Result<()> {
-        let thrown = Thrown {
+        let thrown = TrashEntry {
             ms: self.io.now_ns() / 1_000_000,
             block: record.block,
             generation: record.generation,

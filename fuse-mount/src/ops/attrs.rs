@@ -62,7 +62,7 @@ impl State {
         }
         if change.size.is_some() {
             // The kernel truncates its cache, but the remaining pages belong to an earlier version.
-            self.inodes.doubt(ino);
+            self.inodes.forget_version(ino);
         }
         match self
             .client
@@ -85,7 +85,7 @@ impl State {
     ) -> Result<Attr, Error> {
         if self.client.turn(ino).is_none() {
             // The kernel truncates its cache, but the remaining pages belong to an earlier version.
-            self.inodes.doubt(ino);
+            self.inodes.forget_version(ino);
         }
         self.client
             .setattr(caller, &inode_at(ino), SetAttr::size(size))

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// Up to this many bytes, reading and writing is faster than a server-side copy.
-const FEW: u64 = 1 << 20;
+const MAX_LOCAL_COPY: u64 = 1 << 20;
 
 /// Files that an unmount closes concurrently.
 const CONCURRENT_CLOSES: usize = 128;
@@ -84,7 +84,7 @@ impl State {
     /// Revalidates the kernel's cached pages and attributes for close-to-open consistency.
     async fn finish_open(&self, file: &OpenFile) -> Result<FopenFlags, Error> {
         let mut attr = if file.opened.truncate {
-            let attr = self.cut_at_open(file).await;
+            let attr = self.truncate_at_open(file).await;
             self.changed();
             attr?
         } else {
@@ -126,7 +126,7 @@ impl State {
         }
     }
 
-    async fn cut_at_open(&self, file: &OpenFile) -> Result<Attr, Error> {
+    async fn truncate_at_open(&self, file: &OpenFile) -> Result<Attr, Error> {
         if file.opened.write {
             // Take the lease first, so that no other client writes between the truncation and the first write.
             self.writer(file).await?;
@@ -302,7 +302,7 @@ impl State {
         }
         if from_pages && self.lingering.may_be_mapped(file.ino) {
             // No `close` may follow, and `munmap` waits for this reply but not for RELEASE.
-            self.bring_now(writer).await?;
+            self.flush_now(writer).await?;
         }
         Ok(length)
     }
@@ -325,12 +325,12 @@ impl State {
 
     /// Invalidates cached pages that may differ from the file.
     pub(crate) fn distrust_pages(&self, ino: Ino) {
-        self.inodes.doubt(ino);
+        self.inodes.forget_version(ino);
         self.notify.drop_pages(ino);
     }
 
     /// Records the result of a flush. After a failure, the page cache may still hold the lost writes.
-    fn brought<T>(&self, writer: &FileWriter, result: &Result<T, Error>) {
+    fn record_flush<T>(&self, writer: &FileWriter, result: &Result<T, Error>) {
         self.inodes.committed(writer.ino(), writer.last_turn());
         if result.is_err() {
             self.distrust_pages(writer.ino());
@@ -348,7 +348,7 @@ impl State {
         let unlocks = self.client.has_locks(ino, lock_owner);
         // Before the flush, too: pages written back meanwhile may miss it.
         self.lingering.closed(ino, handle, writable, false);
-        let result = self.bring(file, !unlocks).await;
+        let result = self.flush_on_close(file, !unlocks).await;
         if unlocks {
             self.unlock_all(ino, lock_owner).await;
         }
@@ -360,14 +360,18 @@ impl State {
 
     /// Sends buffered data to every replica, without a disk sync, and commits the length. With `behind`, the flush of a
     /// small file in a delegated directory may be deferred.
-    async fn bring(self: &Arc<State>, file: Arc<OpenFile>, behind: bool) -> Result<(), Errno> {
+    async fn flush_on_close(
+        self: &Arc<State>,
+        file: Arc<OpenFile>,
+        behind: bool,
+    ) -> Result<(), Errno> {
         let Some(writer) = file.writer.get() else {
             // The kernel writes mapped pages back through the handle that mapped the file last.
             if file.opened.write
-                && self.inodes.pages_to_bring(file.ino).is_some()
+                && self.inodes.unflushed_pages(file.ino).is_some()
                 && let Some(writer) = self.client.writer(file.ino)
             {
-                return self.bring_now(&writer).await;
+                return self.flush_now(&writer).await;
             }
             return Ok(());
         };
@@ -380,15 +384,15 @@ impl State {
             let state = self.clone();
             self.runtime.spawn(async move {
                 tokio::time::sleep(RELEASE_SOON).await;
-                state.bring_closed(&file).await;
+                state.flush_deferred(&file).await;
             });
             return Ok(());
         }
-        self.bring_now(writer).await
+        self.flush_now(writer).await
     }
 
-    async fn bring_now(&self, writer: &FileWriter) -> Result<(), Errno> {
-        let pages = self.inodes.pages_to_bring(writer.ino());
+    async fn flush_now(&self, writer: &FileWriter) -> Result<(), Errno> {
+        let pages = self.inodes.unflushed_pages(writer.ino());
         let result = if self.sync {
             writer.fsync().await
         } else {
@@ -397,15 +401,15 @@ impl State {
         if result.is_ok()
             && let Some(pages) = pages
         {
-            self.inodes.brought_pages(writer.ino(), pages);
+            self.inodes.mark_pages_flushed(writer.ino(), pages);
         }
-        self.brought(writer, &result);
+        self.record_flush(writer, &result);
         self.changed();
         result.map_err(|error| failed_inode("close", &error))
     }
 
     /// Completes a deferred flush when duplicate descriptors keep the handle open.
-    async fn bring_closed(&self, file: &OpenFile) {
+    async fn flush_deferred(&self, file: &OpenFile) {
         let Some(closing) = file.take_closing() else {
             return;
         };
@@ -415,7 +419,7 @@ impl State {
                 failed("close", error);
                 closing.failed();
             }
-            self.brought(writer, &result);
+            self.record_flush(writer, &result);
             self.changed();
         }
     }
@@ -429,7 +433,7 @@ impl State {
                     true => writer.fdatasync().await,
                     false => writer.fsync().await,
                 };
-                self.brought(writer, &synced);
+                self.record_flush(writer, &synced);
                 synced
             }
             None => self.client.sync_file(&Caller::CHECKED, file.ino).await,
@@ -452,7 +456,7 @@ impl State {
         self.client.check_locks(to.ino).map_err(fail)?;
         let size = self.client.getattr(&Caller::CHECKED, from.ino).await;
         let left = size.map_err(fail)?.size.saturating_sub(from_offset);
-        if left.min(length) <= FEW {
+        if left.min(length) <= MAX_LOCAL_COPY {
             return Err(Errno::EOPNOTSUPP);
         }
         let original = Original {
@@ -462,7 +466,7 @@ impl State {
         };
         let writer = self.writer(to).await.map_err(fail)?;
         let copied = writer.copy_blocks(original, to_offset).await;
-        self.brought(writer, &copied);
+        self.record_flush(writer, &copied);
         self.changed();
         match u32::try_from(copied.map_err(fail)?) {
             Ok(copied) if copied > 0 => Ok(copied),
@@ -508,7 +512,7 @@ impl State {
         if !keeps_size && done.is_ok() {
             done = writer.extend(end).await;
         }
-        self.brought(writer, &done);
+        self.record_flush(writer, &done);
         self.changed();
         done.map_err(fail)
     }
@@ -572,7 +576,7 @@ impl State {
     /// Releases the handle and lookup count of an abandoned create request.
     pub(crate) async fn discard_created(&self, attr: &FileAttr, handle: u64) {
         self.release(handle).await;
-        self.inodes.doubt(Ino(attr.ino.0));
+        self.inodes.forget_version(Ino(attr.ino.0));
         self.discard_entry(attr);
     }
 
@@ -587,7 +591,7 @@ impl State {
                     closing.failed();
                 }
             }
-            self.brought(writer, &result);
+            self.record_flush(writer, &result);
             self.changed();
         }
         self.inodes.closed(file.ino);

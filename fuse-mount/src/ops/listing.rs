@@ -5,7 +5,7 @@
 )]
 
 use crate::convert::{file_attr, file_type};
-use crate::dirs::{OpenDir, Position, ROWS, offset_behind};
+use crate::dirs::{OpenDir, Position, ROWS, offset_after};
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Entry, Ino, Kind};
 use fuser::{Errno, FileAttr, FileType};
@@ -40,7 +40,7 @@ impl Row {
     fn entry(entry: &Entry) -> Row {
         Row {
             name: OsString::from_vec(entry.name.clone()),
-            offset: offset_behind(entry.cookie),
+            offset: offset_after(entry.cookie),
             attr: entry.attr.clone(),
             dot: false,
         }

@@ -22,14 +22,14 @@ const KERNEL_END: u64 = i64::MAX as u64;
 
 /// A request to lock or unlock a byte range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct LockRequest {
     lock: FileLock,
     unlocks: bool,
 }
 
-impl Wish {
+impl LockRequest {
     /// From the kernel's first and last byte, and `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
-    pub(crate) fn new(first: u64, last: u64, kind: i32) -> Result<Wish, Errno> {
+    pub(crate) fn new(first: u64, last: u64, kind: i32) -> Result<LockRequest, Errno> {
         let is = |known: FlockType| kind == known as i32;
         let exclusive = is(FlockType::WriteLock);
         let unlocks = is(FlockType::Unlocked);
@@ -41,14 +41,14 @@ impl Wish {
             last: last.min(END),
             exclusive,
         };
-        Ok(Wish { lock, unlocks })
+        Ok(LockRequest { lock, unlocks })
     }
 
     /// A `flock` request of this kind.
-    pub(crate) fn flock(kind: i32) -> Result<Wish, Errno> {
-        let mut wish = Wish::new(0, END, kind)?;
-        (wish.lock.first, wish.lock.last) = (FLOCK, FLOCK);
-        Ok(wish)
+    pub(crate) fn flock(kind: i32) -> Result<LockRequest, Errno> {
+        let mut wanted_lock = LockRequest::new(0, END, kind)?;
+        (wanted_lock.lock.first, wanted_lock.lock.last) = (FLOCK, FLOCK);
+        Ok(wanted_lock)
     }
 
     /// Whether this is a `flock` request, which covers the whole file.
@@ -64,12 +64,12 @@ impl State {
         file: &OpenFile,
         handle: u64,
         by: Locker,
-        wish: Wish,
+        wanted_lock: LockRequest,
         waits: Option<&Ticket>,
     ) -> Result<(), Errno> {
-        let (ino, lock) = (file.ino, wish.lock);
+        let (ino, lock) = (file.ino, wanted_lock.lock);
         let unlock = || self.client.unlock(ino, by.owner, lock.first, lock.last);
-        if wish.unlocks {
+        if wanted_lock.unlocks {
             unlock().await;
             return Ok(());
         }
@@ -79,7 +79,7 @@ impl State {
                 .lock_handle(ino, handle, by, lock, Ticket::interrupted(ticket))
         };
         let locking = match waits {
-            Some(ticket) if wish.is_whole() && self.client.has_locks(ino, by.owner) => {
+            Some(ticket) if wanted_lock.is_whole() && self.client.has_locks(ino, by.owner) => {
                 match attempt().await {
                     // As in flock(2), a conversion gives up the old lock before it waits. Two upgrades would deadlock otherwise.
                     Ok(Locking::Barred) => {
@@ -105,7 +105,7 @@ impl State {
             Locking::Taken(None) => Ok(()),
             Locking::Taken(Some(attr)) => {
                 self.publish_growth(file, &attr).await;
-                self.see_afresh(by.pid, attr).await;
+                self.revalidate_after_lock(by.pid, attr).await;
                 Ok(())
             }
             Locking::Barred => Err(Errno::EAGAIN),
@@ -115,7 +115,7 @@ impl State {
 
     /// Makes the previous lock holder's changes visible, including those to related files such as a database's journal.
     /// Invalidates all directory entries and revalidates every file that the process has open.
-    async fn see_afresh(&self, pid: u32, locked: Attr) {
+    async fn revalidate_after_lock(&self, pid: u32, locked: Attr) {
         self.notify.forget_names();
         let ino = locked.ino;
         self.drop_old(locked).await;
@@ -145,12 +145,14 @@ impl State {
         &self,
         file: &OpenFile,
         owner: u64,
-        wish: Wish,
+        wanted_lock: LockRequest,
     ) -> Result<(FileLock, i32, u32), Errno> {
         self.lingering.unlocked(file.ino).await;
-        let found = self.client.lock_in_the_way(file.ino, owner, wish.lock);
+        let found = self
+            .client
+            .lock_in_the_way(file.ino, owner, wanted_lock.lock);
         let (mut lock, kind, pid) = match found.await.map_err(|error| failed_lock(&error))? {
-            None => (wish.lock, FlockType::Unlocked, 0),
+            None => (wanted_lock.lock, FlockType::Unlocked, 0),
             Some(held) if held.lock.exclusive => (held.lock, FlockType::WriteLock, held.by.pid),
             Some(held) => (held.lock, FlockType::ReadLock, held.by.pid),
         };
@@ -177,22 +179,22 @@ mod tests {
     #[test]
     fn locks_are_taken_from_the_kernel_and_nonsense_is_refused() {
         let read = FlockType::ReadLock as i32;
-        let wish = Wish::new(3, u64::MAX, read).unwrap();
-        assert_eq!((wish.lock.first, wish.lock.last), (3, END));
-        assert!(!wish.is_whole());
-        assert!(!wish.lock.exclusive && !wish.unlocks);
+        let wanted_lock = LockRequest::new(3, u64::MAX, read).unwrap();
+        assert_eq!((wanted_lock.lock.first, wanted_lock.lock.last), (3, END));
+        assert!(!wanted_lock.is_whole());
+        assert!(!wanted_lock.lock.exclusive && !wanted_lock.unlocks);
         assert!(
-            Wish::new(0, 0, FlockType::WriteLock as i32)
+            LockRequest::new(0, 0, FlockType::WriteLock as i32)
                 .unwrap()
                 .lock
                 .exclusive
         );
         assert!(
-            Wish::new(0, END, FlockType::Unlocked as i32)
+            LockRequest::new(0, END, FlockType::Unlocked as i32)
                 .unwrap()
                 .unlocks
         );
-        assert_eq!(Wish::new(5, 4, read), Err(Errno::EINVAL));
-        assert_eq!(Wish::new(0, 4, 77), Err(Errno::EINVAL));
+        assert_eq!(LockRequest::new(5, 4, read), Err(Errno::EINVAL));
+        assert_eq!(LockRequest::new(0, 4, 77), Err(Errno::EINVAL));
     }
 }

@@ -16,7 +16,7 @@ fn caller_for(who: &Requester, name: &[u8]) -> Caller {
     who.caller(name.starts_with(TRUSTED) || name.starts_with(b"security."))
 }
 
-fn is_list(name: &[u8]) -> bool {
+fn is_acl(name: &[u8]) -> bool {
     [Xattr::ACCESS, Xattr::DEFAULT].contains(&name)
 }
 
@@ -68,7 +68,7 @@ impl State {
         there: Option<bool>,
     ) -> Result<(), Errno> {
         let caller = &caller_for(who, name);
-        if !is_list(name) {
+        if !is_acl(name) {
             let value = Xattr::Bytes(value.to_vec());
             return self.put_xattr(caller, ino, name, Some(value), there).await;
         }
@@ -79,7 +79,7 @@ impl State {
         match list {
             None => self.removexattr(who, ino, name).await,
             Some(list) if name == Xattr::ACCESS && !list.masked => {
-                self.list_as_mode(caller, ino, list).await
+                self.acl_as_mode(caller, ino, list).await
             }
             Some(list) => {
                 let list = Some(Xattr::Acl(list));
@@ -99,7 +99,7 @@ impl State {
             self.inodes
                 .replace_capability_remover(ino, Some(who.thread));
         }
-        if !is_list(name) {
+        if !is_acl(name) {
             return self.put_xattr(caller, ino, name, None, Some(true)).await;
         }
         // As on local filesystems, removing an absent ACL succeeds.
@@ -128,7 +128,7 @@ impl State {
     }
 
     /// Applies a minimal ACL as a mode. `cp -a` and `install` set one on every file, usually without changing anything.
-    async fn list_as_mode(&self, caller: &Caller, ino: Ino, list: Acl) -> Result<(), Errno> {
+    async fn acl_as_mode(&self, caller: &Caller, ino: Ino, list: Acl) -> Result<(), Errno> {
         let attr = self.client.getattr(&Caller::CHECKED, ino).await;
         let attr = attr.map_err(|error| failed_inode("setxattr", &error))?;
         if attr.extended {

@@ -185,7 +185,7 @@ pub(crate) struct Contents {
 pub(crate) enum ParsedJournal {
     Good(Contents),
     /// A crash interrupted the file's creation, so it has no records.
-    Unborn,
+    Uninitialized,
     /// An unsupported format version.
     Newer(u32),
     /// Corruption, with its offset and cause.
@@ -234,14 +234,14 @@ pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
     if head.get(..8) != Some(&FILE_MAGIC) {
         // Its header is synced before the first record is written.
         if bytes.iter().all(|b| *b == 0) {
-            return ParsedJournal::Unborn;
+            return ParsedJournal::Uninitialized;
         }
         return ParsedJournal::Bad(0, "invalid magic number".into());
     }
     let covered = head.get(..FILE_HEADER - 4).map(crc32c::crc32c);
     if covered.is_none() || covered != u32_at(head, FILE_HEADER - 4) {
         if bytes.len() <= FILE_HEADER {
-            return ParsedJournal::Unborn;
+            return ParsedJournal::Uninitialized;
         }
         return ParsedJournal::Bad(0, "header checksum mismatch".into());
     }
@@ -431,8 +431,8 @@ mod tests {
 
     #[test]
     fn a_file_that_was_being_made_is_no_error() {
-        assert_eq!(parse(&Bytes::new()), ParsedJournal::Unborn);
-        assert_eq!(parse(&vec![0; 64].into()), ParsedJournal::Unborn);
+        assert_eq!(parse(&Bytes::new()), ParsedJournal::Uninitialized);
+        assert_eq!(parse(&vec![0; 64].into()), ParsedJournal::Uninitialized);
         assert!(matches!(
             parse(&vec![1; 64].into()),
             ParsedJournal::Bad(0, _)

@@ -452,7 +452,7 @@ impl Replica {
     }
 
     /// Schedules the replica for a background flush.
-    pub fn is_dirty(&self) {
+    pub fn mark_dirty(&self) {
         self.now_dirty(&mut lock(&self.meta));
     }
 

@@ -50,7 +50,7 @@ impl Replica {
             self.hold(&mut m, lsn, &pieces);
             self.shared.room.adjust(charged, m.footprint());
         }
-        self.finish_cut().await.inspect_err(|_| self.is_dirty())
+        self.finish_cut().await.inspect_err(|_| self.mark_dirty())
     }
 
     /// Applies a journaled truncation to the file, if one is outstanding. `syncing` and the gate are held exclusively.

@@ -4,7 +4,7 @@
 //! therefore remembers the checksums of the chunks written since the last successful sync. A retry reads those chunks,
 //! compares them with the remembered checksums and writes them again.
 
-use super::{Replica, is_passing};
+use super::{Replica, is_transient};
 use crate::errno::disk;
 use crate::metrics::count;
 use crate::store::layout::{chunk_len, chunks_of};
@@ -85,7 +85,7 @@ impl Replica {
 
     /// Handles a failed write or sync of the file. Any error but a shortage marks the replica bad.
     pub(super) async fn write_failed(&self, what: &str, error: &io::Error) -> Failure {
-        if !is_passing(error) {
+        if !is_transient(error) {
             let was_bad = {
                 let mut m = lock(&self.meta);
                 m.sync_failed = true;

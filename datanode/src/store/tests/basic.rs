@@ -200,10 +200,13 @@ fn rot_is_found_reported_and_never_served_but_the_file_stays() {
         let bad = w.replica.read(Generation(1), 8192, 10).await.err().unwrap();
         assert_eq!(bad.errno, EIO);
         let told = opened.reporter.queues()[0].take().changes;
-        assert_eq!(told, [(BlockId(1), Change::There(rotten(BlockId(1))))]);
+        assert_eq!(
+            told,
+            [(BlockId(1), Change::There(bad_replica_info(BlockId(1))))]
+        );
         assert_eq!(read_all(&store, 1).await.unwrap_err().errno, EIO);
         assert_eq!(write(&w, 0, b"x").await.unwrap_err().errno, EIO);
-        assert_eq!(store.report(), [rotten(BlockId(1))]);
+        assert_eq!(store.report(), [bad_replica_info(BlockId(1))]);
         store.close().await;
     });
     world.run(async {
@@ -260,10 +263,13 @@ fn a_replica_that_cannot_be_read_is_bad_and_makes_way() {
         opened.reporter.queues()[0].take();
         assert_eq!(read_all(&store, 1).await.unwrap_err().errno, EIO);
         let told = opened.reporter.queues()[0].take().changes;
-        assert_eq!(told, [(BlockId(1), Change::There(rotten(BlockId(1))))]);
+        assert_eq!(
+            told,
+            [(BlockId(1), Change::There(bad_replica_info(BlockId(1))))]
+        );
         // The checkpoint succeeds even if the other replica was never read.
         store.checkpoint().await.unwrap();
-        assert_eq!(store.report(), [1, 2].map(|b| rotten(BlockId(b))));
+        assert_eq!(store.report(), [1, 2].map(|b| bad_replica_info(BlockId(b))));
         let copy = store.open_copy(BlockId(1), Generation(1), SIZE).await;
         let copy = copy.unwrap();
         write(&copy, 0, &pattern(20_000, 1)).await.unwrap();
@@ -667,10 +673,10 @@ async fn a_spoiled_folder_is_refused_and_stays_as_it_was() {
         "{newer}"
     );
     let journal = "journal.0000000000000001";
-    let rotten = refused(|data| patch(&data.join(journal), 100, &[0xee])).await;
+    let bad_replica_info = refused(|data| patch(&data.join(journal), 100, &[0xee])).await;
     assert!(
-        matches!(rotten, Error::Corrupt { offset: 64, .. }),
-        "{rotten}"
+        matches!(bad_replica_info, Error::Corrupt { offset: 64, .. }),
+        "{bad_replica_info}"
     );
     let newer = refused(|data| as_newer(&data.join(journal), 8, 2, 60..64)).await;
     assert!(
@@ -684,13 +690,16 @@ async fn a_spoiled_folder_is_refused_and_stays_as_it_was() {
         ),
         "{newer}"
     );
-    let rotten = refused(|data| patch(&data.join(journal), 8, &[3])).await;
+    let bad_replica_info = refused(|data| patch(&data.join(journal), 8, &[3])).await;
     assert!(
-        matches!(rotten, Error::Corrupt { offset: 0, .. }),
-        "{rotten}"
+        matches!(bad_replica_info, Error::Corrupt { offset: 0, .. }),
+        "{bad_replica_info}"
     );
-    let rotten = refused(|data| patch(&data.join("identity"), 7, &[0x20])).await;
-    assert!(matches!(rotten, Error::Corrupt { .. }), "{rotten}");
+    let bad_replica_info = refused(|data| patch(&data.join("identity"), 7, &[0x20])).await;
+    assert!(
+        matches!(bad_replica_info, Error::Corrupt { .. }),
+        "{bad_replica_info}"
+    );
     let replica = "blocks/0/000/0000000000000001";
     let newer = refused(|data| as_newer(&data.join(replica), 8, 3, 124..128)).await;
     assert!(

@@ -272,7 +272,7 @@ fn a_bad_replica_returns_once_its_checksums_verify() {
             }
             store.recheck_soon();
             store.recheck().await;
-            assert_eq!(store.report(), [rotten(BlockId(1))]);
+            assert_eq!(store.report(), [bad_replica_info(BlockId(1))]);
             flip();
             world
                 .node("dn")
