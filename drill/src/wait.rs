@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 /// The minimum polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The maximum polling interval.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// Retries `ask` until it succeeds. `what` names the condition in the error.
 ///
@@ -19,12 +21,14 @@ pub fn eventually<T>(
 ) -> Result<T> {
     let start = Instant::now();
     loop {
+        let attempt = Instant::now();
         match ask() {
             Ok(answer) => return Ok(answer),
             Err(why) if start.elapsed() >= deadline => {
                 bail!("{what}: timed out after {deadline:?}: {why:#}")
             }
-            Err(_) => thread::sleep(PAUSE),
+            // Poll expensive conditions less often, so that they do not starve the process being waited for.
+            Err(_) => thread::sleep((attempt.elapsed() * 4).clamp(PAUSE, MAX_PAUSE)),
         }
     }
 }
