@@ -68,7 +68,8 @@ impl Requester {
 
     /// The identity for a command. `kernel_only`: the NameNode cannot repeat this check for any caller.
     pub(crate) fn caller(&self, kernel_only: bool) -> Caller {
-        // In another user namespace, an overlay mounted by the same user acts with capabilities that /proc does not show.
+        // In another user namespace, an overlay mounted by the same user acts with capabilities that /proc does not
+        // show.
         let is_ordinary =
             |own: &Credentials| own.capabilities & OVERRIDING == 0 && own.namespace.is_none();
         if self.uid == 0 || !kernel_only && self.credentials().is_some_and(is_ordinary) {
@@ -102,7 +103,8 @@ impl Requester {
         (may || self.credentials().is_some()).then_some(may)
     }
 
-    /// Whether a file may keep its set-gid bit for this group: the thread is a member or has `CAP_FSETID` over the file.
+    /// Whether a file may keep its set-gid bit for this group: the thread is a member or has `CAP_FSETID` over the
+    /// file.
     pub(crate) fn may_keep_set_gid(&self, file: &Attr, group: u32) -> bool {
         self.gid == group
             || self

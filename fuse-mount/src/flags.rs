@@ -82,8 +82,8 @@ impl Flags {
         }
     }
 
-    /// Options for `fusermount3` beyond those of [`crate::Options`]. The time flags are left out: they have no effect on
-    /// boomfs, and older versions refuse some of them.
+    /// Options for `fusermount3` beyond those of [`crate::Options`]. The time flags are left out: they have no effect
+    /// on boomfs, and older versions refuse some of them.
     pub(crate) fn for_fusermount(&self) -> impl Iterator<Item = MountOption> {
         let wanted = self.set & (MountFlags::DIRSYNC | MountFlags::NOSYMFOLLOW);
         let names = NAMES

@@ -14,8 +14,8 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Reading this unlisted extended attribute has the effect of fsync on a directory. The kernel checks no permissions for
-/// `system.` names, so with nothing to flush it succeeds even while the cluster is down.
+/// Reading this unlisted extended attribute has the effect of fsync on a directory. The kernel checks no permissions
+/// for `system.` names, so with nothing to flush it succeeds even while the cluster is down.
 pub(crate) const NAME: &str = "system.boomfs.flush";
 
 /// Longer than a mount waits for DataNodes and NameNodes by default, and shorter than systemd waits for umount(8).

@@ -472,7 +472,8 @@ pub fn remount(mountpoint: &Path, options: &Options) -> Result<(), Error> {
     remount_flags(mountpoint, &Flags::new(named, mount_flags(options)))
 }
 
-/// Changes the named flags of a mount and keeps the others. If it becomes read-only, waits until closed files are stored.
+/// Changes the named flags of a mount and keeps the others. If it becomes read-only, waits until closed files are
+/// stored.
 ///
 /// # Errors
 /// As [`remount`].

@@ -119,7 +119,8 @@ impl State {
     /// As [`State::present`], for `getattr`: stale pages are gone before the caller sees the new attributes.
     pub(crate) async fn present_revalidated(&self, mut attr: Attr) -> FileAttr {
         if self.inodes.told_size(attr.ino) != Some(attr.size) {
-            // The kernel drops its pages when it learns a new size, and an invalidation now would make it ignore that size.
+            // The kernel drops its pages when it learns a new size, and an invalidation now would make it ignore that
+            // size.
             return self.present(attr, false);
         }
         if self.outdates_pages(&mut attr, false) {

@@ -427,7 +427,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the replica out of service until [`Replica::reinstate`] succeeds, and tells the NameNodes. Its file is kept.
+    /// Takes the replica out of service until [`Replica::reinstate`] succeeds, and tells the NameNodes. Its file is
+    /// kept.
     pub async fn mark_bad(&self, reason: &str) {
         {
             let mut m = lock(&self.meta);

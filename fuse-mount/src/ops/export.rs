@@ -1,5 +1,5 @@
-//! File handles (`open_by_handle_at`, NFS export). The kernel resolves a handle whose inode it has evicted by looking up
-//! `.` in that inode, and reconnects a directory to the tree by looking up `..`.
+//! File handles (`open_by_handle_at`, NFS export). The kernel resolves a handle whose inode it has evicted by looking
+//! up `.` in that inode, and reconnects a directory to the tree by looking up `..`.
 
 use crate::state::{State, failed_inode};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};

@@ -1,5 +1,5 @@
-//! `fcntl` and `flock` locks. The two kinds are independent, so a `flock` is stored as a lock on one byte beyond the range
-//! of `fcntl`.
+//! `fcntl` and `flock` locks. The two kinds are independent, so a `flock` is stored as a lock on one byte beyond the
+//! range of `fcntl`.
 //!
 //! A POSIX lock ends when its process closes any descriptor of the file. `flock` and OFD locks end with the handle that
 //! took them. The kernel's lock owner cannot identify that handle: it is derived from an address, which the next open
@@ -81,7 +81,8 @@ impl State {
         let locking = match waits {
             Some(ticket) if wanted_lock.is_whole() && self.client.has_locks(ino, by.owner) => {
                 match attempt().await {
-                    // As in flock(2), a conversion gives up the old lock before it waits. Two upgrades would deadlock otherwise.
+                    // As in flock(2), a conversion gives up the old lock before it waits. Two upgrades would deadlock
+                    // otherwise.
                     Ok(Locking::Barred) => {
                         unlock().await;
                         wait(ticket).await

@@ -100,8 +100,8 @@ impl State {
         Ok(())
     }
 
-    /// overlayfs sets the size and owner of a copy last and asks for nothing to be cleared, which FUSE does not pass on.
-    /// Makes the change keep the mode, and returns the file capabilities to restore after it.
+    /// overlayfs sets the size and owner of a copy last and asks for nothing to be cleared, which FUSE does not pass
+    /// on. Makes the change keep the mode, and returns the file capabilities to restore after it.
     pub(super) async fn prepare_copy_up(
         &self,
         ino: Ino,
@@ -115,8 +115,8 @@ impl State {
         Ok(all.find_map(|(name, value)| (name == CAPABILITY).then_some(value)))
     }
 
-    /// Handles a SETATTR that names no attribute. The kernel sends one for `chown(-1, -1)`, and before a write to a file
-    /// with set-id bits or capabilities. It must not fail, since it may be part of a permitted write.
+    /// Handles a SETATTR that names no attribute. The kernel sends one for `chown(-1, -1)`, and before a write to a
+    /// file with set-id bits or capabilities. It must not fail, since it may be part of a permitted write.
     pub(super) async fn empty_setattr(&self, who: &Requester, ino: Ino) -> Result<(), Errno> {
         // A privileged writer gets here only through the removal of capabilities, and keeps the bits.
         if self.inodes.replace_capability_remover(ino, None) == Some(who.thread)
