@@ -3,59 +3,7 @@
 use boomfs_wire::Failure;
 use std::time::Duration;
 
-/// The POSIX error numbers that the client itself gives (Linux's values).
-pub mod errno {
-    /// Operation not permitted.
-    pub const EPERM: i32 = 1;
-    /// No such file or directory.
-    pub const ENOENT: i32 = 2;
-    /// Input/output error.
-    pub const EIO: i32 = 5;
-    /// Bad file descriptor.
-    pub const EBADF: i32 = 9;
-    /// Try again.
-    pub const EAGAIN: i32 = 11;
-    /// Out of memory.
-    pub const ENOMEM: i32 = 12;
-    /// Permission denied.
-    pub const EACCES: i32 = 13;
-    /// Device or resource busy.
-    pub const EBUSY: i32 = 16;
-    /// File exists.
-    pub const EEXIST: i32 = 17;
-    /// Not a directory.
-    pub const ENOTDIR: i32 = 20;
-    /// Is a directory.
-    pub const EISDIR: i32 = 21;
-    /// Invalid argument.
-    pub const EINVAL: i32 = 22;
-    /// Too many open files in the system.
-    pub const ENFILE: i32 = 23;
-    /// Too many open files in the process.
-    pub const EMFILE: i32 = 24;
-    /// File too large.
-    pub const EFBIG: i32 = 27;
-    /// No space left on device.
-    pub const ENOSPC: i32 = 28;
-    /// Disk quota exceeded.
-    pub const EDQUOT: i32 = 122;
-    /// No locks available.
-    pub const ENOLCK: i32 = 37;
-    /// Directory not empty.
-    pub const ENOTEMPTY: i32 = 39;
-    /// Protocol error.
-    pub const EPROTO: i32 = 71;
-    /// Connection reset by peer.
-    pub const ECONNRESET: i32 = 104;
-    /// No buffer space available.
-    pub const ENOBUFS: i32 = 105;
-    /// Transport endpoint is not connected.
-    pub const ENOTCONN: i32 = 107;
-    /// Connection timed out.
-    pub const ETIMEDOUT: i32 = 110;
-    /// Stale file handle.
-    pub const ESTALE: i32 = 116;
-}
+pub use boomfs_wire::errno;
 
 /// Why a call failed. [`Error::errno`] is what a mount answers with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

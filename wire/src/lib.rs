@@ -4,6 +4,7 @@
 //! bytes of files travel raw behind the frame that describes them.
 
 pub mod blob;
+pub mod errno;
 pub mod frame;
 pub mod ids;
 pub mod messages;
