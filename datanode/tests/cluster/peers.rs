@@ -16,12 +16,7 @@ pub const CLUSTER: ClusterId = ClusterId(77);
 pub const SIZE: u64 = 1 << 20;
 pub const BLOCK: BlockId = BlockId(5);
 
-pub const EIO: i32 = 5;
-pub const ENOENT: i32 = 2;
-pub const EBUSY: i32 = 16;
-pub const EINVAL: i32 = 22;
-pub const EBADMSG: i32 = 74;
-pub const ESTALE: i32 = 116;
+pub use boomfs_wire::errno::{EBADMSG, EBUSY, EINVAL, EIO, ENOENT, ESTALE};
 
 /// What a NameNode knows, by node.
 #[derive(Default)]
