@@ -1,11 +1,12 @@
-//! Diagnostics: stable codes, spans, and how they are shown.
+//! Compiler errors and warnings, with stable codes.
 
 use crate::ir::{Source, Span};
+use annotate_snippets::{Annotation, AnnotationKind, Level, Renderer, Snippet};
 use std::fmt;
 
-/// The codes. A code never changes its meaning; docs/OVERLOG.md explains each.
+/// Diagnostic codes. A code never changes its meaning; docs/OVERLOG.md explains each.
 pub mod code {
-    #![allow(missing_docs)] // CODES says what each is
+    #![allow(missing_docs)] // described in CODES
     pub const BAD_CHAR: &str = "OLG0001";
     pub const OPEN_STRING: &str = "OLG0002";
     pub const BAD_ESCAPE: &str = "OLG0003";
@@ -75,103 +76,184 @@ pub mod code {
     pub const NEVER_READ: &str = "OLG0903";
 }
 
-/// Every code with a line on what it means.
+/// Every code with a one-line description.
 pub const CODES: &[(&str, &str)] = &[
-(code::BAD_CHAR, "unexpected character"),
-(code::OPEN_STRING, "unterminated string"),
-(code::BAD_ESCAPE, "unknown escape sequence"),
-(code::BAD_NUMBER, "malformed or out-of-range number"),
-(code::OPEN_COMMENT, "unterminated `/*` comment"),
-(code::BAD_BYTES, "malformed bytes literal"),
-(code::BAD_UNIT, "invalid unit after a number"),
-(code::SYNTAX, "syntax error"),
-(code::TOO_DEEP, "size or nesting limit exceeded"),
-(code::SINGLE_EQUALS, "`=` used instead of `==` or `:=`"),
-(code::MISPLACED_AGGREGATE, "aggregate not allowed in this position"),
-(code::FOREIGN_CODE, "unsupported Java import or call"),
-(code::NO_SOURCE, "source file not found"),
-(code::BARE_NAME, "unknown unquoted value"),
-(code::DUPLICATE, "name declared twice"),
-(code::RESERVED, "reserved name"),
-(code::UNKNOWN_TYPE, "unknown type"),
-(code::BAD_KEY, "unknown or repeated key column"),
-(code::DUPLICATE_COLUMN, "duplicate column or field name"),
-(code::LATTICE_COLUMNS, "key must consist of exactly the non-lattice columns"),
-(code::BAD_LOCATION, "invalid location column or misplaced `@`"),
-(code::BAD_REPLICATED_BY, "`replicated by` must name an ordinary event"),
-(code::BAD_TIMER, "invalid timer period or option"),
-(code::BAD_WATCH, "unknown watch flag"),
-(code::BAD_LATTICE, "lattice column in an event or record"),
-(code::BAD_MODIFIERS, "conflicting or inapplicable modifiers"),
-(code::DUPLICATE_RULE, "duplicate rule name"),
-(code::BAD_NAME, "invalid name for a constant, enumeration value or parameter"),
-(code::CIRCULAR, "recursive constant or function"),
-(code::UNKNOWN_RELATION, "unknown relation"),
-(code::UNKNOWN_COLUMN, "unknown column or field"),
-(code::ARITY, "wrong number of columns or fields"),
-(code::ARGUMENT_TWICE, "column or field given twice"),
-(code::UNKNOWN_FUNCTION, "unknown function"),
-(code::FUNCTION_ARITY, "wrong number of function or aggregate arguments"),
-(code::NO_EDGE, "`#insert` or `#delete` not available for this relation"),
-(code::ARGUMENT_ORDER, "misplaced named or positional argument"),
-(code::NO_VALUE, "predicate used as a value"),
-(code::UNBOUND, "unbound variable"),
-(code::WILDCARD, "wildcard or omitted column where a value is required"),
-(code::TWO_LOCATIONS, "body has more than one location"),
-(code::FACT_VARIABLE, "fact is incomplete or not constant"),
-(code::CONSTANT_FAILS, "constant expression cannot be evaluated"),
-(code::TYPE_OF_VARIABLE, "variable has conflicting types"),
-(code::TYPE_OF_OPERANDS, "operand or argument has the wrong type"),
-(code::TYPE_OF_ARGUMENT, "value has the wrong type for its column"),
-(code::NOT_A_WORD, "value is not in the enumeration"),
-(code::NOT_NAMED, "record or enumeration type cannot be inferred"),
-(code::NO_POSITIVE_EVENT, "all events of a body are negated or aggregated"),
-(code::VIEW_CHANGED, "view changed by an event, `delete` or `update`"),
-(code::TABLE_DERIVED, "table changed by a rule without an event"),
-(code::READ_ONLY, "rule or fact for a read-only relation"),
-(code::REMOTE_STATE, "rule changes a table or view on another node"),
-(code::BAD_NEXT, "`next` requires a local event"),
-(code::BAD_UPDATE, "invalid `update` or `+=`"),
-(code::NOT_REPLICATED, "replicated table depends on non-replicated input"),
-(code::VIEW_READS_TICK, "`sys_tick` read by a rule without an event"),
-(code::DELETE_AGGREGATE, "aggregate in the head of a `delete`"),
-(code::NOT_A_TABLE, "`delete` or `update` of an event"),
-(code::LAZY_READ, "lazy view used where a kept view is required"),
-(code::VIEW_CYCLE, "views are recursive through negation or aggregation"),
-(code::EVENT_CYCLE, "events are recursive through negation or aggregation"),
-(code::NOT_MONOTONE, "non-monotone recursion through a lattice column"),
-(code::QUERY, "statement not allowed in a query, or SQL syntax"),
-(code::ENDLESS, "warning: recursion may not terminate"),
-(code::VOLATILE_PROMISE, "warning: message reports state that a restart loses"),
-(code::NEVER_READ, "warning: table is never read"),
+    (code::BAD_CHAR, "unexpected character"),
+    (code::OPEN_STRING, "unterminated string"),
+    (code::BAD_ESCAPE, "unknown escape sequence"),
+    (code::BAD_NUMBER, "malformed or out-of-range number"),
+    (code::OPEN_COMMENT, "unterminated `/*` comment"),
+    (code::BAD_BYTES, "malformed bytes literal"),
+    (code::BAD_UNIT, "invalid unit after a number"),
+    (code::SYNTAX, "syntax error"),
+    (code::TOO_DEEP, "size or nesting limit exceeded"),
+    (code::SINGLE_EQUALS, "`=` used instead of `==` or `:=`"),
+    (
+        code::MISPLACED_AGGREGATE,
+        "aggregate not allowed in this position",
+    ),
+    (code::FOREIGN_CODE, "unsupported Java import or call"),
+    (code::NO_SOURCE, "source file not found"),
+    (code::BARE_NAME, "unknown unquoted value"),
+    (code::DUPLICATE, "name declared twice"),
+    (code::RESERVED, "reserved name"),
+    (code::UNKNOWN_TYPE, "unknown type"),
+    (code::BAD_KEY, "unknown or repeated key column"),
+    (code::DUPLICATE_COLUMN, "duplicate column or field name"),
+    (
+        code::LATTICE_COLUMNS,
+        "key must consist of exactly the non-lattice columns",
+    ),
+    (
+        code::BAD_LOCATION,
+        "invalid location column or misplaced `@`",
+    ),
+    (
+        code::BAD_REPLICATED_BY,
+        "`replicated by` must name an ordinary event",
+    ),
+    (code::BAD_TIMER, "invalid timer period or option"),
+    (code::BAD_WATCH, "unknown watch flag"),
+    (code::BAD_LATTICE, "lattice column in an event or record"),
+    (code::BAD_MODIFIERS, "conflicting or inapplicable modifiers"),
+    (code::DUPLICATE_RULE, "duplicate rule name"),
+    (
+        code::BAD_NAME,
+        "invalid name for a constant, enumeration value or parameter",
+    ),
+    (code::CIRCULAR, "recursive constant or function"),
+    (code::UNKNOWN_RELATION, "unknown relation"),
+    (code::UNKNOWN_COLUMN, "unknown column or field"),
+    (code::ARITY, "wrong number of columns or fields"),
+    (code::ARGUMENT_TWICE, "column or field given twice"),
+    (code::UNKNOWN_FUNCTION, "unknown function"),
+    (
+        code::FUNCTION_ARITY,
+        "wrong number of function or aggregate arguments",
+    ),
+    (
+        code::NO_EDGE,
+        "`#insert` or `#delete` not available for this relation",
+    ),
+    (
+        code::ARGUMENT_ORDER,
+        "misplaced named or positional argument",
+    ),
+    (code::NO_VALUE, "predicate used as a value"),
+    (code::UNBOUND, "unbound variable"),
+    (
+        code::WILDCARD,
+        "wildcard or omitted column where a value is required",
+    ),
+    (code::TWO_LOCATIONS, "body has more than one location"),
+    (code::FACT_VARIABLE, "fact is incomplete or not constant"),
+    (
+        code::CONSTANT_FAILS,
+        "constant expression cannot be evaluated",
+    ),
+    (code::TYPE_OF_VARIABLE, "variable has conflicting types"),
+    (
+        code::TYPE_OF_OPERANDS,
+        "operand or argument has the wrong type",
+    ),
+    (
+        code::TYPE_OF_ARGUMENT,
+        "value has the wrong type for its column",
+    ),
+    (code::NOT_A_WORD, "value is not in the enumeration"),
+    (
+        code::NOT_NAMED,
+        "record or enumeration type cannot be inferred",
+    ),
+    (
+        code::NO_POSITIVE_EVENT,
+        "all events of a body are negated or aggregated",
+    ),
+    (
+        code::VIEW_CHANGED,
+        "view changed by an event, `delete` or `update`",
+    ),
+    (
+        code::TABLE_DERIVED,
+        "table changed by a rule without an event",
+    ),
+    (code::READ_ONLY, "rule or fact for a read-only relation"),
+    (
+        code::REMOTE_STATE,
+        "rule changes a table or view on another node",
+    ),
+    (code::BAD_NEXT, "`next` requires a local event"),
+    (code::BAD_UPDATE, "invalid `update` or `+=`"),
+    (
+        code::NOT_REPLICATED,
+        "replicated table depends on non-replicated input",
+    ),
+    (
+        code::VIEW_READS_TICK,
+        "`sys_tick` read by a rule without an event",
+    ),
+    (
+        code::DELETE_AGGREGATE,
+        "aggregate in the head of a `delete`",
+    ),
+    (code::NOT_A_TABLE, "`delete` or `update` of an event"),
+    (
+        code::LAZY_READ,
+        "lazy view used where a kept view is required",
+    ),
+    (
+        code::VIEW_CYCLE,
+        "views are recursive through negation or aggregation",
+    ),
+    (
+        code::EVENT_CYCLE,
+        "events are recursive through negation or aggregation",
+    ),
+    (
+        code::NOT_MONOTONE,
+        "non-monotone recursion through a lattice column",
+    ),
+    (
+        code::QUERY,
+        "statement not allowed in a query, or SQL syntax",
+    ),
+    (code::ENDLESS, "warning: recursion may not terminate"),
+    (
+        code::VOLATILE_PROMISE,
+        "warning: message reports state that a restart loses",
+    ),
+    (code::NEVER_READ, "warning: table is never read"),
 ];
 
-/// How bad it is.
+/// Whether compilation fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
     /// The program cannot run.
     Error,
-    /// It can, but perhaps not as meant.
+    /// The program can run, but may contain a mistake.
     Warning,
 }
 
-/// Something wrong at a place of a source.
+/// An error or warning at a source location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     /// One of [`CODES`].
     pub code: &'static str,
-    /// How bad it is.
+    /// Whether compilation fails.
     pub severity: Severity,
-    /// Where.
+    /// The offending text.
     pub span: Span,
-    /// What.
+    /// The problem.
     pub message: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
-/// Longest part of a source line that is shown, in characters.
-const SHOWN: usize = 160;
+/// Bytes of a source line that are shown on each side of a span's start.
+const MAX_CONTEXT: usize = 160;
+
+/// Bytes that are shown of a message or hint, which can quote arbitrarily long input.
+const MAX_MESSAGE: usize = 2048;
 
 impl Diagnostic {
     /// An error.
@@ -199,118 +281,63 @@ impl Diagnostic {
         self
     }
 
-    /// Shows it: message, place, the source line with a caret, hint. Ends with a line feed.
+    /// Formats the diagnostic as plain text that ends with a newline. The output's size is bounded.
     pub fn render(&self, sources: &[Source]) -> String {
-        let what = match self.severity {
-            Severity::Error => "error",
-            Severity::Warning => "warning",
+        let level = match self.severity {
+            Severity::Error => Level::ERROR,
+            Severity::Warning => Level::WARNING,
         };
-        let mut out = format!("{what}[{}]: {}\n", self.code, self.message);
-        if let Some(source) = sources.get(self.span.source as usize) {
-            let place = Place::of(source, &self.span);
-            let margin = " ".repeat(place.line.to_string().len());
-            out.push_str(&format!(
-                "{margin}--> {}:{}:{}\n",
-                source.name, place.line, place.column
-            ));
-            out.push_str(&format!("{margin} |\n{} | {}\n", place.line, place.text));
-            out.push_str(&format!(
-                "{margin} | {}{}\n",
-                " ".repeat(place.indent),
-                "^".repeat(place.width)
-            ));
-            if let Some(hint) = &self.hint {
-                let hint = hint.replace('\n', &format!("\n{margin}         "));
-                out.push_str(&format!("{margin} = hint: {hint}\n"));
-            }
-        } else if let Some(hint) = &self.hint {
-            out.push_str(&format!(" = hint: {hint}\n"));
-        }
-        out
+        let source = sources.get(self.span.source as usize);
+        let hint = |text| {
+            Level::HELP
+                .with_name("hint")
+                .message(printable(text, MAX_MESSAGE))
+        };
+        let report = level
+            .primary_title(printable(&self.message, MAX_MESSAGE))
+            .id(self.code)
+            .elements(source.map(|source| snippet(source, &self.span)))
+            .elements(self.hint.as_deref().map(hint));
+        Renderer::plain().render(&[report]) + "\n"
     }
 }
 
-/// A span's first line, as it is shown.
-struct Place {
-    line: usize,
-    column: usize,
-    text: String,
-    indent: usize,
-    width: usize,
+/// The first line of a span. The renderer panics on invalid offsets and trims lines only by display width, so this
+/// clamps the span and limits the text around it.
+fn snippet<'a>(source: &'a Source, span: &Span) -> Snippet<'a, Annotation<'a>> {
+    let text = &source.text;
+    let (before, rest) = text.split_at(text.floor_char_boundary(span.range.start));
+    let left = before.rsplit('\n').next().unwrap_or_default();
+    let (hidden, left) =
+        left.split_at(left.floor_char_boundary(left.len().saturating_sub(MAX_CONTEXT)));
+    // The padding preserves the column number. The renderer replaces it with an ellipsis.
+    let left = " ".repeat(hidden.chars().count()) + &printable(left, usize::MAX);
+    let right = printable(rest.lines().next().unwrap_or_default(), MAX_CONTEXT);
+    let marked = left.len()..left.len() + right.floor_char_boundary(span.range.len());
+    Snippet::source(left + &right)
+        .path(&source.name)
+        .line_start(before.matches('\n').count() + 1)
+        .annotation(AnnotationKind::Primary.span(marked))
 }
 
-impl Place {
-    fn of(source: &Source, span: &Span) -> Place {
-        let text = source.text.as_str();
-        let start = floor_boundary(text, span.range.start);
-        let end = floor_boundary(text, span.range.end).max(start);
-        let before = text.get(..start).unwrap_or_default();
-        let line_start = before.rfind('\n').map_or(0, |at| at + 1);
-        let rest = text.get(line_start..).unwrap_or_default();
-        let line_text = rest
-            .split('\n')
-            .next()
-            .unwrap_or_default()
-            .trim_end_matches('\r');
-        let column = before.get(line_start..).unwrap_or_default().chars().count();
-        let covered = text
-            .get(start..end)
-            .unwrap_or_default()
-            .split('\n')
-            .next()
-            .unwrap_or_default();
-        let skipped = column.saturating_sub(SHOWN / 2);
-        let shown: String = line_text
-            .chars()
-            .skip(skipped)
-            .take(SHOWN)
-            .map(plain)
-            .collect();
-        let indent = column - skipped;
-        let width = covered
-            .chars()
-            .count()
-            .min(SHOWN.saturating_sub(indent))
-            .max(1);
-        Place {
-            line: before.matches('\n').count() + 1,
-            column: column + 1,
-            text: shown,
-            indent,
-            width,
-        }
-    }
+/// Truncates text to `max` bytes and replaces characters that could control a terminal.
+fn printable(text: &str, max: usize) -> String {
+    let (shown, rest) = text.split_at(text.floor_char_boundary(max));
+    let is_unsafe = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    shown.replace(is_unsafe, "?") + if rest.is_empty() { "" } else { "..." }
 }
 
-fn plain(c: char) -> char {
-    if c == '\t' {
-        ' '
-    } else if c.is_control() {
-        '?'
-    } else {
-        c
-    }
-}
-
-fn floor_boundary(text: &str, at: usize) -> usize {
-    let mut at = at.min(text.len());
-    while !text.is_char_boundary(at) {
-        at -= 1;
-    }
-    at
-}
-
-/// All that is wrong with a program, in the order of the sources.
+/// A program's diagnostics, in source order.
 #[derive(Clone, Debug, Default)]
 pub struct Diagnostics {
     /// Errors and warnings.
     pub list: Vec<Diagnostic>,
-    /// The sources that the spans mean.
+    /// The sources that the spans refer to.
     pub sources: Vec<Source>,
 }
 
 impl Diagnostics {
-    /// Shows all of it.
+    /// Formats all diagnostics, separated by blank lines.
     pub fn render(&self) -> String {
         self.list
             .iter()
@@ -333,7 +360,7 @@ impl fmt::Display for Diagnostics {
 
 impl std::error::Error for Diagnostics {}
 
-/// Sorts by place, for a reader goes through a file from its top.
+/// Sorts by source location and removes duplicates.
 pub(crate) fn sort(list: &mut Vec<Diagnostic>) {
     list.sort_by(|a, b| {
         (a.span.source, a.span.range.start, a.code).cmp(&(
@@ -343,4 +370,58 @@ pub(crate) fn sort(list: &mut Vec<Diagnostic>) {
         ))
     });
     list.dedup();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::ops::Range;
+
+    fn render(text: &str, range: Range<usize>, message: &str) -> String {
+        let (name, text) = ("t.olg".to_owned(), text.to_owned());
+        Diagnostic::error(code::SYNTAX, &Span { source: 0, range }, message)
+            .hint(message)
+            .render(&[Source { name, text }])
+    }
+
+    #[test]
+    fn carets_align_with_wide_characters() {
+        assert_eq!(
+            render("a\r\n\u{65e5} bc\r\nd", 7..12, "m"),
+            "error[OLG0010]: m\n --> t.olg:2:3\n  |\n2 | \u{65e5} bc\n  |    ^^\n  |\n  = hint: m\n"
+        );
+    }
+
+    #[test]
+    fn the_end_of_the_input_has_a_location() {
+        let long = "\u{e9}".repeat(100_000);
+        for (text, location) in [
+            ("", "1:1"),
+            ("ab", "1:3"),
+            ("ab\n", "2:1"),
+            (&long, "1:100001"),
+        ] {
+            let out = render(text, text.len()..text.len(), "m");
+            assert!(out.contains(&format!("t.olg:{location}\n")), "{out}");
+            assert!(out.contains(" ^\n") && out.len() < 600, "{out}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_span_renders_briefly_and_without_control_characters(
+            runs in prop::collection::vec(
+                ("[a \t\r\n\u{1b}\u{9b}\u{301}\u{200d}\u{202e}\u{3000}\u{65e5}\u{644}\u{627}\u{2764}\u{fe0f}]{1,2}", 0..12_u32),
+                0..6,
+            ),
+            (start, end) in (0..110_usize, 0..110_usize),
+        ) {
+            let text: String = runs.iter().map(|(run, n)| run.repeat(1 << n)).collect();
+            let range = start * text.len() / 100..end * text.len() / 100;
+            let out = render(&text, range, &"m\u{1b}".repeat(MAX_MESSAGE));
+            prop_assert!(out.len() < 3 * MAX_MESSAGE, "{out}");
+            prop_assert!(out.chars().all(|c| c == '\n' || !c.is_control()), "{out:?}");
+        }
+    }
 }
