@@ -1,4 +1,4 @@
-//! Writes random programs and one of our own, and their event rules as Rust.
+//! Generates random programs, and compiles their event rules and those of `views.olg` to Rust.
 #![allow(
     dead_code,
     clippy::disallowed_methods,
@@ -6,7 +6,7 @@
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a part of a test"
+    reason = "test code"
 )]
 
 #[path = "../suite"]
@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::fmt::Write;
 
-/// So many programs: each is some 1,000 lines of Rust.
+/// Random programs at `BOOMFS_TEST_SCALE=10`, as in CI. Each compiles to about 1,000 lines of Rust.
 const PROGRAMS: u64 = 48;
 
 fn main() {
@@ -27,7 +27,11 @@ fn main() {
     println!("cargo::rerun-if-changed=views.olg");
     println!("cargo::rerun-if-changed=../suite/generator.rs");
     println!("cargo::rerun-if-changed=../suite/generator");
-    let random = (0..PROGRAMS).map(|number| {
+    println!("cargo::rerun-if-env-changed=BOOMFS_TEST_SCALE");
+    let scale: u64 = std::env::var("BOOMFS_TEST_SCALE").map_or(1, |n| {
+        n.parse().expect("BOOMFS_TEST_SCALE must be an integer")
+    });
+    let random = (0..(PROGRAMS * scale).div_ceil(10)).map(|number| {
         let mut dice = StdRng::seed_from_u64(number);
         let mut bytes = |count| (&mut dice).random_iter().take(count).collect::<Vec<u8>>();
         let keys = bytes(40);
