@@ -12,15 +12,15 @@ use std::path::{Path, PathBuf};
 /// Arguments of `boomfs check`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Rule files; what they include is read from beside them
+    /// Overlog programs to check; include paths are relative to the including file
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Read `define` without keys as JOL does: an event
+    /// Use the dialect of JOL (Java Overlog), in which `define` without keys declares an event
     #[arg(long)]
     jol: bool,
 }
 
-/// Checks each file by itself, and prints all errors and warnings on stderr.
+/// Checks each file as a separate program, and prints all errors and warnings on stderr.
 ///
 /// # Errors
 /// A file cannot be read, or has errors.
@@ -38,9 +38,12 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 }
 
 fn check(file: &Path, options: CompileOptions) -> anyhow::Result<()> {
-    let name = file
-        .to_str()
-        .ok_or_else(|| anyhow!("{}: the name is no UTF-8; rename the file", file.display()))?;
+    let name = file.to_str().ok_or_else(|| {
+        anyhow!(
+            "cannot check {}: the path must be valid UTF-8",
+            file.display()
+        )
+    })?;
     let sources = load(name)?;
     match compile(name, &sources, &[], options) {
         Ok((program, warnings)) => {
@@ -64,8 +67,7 @@ fn check(file: &Path, options: CompileOptions) -> anyhow::Result<()> {
     }
 }
 
-/// The file and all that it includes. An included file that cannot be read is left to the compiler, which
-/// knows where it is included.
+/// Reads a file and its includes. Unreadable includes are skipped, so that the compiler reports their location.
 fn load(name: &str) -> anyhow::Result<Sources> {
     let mut sources = Sources::new();
     let text = read(Path::new(name)).with_context(|| format!("cannot check {name}"))?;
@@ -82,7 +84,7 @@ fn load(name: &str) -> anyhow::Result<Sources> {
                     sources.add(&missing, text);
                     new = true;
                 }
-                Err(why) => warn(&why.context(format!("cannot read {missing}, which is included"))),
+                Err(why) => warn(&why.context(format!("cannot read included file {missing}"))),
             }
         }
         if !new {
@@ -94,7 +96,7 @@ fn load(name: &str) -> anyhow::Result<Sources> {
 fn read(path: &Path) -> anyhow::Result<String> {
     let bytes = std::fs::read(path)?;
     String::from_utf8(bytes)
-        .map_err(|why| anyhow!("not UTF-8 at byte {}", why.utf8_error().valid_up_to()))
+        .map_err(|why| anyhow!("invalid UTF-8 at byte {}", why.utf8_error().valid_up_to()))
 }
 
 fn summary(program: &Program, warnings: usize) -> String {

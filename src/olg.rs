@@ -14,21 +14,21 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Lay out rule files in the one way
+    /// Format Overlog rule files in place
     Fmt {
-        /// Rule files
+        /// Files to format
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
-        /// Change nothing; fail if a file is laid out otherwise
+        /// Fail if a file is not formatted, without changing it
         #[arg(long)]
         check: bool,
     },
 }
 
-/// Does what the arguments say, for each file by itself.
+/// Formats or checks each file, continuing after failures.
 ///
 /// # Errors
-/// A file cannot be read or written, does not parse, or with `--check` is laid out otherwise.
+/// A file cannot be read or written, does not parse, or with `--check` is not formatted.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let Command::Fmt { files, check } = &args.command;
     let mut tally = Tally::default();
@@ -45,14 +45,14 @@ fn format(file: &Path, check: bool) -> anyhow::Result<()> {
         for source in &mut diagnostics.sources {
             source.name = name.to_string();
         }
-        anyhow!("cannot lay out {name}:\n{diagnostics}")
+        anyhow!("cannot format {name}:\n{diagnostics}")
     })?;
     if new == old {
         return Ok(());
     }
     if check {
-        bail!("{name} is laid out otherwise; boomfs olg fmt {name} changes it");
+        bail!("{name} is not formatted; run `boomfs olg fmt {name}`");
     }
     std::fs::write(file, new).with_context(|| format!("cannot write {name}"))?;
-    output::line(&format!("{name}: laid out"))
+    output::line(&format!("{name}: formatted"))
 }

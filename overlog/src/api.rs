@@ -97,7 +97,7 @@ pub struct Output {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
     /// An input row does not fit its event.
-    #[error("input for {event}: {reason}")]
+    #[error("invalid input for {event}: {reason}")]
     Input {
         /// The event.
         event: String,
@@ -105,7 +105,7 @@ pub enum RunError {
         reason: String,
     },
     /// A limit of [`Options`] was passed; the run had no effect.
-    #[error("run dropped: more than {limit}; the rules that kept it going: {rules}")]
+    #[error("run rolled back: exceeded the limit of {limit} (active rules: {rules})")]
     Limit {
         /// Which limit.
         limit: String,
@@ -113,7 +113,7 @@ pub enum RunError {
         rules: String,
     },
     /// A rule reads a view that is over its limit; the run had no effect.
-    #[error("run dropped: rule {rule} reads what is not known: {reason}")]
+    #[error("run rolled back: rule {rule} reads an unavailable view: {reason}")]
     View {
         /// The rule.
         rule: String,
@@ -121,7 +121,7 @@ pub enum RunError {
         reason: String,
     },
     /// The program uses something that cannot be planned.
-    #[error("rule {rule}: {reason}")]
+    #[error("cannot plan rule {rule}: {reason}")]
     Plan {
         /// The rule.
         rule: String,
@@ -145,7 +145,7 @@ pub fn check_input(program: &Program, rel: RelId, row: &Row) -> Result<(), RunEr
     };
     if values.len() != relation.columns.len() {
         return fail(format!(
-            "{} values for {} columns",
+            "the row has {} values, but the relation has {} columns",
             values.len(),
             relation.columns.len()
         ));
@@ -153,7 +153,7 @@ pub fn check_input(program: &Program, rel: RelId, row: &Row) -> Result<(), RunEr
     for (v, c) in values.iter().zip(&relation.columns) {
         if !c.ty.admits(v) {
             return fail(format!(
-                "column {} is {}, the value is {v}",
+                "column {} expects {}, found {v}",
                 c.name,
                 c.ty.name()
             ));

@@ -254,7 +254,7 @@ impl<'a> Checker<'a> {
                 .keys()
                 .filter(|k| !k.starts_with('$') && !k.contains('#'));
             if name.text == "not" {
-                diag = diag.hint("negation has no parentheses: not relation(X)");
+                diag = diag.hint("write negation without parentheses: not relation(X)");
             } else if let Some(near) = nearest(&name.text, known.map(String::as_str)) {
                 diag = diag.hint(format!("did you mean {near}?"));
             }
@@ -271,12 +271,15 @@ impl<'a> Checker<'a> {
             return Some(*id);
         }
         if !base.is_table() && !base.is_view() {
-            let message = format!("{} is no table or view, so it has no edges", base.name);
+            let message = format!(
+                "#insert and #delete require a table or view, but {} is an event",
+                base.name
+            );
             self.hinted(
                 code::NO_EDGE,
                 span,
                 message,
-                format!("read the event itself: {}(..)", base.name),
+                format!("read the event directly: {}(..)", base.name),
             );
             return None;
         }
@@ -293,7 +296,9 @@ impl<'a> Checker<'a> {
             self.error(
                 code::NO_EDGE,
                 span,
-                format!("no rule reads {name}, so it is not kept for queries"),
+                format!(
+                    "{name} is not available to this query because no rule of the program reads it"
+                ),
             );
             return None;
         }
@@ -337,7 +342,7 @@ impl<'a> Checker<'a> {
                 Some(f) => {
                     let types: Vec<&str> = f.args.iter().map(|t| t.name()).collect();
                     let message = format!(
-                        "{} takes {}, not {arity}",
+                        "function {} takes {}, not {arity}",
                         name.text,
                         plural(f.args.len(), "argument")
                     );

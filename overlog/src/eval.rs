@@ -119,9 +119,9 @@ impl Ev<'_> {
 }
 
 fn unpack_one(bytes: &[u8]) -> Result<Value, EvalError> {
-    packed::unpack(bytes, 0)
-        .map(|(v, _)| v)
-        .ok_or_else(|| EvalError("a value is undefined".to_string()))
+    packed::unpack(bytes, 0).map(|(v, _)| v).ok_or_else(|| {
+        EvalError("cannot decode a value: it is malformed or nested too deeply".to_string())
+    })
 }
 
 fn own(value: &Value) -> Ev<'static> {
@@ -153,7 +153,7 @@ pub fn undefined(e: &Expr, slots: &impl Slots) -> bool {
 pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool, EvalError> {
     eval(e, slots, functions)?
         .truth()
-        .ok_or_else(|| EvalError("a condition is not true or false".to_string()))
+        .ok_or_else(|| EvalError("a condition must have type bool".to_string()))
 }
 
 /// Evaluates an expression and appends its packed value. What a failure leaves behind it is the caller's to drop.
@@ -170,7 +170,9 @@ pub fn eval_into(
             for item in items {
                 eval_into(item, slots, functions, out)?;
                 if out.len() - start > MAX_BYTES {
-                    return Err(EvalError(format!("a list has more than {MAX_BYTES} bytes")));
+                    return Err(EvalError(format!(
+                        "list exceeds the limit of {MAX_BYTES} bytes"
+                    )));
                 }
             }
             packed::end_list(out);
@@ -199,7 +201,7 @@ pub fn eval<'a>(
         Expr::Var(v) => {
             let bytes = slots.slot(v.0 as usize);
             if bytes.is_empty() {
-                return Err(EvalError("a value is undefined".to_string()));
+                return Err(EvalError("a variable is not bound".to_string()));
             }
             Ok(Ev::Ref(bytes))
         }
@@ -231,7 +233,7 @@ pub fn eval<'a>(
         Expr::Call(id, args) => {
             let function = functions
                 .get(id.0 as usize)
-                .ok_or_else(|| EvalError("no such function".to_string()))?;
+                .ok_or_else(|| EvalError("unknown function".to_string()))?;
             match args.as_slice() {
                 [a] => apply(function, &[eval(a, slots, functions)?]),
                 [a, b] => apply(
@@ -266,8 +268,8 @@ pub fn apply<'a>(function: &Function, args: &[Ev<'a>]) -> Result<Ev<'a>, EvalErr
 fn index<'a>(list: Ev<'a>, at: &Ev<'_>) -> Result<Ev<'a>, EvalError> {
     let at = at
         .int()
-        .ok_or_else(|| EvalError("an index is not an int".to_string()))?;
-    let outside = || EvalError(format!("index {at} is outside of the list"));
+        .ok_or_else(|| EvalError("a list index must be an int".to_string()))?;
+    let outside = || EvalError(format!("list index {at} is out of range"));
     let n = usize::try_from(at).map_err(|_| outside())?;
     match list {
         Ev::Ref(b) => packed::list_items(b)
@@ -278,7 +280,7 @@ fn index<'a>(list: Ev<'a>, at: &Ev<'_>) -> Result<Ev<'a>, EvalError> {
             .nth(n)
             .map(|x| Ev::Own(x.to_vec()))
             .ok_or_else(outside),
-        _ => Err(EvalError("indexing what is no list".to_string())),
+        _ => Err(EvalError("only a list can be indexed".to_string())),
     }
 }
 

@@ -35,7 +35,7 @@ pub fn eval(e: &Expr, env: &dyn Env, functions: &[Function]) -> Result<Value, Ev
         Expr::Const(c) => Ok(c.value().clone()),
         Expr::Var(v) => env
             .get(*v)
-            .ok_or_else(|| EvalError("a variable has no value".to_owned())),
+            .ok_or_else(|| EvalError("a variable is not bound".to_owned())),
         Expr::Unary(op, x) => unary(*op, &eval(x, env, functions)?),
         Expr::Binary(op @ (BinaryOp::And | BinaryOp::Or), x, y) => {
             let left = truth(&eval(x, env, functions)?)?;
@@ -62,7 +62,7 @@ pub fn eval(e: &Expr, env: &dyn Env, functions: &[Function]) -> Result<Value, Ev
         Expr::Call(id, args) => {
             let function = functions
                 .get(id.0 as usize)
-                .ok_or_else(|| EvalError("no such function".to_owned()))?;
+                .ok_or_else(|| EvalError("unknown function".to_owned()))?;
             let args: Result<Vec<Value>, EvalError> =
                 args.iter().map(|x| eval(x, env, functions)).collect();
             call(function, &args?)
@@ -82,8 +82,11 @@ pub fn unary(op: UnaryOp, x: &Value) -> Result<Value, EvalError> {
             .map(Value::Int)
             .ok_or_else(|| overflow("-", x, None)),
         (UnaryOp::Neg, Value::Float(f)) => Ok(Value::float(-f)),
-        (UnaryOp::Not, _) => Err(EvalError(format!("! of {}, which is no bool", shown(x)))),
-        (UnaryOp::Neg, _) => Err(EvalError(format!("- of {}, which is no number", shown(x)))),
+        (UnaryOp::Not, _) => Err(EvalError(format!("`!` expects a bool, found {}", shown(x)))),
+        (UnaryOp::Neg, _) => Err(EvalError(format!(
+            "`-` expects a number, found {}",
+            shown(x)
+        ))),
     }
 }
 
@@ -139,7 +142,7 @@ fn arithmetic(op: BinaryOp, x: &Value, y: &Value) -> Result<Value, EvalError> {
         }
         _ if op == BinaryOp::Add => concat(x, y),
         _ => Err(EvalError(format!(
-            "{} {sign} {}: both must be ints or both floats",
+            "{} {sign} {}: the operands must be two ints or two floats",
             shown(x),
             shown(y)
         ))),
@@ -150,7 +153,7 @@ fn concat(x: &Value, y: &Value) -> Result<Value, EvalError> {
     let joined = |a: &[u8], b: &[u8]| {
         if a.len() + b.len() > MAX_BYTES {
             return Err(EvalError(format!(
-                "+ makes a value of more than {MAX_BYTES} bytes"
+                "the result of `+` exceeds the limit of {MAX_BYTES} bytes"
             )));
         }
         Ok([a, b].concat())
@@ -161,13 +164,13 @@ fn concat(x: &Value, y: &Value) -> Result<Value, EvalError> {
         (Value::List(a), Value::List(b)) => {
             if a.len() + b.len() > MAX_ITEMS {
                 return Err(EvalError(format!(
-                    "+ makes a list of more than {MAX_ITEMS} items"
+                    "the result of `+` exceeds the limit of {MAX_ITEMS} elements"
                 )));
             }
             Ok(Value::list([&a[..], &b[..]].concat()))
         }
         _ => Err(EvalError(format!(
-            "{} + {}: both must be ints, floats, strings, bytes or lists",
+            "{} + {}: the operands must have the same type (int, float, string, bytes or list)",
             shown(x),
             shown(y)
         ))),
@@ -177,25 +180,29 @@ fn concat(x: &Value, y: &Value) -> Result<Value, EvalError> {
 fn index(list: &Value, at: &Value) -> Result<Value, EvalError> {
     let (Value::List(items), Value::Int(i)) = (list, at) else {
         return Err(EvalError(format!(
-            "{}[{}]: an index takes a list and an int",
+            "{}[{}]: indexing requires a list and an int",
             shown(list),
             shown(at)
         )));
     };
     let item = usize::try_from(*i).ok().and_then(|i| items.get(i));
-    item.cloned()
-        .ok_or_else(|| EvalError(format!("index {i} is outside a list of {}", items.len())))
+    item.cloned().ok_or_else(|| {
+        EvalError(format!(
+            "index {i} is out of range for a list of length {}",
+            items.len()
+        ))
+    })
 }
 
 fn truth(x: &Value) -> Result<bool, EvalError> {
     x.as_bool()
-        .ok_or_else(|| EvalError(format!("{} is no bool", shown(x))))
+        .ok_or_else(|| EvalError(format!("expected a bool, found {}", shown(x))))
 }
 
 fn overflow(sign: &str, x: &Value, y: Option<&Value>) -> EvalError {
     EvalError(match y {
-        Some(y) => format!("{x} {sign} {y} does not fit 64 bits"),
-        None => format!("{sign}({x}) does not fit 64 bits"),
+        Some(y) => format!("{x} {sign} {y} does not fit in a 64-bit int"),
+        None => format!("{sign}({x}) does not fit in a 64-bit int"),
     })
 }
 
@@ -221,7 +228,7 @@ pub(crate) fn symbol(op: BinaryOp) -> &'static str {
 pub(crate) fn shown(x: &Value) -> String {
     const LONGEST: usize = 60;
     match x {
-        Value::List(l) if l.len() > 8 => format!("a list of {}", l.len()),
+        Value::List(l) if l.len() > 8 => format!("a list of {} elements", l.len()),
         Value::Str(b) | Value::Bytes(b) | Value::Addr(b) if b.len() > LONGEST => {
             format!("a value of {} bytes", b.len())
         }

@@ -85,7 +85,7 @@ pub fn call(function: &Function, args: &[Value]) -> Result<Value, EvalError> {
         if !ty.admits(value) {
             let (name, at, ty) = (&function.name, at + 1, ty.name());
             return Err(EvalError(format!(
-                "{name}: argument {at} is {}, which is no {ty}",
+                "{name}: argument {at} must have type {ty}, found {}",
                 shown(value)
             )));
         }
@@ -94,7 +94,7 @@ pub fn call(function: &Function, args: &[Value]) -> Result<Value, EvalError> {
     if !function.result.admits(&result) {
         let (name, ty) = (&function.name, function.result.name());
         return Err(EvalError(format!(
-            "{name} promises {ty} and gave {}",
+            "{name} must return {ty}, but returned {}",
             shown(&result)
         )));
     }

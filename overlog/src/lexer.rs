@@ -70,7 +70,7 @@ impl Tok {
             Tok::Float(x) => format!("`{x:?}`"),
             Tok::Str(_) => "a string".to_owned(),
             Tok::Bytes(_) => "bytes".to_owned(),
-            Tok::Eof => "the end of the file".to_owned(),
+            Tok::Eof => "the end of the input".to_owned(),
             other => format!("`{}`", other.punctuation()),
         }
     }
@@ -135,7 +135,7 @@ pub struct Token {
 /// The greatest magnitude of an int, that of the least one.
 const MAX_MAGNITUDE: u64 = 1 << 63;
 
-const UNITS: &str = "durations have ns, us, ms, s, m, h, d or w; sizes have B, KB, MB, GB, TB or PB (or KiB, MiB, ...)";
+const UNITS: &str = "duration units are ns, us, ms, s, m, h, d and w; size units are B, KB, MB, GB, TB and PB (or KiB, MiB, ...)";
 
 /// Splits a text. The last token is [`Tok::Eof`].
 pub fn lex(source: u32, text: &str) -> (Vec<Token>, Vec<Diagnostic>) {
@@ -223,12 +223,8 @@ impl<'a> Lexer<'a> {
             Some(end) => self.at += end + 4,
             None => {
                 let range = self.at..self.at + 2;
-                self.error(
-                    code::OPEN_COMMENT,
-                    range,
-                    "comment is not closed".to_owned(),
-                )
-                .hint = Some("close it with */".to_owned());
+                self.error(code::OPEN_COMMENT, range, "unterminated comment".to_owned())
+                    .hint = Some("close it with */".to_owned());
                 self.at = self.text.len();
             }
         }
@@ -297,7 +293,7 @@ impl<'a> Lexer<'a> {
                 self.error(
                     code::BAD_NUMBER,
                     range,
-                    format!("`{text}{unit}` does not fit 64 bits"),
+                    format!("`{text}{unit}` does not fit in a 64-bit int"),
                 );
             }
             return self.push(Tok::Int(bytes.unwrap_or(0)), start);
@@ -307,10 +303,11 @@ impl<'a> Lexer<'a> {
                 self.error(
                     code::BAD_UNIT,
                     range,
-                    format!("`{text}{unit}` is no number"),
+                    format!("invalid number `{text}{unit}`"),
                 )
-                .hint =
-                    Some("durations are whole numbers of ns, us, ms, s, m, h, d or w".to_owned());
+                .hint = Some(
+                    "a duration must be a whole number of ns, us, ms, s, m, h, d or w".to_owned(),
+                );
             }
             return self.push(Tok::Float(text.parse().unwrap_or(f64::INFINITY)), start);
         }
@@ -323,7 +320,7 @@ impl<'a> Lexer<'a> {
                     self.error(
                         code::BAD_NUMBER,
                         range,
-                        format!("`{text}{unit}` does not fit 64 bits of ns"),
+                        format!("`{text}{unit}` in nanoseconds does not fit in a 64-bit int"),
                     );
                     None
                 }
@@ -332,7 +329,7 @@ impl<'a> Lexer<'a> {
                 self.error(
                     code::BAD_NUMBER,
                     range,
-                    format!("`{text}` does not fit 64 bits"),
+                    format!("`{text}` does not fit in a 64-bit int"),
                 );
                 None
             }
@@ -353,9 +350,9 @@ impl<'a> Lexer<'a> {
             self.error(
                 code::BAD_NUMBER,
                 start..self.at,
-                format!("`0o{digits}` is no octal number of 64 bits"),
+                format!("`0o{digits}` is not a valid 64-bit octal number"),
             )
-            .hint = Some("its digits are 0 to 7, as in 0o755".to_owned());
+            .hint = Some("use the digits 0 to 7, as in 0o755".to_owned());
         }
         self.push(Tok::Int(value.unwrap_or(0).min(MAX_MAGNITUDE - 1)), start);
     }
@@ -374,9 +371,11 @@ impl<'a> Lexer<'a> {
             self.error(
                 code::BAD_BYTES,
                 start..self.at,
-                "bytes need an even number of hexadecimal digits".to_owned(),
+                "a bytes literal must have an even number of hexadecimal digits".to_owned(),
             )
-            .hint = Some("0x.. is a bytes literal; ints are decimal, or octal as 0o755".to_owned());
+            .hint = Some(
+                "0x starts a bytes literal; write an int in decimal or octal (0o755)".to_owned(),
+            );
         }
         self.push(Tok::Bytes(parsed.unwrap_or_default()), start);
     }
@@ -406,10 +405,10 @@ impl<'a> Lexer<'a> {
                             self.error(
                                 code::BAD_ESCAPE,
                                 range,
-                                "unknown escape in a string".to_owned(),
+                                "unknown escape sequence".to_owned(),
                             )
                             .hint = Some(
-                                "escapes are \\n \\r \\t \\0 \\\\ \\\" \\xHH and \\u{..}"
+                                "the escapes are \\n \\r \\t \\0 \\\\ \\\" \\' \\xHH and \\u{..}"
                                     .to_owned(),
                             );
                             // A quote after the backslash does not close the string.
@@ -429,10 +428,10 @@ impl<'a> Lexer<'a> {
         self.error(
             code::OPEN_STRING,
             start..start + 1,
-            "string is not closed on its line".to_owned(),
+            "unterminated string".to_owned(),
         )
         .hint = Some(format!(
-            "close it with {quote}, and write a line feed as \\n"
+            "close it with {quote} on the same line; write a newline as \\n"
         ));
         self.push(Tok::Str(out), start);
     }

@@ -236,8 +236,11 @@ impl Parser {
     }
 
     fn too_deep<T>(&mut self, span: Span) -> Parse<T> {
-        let message = format!("nested more than {MAX_DEPTH} deep");
-        self.fail(Diagnostic::error(code::TOO_DEEP, &span, message).hint("split it with :="))
+        let message = format!("nesting exceeds the limit of {MAX_DEPTH} levels");
+        self.fail(
+            Diagnostic::error(code::TOO_DEEP, &span, message)
+                .hint("assign subexpressions to variables with :="),
+        )
     }
 
     /// Skips to the next statement: past a `;`, or before a line that begins like a statement.

@@ -104,9 +104,9 @@ impl Checker<'_> {
         let reserved = STATEMENTS.contains(&text) || WORDS.contains(&text) || text == "_";
         if reserved || text.starts_with("sys_") && !self.is_host(&name.span) {
             let hint = if reserved {
-                "it is a word of the language"
+                "it is a keyword; choose another name"
             } else {
-                "names that begin with sys_ are the system's"
+                "the prefix sys_ is reserved for built-in relations"
             };
             self.hinted(
                 code::RESERVED,
@@ -146,7 +146,7 @@ impl Checker<'_> {
                 self.error(
                     code::DUPLICATE_COLUMN,
                     &c.name.span,
-                    format!("{name} has two columns {}", c.name.text),
+                    format!("relation {name} has two columns named {}", c.name.text),
                 );
             }
             columns.push(Column {
@@ -217,7 +217,11 @@ impl Checker<'_> {
         }
         if let Some(by) = &decl.replicated_by {
             if decl.kind != DeclKind::Table {
-                self.error(code::BAD_MODIFIERS, &by.span, "only tables are replicated");
+                self.error(
+                    code::BAD_MODIFIERS,
+                    &by.span,
+                    "only tables can be replicated",
+                );
             } else if class == TableClass::Volatile {
                 self.error(
                     code::BAD_MODIFIERS,
@@ -227,10 +231,7 @@ impl Checker<'_> {
             }
         }
         if let (DeclKind::Event, Some(_), false) = (&decl.kind, &decl.keys, decl.original) {
-            let message = format!(
-                "{} is an event: events are sets and have no keys",
-                decl.name.text
-            );
+            let message = format!("event {} cannot have keys", decl.name.text);
             self.error(code::BAD_MODIFIERS, &decl.name.span, message);
         }
         match decl.kind {
@@ -268,7 +269,7 @@ impl Checker<'_> {
             self.error(
                 code::BAD_LOCATION,
                 &span,
-                format!("{} has two location columns", decl.name.text),
+                format!("{} has more than one location column", decl.name.text),
             );
         }
         let marked = marks.get(decl.name.text.as_str()).filter(|_| decl.original);
@@ -294,13 +295,13 @@ impl Checker<'_> {
                     .get(at)
                     .map_or_else(Span::default, |c| c.name.span.clone());
                 let message = format!(
-                    "the location column {} is {}, not addr",
+                    "location column {} must have type addr, not {}",
                     column.name,
                     ty.name()
                 );
                 self.report(
                     Diagnostic::error(code::BAD_LOCATION, &span, message)
-                        .hint("declare it @Name: addr"),
+                        .hint("declare it as @Name: addr"),
                 );
             }
         }
@@ -345,7 +346,7 @@ impl Checker<'_> {
                     self.error(
                         code::BAD_KEY,
                         span,
-                        format!("key column {shown} is named twice"),
+                        format!("key column {shown} is listed twice"),
                     );
                 }
                 Some(at) => out.push(at),
@@ -366,19 +367,20 @@ impl Checker<'_> {
                     self.error(
                         code::BAD_LATTICE,
                         &span,
-                        format!("{} is an event: its rows do not merge", decl.name.text),
+                        format!("event {} cannot have a lattice column", decl.name.text),
                     );
                 }
                 (true, true) => {
-                    let message = format!("column {} merges, so it cannot be a key", column.name);
+                    let message =
+                        format!("lattice column {} cannot be part of the key", column.name);
                     self.error(code::LATTICE_COLUMNS, &span, message);
                 }
                 (false, false) => {
                     let message = format!(
-                        "beside a lattice column, {} must be a key or a lattice too",
+                        "column {} must be a key or a lattice column, because the relation has lattice columns",
                         column.name
                     );
-                    let hint = "make what belongs together one column, a list: max<list>";
+                    let hint = "to keep related values together, put them in one max<list> column";
                     self.hinted(code::LATTICE_COLUMNS, &span, message, hint);
                 }
                 _ => {}
@@ -396,12 +398,15 @@ impl Checker<'_> {
                 relation.kind = RelKind::Table(TableClass::Replicated { by });
             }
         } else {
-            let message = format!("{} is no event that a log can give", event.text);
+            let message = format!(
+                "cannot replicate by {}: it is not a user-defined event",
+                event.text
+            );
             self.hinted(
                 code::BAD_REPLICATED_BY,
                 &event.span,
                 message,
-                "declare it with event",
+                "name a relation that is declared with `event`",
             );
         }
     }
@@ -594,7 +599,7 @@ impl Checker<'_> {
             let c = if c == 'e' { 'd' } else { c };
             if !"adisr".contains(c) {
                 let span = flags.map_or(&name.span, |f| &f.span);
-                let hint = "flags are a (add), d (delete), i (insert into a rule), s (send) and r (receive)";
+                let hint = "the flags are a (added), d (deleted), i (input to rules), s (sent) and r (received)";
                 self.report(
                     Diagnostic::error(code::BAD_WATCH, span, format!("unknown watch flag `{c}`"))
                         .hint(hint),

@@ -106,7 +106,8 @@ impl Checker<'_> {
                 Item::Words { name, words } => self.define_words(name, words),
                 Item::Record { name, fields } if self.may_name_type(name) => {
                     if self.is_function(&name.text) || name.text == "order" {
-                        let message = format!("{} is a built-in function", name.text);
+                        let message =
+                            format!("cannot redefine the built-in function {}", name.text);
                         self.error(code::DUPLICATE, &name.span, message);
                     }
                     records.push(fields);
@@ -133,7 +134,7 @@ impl Checker<'_> {
     fn may_name_type(&mut self, name: &Ident) -> bool {
         let known = self.defs.named(&name.text).is_some();
         if known || is_type(&name.text) {
-            let message = format!("there is a type {} already", name.text);
+            let message = format!("type {} already exists", name.text);
             self.error(code::DUPLICATE, &name.span, message);
         }
         !known
@@ -148,11 +149,11 @@ impl Checker<'_> {
             let text = word.text.as_str();
             let small = text.starts_with(|c: char| c.is_ascii_lowercase());
             if NO_WORDS.contains(&text) || !small && !is_constant(text) {
-                let message = format!("`{text}` cannot be a word");
-                let hint = "words begin with a small letter, or are capitals, digits and _ only";
+                let message = format!("`{text}` is not a valid enumeration value");
+                let hint = "a value must start with a lowercase letter or be ALL_CAPS, and cannot be a keyword";
                 self.hinted(code::BAD_NAME, &word.span, message, hint);
             } else if set.contains(&word.text) {
-                let message = format!("{text} is twice in {}", name.text);
+                let message = format!("{text} is listed twice in enumeration {}", name.text);
                 self.error(code::DUPLICATE, &word.span, message);
             } else {
                 set.push(word.text.clone());
@@ -171,11 +172,14 @@ impl Checker<'_> {
         for column in columns {
             let name = &column.name;
             if column.lattice.is_some() || column.location {
-                let message = format!("the field {} neither merges nor is a location", name.text);
+                let message = format!(
+                    "record field {} cannot be a lattice or a location",
+                    name.text
+                );
                 self.error(code::BAD_LATTICE, &name.span, message);
             }
             if fields.iter().any(|f| f.name == name.text) {
-                let message = format!("the record has two fields {}", name.text);
+                let message = format!("the record has two fields named {}", name.text);
                 self.error(code::DUPLICATE_COLUMN, &name.span, message);
             }
             let (ty, named) = self.type_of_column(column);
@@ -200,7 +204,10 @@ impl Checker<'_> {
             let types = types.chain(self.defs.records.iter().map(|r| r.name.as_str()));
             let hint = match super::nearest(&name.text, types) {
                 Some(near) => format!("did you mean {near}?"),
-                None => "types are bool, int, float, string, bytes, addr, list and any".to_owned(),
+                None => {
+                    "the built-in types are bool, int, float, string, bytes, addr, list and any"
+                        .to_owned()
+                }
             };
             self.hinted(code::UNKNOWN_TYPE, &name.span, message, hint);
         }
@@ -219,11 +226,11 @@ impl Checker<'_> {
     pub(super) fn may_define(&mut self, name: &Ident) -> bool {
         let text = name.text.as_str();
         let message = if self.is_function(text) || text == "order" {
-            format!("{text} is a built-in function")
+            format!("cannot redefine the built-in function {text}")
         } else if self.defs.records.iter().any(|r| r.name == text) {
-            format!("{text} is a record already")
+            format!("{text} is already declared as a record")
         } else if self.defs.words.contains(text) && is_constant(text) {
-            format!("{text} is a word already")
+            format!("{text} is already declared as an enumeration value")
         } else {
             return true;
         };

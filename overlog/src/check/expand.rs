@@ -143,8 +143,8 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
 
     fn constant(&mut self, name: &Ident, value: &Expr) {
         if !is_constant(&name.text) {
-            let message = format!("{} cannot be the name of a constant", name.text);
-            let hint = "constants are capitals, digits and _ only, two at least: so no variable becomes one by accident";
+            let message = format!("invalid constant name {}", name.text);
+            let hint = "a constant name must be ALL_CAPS and at least two characters long";
             self.c.hinted(code::BAD_NAME, &name.span, message, hint);
             return;
         }
@@ -161,12 +161,12 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         for param in &function.params {
             let text = &param.text;
             if !is_variable(text) || text == "_" || self.value_of(text, &param.span).is_some() {
-                let message = format!("{text} cannot be a parameter");
-                let hint = "a parameter is a variable, and no name of a constant or word";
+                let message = format!("invalid parameter name {text}");
+                let hint = "a parameter must be a variable, such as X, and not a constant or enumeration value";
                 self.c.hinted(code::BAD_NAME, &param.span, message, hint);
             }
             if params.contains(text) {
-                let message = format!("there are two parameters {text}");
+                let message = format!("parameter {text} is declared twice");
                 self.c.error(code::DUPLICATE, &param.span, message);
             }
             params.push(text.clone());
@@ -216,12 +216,12 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     fn circular(&mut self, name: &str, span: &Span) -> bool {
         let circular = self.open.contains(&name);
         if circular {
-            let path = self.open.join(" needs ");
+            let path = self.open.join(" -> ");
             self.c.hinted(
                 code::CIRCULAR,
                 span,
-                format!("{name} needs itself"),
-                format!("{path} needs {name}"),
+                format!("{name} is defined in terms of itself"),
+                format!("dependency chain: {path} -> {name}"),
             );
         }
         circular
@@ -251,9 +251,13 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         let full = self.size > MAX_SIZE || self.copied > max_copied;
         if !self.stopped && (full || depth > MAX_DEPTH) {
             self.stopped = true;
-            let message = "this grows too large when functions and constants are put in";
-            self.c
-                .hinted(code::TOO_DEEP, span, message, "split it with :=");
+            let message = "the statement is too large after inlining functions and constants";
+            self.c.hinted(
+                code::TOO_DEEP,
+                span,
+                message,
+                "assign subexpressions to variables with :=",
+            );
         }
         !self.stopped
     }
@@ -292,10 +296,14 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             let words = self.c.defs.words.iter().map(String::as_str);
             let hint = match super::nearest(name, words) {
                 Some(near) => format!("did you mean {near}?"),
-                None => "variables begin with a capital letter or _; strings are quoted; a word is declared with words".to_owned(),
+                None => "quote a string, start a variable with an uppercase letter, or declare the value with `words`".to_owned(),
             };
-            self.c
-                .hinted(code::BARE_NAME, span, format!("`{name}` is no value"), hint);
+            self.c.hinted(
+                code::BARE_NAME,
+                span,
+                format!("unknown value `{name}`"),
+                hint,
+            );
         }
         Self::bad(span)
     }
@@ -313,8 +321,8 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             return Self::bad(span);
         };
         let FunctionBody::Value(body) = &function.body else {
-            let message = format!("{} is a condition and has no value", name.text);
-            let hint = "it stands as a term of a body, or behind notin";
+            let message = format!("predicate {} cannot be used as a value", name.text);
+            let hint = "call it as a separate term of the body, optionally after notin";
             self.c.hinted(code::NO_VALUE, span, message, hint);
             return Self::bad(span);
         };
@@ -326,7 +334,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
 
     fn by_position(&mut self, args: Vec<(Option<Ident>, Expr)>) -> Option<Vec<Expr>> {
         if let Some((Some(name), _)) = args.iter().find(|(name, _)| name.is_some()) {
-            let message = "a function takes its arguments by position";
+            let message = "function arguments must be positional, not named";
             self.c.error(code::ARGUMENT_ORDER, &name.span, message);
             return None;
         }
@@ -343,7 +351,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         let params = &function.params;
         if args.len() != params.len() {
             let wanted = super::plural(params.len(), "argument");
-            let message = format!("{} takes {wanted}, not {}", name.text, args.len());
+            let message = format!("function {} takes {wanted}, not {}", name.text, args.len());
             let hint = format!("{}({})", name.text, params.join(", "));
             self.c.hinted(code::FUNCTION_ARITY, span, message, hint);
             return None;
@@ -377,7 +385,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
                 None => {
                     let names: Vec<&str> = fields.iter().map(|f| f.name.as_str()).collect();
                     let hint = format!("its fields are {}", names.join(", "));
-                    let message = format!("{name} has no such field");
+                    let message = format!("record {name} has no such field");
                     self.c.hinted(code::UNKNOWN_COLUMN, &at, message, hint);
                 }
             }
@@ -480,9 +488,12 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     /// What is assigned is no constant.
     fn variable(&mut self, name: &Ident) {
         if is_variable(&name.text) && self.value_of(&name.text, &name.span).is_some() {
-            let message = format!("{} is a constant or a word, and no variable", name.text);
+            let message = format!(
+                "cannot assign to {}: it is a constant or enumeration value",
+                name.text
+            );
             self.c
-                .hinted(code::BAD_NAME, &name.span, message, "compare with ==");
+                .hinted(code::BAD_NAME, &name.span, message, "use == to compare");
         }
     }
 
@@ -499,7 +510,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             _ => None,
         });
         let Some(args) = args.collect::<Option<Vec<_>>>() else {
-            let message = "a function takes values, no aggregates or locations";
+            let message = "a function argument cannot be an aggregate or a location";
             self.c.error(code::MISPLACED_AGGREGATE, &atom.span, message);
             return;
         };

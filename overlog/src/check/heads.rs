@@ -61,7 +61,7 @@ impl Builder<'_, '_> {
         let span = &rule.head.span;
         if info.read_only || matches!(relation.kind, RelKind::Tick | RelKind::Edge { .. }) {
             let message = format!(
-                "{} heads no rule: only the system or the host fills it",
+                "cannot derive rows of {}: the relation is read-only",
                 relation.name
             );
             self.c.error(code::READ_ONLY, span, message);
@@ -102,15 +102,15 @@ impl Builder<'_, '_> {
                     code::NOT_A_TABLE
                 };
                 let what = if relation.is_view() {
-                    "a view: exactly what its rules say"
+                    "a view"
                 } else {
                     "an event"
                 };
                 c.hinted(
                     code,
                     span,
-                    format!("{name} is {what}; only tables have rows to change"),
-                    format!("declare it: table {name}(..)"),
+                    format!("delete and update require a table, but {name} is {what}"),
+                    format!("declare it as a table: table {name}(..)"),
                 );
                 None
             }
@@ -118,7 +118,7 @@ impl Builder<'_, '_> {
                 c.error(
                     code::BAD_NEXT,
                     span,
-                    format!("next is for events, and {name} is none"),
+                    format!("`next` requires an event, but {name} is not an event"),
                 );
                 None
             }
@@ -126,8 +126,8 @@ impl Builder<'_, '_> {
                 c.hinted(
                     code::BAD_NEXT,
                     span,
-                    format!("{name} goes to another node and arrives in a later tick anyway"),
-                    "leave out next",
+                    format!("`next` cannot be used because this rule sends {name} as a message"),
+                    "remove `next`; a message always arrives in a later tick",
                 );
                 None
             }
@@ -145,9 +145,9 @@ impl Builder<'_, '_> {
                 if modifier == Modifier::None && relation.is_table() && c.info(rel).original {
                     return Some(Action::Send);
                 }
-                let message =
-                    format!("{name} is state of another node here, which a rule cannot change");
-                let hint = "send an event there and change it by a rule; in a located head, use the body's location";
+                let message = format!("a rule cannot change {name} on another node");
+                let hint =
+                    "send an event to that node, or use the body's location variable in the head";
                 c.hinted(code::REMOTE_STATE, span, message, hint);
                 None
             }
@@ -157,13 +157,12 @@ impl Builder<'_, '_> {
             Modifier::None if relation.is_view() => {
                 if let Some(event) = found.positive.first() {
                     let event = c.relation(*event).name.clone();
-                    let message =
-                        format!("{name} is a view, and this rule reads the event {event}");
+                    let message = format!("view {name} cannot depend on the event {event}");
                     let hint = match c.query {
                         true => "helper rules cannot read events; move the event to the query"
                             .to_owned(),
                         false => {
-                            format!("what an event leaves behind is a table: table {name}(..)")
+                            format!("to store data from events, declare a table: table {name}(..)")
                         }
                     };
                     c.hinted(code::VIEW_CHANGED, span, message, hint);
@@ -236,8 +235,8 @@ impl Builder<'_, '_> {
                     self.c.hinted(
                         code::DELETE_AGGREGATE,
                         &agg.span,
-                        "an aggregate cannot say what to delete",
-                        "compute it in an event first",
+                        "the head of a delete rule cannot contain an aggregate",
+                        "compute it in the body: N := max<X> { terms }",
                     );
                     RHead::Any
                 }
@@ -249,7 +248,7 @@ impl Builder<'_, '_> {
                     self.c.hinted(
                         code::BAD_UPDATE,
                         &e.span,
-                        "`+=` belongs in the head of an update",
+                        "`+=` is allowed only in the head of an update rule",
                         "update rel(Key: K, Col += 1) :- ..",
                     );
                     RHead::Any
@@ -280,10 +279,9 @@ impl Builder<'_, '_> {
             match arg {
                 RHead::Expr(_) if key => {}
                 _ if key => {
-                    let message = format!(
-                        "an update gives the keys of its row, and {name} of {table} is a key"
-                    );
-                    let hint = "a key cannot change: delete the row and insert another";
+                    let message =
+                        format!("an update of {table} must specify the key column {name}");
+                    let hint = "the key selects the row; to change a key, delete the row and insert a new one";
                     self.c.hinted(code::BAD_UPDATE, span, message, hint);
                 }
                 RHead::Any => {}
@@ -292,9 +290,9 @@ impl Builder<'_, '_> {
                         || !matches!(column.ty, Type::Int | Type::Float | Type::Any) =>
                 {
                     let message = format!(
-                        "`+=` adds to a number, and {name} of {table} is {}",
+                        "`+=` requires an int or float column, but {name} of {table} is {}",
                         if column.lattice.is_some() {
-                            "a lattice"
+                            "a lattice column"
                         } else {
                             column.ty.name()
                         }
@@ -306,7 +304,7 @@ impl Builder<'_, '_> {
             }
         }
         if !changes && self.c.diags.len() == before {
-            let hint = "give at least one column that is no key";
+            let hint = "assign at least one non-key column";
             self.c.hinted(
                 code::BAD_UPDATE,
                 span,
@@ -364,7 +362,7 @@ impl Builder<'_, '_> {
                 RHead::Any => continue,
             };
             let message = format!(
-                "column {} of {} is {}, not {what}",
+                "column {} of {} expects {}, found {what}",
                 column.name,
                 relation.name,
                 column.ty.name()

@@ -19,7 +19,7 @@ impl Checker<'_> {
             }
             if let RelKind::Edge { of, .. } = self.relation(id).kind {
                 let name = self.relation(id).name.clone();
-                self.keep(of, &mut kept, &format!("the edge {name}"), None);
+                self.keep(of, &mut kept, &format!("the change event {name}"), None);
             }
         }
         let rules = self.program.rules.clone();
@@ -61,11 +61,16 @@ impl Checker<'_> {
         }
         let relation = self.relation(rel);
         let message = format!(
-            "{} is lazy, and {reader} needs it kept up to date",
+            "view {} is declared lazy, but {reader} requires it to be kept",
             relation.name
         );
         let span = rule.map_or_else(|| relation.span.clone(), |r| r.span.clone());
-        self.hinted(code::LAZY_READ, &span, message, "leave out lazy");
+        self.hinted(
+            code::LAZY_READ,
+            &span,
+            message,
+            "remove `lazy` from the view's declaration",
+        );
     }
 
     fn ids(&self) -> Vec<RelId> {

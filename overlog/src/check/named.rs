@@ -90,8 +90,9 @@ impl Builder<'_, '_> {
         };
         let defs = &self.c.defs;
         let (here, there) = (defs.name_of(named), defs.name_of(before));
-        let message = format!("{name} is {here} here, and {there} elsewhere in the rule");
-        let hint = "a word is of one set: str(..) makes a plain string of it";
+        let message =
+            format!("{name} has type {here} here, but type {there} elsewhere in the rule");
+        let hint = "use str(..) to convert an enumeration value to a plain string";
         self.c.hinted(code::TYPE_OF_VARIABLE, span, message, hint);
     }
 
@@ -156,8 +157,8 @@ impl Builder<'_, '_> {
                 }
             }
             RKind::Order(x) if !self.general && !self.has_order(x) => {
-                let hint = "it takes a variable or a field whose column has a set of words";
-                let message = "order(..) does not know the set of this word";
+                let hint = "pass a variable or field whose type is declared with `words`";
+                let message = "cannot infer the enumeration type of the argument of order(..)";
                 self.c.hinted(code::NOT_NAMED, &x.span, message, hint);
             }
             _ => {}
@@ -175,14 +176,17 @@ impl Builder<'_, '_> {
                 let names: Vec<&str> = fields.iter().map(|f| f.name.as_str()).collect();
                 let hint = format!("its fields are {}", names.join(", "));
                 let record = self.c.defs.name_of(Named::Record(id));
-                let message = format!("{record} has no field {}", name.text);
+                let message = format!("record {record} has no field {}", name.text);
                 self.c
                     .hinted(code::UNKNOWN_COLUMN, &name.span, message, hint);
             }
             _ if self.general || matches!(of.kind, RKind::Bad) => {}
             _ => {
-                let message = format!("{} is a field of no record that is known here", name.text);
-                let hint = "a column, or a pattern such as caller(Uid: U), says what record it is";
+                let message = format!(
+                    "cannot access field {}: this value is not known to be a record",
+                    name.text
+                );
+                let hint = "bind it from a record column, or match it with a pattern such as caller(Uid: U)";
                 self.c.hinted(code::NOT_NAMED, &of.span, message, hint);
             }
         }
@@ -193,7 +197,7 @@ impl Builder<'_, '_> {
         let ty = self.type_of(value, false);
         if join(ty, field.ty).is_none() {
             let (name, wanted) = (&field.name, field.ty.name());
-            let message = format!("field {name} is {wanted}, not {}", ty.name());
+            let message = format!("field {name} expects {wanted}, found {}", ty.name());
             self.c.error(code::TYPE_OF_ARGUMENT, &value.span, message);
         } else if let Some(named) = field.named {
             self.fit(value, named);
@@ -220,7 +224,7 @@ impl Builder<'_, '_> {
                 if let Some(other) = self.named_of(e).filter(|other| *other != named) {
                     let defs = &self.c.defs;
                     let (wanted, found) = (defs.name_of(named), defs.name_of(other));
-                    let message = format!("this is {found}, where {wanted} is needed");
+                    let message = format!("expected type {wanted}, found {found}");
                     self.c.error(code::TYPE_OF_ARGUMENT, &e.span, message);
                 }
             }
@@ -243,7 +247,7 @@ impl Builder<'_, '_> {
         if length != wanted {
             let name = self.c.defs.name_of(Named::Record(record));
             let message = format!(
-                "{name} has {}, not {length}",
+                "record {name} has {}, not {length}",
                 super::plural(wanted, "field")
             );
             self.c.error(code::ARITY, span, message);
@@ -261,9 +265,12 @@ impl Builder<'_, '_> {
                 let text = String::from_utf8_lossy(text);
                 let hint = match nearest(&text, words.iter().map(String::as_str)) {
                     Some(near) => format!("did you mean {near}?"),
-                    None => format!("its words are {}", words.join(", ")),
+                    None => format!("its values are {}", words.join(", ")),
                 };
-                let message = format!("{text:?} is no word of {}", self.c.defs.name_of(named));
+                let message = format!(
+                    "{text:?} is not a value of enumeration {}",
+                    self.c.defs.name_of(named)
+                );
                 self.c
                     .report(Diagnostic::error(code::NOT_A_WORD, span, message).hint(hint));
             }
@@ -275,7 +282,8 @@ impl Builder<'_, '_> {
                 for (item, field) in items.iter().zip(&fields) {
                     if !field.ty.admits(item) {
                         let (name, wanted) = (&field.name, field.ty.name());
-                        let message = format!("field {name} is {wanted}, not {}", shown(item));
+                        let message =
+                            format!("field {name} expects {wanted}, found {}", shown(item));
                         self.c.error(code::TYPE_OF_ARGUMENT, span, message);
                     } else if let Some(named) = field.named {
                         self.fit_value(item, named, span);

@@ -208,7 +208,11 @@ impl Builder<'_, '_> {
         self.take_apart(var, pattern, is_list, out);
         match column {
             Some(c) if !matches!(c.ty, Type::List | Type::Any) => {
-                let message = format!("column {} is {}, not list", c.name, c.ty.name());
+                let message = format!(
+                    "column {} expects {}, found a list pattern",
+                    c.name,
+                    c.ty.name()
+                );
                 self.c.error(code::TYPE_OF_ARGUMENT, &pattern.span, message);
                 out.push(RTerm::Assign(var, RExpr::new(RKind::Bad, &pattern.span)));
                 RArg::Any
@@ -310,7 +314,7 @@ impl Builder<'_, '_> {
         });
         let missing: Vec<&str> = missing.map(|(_, name)| name.as_str()).collect();
         if !missing.is_empty() {
-            let message = format!("a record has all its fields: add {}", missing.join(", "));
+            let message = format!("missing record fields: {}", missing.join(", "));
             self.c.error(code::ARITY, span, message);
             return RKind::Bad;
         }

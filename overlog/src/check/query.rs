@@ -116,7 +116,7 @@ impl<'a> Checker<'a> {
             self.error(
                 code::QUERY,
                 &rule.head.span,
-                "the head of a query names its answer, not an edge",
+                "the head of a query cannot use #insert or #delete",
             );
             return None;
         }
@@ -135,7 +135,11 @@ impl<'a> Checker<'a> {
                 ArgValue::Expr(e) => Some(super::heads::RHead::Expr(b.expr(e))),
                 ArgValue::Agg(agg) => Some(super::heads::RHead::Agg(b.agg(agg))),
                 ArgValue::Add(e) => {
-                    b.c.error(code::QUERY, &e.span, "a query changes nothing");
+                    b.c.error(
+                        code::QUERY,
+                        &e.span,
+                        "`+=` is not allowed because queries are read-only",
+                    );
                     None
                 }
             })
@@ -149,11 +153,11 @@ impl<'a> Checker<'a> {
         let vars = b.ir_vars();
         let args = args.iter().map(|arg| arg.lower(&vars)).collect();
         if found.hidden_event && found.positive.is_empty() {
-            let hint = "add a positive event, and subscribe to the query";
+            let hint = "also read an event directly, and run the query as a subscription";
             self.hinted(
                 code::NO_POSITIVE_EVENT,
                 span,
-                "the only events of this query are under notin or in an aggregate",
+                "nothing triggers this query: all its events are negated or inside aggregates",
                 hint,
             );
         }
@@ -179,7 +183,11 @@ impl<'a> Checker<'a> {
         let rel = self.resolve(&atom)?;
         let relation = self.relation(rel).clone();
         if relation.kind == RelKind::Tick {
-            self.error(code::QUERY, &atom.span, "sys_tick has no row between ticks");
+            self.error(
+                code::QUERY,
+                &atom.span,
+                "sys_tick cannot be queried: only event rules can read it",
+            );
             return None;
         }
         let written = {

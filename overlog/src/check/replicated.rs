@@ -32,11 +32,11 @@ impl Checker<'_> {
                     && let Some(why) = self.why_impure(rule, &impure)
                 {
                     let message = format!(
-                        "{} is replicated by {}, and {why}",
+                        "table {} is replicated by {}, but {why}",
                         head.name,
                         self.relation(event).name
                     );
-                    let hint = "put into the event what the change needs, so that every replica does the same with it";
+                    let hint = "pass the value in the replicated event, so that every replica makes the same change";
                     self.report(
                         Diagnostic::error(code::NOT_REPLICATED, &rule.span, message).hint(hint),
                     );
@@ -64,28 +64,28 @@ impl Checker<'_> {
                         self.relation(by).name
                     )
                 }
-                RelKind::Table(_) => format!("{} is a table of this node alone", relation.name),
+                RelKind::Table(_) => format!("{} is a local table", relation.name),
                 RelKind::Tick => "sys_tick differs between replicas".to_owned(),
                 RelKind::Event { timer_ns: Some(_) } => {
-                    format!("{} is a timer of this node", relation.name)
+                    format!("{} is a local timer", relation.name)
                 }
                 RelKind::Event { .. } if id == event => continue,
                 RelKind::Event { .. } if relation.name.starts_with("sys_") => {
-                    format!("{} is an event of this node alone", relation.name)
+                    format!("{} is a local event", relation.name)
                 }
                 RelKind::Event { .. } if self.program.facts.iter().any(|f| f.rel == id) => {
-                    format!("{} is a fact of this node's start", relation.name)
+                    format!("{} has facts, which occur at every startup", relation.name)
                 }
                 RelKind::Event { .. }
                     if rules
                         .iter()
                         .any(|r| r.head.rel == id && r.head.action == Action::Send) =>
                 {
-                    format!("{} comes as a message", relation.name)
+                    format!("{} is received as a message", relation.name)
                 }
                 // If a rule was refused, it may be the one that derives the event.
                 RelKind::Event { .. } if !rules.iter().any(|r| fired(&r)) && !self.failed() => {
-                    format!("{} does not come from it", relation.name)
+                    format!("{} is not derived from the replicated event", relation.name)
                 }
                 RelKind::Event { .. } | RelKind::View { .. } | RelKind::Edge { .. } => continue,
             };
@@ -136,7 +136,7 @@ impl Checker<'_> {
         let why = if found.1.contains(name.as_str()) {
             found.1.clone()
         } else {
-            format!("{name} is not: {}", found.1)
+            format!("{name} is not replicated because {}", found.1)
         };
         Some(format!("rule {} reads {name}: {why}", rule.name))
     }

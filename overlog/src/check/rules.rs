@@ -34,7 +34,7 @@ impl Checker<'_> {
                     code::DUPLICATE_RULE,
                     &name.span,
                     message,
-                    "a rule's name is shown by why, in traces and in errors",
+                    "rename one; proofs, traces and errors identify rules by name",
                 );
             }
         }
@@ -66,7 +66,7 @@ impl Checker<'_> {
                 self.error(
                     code::READ_ONLY,
                     &rule.head.span,
-                    "an edge fires by itself and heads no rule",
+                    "#insert and #delete are read-only and cannot be the head of a rule",
                 );
                 None
             }
@@ -125,7 +125,7 @@ impl Checker<'_> {
         let relation = self.relation(rel).clone();
         if self.info(rel).read_only || atom.edge.is_some() {
             let message = format!(
-                "{} takes no facts: only the system or the host fills it",
+                "cannot add a fact to {}: the relation is read-only",
                 relation.name
             );
             return self.error(code::READ_ONLY, &atom.span, message);
@@ -138,7 +138,7 @@ impl Checker<'_> {
         let mut row = Vec::new();
         for (at, (arg, column)) in args.into_iter().zip(&relation.columns).enumerate() {
             let Some(arg) = arg else {
-                let message = format!("a fact gives every column, and {} is missing", column.name);
+                let message = format!("the fact gives no value for column {}", column.name);
                 b.c.error(code::FACT_VARIABLE, &atom.span, message);
                 continue;
             };
@@ -146,16 +146,16 @@ impl Checker<'_> {
                 b.c.error(
                     code::FACT_VARIABLE,
                     &arg.span,
-                    "a fact holds constants only",
+                    "the arguments of a fact must be constants",
                 );
                 continue;
             };
             if !is_ground(e) {
-                let hint = "a rule has a body: head :- terms; strings are quoted";
+                let hint = "quote a string, or bind the variable in a rule: head :- body;";
                 b.c.hinted(
                     code::FACT_VARIABLE,
                     &arg.span,
-                    "a fact holds constants only",
+                    "the arguments of a fact must be constants",
                     hint,
                 );
                 continue;
@@ -178,7 +178,7 @@ impl Checker<'_> {
                 });
             } else {
                 let message = format!(
-                    "column {} of {} is {}, not {}",
+                    "column {} of {} expects {}, found {}",
                     column.name,
                     relation.name,
                     column.ty.name(),
@@ -302,17 +302,16 @@ impl Checker<'_> {
     pub(super) fn no_event(&mut self, rel: RelId, span: &Span, found: &Found) {
         let name = self.relation(rel).name.clone();
         if found.hidden_event {
-            let hint = "what must happen without an event is driven by a timer";
+            let hint = "add a triggering event, such as a timer";
             self.hinted(
                 code::NO_POSITIVE_EVENT,
                 span,
-                "the only events of this body are under notin or in an aggregate",
+                "nothing triggers this rule: all its events are negated or inside aggregates",
                 hint,
             );
         } else if found.tick {
-            let message = format!(
-                "a rule for {name} without an event cannot read sys_tick, which changes in every tick"
-            );
+            let message =
+                format!("this rule for {name} cannot read sys_tick because its body has no event");
             self.hinted(
                 code::VIEW_READS_TICK,
                 span,
@@ -320,10 +319,9 @@ impl Checker<'_> {
                 "add an event, such as a timer",
             );
         } else {
-            let message = format!("{name} is a table, and this rule has no event");
-            let hint = format!(
-                "a table changes by events; what always follows from other relations is a view: view {name}(..)"
-            );
+            let message = format!("a rule that changes table {name} must read an event");
+            let hint =
+                format!("add an event to the body, or declare a view instead: view {name}(..)");
             self.hinted(code::TABLE_DERIVED, span, message, hint);
         }
     }
@@ -454,8 +452,8 @@ impl Builder<'_, '_> {
             self.c.hinted(
                 code::UNBOUND,
                 &span,
-                format!("{name} is never bound: it depends on itself"),
-                "bind it in a term that needs nothing of it",
+                format!("{name} cannot be bound because its definition is circular"),
+                "bind it in a term that does not depend on it",
             );
         }
     }

@@ -299,26 +299,37 @@ impl<'c, 'a> Builder<'c, 'a> {
         let inside = self.inner.contains(name);
         let name = plain(name);
         let hint = if inside {
-            format!("{name} is bound only inside {{ }} and is not seen outside")
+            format!(
+                "{name} is bound only inside an aggregate's braces and is not visible outside them"
+            )
         } else {
-            format!("bind it in a term without notin, or with {name} := ..")
+            format!(
+                "use it as an argument of a relation that is not negated, or assign it: {name} := .."
+            )
         };
-        self.c
-            .hinted(code::UNBOUND, span, format!("{name} is not bound"), hint);
+        self.c.hinted(
+            code::UNBOUND,
+            span,
+            format!("variable {name} is not bound"),
+            hint,
+        );
     }
 
     /// The variable that a term assigns.
     fn target(&mut self, name: &Ident) -> VarId {
         if name.text == "_" {
-            self.c
-                .error(code::WILDCARD, &name.span, "`_` names no variable");
+            self.c.error(
+                code::WILDCARD,
+                &name.span,
+                "cannot assign to the wildcard `_`",
+            );
         } else if !is_variable(&name.text) {
-            let message = format!("`{}` is no variable", name.text);
+            let message = format!("`{}` is not a variable", name.text);
             self.c.hinted(
                 code::BARE_NAME,
                 &name.span,
                 message,
-                "variables begin with a capital letter or _",
+                "a variable must start with an uppercase letter or _",
             );
         }
         match self.lookup(&name.text, &name.span) {
@@ -461,11 +472,11 @@ impl<'c, 'a> Builder<'c, 'a> {
             let value = match &arg.value {
                 ArgValue::Expr(e) => self.argument(e, Some((rel, at)), negated, out),
                 ArgValue::Agg(agg) => {
-                    let hint = "aggregates stand in a head, or in N := count<X> { terms }";
+                    let hint = "put the aggregate in the head, or write N := count<X> { terms }";
                     self.c.hinted(
                         code::MISPLACED_AGGREGATE,
                         &agg.span,
-                        "an aggregate cannot be an argument here",
+                        "an aggregate cannot be an argument of a relation in the body",
                         hint,
                     );
                     RArg::Any
@@ -474,7 +485,7 @@ impl<'c, 'a> Builder<'c, 'a> {
                     self.c.error(
                         code::BAD_UPDATE,
                         &arg.span,
-                        "`+=` belongs in the head of an update",
+                        "`+=` is allowed only in the head of an update rule",
                     );
                     RArg::Any
                 }
@@ -502,11 +513,12 @@ impl<'c, 'a> Builder<'c, 'a> {
             None => self.location = Some(arg.clone()),
             Some(first) if first == arg => {}
             Some(_) => {
-                let hint = "a body is evaluated at one node; send a message to the other";
+                let hint =
+                    "a body is evaluated on one node; use a message to get data from another";
                 self.c.hinted(
                     code::TWO_LOCATIONS,
                     span,
-                    "this term is at another location than those before it",
+                    "this term has a different location than the preceding terms",
                     hint,
                 );
             }
@@ -574,7 +586,7 @@ impl<'c, 'a> Builder<'c, 'a> {
                 self.c.error(
                     code::CONSTANT_FAILS,
                     &e.span,
-                    format!("this constant has no value: {why}"),
+                    format!("cannot evaluate constant: {why}"),
                 );
                 None
             }
@@ -597,8 +609,8 @@ impl<'c, 'a> Builder<'c, 'a> {
                 self.c.hinted(
                     code::WILDCARD,
                     &e.span,
-                    "`_` has no value",
-                    "name the variable",
+                    "the wildcard `_` cannot be used as a value",
+                    "use a named variable",
                 );
                 RKind::Bad
             }
@@ -632,8 +644,8 @@ impl<'c, 'a> Builder<'c, 'a> {
             }
             ExprKind::Pattern(x, _) => return self.expr(x),
             ExprKind::Open(_) => {
-                let hint = "it stands where a list is taken apart: t([A, ..]), [A, ..] in L";
-                let message = "a list that ends with `..` has no value";
+                let hint = "`..` is allowed only in a pattern, such as t([A, ..]) or [A, ..] in L";
+                let message = "a list that ends with `..` cannot be used as a value";
                 self.c.hinted(code::WILDCARD, &e.span, message, hint);
                 RKind::Bad
             }
@@ -644,8 +656,8 @@ impl<'c, 'a> Builder<'c, 'a> {
 
     fn call(&mut self, name: &Ident, args: &[(Option<Ident>, ast::Expr)], span: &Span) -> RKind {
         if let Some((Some(given), _)) = args.iter().find(|(given, _)| given.is_some()) {
-            let message = format!("{} is no record", name.text);
-            let hint = "only the fields of a record have names";
+            let message = format!("{} does not take named arguments", name.text);
+            let hint = "only records and relations do; pass function arguments by position";
             self.c
                 .hinted(code::ARGUMENT_ORDER, &given.span, message, hint);
             return RKind::Bad;
@@ -682,7 +694,9 @@ impl<'c, 'a> Builder<'c, 'a> {
             let mut diag = Diagnostic::error(code::ARITY, &atom.span, message);
             if missing {
                 let left = names.get(positional..).unwrap_or_default().join(", ");
-                diag = diag.hint(format!("a new row needs all of them: add {left}"));
+                diag = diag.hint(format!(
+                    "a new row must have a value for every column; add {left}"
+                ));
             }
             self.c.report(diag);
             return None;
@@ -692,11 +706,11 @@ impl<'c, 'a> Builder<'c, 'a> {
             let at = match &arg.name {
                 None if i < positional => i,
                 None => {
-                    let hint = "arguments by position come first";
+                    let hint = "put positional arguments first";
                     self.c.hinted(
                         code::ARGUMENT_ORDER,
                         &arg.span,
-                        "this argument follows one by name",
+                        "a positional argument cannot follow a named argument",
                         hint,
                     );
                     ok = false;
@@ -716,7 +730,7 @@ impl<'c, 'a> Builder<'c, 'a> {
             };
             if arg.at && relation.location != Some(at) {
                 let message = format!(
-                    "column {} of {} is no location",
+                    "column {} of {} is not a location column",
                     names.get(at).unwrap_or(&""),
                     relation.name
                 );
@@ -724,7 +738,7 @@ impl<'c, 'a> Builder<'c, 'a> {
                     code::BAD_LOCATION,
                     &arg.span,
                     message,
-                    "mark it with @ where the relation is declared",
+                    "remove the @, or add it to the column's declaration",
                 );
             }
             match out.get_mut(at) {

@@ -51,21 +51,21 @@ impl Checker<'_> {
             };
             let cycle = self.cycle(edge, &edges, &rules);
             let kind = if action == Action::Derive {
-                "at the same time"
+                "and cannot be stratified"
             } else {
-                "in the same tick"
+                "within one tick"
             };
             let name = &self.relation(edge.head).name;
             let message =
-                format!("{name} depends on its own absence or on an aggregate over itself {kind}");
+                format!("{name} depends on itself through negation or aggregation {kind}");
             let help = if action == Action::Derive {
-                "use a max<..> or min<..> column for the best value, or break the cycle with an event"
+                "use a min<..> or max<..> column instead of an aggregate, or break the cycle with an event"
             } else {
-                "break the cycle with next"
+                "break the cycle with `next`"
             };
             self.report(
                 Diagnostic::error(code, &rule.span, message)
-                    .hint(format!("the cycle:\n{cycle}{help}")),
+                    .hint(format!("the cycle is:\n{cycle}{help}")),
             );
         }
         let (mut endless, mut checked) = (BTreeSet::new(), BTreeSet::new());
@@ -83,10 +83,10 @@ impl Checker<'_> {
                 && computes(rule, self.relation(edge.head).has_lattice(), &recursive)
             {
                 let message = format!(
-                    "rule {} is recursive and its head computes new values: it may not end",
+                    "recursive rule {} computes new values and may not terminate",
                     rule.name
                 );
-                let hint = "bound the value by a test, or make its column max<..> or min<..>";
+                let hint = "limit the value with a comparison, or declare its column as max<..> or min<..>";
                 self.report(Diagnostic::warning(code::ENDLESS, &rule.span, message).hint(hint));
             }
         }
@@ -143,7 +143,11 @@ impl Checker<'_> {
         path.reverse();
         let line = |edge: &&Edge| {
             let rule = rules.get(edge.rule).map_or("", |r| r.name.as_str());
-            let word = if edge.strict { "needs all of" } else { "needs" };
+            let word = if edge.strict {
+                "negates or aggregates"
+            } else {
+                "reads"
+            };
             format!(
                 "  {} {word} {} (rule {rule})\n",
                 self.relation(edge.head).name,
@@ -204,10 +208,11 @@ impl Checker<'_> {
         }
         if clash {
             let message = format!(
-                "rule {} recurs through a lattice column and is not monotone in it",
+                "recursive rule {} uses a lattice column non-monotonically",
                 rule.name
             );
-            let hint = "such a value may be compared so that a better one passes too, added to, and given to a column of the same kind";
+            let hint = "improving the value must not remove results: for a min<..> column, \
+                        C + 1 and C < 10 are allowed, but C > 10 is not";
             self.report(Diagnostic::error(code::NOT_MONOTONE, &rule.span, message).hint(hint));
         }
     }

@@ -40,7 +40,7 @@ impl Builder<'_, '_> {
                 RArg::Var(var) => self.narrow(*var, column.ty, span),
                 RArg::Const(value) if !column.ty.admits(value) => {
                     let message = format!(
-                        "column {} of {} is {}, not {}",
+                        "column {} of {} expects {}, found {}",
                         column.name,
                         relation.name,
                         column.ty.name(),
@@ -83,7 +83,9 @@ impl Builder<'_, '_> {
                 RTerm::Assign(_, e) => {
                     self.type_of(e, true);
                 }
-                RTerm::Unnest { list, .. } => self.demand(list, Type::List, "what `in` looks into"),
+                RTerm::Unnest { list, .. } => {
+                    self.demand(list, Type::List, "the right side of `in`")
+                }
                 RTerm::Agg { agg, body, .. } => {
                     self.check_terms(body);
                     self.type_of_agg(agg, true);
@@ -96,7 +98,7 @@ impl Builder<'_, '_> {
     fn demand(&mut self, e: &RExpr, wanted: Type, what: &str) {
         let ty = self.type_of(e, true);
         if join(ty, wanted).is_none() {
-            let message = format!("{what} is {}, not {}", wanted.name(), ty.name());
+            let message = format!("{what} must have type {}, not {}", wanted.name(), ty.name());
             self.c.error(code::TYPE_OF_OPERANDS, &e.span, message);
         }
     }
@@ -117,7 +119,7 @@ impl Builder<'_, '_> {
                     v.name.clone()
                 };
                 let message = format!(
-                    "{name} is {} here, and {} elsewhere in the rule",
+                    "{name} has type {} here, but type {} elsewhere in the rule",
                     ty.name(),
                     v.ty.name()
                 );
@@ -162,12 +164,18 @@ impl Builder<'_, '_> {
                         }
                     }
                     (UnaryOp::Not, Type::Bool) | (UnaryOp::Neg, Type::Int | Type::Float) => ty,
-                    (UnaryOp::Not, _) => {
-                        self.operands(report, &e.span, || format!("`!` of {}", ty.name()), None)
-                    }
-                    (UnaryOp::Neg, _) => {
-                        self.operands(report, &e.span, || format!("`-` of {}", ty.name()), None)
-                    }
+                    (UnaryOp::Not, _) => self.operands(
+                        report,
+                        &e.span,
+                        || format!("cannot apply `!` to {}", ty.name()),
+                        None,
+                    ),
+                    (UnaryOp::Neg, _) => self.operands(
+                        report,
+                        &e.span,
+                        || format!("cannot apply `-` to {}", ty.name()),
+                        None,
+                    ),
                 }
             }
             RKind::Binary(op, x, y) => {
@@ -180,7 +188,7 @@ impl Builder<'_, '_> {
                     self.operands(
                         report,
                         &c.span,
-                        || format!("a condition is bool, not {}", condition.name()),
+                        || format!("a condition must have type bool, not {}", condition.name()),
                         None,
                     );
                 }
@@ -190,8 +198,13 @@ impl Builder<'_, '_> {
                     Some(_) if a == Type::Any || b == Type::Any => Type::Any,
                     Some(ty) => ty,
                     None => {
-                        let message =
-                            || format!("the branches of `?` are {} and {}", a.name(), b.name());
+                        let message = || {
+                            format!(
+                                "the branches of `?` have different types: {} and {}",
+                                a.name(),
+                                b.name()
+                            )
+                        };
                         self.operands(report, &e.span, message, None)
                     }
                 }
@@ -207,7 +220,7 @@ impl Builder<'_, '_> {
                 if join(list_ty, Type::List).is_none() || join(at_ty, Type::Int).is_none() {
                     let message = || {
                         format!(
-                            "`[]` takes a list and an int, not {} and {}",
+                            "indexing requires a list and an int, not {} and {}",
                             list_ty.name(),
                             at_ty.name()
                         )
@@ -254,7 +267,7 @@ impl Builder<'_, '_> {
             let hint = conversion(a, b);
             let message = || {
                 format!(
-                    "`{}` of {} and {}",
+                    "cannot apply `{}` to {} and {}",
                     crate::expr::symbol(op),
                     a.name(),
                     b.name()
@@ -280,7 +293,7 @@ impl Builder<'_, '_> {
             if join(*wanted, *found).is_none() {
                 let message = || {
                     format!(
-                        "{} takes {} here, not {}",
+                        "function {} expects {} here, found {}",
                         function.name,
                         wanted.name(),
                         found.name()
@@ -294,16 +307,33 @@ impl Builder<'_, '_> {
                 Some(_) if *a == Type::Any || *b == Type::Any => Type::Any,
                 Some(ty) => ty,
                 None => {
-                    let message = || format!("{} of {} and {}", function.name, a.name(), b.name());
+                    let message = || {
+                        format!(
+                            "cannot apply {} to {} and {}",
+                            function.name,
+                            a.name(),
+                            b.name()
+                        )
+                    };
                     self.operands(report, &e.span, message, None)
                 }
             },
             ("abs", [a], Type::Any) => match a {
                 Type::Any | Type::Int | Type::Float => *a,
-                _ => self.operands(report, &e.span, || format!("abs of {}", a.name()), None),
+                _ => self.operands(
+                    report,
+                    &e.span,
+                    || format!("abs expects a number, found {}", a.name()),
+                    None,
+                ),
             },
             ("size", [a], _) if matches!(a, Type::Bool | Type::Int | Type::Float | Type::Addr) => {
-                self.operands(report, &e.span, || format!("size of {}", a.name()), None);
+                self.operands(
+                    report,
+                    &e.span,
+                    || format!("size expects a list, string or bytes, found {}", a.name()),
+                    None,
+                );
                 Type::Int
             }
             (_, _, result) => result,
@@ -319,7 +349,7 @@ impl Builder<'_, '_> {
             AggOp::Sum | AggOp::Avg if !number => self.operands(
                 report,
                 &agg.span,
-                || format!("a sum or mean of {}", first.name()),
+                || format!("sum and avg expect a number, found {}", first.name()),
                 None,
             ),
             AggOp::Avg => Type::Float,
@@ -328,7 +358,7 @@ impl Builder<'_, '_> {
             AggOp::Top | AggOp::Least if join(first, Type::Int).is_none() => {
                 let message = || {
                     format!(
-                        "the first argument says how many: an int, not {}",
+                        "the first argument of top or least must be an int, not {}",
                         first.name()
                     )
                 };
@@ -384,14 +414,14 @@ pub(super) fn named(value: &Value) -> String {
 /// How to turn one type into the other.
 pub(super) fn conversion(a: Type, b: Type) -> Option<&'static str> {
     match (a, b) {
-        (Type::Int, Type::Float) | (Type::Float, Type::Int) => {
-            Some("ints and floats do not mix: write 1.0, or use float(..) or int(..)")
-        }
+        (Type::Int, Type::Float) | (Type::Float, Type::Int) => Some(
+            "numbers are not converted implicitly; use float(..), int(..) or a literal such as 1.0",
+        ),
         (Type::Str, Type::Addr) | (Type::Addr, Type::Str) => {
-            Some("an address is written @\"host:port\" or made with addr(..)")
+            Some("write an address as @\"host:port\", or convert a string with addr(..)")
         }
         (Type::Str, other) | (other, Type::Str) if other != Type::Str => {
-            Some("str(..) makes a string of any value")
+            Some("str(..) converts any value to a string")
         }
         _ => None,
     }

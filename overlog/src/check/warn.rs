@@ -76,10 +76,11 @@ impl Checker<'_> {
             };
             if volatile && told && rules.iter().any(changed) {
                 let message = format!(
-                    "rule {} promises in a message what the volatile table {} holds",
+                    "rule {} sends data from the volatile table {}, which the same event changes",
                     rule.name, table.name
                 );
-                let hint = "after a restart the table is empty, and the promise forgotten: make it a durable table";
+                let hint =
+                    "a restart loses this data; if the receiver relies on it, remove `volatile`";
                 let diag =
                     Diagnostic::warning(code::VOLATILE_PROMISE, &rule.span, message).hint(hint);
                 return self.report(diag);

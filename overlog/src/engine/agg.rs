@@ -184,7 +184,7 @@ impl Acc {
                         *any_int = true;
                     }
                     Some((Value::Float(x), _)) => floats.get_or_insert_default().add(x),
-                    _ => return Err(EvalError("a sum of what is no number".to_string())),
+                    _ => return Err(EvalError("cannot sum a non-numeric value".to_string())),
                 }
             }
             Acc::Best {
@@ -212,8 +212,9 @@ impl Acc {
                 fixed,
                 greatest,
             } => {
-                let wanted = packed::unpack_int(first)
-                    .ok_or_else(|| EvalError("not a number of rows".to_string()))?;
+                let wanted = packed::unpack_int(first).ok_or_else(|| {
+                    EvalError("the first argument of top or least must be an int".to_string())
+                })?;
                 *limit = (*limit).max(usize::try_from(wanted).unwrap_or_default());
                 items.insert(second.to_vec());
                 if *fixed {
@@ -306,14 +307,15 @@ fn sum(
     any_int: bool,
 ) -> Result<Option<Vec<u8>>, EvalError> {
     if any_int && floats.is_some() {
-        return Err(EvalError("ints and floats do not add".to_string()));
+        return Err(EvalError("cannot sum a mix of ints and floats".to_string()));
     }
     if mean && count == 0 {
         return Ok(None);
     }
     let value = match (mean, floats) {
         (false, None) => Value::Int(
-            i64::try_from(ints).map_err(|_| EvalError(format!("the sum {ints} overflows")))?,
+            i64::try_from(ints)
+                .map_err(|_| EvalError(format!("the sum {ints} does not fit in a 64-bit int")))?,
         ),
         (false, Some(f)) => Value::float(f.round()),
         (true, None) => Value::float(ints as f64 / count as f64),

@@ -341,13 +341,15 @@ fn total<'a>(value: &[u8], sets: impl Iterator<Item = &'a Set<'a>>) -> Result<Ve
         }
         match packed::unpack(bytes, 0) {
             Some((Value::Float(x), _)) => floats.get_or_insert_with(ExactSum::default).add(x),
-            _ => return Err("+= of what is no number".to_string()),
+            _ => return Err("`+=` requires an int or a float".to_string()),
         }
     }
     let sum = match floats {
-        Some(_) if any_int => return Err("ints and floats do not add".to_string()),
+        Some(_) if any_int => return Err("cannot sum a mix of ints and floats".to_string()),
         Some(f) => Value::float(f.round()),
-        None => Value::Int(i64::try_from(ints).map_err(|_| "+= does not fit 64 bits")?),
+        None => Value::Int(
+            i64::try_from(ints).map_err(|_| "the result of `+=` does not fit in a 64-bit int")?,
+        ),
     };
     let mut out = Vec::new();
     packed::pack(&sum, &mut out);

@@ -208,7 +208,7 @@ fn goal<W: World>(
     };
     if depth > MAX_DEPTH {
         return Err(Stop::View(format!(
-            "{} recurs too deep",
+            "view {} exceeds the recursion limit of {MAX_DEPTH} levels",
             program.relation(rel).name
         )));
     }
@@ -288,7 +288,7 @@ fn round<W: World>(
     match outcome? {
         true => Ok(rows),
         false => Err(Stop::View(format!(
-            "{} looks at more than {piece} rows for one value: narrow the query, or ask for the view alone",
+            "one lookup in view {} reads more than {piece} rows; narrow the query, or query the view by itself",
             program.relation(key.0).name
         ))),
     }

@@ -223,7 +223,7 @@ impl Machine {
     fn check_size(&self) -> Result<(), Stop> {
         match self.slots.mark() + self.listed > MOST_IN_VARIABLES {
             true => Err(Stop::View(format!(
-                "the variables take more than {} MiB: narrow the query",
+                "the query's variables use more than {} MiB; narrow the query",
                 MOST_IN_VARIABLES >> 20
             ))),
             false => Ok(()),
@@ -264,7 +264,9 @@ impl Machine {
                 }
                 if !packed::is_list(&bytes) {
                     [pos, item].iter().for_each(|col| self.undefine(col));
-                    return Ok(self.poisoned(false, "unnesting what is no list".to_string()));
+                    return Ok(
+                        self.poisoned(false, "the right side of `in` must be a list".to_string())
+                    );
                 }
                 self.listed += bytes.len();
                 self.frames.push(Frame {
@@ -380,7 +382,7 @@ impl Machine {
         })?;
         if !is_whole {
             return Err(Stop::View(format!(
-                "an aggregate in braces looks at more than {piece} rows at once: narrow it, or have it in the head"
+                "an aggregate in the body reads more than {piece} rows at once; narrow it, or move it to the head"
             )));
         }
         self.poison = outer;

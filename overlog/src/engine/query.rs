@@ -111,8 +111,8 @@ impl World for Frozen {
             return Ok(());
         }
         let hint = match self.shares {
-            true => ", and other queries have the rest: end yours, or try again later",
-            false => ": narrow it",
+            true => ", and other queries are using the rest; cancel one, or retry later",
+            false => "; narrow the query",
         };
         Err(Stop::View(format!(
             "the query needs more than {} MiB of memory{hint}",
@@ -152,7 +152,7 @@ impl Query {
             let relation = program.relation(*rel);
             if !relation.is_table() && !relation.is_view() {
                 return Err(format!(
-                    "{} is an event: a query sees tables and views of a node at rest",
+                    "cannot query the event {}: only tables and views have rows between runs",
                     relation.name
                 ));
             }
@@ -243,7 +243,7 @@ impl Query {
         });
         if over {
             return Progress::Failed(format!(
-                "the answer has more than {} rows: narrow the query, or raise its limit",
+                "the result has more than {} rows; narrow the query, or raise its limit",
                 budget.rows
             ));
         }
@@ -265,7 +265,7 @@ impl Query {
 fn said(stop: Stop, budget: Budget) -> String {
     match stop {
         Stop::Limit => format!(
-            "the query looks at more than {} rows: narrow it",
+            "the query reads more than {} rows; narrow the query",
             budget.steps
         ),
         Stop::View(why) => why,

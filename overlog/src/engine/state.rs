@@ -201,7 +201,9 @@ impl State {
                     Err(Stop::View(why)) => return Err(why),
                     Err(Stop::Limit) => {
                         let (name, limit) = (&relation.name, self.limit.get());
-                        return Err(format!("{name} takes more than {limit} rows to work out"));
+                        return Err(format!(
+                            "evaluating view {name} reads more than {limit} rows"
+                        ));
                     }
                 }
             }

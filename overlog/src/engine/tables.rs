@@ -272,7 +272,7 @@ pub fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<
         .map(|(v, _)| v.to_string())
         .unwrap_or_default();
     Err(format!(
-        "{}: column {} is {}, the value is {value}",
+        "{}: column {} expects {}, found {value}",
         relation.name,
         declared.name,
         declared.ty.name()

@@ -57,13 +57,13 @@ fn texts() -> Vec<Function> {
         Function::new("contains", &[Any, Any], Bool, |a| match a {
             [Value::List(l), x] => Ok(Value::Bool(l.contains(x))),
             [Value::Str(s), Value::Str(part)] => Ok(Value::Bool(find(s, part).is_some())),
-            _ => wrong("contains takes a list and a value, or two strings"),
+            _ => wrong("contains(list, value) or contains(string, string)"),
         }),
         Function::new("size", &[Any], Int, |a| match a {
             [Value::List(l)] => length(l.len()),
             [Value::Str(b) | Value::Bytes(b)] => length(b.len()),
             [x] => Err(EvalError(format!(
-                "size of {}, which is no list, string or bytes",
+                "size expects a list, string or bytes, found {}",
                 shown(x)
             ))),
             _ => wrong("size"),
@@ -130,7 +130,7 @@ fn lists() -> Vec<Function> {
             [Value::Int(from), Value::Int(to)] => match fast::range(*from, *to) {
                 Some(ints) => Ok(Value::list(ints.map(Value::Int).collect::<Vec<_>>())),
                 None => Err(EvalError(format!(
-                    "range({from}, {to}) has more than {MAX_ITEMS} items"
+                    "range({from}, {to}) exceeds the limit of {MAX_ITEMS} elements"
                 ))),
             },
             _ => wrong("range"),
@@ -143,7 +143,10 @@ fn put(list: &[Value], at: i64, x: &Value) -> Outcome {
     match usize::try_from(at).ok().and_then(|at| items.get_mut(at)) {
         Some(item) => *item = x.clone(),
         None => {
-            let why = format!("put: {at} is outside a list of {}", list.len());
+            let why = format!(
+                "put: index {at} is out of range for a list of length {}",
+                list.len()
+            );
             return Err(EvalError(why));
         }
     }
@@ -156,10 +159,10 @@ fn numbers() -> Vec<Function> {
             [Value::Int(i)] => i
                 .checked_abs()
                 .map(Value::Int)
-                .ok_or_else(|| EvalError(format!("abs({i}) does not fit 64 bits"))),
+                .ok_or_else(|| EvalError(format!("abs({i}) does not fit in a 64-bit int"))),
             [Value::Float(x)] => Ok(Value::float(x.abs())),
             [x] => Err(EvalError(format!(
-                "abs of {}, which is no number",
+                "abs expects a number, found {}",
                 shown(x)
             ))),
             _ => wrong("abs"),
@@ -239,15 +242,15 @@ fn conversions() -> Vec<Function> {
 }
 
 fn wrong<T>(what: &str) -> Result<T, EvalError> {
-    Err(EvalError(format!("{what}: wrong arguments")))
+    Err(EvalError(format!("wrong argument types for {what}")))
 }
 
 fn empty(what: &str) -> EvalError {
-    EvalError(format!("{what} of an empty list"))
+    EvalError(format!("cannot apply {what} to an empty list"))
 }
 
 fn no_conversion(x: &Value, to: &str) -> EvalError {
-    EvalError(format!("{} is no {to}", shown(x)))
+    EvalError(format!("cannot convert {} to {to}", shown(x)))
 }
 
 fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
@@ -257,13 +260,13 @@ fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
 fn length(n: usize) -> Outcome {
     i64::try_from(n)
         .map(Value::Int)
-        .map_err(|_| EvalError("size does not fit 64 bits".to_owned()))
+        .map_err(|_| EvalError("size does not fit in a 64-bit int".to_owned()))
 }
 
 fn bounded(bytes: usize) -> Result<(), EvalError> {
     if bytes > MAX_BYTES {
         Err(EvalError(format!(
-            "a string of more than {MAX_BYTES} bytes"
+            "string exceeds the limit of {MAX_BYTES} bytes"
         )))
     } else {
         Ok(())
@@ -300,7 +303,7 @@ fn split(text: &[u8], separator: &[u8]) -> Outcome {
         rest = rest.get(at + separator.len()..).unwrap_or_default();
         if items.len() > MAX_ITEMS {
             return Err(EvalError(format!(
-                "split makes more than {MAX_ITEMS} items"
+                "the result of split exceeds the limit of {MAX_ITEMS} elements"
             )));
         }
     }
@@ -312,7 +315,10 @@ fn join(items: &[Value], separator: &[u8]) -> Outcome {
     let mut out = Vec::new();
     for (i, item) in items.iter().enumerate() {
         let Value::Str(text) = item else {
-            return Err(EvalError(format!("join: {} is no string", shown(item))));
+            return Err(EvalError(format!(
+                "join: list element {} is not a string",
+                shown(item)
+            )));
         };
         if i > 0 {
             out.extend_from_slice(separator);
@@ -336,9 +342,11 @@ fn shift(name: &str, args: &[Value], op: fn(i64, u32) -> Option<i64>) -> Outcome
         return wrong(name);
     };
     let shifted = u32::try_from(*distance).ok().and_then(|d| op(*x, d));
-    shifted
-        .map(Value::Int)
-        .ok_or_else(|| EvalError(format!("{name} by {distance} is outside 0..63")))
+    shifted.map(Value::Int).ok_or_else(|| {
+        EvalError(format!(
+            "{name}: the shift must be 0 to 63 bits, not {distance}"
+        ))
+    })
 }
 
 /// A float made whole, if it then fits 64 bits.
@@ -353,7 +361,7 @@ fn whole(name: &str, args: &[Value], op: fn(f64) -> f64) -> Outcome {
         Ok(Value::Int(rounded as i64))
     } else {
         Err(EvalError(format!(
-            "{name}({}) does not fit 64 bits",
+            "{name}({}) does not fit in a 64-bit int",
             Value::float(*x)
         )))
     }

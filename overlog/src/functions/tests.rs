@@ -14,7 +14,7 @@ fn value(text: &str) -> String {
         Ok((program, _)) => program.facts[0].row[0].to_string(),
         Err(diagnostics) => diagnostics.list[0]
             .message
-            .replace("this constant has no value: ", "! "),
+            .replace("cannot evaluate constant: ", "! "),
     }
 }
 
@@ -63,35 +63,41 @@ fn expressions_without_a_value() {
     table(&[
         (
             "9223372036854775807 + 1",
-            "! 9223372036854775807 + 1 does not fit 64 bits",
+            "! 9223372036854775807 + 1 does not fit in a 64-bit int",
         ),
         (
             "-9223372036854775808 / -1",
-            "! -9223372036854775808 / -1 does not fit 64 bits",
+            "! -9223372036854775808 / -1 does not fit in a 64-bit int",
         ),
         (
             "-(-9223372036854775808)",
-            "! -(-9223372036854775808) does not fit 64 bits",
+            "! -(-9223372036854775808) does not fit in a 64-bit int",
         ),
         ("1 % 0", "! division by zero: 1 % 0"),
         ("1.0 / 0.0", "! division by zero: 1.0 / 0.0"),
         (
             "1 + 2.0",
-            "! 1 + 2.0: both must be ints, floats, strings, bytes or lists",
+            "! 1 + 2.0: the operands must have the same type (int, float, string, bytes or list)",
         ),
-        ("1 - 2.0", "! 1 - 2.0: both must be ints or both floats"),
-        ("[1][1]", "! index 1 is outside a list of 1"),
-        ("[1][-1]", "! index -1 is outside a list of 1"),
-        ("!1", "! ! of 1, which is no bool"),
-        ("-true", "! - of true, which is no number"),
-        ("1 && true", "! 1 is no bool"),
+        (
+            "1 - 2.0",
+            "! 1 - 2.0: the operands must be two ints or two floats",
+        ),
+        ("[1][1]", "! index 1 is out of range for a list of length 1"),
+        (
+            "[1][-1]",
+            "! index -1 is out of range for a list of length 1",
+        ),
+        ("!1", "! `!` expects a bool, found 1"),
+        ("-true", "! `-` expects a number, found true"),
+        ("1 && true", "! expected a bool, found 1"),
         (
             "[1][\"a\"]",
-            "! [1][\"a\"]: an index takes a list and an int",
+            "! [1][\"a\"]: indexing requires a list and an int",
         ),
         (
             "split(1, \"a\")",
-            "! split: argument 1 is 1, which is no string",
+            "! split: argument 1 must have type string, found 1",
         ),
     ]);
 }
@@ -104,7 +110,10 @@ fn functions_of_text() {
         (r#"split("", "/")"#, r#"[""]"#),
         (r#"join(["a", "b", ""], "/")"#, r#""a/b/""#),
         (r#"join([], "/")"#, r#""""#),
-        (r#"join([1], "/")"#, "! join: 1 is no string"),
+        (
+            r#"join([1], "/")"#,
+            "! join: list element 1 is not a string",
+        ),
         (
             r#"starts_with("/a/b", "/a") && !starts_with("a", "ab")"#,
             "true",
@@ -116,7 +125,7 @@ fn functions_of_text() {
         ),
         (
             "contains(1, 2)",
-            "! contains takes a list and a value, or two strings: wrong arguments",
+            "! wrong argument types for contains(list, value) or contains(string, string)",
         ),
         (r#"substr("abcdef", 2, 3)"#, r#""cde""#),
         (
@@ -125,7 +134,7 @@ fn functions_of_text() {
         ),
         (r#"lower("AbC\u{c9}") + upper("x")"#, "\"abc\u{c9}X\""),
         (r#"size("\u{e9}") + size([1, 2]) + size(0x00)"#, "5"),
-        ("size(5)", "! size of 5, which is no list, string or bytes"),
+        ("size(5)", "! size expects a list, string or bytes, found 5"),
     ]);
 }
 
@@ -134,8 +143,8 @@ fn functions_of_lists() {
     table(&[
         ("[head([1, 2]), last([1, 2])]", "[1, 2]"),
         ("[tail([1, 2, 3]), init([1, 2, 3])]", "[[2, 3], [1, 2]]"),
-        ("head([])", "! head of an empty list"),
-        ("tail([])", "! tail of an empty list"),
+        ("head([])", "! cannot apply head to an empty list"),
+        ("tail([])", "! cannot apply tail to an empty list"),
         ("slice([1, 2, 3, 4], 1, 2)", "[2, 3]"),
         ("slice([1, 2], 5, -1)", "[]"),
         ("sort([3, 1, \"a\", 2.0, 1])", "[1, 1, 3, 2.0, \"a\"]"),
@@ -144,11 +153,11 @@ fn functions_of_lists() {
         ("range(2, 5) + range(5, 2)", "[2, 3, 4]"),
         (
             "range(0, 9223372036854775807)",
-            "! range(0, 9223372036854775807) has more than 1048576 items",
+            "! range(0, 9223372036854775807) exceeds the limit of 1048576 elements",
         ),
         (
             "range(-9223372036854775808, 9223372036854775807)",
-            "! range(-9223372036854775808, 9223372036854775807) has more than 1048576 items",
+            "! range(-9223372036854775808, 9223372036854775807) exceeds the limit of 1048576 elements",
         ),
     ]);
 }
@@ -162,7 +171,7 @@ fn functions_of_numbers() {
         ),
         (
             "abs(-9223372036854775808)",
-            "! abs(-9223372036854775808) does not fit 64 bits",
+            "! abs(-9223372036854775808) does not fit in a 64-bit int",
         ),
         (
             "[band(12, 10), bor(12, 10), bxor(12, 10), bnot(0)]",
@@ -172,11 +181,20 @@ fn functions_of_numbers() {
             "[shl(1, 4), shr(-16, 2), shl(1, 63)]",
             "[16, -4, -9223372036854775808]",
         ),
-        ("shl(1, 64)", "! shl by 64 is outside 0..63"),
-        ("shr(1, -1)", "! shr by -1 is outside 0..63"),
+        (
+            "shl(1, 64)",
+            "! shl: the shift must be 0 to 63 bits, not 64",
+        ),
+        (
+            "shr(1, -1)",
+            "! shr: the shift must be 0 to 63 bits, not -1",
+        ),
         ("[floor(-1.5), ceil(-1.5), round(2.5)]", "[-2, -1, 3]"),
-        ("floor(nan)", "! floor(nan) does not fit 64 bits"),
-        ("round(1.0e19)", "! round(1e19) does not fit 64 bits"),
+        ("floor(nan)", "! floor(nan) does not fit in a 64-bit int"),
+        (
+            "round(1.0e19)",
+            "! round(1e19) does not fit in a 64-bit int",
+        ),
     ]);
 }
 
@@ -191,12 +209,12 @@ fn conversions() {
             "[int(\" 42 \"), int(true), int(-1.9), int(7)]",
             "[42, 1, -1, 7]",
         ),
-        ("int(\"x\")", "! \"x\" is no int"),
-        ("int([1])", "! [1] is no int"),
+        ("int(\"x\")", "! cannot convert \"x\" to int"),
+        ("int([1])", "! cannot convert [1] to int"),
         ("[float(1), float(\"1.5\"), float(2.0)]", "[1.0, 1.5, 2.0]"),
-        ("float(true)", "! true is no float"),
+        ("float(true)", "! cannot convert true to float"),
         ("[addr(\"h:1\"), bytes(\"ab\")]", "[@\"h:1\", 0x6162]"),
-        ("addr(1)", "! 1 is no addr"),
+        ("addr(1)", "! cannot convert 1 to addr"),
         (
             "[typeof(1), typeof([]), typeof(@\"h\")]",
             "[\"int\", \"list\", \"addr\"]",
@@ -219,10 +237,13 @@ fn a_hash_is_the_same_everywhere() {
 #[test]
 fn long_values_are_cut_in_messages() {
     let list = format!("[{}]", vec!["1"; 20].join(", "));
-    assert_eq!(value(&format!("int({list})")), "! a list of 20 is no int");
+    assert_eq!(
+        value(&format!("int({list})")),
+        "! cannot convert a list of 20 elements to int"
+    );
     assert_eq!(
         value(&format!("int(\"{}\")", "x".repeat(100))),
-        "! a value of 100 bytes is no int"
+        "! cannot convert a value of 100 bytes to int"
     );
 }
 

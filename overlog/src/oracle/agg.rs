@@ -40,9 +40,9 @@ pub(super) fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Optio
                 .collect();
             let mut wanted = 0;
             for n in first() {
-                let n = n
-                    .as_int()
-                    .ok_or_else(|| format!("{n} is not a number of rows"))?;
+                let n = n.as_int().ok_or_else(|| {
+                    format!("the first argument of top or least must be an int, not {n}")
+                })?;
                 wanted = wanted.max(usize::try_from(n.max(0)).unwrap_or(usize::MAX));
             }
             let skipped = if op == AggOp::Top {
@@ -67,7 +67,7 @@ pub(super) fn sum(items: &[&Value]) -> Result<Value, String> {
     match total(items)? {
         Total::Ints(n) => i64::try_from(n)
             .map(Value::Int)
-            .map_err(|_| format!("the sum {n} overflows")),
+            .map_err(|_| format!("the sum {n} does not fit in a 64-bit int")),
         Total::Floats(x) => Ok(Value::float(x)),
     }
 }
@@ -99,11 +99,11 @@ fn total(items: &[&Value]) -> Result<Total, String> {
                 any_float = true;
                 floats.add(*x);
             }
-            other => return Err(format!("{other} is not a number to add")),
+            other => return Err(format!("cannot sum the non-numeric value {other}")),
         }
     }
     match (any_int, any_float) {
-        (true, true) => Err("ints and floats do not add".to_owned()),
+        (true, true) => Err("cannot sum a mix of ints and floats".to_owned()),
         (_, false) => Ok(Total::Ints(ints)),
         (false, true) => Ok(Total::Floats(floats.round())),
     }

@@ -56,11 +56,11 @@ pub(super) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Valu
         Expr::Index(list, at) => {
             let (list, at) = (go(list)?, go(at)?);
             let (Some(items), Some(i)) = (list.as_list(), at.as_int()) else {
-                return Err(format!("{list}[{at}]: not a list and an int"));
+                return Err(format!("{list}[{at}]: indexing requires a list and an int"));
             };
             let item = usize::try_from(i).ok().and_then(|i| items.get(i));
             item.cloned()
-                .ok_or_else(|| format!("{list}[{at}]: no such element"))
+                .ok_or_else(|| format!("{list}[{at}]: index out of range"))
         }
         Expr::Call(f, args) => {
             let args = args.iter().map(go).collect::<Result<Vec<_>, _>>()?;
@@ -80,7 +80,7 @@ pub(super) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Valu
 /// A condition's value.
 pub(super) fn truth(v: &Value) -> Result<bool, String> {
     v.as_bool()
-        .ok_or_else(|| format!("{v} is neither true nor false"))
+        .ok_or_else(|| format!("expected a bool, found {v}"))
 }
 
 fn binary(op: BinaryOp, x: &Value, y: &Value) -> Result<Value, String> {
@@ -96,9 +96,11 @@ fn binary(op: BinaryOp, x: &Value, y: &Value) -> Result<Value, String> {
             (Value::Int(a), Value::Int(b)) => ints(op, *a, *b),
             (Value::Float(a), Value::Float(b)) => floats(op, *a, *b),
             _ if op == Add => concat(x, y),
-            _ => Err(format!("{x} and {y}: not two numbers of one type")),
+            _ => Err(format!(
+                "operands {x} and {y} must be two ints or two floats"
+            )),
         },
-        And | Or => Err("a condition stands where a value is needed".to_owned()),
+        And | Or => Err("unexpected Boolean operator".to_owned()),
     }
 }
 
@@ -115,7 +117,7 @@ fn ints(op: BinaryOp, a: i64, b: i64) -> Result<Value, String> {
     };
     exact
         .map(Value::Int)
-        .ok_or_else(|| format!("overflow of {a} and {b}"))
+        .ok_or_else(|| format!("integer overflow with operands {a} and {b}"))
 }
 
 fn floats(op: BinaryOp, a: f64, b: f64) -> Result<Value, String> {
@@ -136,6 +138,6 @@ fn concat(x: &Value, y: &Value) -> Result<Value, String> {
         (Value::Str(a), Value::Str(b)) => Ok(Value::str([&a[..], &b[..]].concat())),
         (Value::Bytes(a), Value::Bytes(b)) => Ok(Value::bytes([&a[..], &b[..]].concat())),
         (Value::List(a), Value::List(b)) => Ok(Value::list([&a[..], &b[..]].concat())),
-        _ => Err(format!("{x} + {y}: not of one type")),
+        _ => Err(format!("cannot apply `+` to {x} and {y}")),
     }
 }

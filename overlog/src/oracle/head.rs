@@ -148,7 +148,7 @@ fn mismatch(program: &Program, rule: &Rule, cells: &[Cell]) -> Option<String> {
         };
         if !column.ty.admits(v) {
             return Some(format!(
-                "{}: column {} is {}, the value is {v}",
+                "{}: column {} expects {}, found {v}",
                 relation.name,
                 column.name,
                 column.ty.name()

@@ -178,7 +178,7 @@ pub(super) fn cycle(program: &Program, rule: RuleId) -> RunError {
     let name = rule_of(program, rule).map_or_else(String::new, |r| r.name.clone());
     RunError::Plan {
         rule: name,
-        reason: "it is in a cycle through notin or an aggregate".to_owned(),
+        reason: "it is recursive through negation or aggregation".to_owned(),
     }
 }
 

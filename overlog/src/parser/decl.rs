@@ -115,12 +115,8 @@ impl Parser {
         let span = self.span_from(start);
         self.eat(&Tok::Semi);
         self.report(
-            Diagnostic::error(
-                code::FOREIGN_CODE,
-                &span,
-                "imports of Java code cannot run here",
-            )
-            .hint("remove it; use a built-in function or one that the host registers"),
+            Diagnostic::error(code::FOREIGN_CODE, &span, "Java imports are not supported")
+                .hint("remove the import and use built-in functions"),
         );
         Ok(None)
     }
@@ -145,7 +141,7 @@ impl Parser {
         } else if self.eat(&Tok::Eq) {
             FunctionBody::Value(self.expr()?)
         } else {
-            return self.expected("`=` and a value, or `:-` and terms");
+            return self.expected("`= expression` or `:- body`");
         };
         Ok(Item::Function(Function {
             name,
@@ -160,9 +156,9 @@ impl Parser {
         self.advance();
         let name = self.ident("a name")?;
         self.expect(&Tok::Eq)?;
-        let mut words = vec![self.ident("a word")?];
+        let mut words = vec![self.ident("an enumeration value")?];
         while self.eat(&Tok::Pipe) {
-            words.push(self.ident("a word")?);
+            words.push(self.ident("an enumeration value")?);
         }
         Ok(Item::Words { name, words })
     }
@@ -222,7 +218,8 @@ impl Parser {
         let location = self.eat(&Tok::At);
         let name = self.ident("the name of a column")?;
         if name.text == "_" {
-            let diag = Diagnostic::error(code::RESERVED, &name.span, "`_` cannot name a column");
+            let diag =
+                Diagnostic::error(code::RESERVED, &name.span, "`_` is not a valid column name");
             return self.fail(diag);
         }
         if !self.eat(&Tok::Colon) {
@@ -385,9 +382,9 @@ impl Parser {
         if self.is_ident(0) {
             let kind = self.ident("the kind of the timer")?;
             if kind.text != "physical" {
-                let message = format!("a {} timer cannot run here", kind.text);
+                let message = format!("{} timers are not supported", kind.text);
                 let diag = Diagnostic::error(code::BAD_TIMER, &kind.span, message);
-                return self.fail(diag.hint("timers are physical"));
+                return self.fail(diag.hint("use `physical`"));
             }
             self.expect(&Tok::Comma)?;
         }
@@ -399,10 +396,10 @@ impl Parser {
         };
         self.advance();
         if self.eat(&Tok::Comma) && !self.eat_word("infinity") {
-            return self.timer_limit("a timer's lifetime can only be infinity");
+            return self.timer_limit("a timer's lifetime must be infinity");
         }
         if self.eat(&Tok::Comma) && !self.eat(&Tok::Int(0)) {
-            return self.timer_limit("a timer's delay can only be 0");
+            return self.timer_limit("a timer's initial delay must be 0");
         }
         self.expect(&Tok::RParen)?;
         self.timer_decl(name, period, &at, true, start)
@@ -427,7 +424,7 @@ impl Parser {
                 return self.fail(Diagnostic::error(
                     code::BAD_TIMER,
                     at,
-                    "a timer's period is at least 1 ns and fits 64 bits",
+                    "a timer's period must be between 1 and 2^63 - 1 nanoseconds",
                 ));
             }
         };

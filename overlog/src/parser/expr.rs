@@ -155,7 +155,7 @@ impl Parser {
                 self.report(Diagnostic::error(
                     code::BAD_NUMBER,
                     &span,
-                    format!("`{magnitude}` does not fit 64 bits"),
+                    format!("`{magnitude}` does not fit in a 64-bit int"),
                 ));
                 Value::Int(0)
             }
@@ -176,9 +176,9 @@ impl Parser {
                 let diag = Diagnostic::error(
                     code::BAD_LOCATION,
                     &span,
-                    "`@` marks an argument of a relation as its location",
+                    "`@` must precede a location argument or a quoted address",
                 );
-                return self.fail(diag.hint("an address literal is @\"host:port\""));
+                return self.fail(diag.hint("write an address as @\"host:port\""));
             }
             Tok::LParen => {
                 self.advance();
@@ -205,7 +205,7 @@ impl Parser {
             match p.peek() {
                 _ if !open => p.expr().map(Some),
                 Tok::RBracket => Ok(None),
-                _ => p.expected("`]`, for `..` stands at the end"),
+                _ => p.expected("`]` after `..`"),
             }
         })?;
         let items = items.into_iter().flatten().collect();
@@ -235,19 +235,21 @@ impl Parser {
             "nan" => ExprKind::Const(Value::float(f64::NAN)),
             "inf" | "infinity" => ExprKind::Const(Value::float(f64::INFINITY)),
             "null" => {
-                let diag = Diagnostic::error(code::BARE_NAME, &span, "there is no null");
-                return self.fail(diag.hint("use a value of the column's type, or no row"));
+                let diag = Diagnostic::error(code::BARE_NAME, &span, "null is not supported");
+                return self.fail(diag.hint(
+                    "use a value of the column's type, or test for a missing row with notin",
+                ));
             }
             _ if is_variable(name) => ExprKind::Var(name.to_owned()),
             _ if *self.peek() == Tok::Lt && super::rule::aggregate_named(name).is_some() => {
                 let diag = Diagnostic::error(
                     code::MISPLACED_AGGREGATE,
                     &span,
-                    "an aggregate cannot stand inside an expression",
+                    "an aggregate cannot be part of an expression",
                 );
-                return self.fail(
-                    diag.hint("aggregates stand alone in a head, or in N := count<X> { terms }"),
-                );
+                return self.fail(diag.hint(
+                    "make it a whole argument of the head, or write N := count<X> { terms }",
+                ));
             }
             _ => ExprKind::Word(name.to_owned()),
         };

@@ -40,9 +40,7 @@ impl Parser {
                     let message = format!("unexpected `{}` before the head of a rule", word.text);
                     let diag = Diagnostic::error(code::SYNTAX, &word.span, message);
                     return self.fail(
-                        diag.hint(
-                            "a head follows an optional name: and one of delete, update, next",
-                        ),
+                        diag.hint("the syntax is: [name:] [delete | update | next] head :- body;"),
                     );
                 }
             }
@@ -101,8 +99,8 @@ impl Parser {
             self.advance();
         }
         let span = self.span_from(start);
-        let diag = Diagnostic::error(code::FOREIGN_CODE, &span, "Java code cannot run here");
-        self.fail(diag.hint("use a built-in function or one that the host registers"))
+        let diag = Diagnostic::error(code::FOREIGN_CODE, &span, "Java calls are not supported");
+        self.fail(diag.hint("use a built-in function, or define one with `fn`"))
     }
 
     /// An argument: `X`, `@X`, `Col: X`, `Col += X`, `count<X>`.
@@ -203,9 +201,9 @@ impl Parser {
                 let diag = Diagnostic::error(
                     code::SINGLE_EQUALS,
                     &self.token_span(),
-                    "`=` is no operator",
+                    "`=` is not an operator",
                 );
-                self.fail(diag.hint("compare with ==, bind a variable with :="))
+                self.fail(diag.hint("use == to compare, or := to assign"))
             }
             Tok::Dot if self.is_ident(1) => self.java_call(self.here()),
             Tok::Ident(word) if ["and", "or"].contains(&word.to_ascii_lowercase().as_str()) => {
@@ -305,7 +303,7 @@ impl Parser {
             let diag = Diagnostic::error(
                 code::MISPLACED_AGGREGATE,
                 &agg.span,
-                "an aggregate in a body needs a body of its own",
+                "an aggregate in a body must be followed by terms in braces",
             );
             return self.fail(diag.hint("write N := count<X> { terms }"));
         }

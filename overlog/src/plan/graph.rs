@@ -206,7 +206,7 @@ pub fn restless(program: &Program, views: &BTreeSet<RelId>, max_rounds: u64) -> 
     let made = |rule: &&Rule| rule.head.action == Action::Derive && views.contains(&rule.head.rel);
     let rules = program.rules.iter().filter(made);
     format!(
-        "{} is not at rest after {max_rounds} rounds of {}",
+        "view {} did not converge after {max_rounds} iterations (rules: {})",
         names(
             views
                 .iter()

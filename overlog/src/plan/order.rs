@@ -59,7 +59,10 @@ pub fn order_terms<'a>(
             .filter_map(|(i, t)| Some((cost(program, indexes, t, &bound)?, i)))
             .min();
         let Some((_, at)) = best else {
-            return Err("its terms cannot be ordered: some variable is never bound".to_string());
+            return Err(
+                "a variable is never bound, so its terms have no valid evaluation order"
+                    .to_string(),
+            );
         };
         let term = left.remove(at);
         binds(term, &mut bound);

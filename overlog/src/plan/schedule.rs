@@ -56,7 +56,7 @@ impl Schedule {
         for (id, rule) in event_rules(program) {
             let plan = planner.event_rule(id, rule)?;
             if plan.events.is_empty() {
-                let reason = "it has no event that triggers it".to_string();
+                let reason = "no event triggers it".to_string();
                 return Err(RunError::Plan {
                     rule: rule.name.clone(),
                     reason,

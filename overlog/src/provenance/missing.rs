@@ -24,7 +24,7 @@ impl<'a> Explainer<'a> {
         }
         if self.is_full(depth) {
             let mut line = self.line("unknown", goal);
-            line.text = "the search stopped here; ask for this row separately".to_owned();
+            line.text = "the search stopped here; query this row separately".to_owned();
             self.push(depth, line);
         } else if self.missing.insert(goal.clone()) {
             for rule in self.rules_of(goal.rel) {

@@ -16,7 +16,7 @@ impl<'a> Explainer<'a> {
             self.push(depth, line);
         } else if self.is_full(depth) {
             let mut rest = self.line("omitted", row);
-            rest.text = "the proof of this row; ask for it separately".to_owned();
+            rest.text = "the proof of this row; query it separately".to_owned();
             self.push(depth, line);
             self.push(depth + 1, rest);
         } else {
@@ -29,7 +29,8 @@ impl<'a> Explainer<'a> {
                 }
                 None => {
                     self.push(depth, line);
-                    let text = "this row rests on lattice values that have since been merged";
+                    let text =
+                        "this row was derived from lattice values that have since been merged";
                     self.push(depth + 1, Line::new("unknown", text));
                 }
             }

@@ -113,7 +113,10 @@ fn common_spellings_are_accepted() {
 fn mistakes_are_explained() {
     for (text, expected) in [
         ("a(X) :- link(X), not a(X); ? a(X);", "OLG0601"),
-        ("a(N) :- place(N); ? a(N), N > 1;", "`>` of string and int"),
+        (
+            "a(N) :- place(N); ? a(N), N > 1;",
+            "cannot apply `>` to string and int",
+        ),
         ("a(1); a(1, 2); ? a(X);", "OLG0203"),
         ("a(X) :- ping(X); ? a(X);", "move the event to the query"),
         ("link(A) :- link(A, 2); ? link(A);", "another name"),

@@ -47,7 +47,10 @@ fn no_rule_reads_a_view_that_is_not_known<S: Subject>() {
             panic!("{body}: {error}");
         };
         assert_eq!(rule, "reader", "{body}");
-        assert_eq!(reason, "up is not at rest after 10 rounds of begin, climb");
+        assert_eq!(
+            reason,
+            "view up did not converge after 10 iterations (rules: begin, climb)"
+        );
         // It had no effect, and others go on.
         n.run(&[("other", row![3])]);
         assert_eq!(n.rows("heard"), ["1", "3"], "{body}");
@@ -56,7 +59,7 @@ fn no_rule_reads_a_view_that_is_not_known<S: Subject>() {
             "? q(X) :- most(X);".to_owned(),
         ] {
             let why = n.node.query(&query).unwrap_err();
-            assert!(why.contains("not at rest"), "{query}: {why}");
+            assert!(why.contains("did not converge"), "{query}: {why}");
         }
         for view in ["up", "most", "odd"] {
             assert!(
@@ -163,7 +166,7 @@ fn a_subscription_says_that_its_answer_is_not_known() {
     assert_eq!(n.node.changes(subscription).unwrap().0.len(), 1);
     n.run(&[("add", row![6])]);
     let why = n.node.changes(subscription).unwrap_err();
-    assert!(why.contains("up is not at rest"), "{why}");
+    assert!(why.contains("up did not converge"), "{why}");
     assert!(n.node.subscribe(&query.rule, &query.functions).is_err());
     n.run(&[("add", row![3]), ("drop", row![6])]);
     assert_eq!(n.node.changes(subscription).unwrap().0.len(), 1);

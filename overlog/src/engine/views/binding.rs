@@ -40,7 +40,9 @@ pub(super) fn run_local(
             let mut bytes = Vec::new();
             eval::eval(list, slots, functions)?.write(&mut bytes);
             if !packed::is_list(&bytes) {
-                return Err(EvalError("unnesting what is no list".to_string()));
+                return Err(EvalError(
+                    "the right side of `in` must be a list".to_string(),
+                ));
             }
             for (i, element) in packed::list_items(&bytes).enumerate() {
                 let mut number = Vec::new();

@@ -221,7 +221,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             let name = &self.program.relation(rel).name;
             (
                 rule.name.clone(),
-                format!("a kept view cannot read {name}: it is not stored and not a kept view"),
+                format!("a kept view can read only tables and kept views, and {name} is neither"),
             )
         })?;
         self.wholes.insert(rel, rows.clone());

@@ -151,7 +151,7 @@ fn values(ops: &[(AggOp, usize)], totals: &Totals) -> Result<Row, EvalError> {
         return Ok(Row::default());
     };
     if *strange != 0 {
-        return Err(EvalError("a sum of what is no number".to_string()));
+        return Err(EvalError("cannot sum a non-numeric value".to_string()));
     }
     let count = i64::try_from(*count).unwrap_or(i64::MAX);
     let mut out = Vec::new();
