@@ -1,4 +1,4 @@
-//! What goes into a node and what comes out of it. The engine and the oracle share these types.
+//! The inputs and outputs of a node, shared by the engine and the oracle.
 
 use crate::ir::{Program, RelId, Relation, Type};
 use crate::packed::{self, Row};
@@ -13,27 +13,27 @@ pub struct Time {
     pub mono_ns: i64,
 }
 
-/// How a node is set up.
+/// A node's configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This node's address: what a location column must hold to mean this node.
+    /// This node's address in location columns.
     pub me: Value,
     /// Events whose rows the host wants in [`Output::observed`].
     pub observe: Vec<RelId>,
-    /// Put changes of replicated tables into [`Output::changes`] too. A host that has them in a log does not need them.
+    /// Whether [`Output::changes`] includes replicated tables. A host that replays a log does not need them.
     pub replicated_changes: bool,
-    /// Most ticks in a run.
+    /// The maximum number of ticks in a run.
     pub max_ticks: u64,
-    /// Most rows that the events of one tick may derive.
+    /// The maximum number of rows that event rules may read or derive in a tick.
     pub max_rows: u64,
-    /// Most rounds that kept views may take to come to rest if they depend on themselves.
+    /// The iteration limit for recursive kept views.
     pub max_rounds: u64,
-    /// Changed rows of a table that wait to become a batch of its arrangements. It is a matter of speed alone.
+    /// The number of table changes to buffer before building an arrangement batch. Affects only performance.
     pub recent_rows: usize,
 }
 
 impl Options {
-    /// Defaults: 1,000 ticks, 10 million rows, 10,000 rounds, 512 recent rows.
+    /// Defaults: 1,000 ticks, 10 million rows, 10,000 iterations and 4,096 buffered changes.
     pub fn new(me: Value) -> Options {
         Options {
             me,
@@ -47,14 +47,14 @@ impl Options {
     }
 }
 
-/// A row of a durable table that came or went: the net change of a run.
+/// A net insertion or deletion that a run made in a durable table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Change {
     /// The table: local or replicated, never volatile.
     pub rel: RelId,
     /// The row.
     pub row: Row,
-    /// It came, or else it went.
+    /// True for an insertion, false for a deletion.
     pub insert: bool,
 }
 
@@ -69,15 +69,14 @@ pub struct Message {
     pub row: Row,
 }
 
-/// What a run did. All lists are in the order of the ticks, and sorted within a tick;
-/// `changes` is the net change of the whole run, sorted.
+/// The result of a run. `changes` is sorted; the other lists are in tick order and sorted within each tick.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// Counts the runs of this node since its start, from 1.
+    /// The run's number since startup, from 1.
     pub run: u64,
-    /// How many ticks it had.
+    /// The number of ticks in the run.
     pub ticks: u64,
-    /// Net changes of durable tables: store them before anything else leaves.
+    /// Net changes of durable tables. The host must store them before it sends replies or non-eager messages.
     pub changes: Vec<Change>,
     /// Messages.
     pub messages: Vec<Message>,
@@ -89,22 +88,22 @@ pub struct Output {
     pub errors: Vec<(String, String)>,
     /// Rows of `sys_conflict`: table, winner, loser.
     pub conflicts: Vec<(String, Row, Row)>,
-    /// Rows of invariants that hold now and did not at the last rest, and of invariants with events: name, row.
+    /// Invariant names and violating rows. An invariant without events reports only rows that are new.
     pub violations: Vec<(String, Row)>,
 }
 
-/// Why a run had no effect, or a node cannot be made.
+/// Why a run was rolled back, or a node could not be created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
-    /// An input row does not fit its event.
+    /// An input row does not match its relation's schema.
     #[error("invalid input for {event}: {reason}")]
     Input {
         /// The event.
         event: String,
-        /// What does not fit.
+        /// The mismatch.
         reason: String,
     },
-    /// A limit of [`Options`] was passed; the run had no effect.
+    /// A limit in [`Options`] was exceeded.
     #[error("run rolled back: exceeded the limit of {limit} (active rules: {rules})")]
     Limit {
         /// Which limit.
@@ -112,12 +111,12 @@ pub enum RunError {
         /// Names of rules.
         rules: String,
     },
-    /// A rule reads a view that is over its limit; the run had no effect.
+    /// A rule read a view that is unavailable because it exceeded a limit.
     #[error("run rolled back: rule {rule} reads an unavailable view: {reason}")]
     View {
         /// The rule.
         rule: String,
-        /// Which view has come to no rest, and how it is made.
+        /// The view and the limit that it exceeded.
         reason: String,
     },
     /// The program uses something that cannot be planned.
@@ -125,7 +124,7 @@ pub enum RunError {
     Plan {
         /// The rule.
         rule: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
@@ -162,7 +161,7 @@ pub fn check_input(program: &Program, rel: RelId, row: &Row) -> Result<(), RunEr
     Ok(())
 }
 
-/// One packed value of the right type for each column.
+/// Whether the row has one value of the right type per column.
 fn fits(relation: &Relation, row: &Row) -> bool {
     let mut rest = row.as_bytes();
     let all = relation.columns.iter().all(|column| {

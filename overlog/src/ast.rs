@@ -1,9 +1,9 @@
-//! What the parser makes of a source: names as written, sugar still in it.
+//! The syntax tree, before name resolution and lowering.
 
 use crate::ir::{AggOp, BinaryOp, Lattice, Span, Type, UnaryOp};
 use crate::value::Value;
 
-/// A name and its place.
+/// A name and its source location.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Ident {
@@ -17,7 +17,7 @@ pub struct Ident {
 pub enum Item {
     Include {
         path: Vec<u8>,
-        /// `as p`: once more, under names that begin with `p_`.
+        /// `as p`: includes another copy, with the prefix `p_`.
         prefix: Option<Ident>,
         span: Span,
     },
@@ -62,16 +62,16 @@ pub struct Function {
     pub span: Span,
 }
 
-/// What is put in where a function is called.
+/// The definition that replaces a call.
 #[derive(Clone, Debug)]
 pub enum FunctionBody {
     /// An expression.
     Value(Expr),
-    /// The terms of a condition.
+    /// The body of a predicate.
     Terms(Vec<Term>),
 }
 
-/// What is declared.
+/// The kind of relation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeclKind {
     /// `table`.
@@ -82,14 +82,14 @@ pub enum DeclKind {
     Event,
     /// `timer`, with the period in ns.
     Timer(i64),
-    /// The original `define(...)` and whether it has `keys(...)`: what it is depends on the rules and the dialect.
+    /// The legacy `define(...)`. Its kind depends on its keys, its rules and the dialect.
     Define,
 }
 
 /// A declaration.
 #[derive(Clone, Debug)]
 pub struct Decl {
-    /// Of what.
+    /// The kind of relation.
     pub kind: DeclKind,
     /// Its name.
     pub name: Ident,
@@ -99,10 +99,9 @@ pub struct Decl {
     pub keys: Option<Vec<Key>>,
     /// `replicated by E`.
     pub replicated_by: Option<Ident>,
-    /// `volatile`, `kept`, `lazy`, `eager`, each with its place.
+    /// The modifiers `volatile`, `kept`, `lazy` and `eager`.
     pub flags: Vec<Ident>,
-    /// In one of the original forms: trailing arguments may be missing, strings are taken as addresses
-    /// in the location column, `@` in atoms tells which column is the location.
+    /// Declared in legacy syntax: strings can be addresses, and `@` in an atom can mark the location column.
     pub original: bool,
     /// The whole statement.
     pub span: Span,
@@ -123,13 +122,13 @@ pub enum Key {
 pub struct ColumnDecl {
     pub name: Ident,
     pub ty: Type,
-    /// The type has a name that is not built in: a set of words, a record, or a mistake.
+    /// The type's name, unless it is built in.
     pub named: Option<Ident>,
     pub lattice: Option<Lattice>,
     pub location: bool,
 }
 
-/// The word before a head.
+/// The keyword before a head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Modifier {
@@ -144,7 +143,7 @@ pub enum Modifier {
 #[allow(missing_docs)]
 pub struct Rule {
     pub name: Option<Ident>,
-    /// The name stands bare before the head, as in the original forms.
+    /// The name has no colon, as in legacy syntax.
     pub bare_name: bool,
     pub modifier: Modifier,
     pub head: Atom,
@@ -218,15 +217,15 @@ pub enum Term {
 /// An expression.
 #[derive(Clone, Debug)]
 pub struct Expr {
-    /// What it is.
+    /// The kind of expression and its operands.
     pub kind: ExprKind,
-    /// Where it stands.
+    /// Its source location.
     pub span: Span,
-    /// How deep it is; the parser keeps it within its limit.
+    /// The height of the tree, which the parser limits.
     pub depth: u32,
 }
 
-/// What an expression is.
+/// The kind of expression and its operands.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub enum ExprKind {
@@ -239,27 +238,27 @@ pub enum ExprKind {
     Cond(Box<Expr>, Box<Expr>, Box<Expr>),
     List(Vec<Expr>),
     Index(Box<Expr>, Box<Expr>),
-    /// `f(a, b)`, a record's `r(A: a)` too.
+    /// A call `f(a, b)` or a record constructor `r(A: a)`.
     Call(Ident, Vec<(Option<Ident>, Expr)>),
-    /// `[a, b, ..]`: matches lists that begin so.
+    /// `[a, b, ..]`: matches lists with this prefix.
     Open(Vec<Expr>),
-    /// A bare name with a small letter: a word.
+    /// An unquoted lowercase name, which must be an enumeration value.
     Word(String),
     /// `e.Field`
     Field(Box<Expr>, Ident),
     /// `e with { Field: a }`
     With(Box<Expr>, Vec<(Ident, Expr)>),
-    /// A record with all its fields in order, those that were not given as `_`. Made by the checker.
+    /// A record with its fields in order and `_` for omitted ones. Created by the checker.
     Record(usize, Vec<Expr>),
-    /// A list or record that is taken apart. Found by the checker. `true`: all its variables are bound elsewhere, so
-    /// that it is a value too, and the planner may choose which is known first.
+    /// A list or record that the checker identified as a pattern. The flag is set if all its variables are bound
+    /// elsewhere, so that the planner may also use it as a value.
     Pattern(Box<Expr>, bool),
-    /// Reported already.
+    /// A placeholder for an expression whose error was already reported.
     Bad,
 }
 
 impl Expr {
-    /// What it is made of.
+    /// The direct subexpressions.
     pub fn children(&self) -> Vec<&Expr> {
         use ExprKind as K;
         match &self.kind {
@@ -276,7 +275,7 @@ impl Expr {
         }
     }
 
-    /// The same of other parts.
+    /// Copies the expression, transforming each direct subexpression.
     pub fn map(&self, mut part: impl FnMut(&Expr) -> Expr) -> Expr {
         use ExprKind as K;
         let mut boxed = |x: &Expr| Box::new(part(x));
@@ -304,7 +303,7 @@ impl Expr {
         Expr::new(kind, &self.span)
     }
 
-    /// An expression of parts that are there.
+    /// Creates an expression and computes its depth.
     pub fn new(kind: ExprKind, span: &Span) -> Expr {
         let mut e = Expr {
             kind,

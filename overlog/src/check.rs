@@ -1,9 +1,9 @@
-//! The checker: syntax to a checked [`Program`], or all that is wrong with it.
+//! Semantic analysis: turns syntax into a checked [`Program`] or a list of diagnostics.
 //!
-//! Steps, each in a file of its own: constants, functions, words and records (`definitions`), which are put into the
-//! rules (`expand`); declarations (`declare`); rules one by one (`rules`: names in `scope`, lists that are taken apart in
-//! `patterns`, types in `types` and `named`, heads in `heads`); and then what only the whole program shows: who keeps views (`kept`),
-//! recursion (`strata`), replicated tables (`replicated`), warnings (`warn`).
+//! 1. Collect constants, functions, enumerations and records (`definitions`), and inline them (`expand`).
+//! 2. Declare relations (`declare`).
+//! 3. Check each rule (`rules`, using `scope`, `patterns`, `types`, `named` and `heads`).
+//! 4. Analyze the whole program (`kept`, `strata`, `replicated`, `warn`).
 
 mod constants;
 mod declare;
@@ -39,7 +39,7 @@ pub use load::Sources;
 pub use prepare::{Host, prepare_query};
 pub use query::{CompiledQuery, compile_query};
 
-/// Which of the original languages `define` without keys is read as.
+/// The meaning of a legacy `define` without keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// A table keyed by all columns, as in C4.
@@ -49,18 +49,18 @@ pub enum Dialect {
     Jol,
 }
 
-/// How to compile.
+/// Compiler options.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CompileOptions {
     /// The dialect.
     pub dialect: Dialect,
 }
 
-/// Compiles a registered source and what it includes; `functions` are those that the host adds to the
-/// built-in ones. Gives the program and warnings.
+/// Compiles the source `main` and its includes, and returns the program and its warnings. `functions` supplements the
+/// built-in functions.
 ///
 /// # Errors
-/// All errors of all sources, warnings among them, sorted by place.
+/// Returns all errors and warnings, sorted by location.
 pub fn compile(
     main: &str,
     sources: &Sources,
@@ -70,7 +70,7 @@ pub fn compile(
     let loaded = load::load(main, sources);
     let mut checker = Checker::new(functions, options);
     checker.program.sources = loaded.sources;
-    // All of them, so that queries can call what no rule calls.
+    // Queries may call host functions that no rule uses.
     checker.program.functions = functions.to_vec();
     checker.diags = loaded.diags;
     checker.broken = loaded.broken;
@@ -78,10 +78,10 @@ pub fn compile(
     checker.finish()
 }
 
-/// What the checker knows of a relation beyond the program.
+/// Attributes of a relation that only the checker needs.
 #[derive(Clone, Debug, Default)]
 struct Info {
-    /// Declared in one of the original forms.
+    /// Declared in legacy syntax.
     original: bool,
     /// Declared `kept`.
     kept: bool,
@@ -89,11 +89,11 @@ struct Info {
     lazy: bool,
     /// `keys(...)` were given.
     keyed: bool,
-    /// Only the system, the host or an invariant's own rule fills it.
+    /// Ordinary rules and facts cannot write to it.
     read_only: bool,
     /// A helper relation of a query that has no declaration.
     inferred: bool,
-    /// For each column the words or the record that it holds. Empty where none does.
+    /// The enumeration or record type of each column. May be empty if no column has one.
     named: Vec<Option<definitions::Named>>,
 }
 
@@ -107,7 +107,7 @@ struct Checker<'a> {
     options: CompileOptions,
     diags: Vec<Diagnostic>,
     broken: BTreeSet<String>,
-    /// Names that rules gave themselves, and those made up so far.
+    /// Explicit and generated rule names in use.
     rule_names: BTreeSet<String>,
     /// A query is being checked, not a program.
     query: bool,
@@ -167,7 +167,7 @@ impl<'a> Checker<'a> {
         self.key_invariants();
         self.check_strata();
         self.check_replicated();
-        // Rules that were refused are missing here and would make false warnings.
+        // Rejected rules are missing from the program, which would cause spurious warnings.
         if !self.failed() {
             self.warn();
         }
@@ -187,7 +187,6 @@ impl<'a> Checker<'a> {
         Ok((self.program, self.diags))
     }
 
-    /// Is there an error so far?
     fn failed(&self) -> bool {
         self.diags.iter().any(|d| d.severity == Severity::Error)
     }
@@ -230,7 +229,7 @@ impl<'a> Checker<'a> {
         self.program.relations.get_mut(id.0 as usize)
     }
 
-    /// The relation that an atom names. Reports one that is not there.
+    /// Resolves an atom's relation, or reports it as unknown.
     fn resolve(&mut self, atom: &ast::Atom) -> Option<RelId> {
         let base = self.resolve_name(&atom.rel)?;
         match atom.edge {
@@ -263,7 +262,7 @@ impl<'a> Checker<'a> {
         None
     }
 
-    /// `t#insert` or `t#delete`, made when first read.
+    /// The change event `t#insert` or `t#delete`, created on first use.
     fn edge(&mut self, of: RelId, insert: bool, span: &Span) -> Option<RelId> {
         let base = self.relation(of).clone();
         let name = format!("{}#{}", base.name, if insert { "insert" } else { "delete" });
@@ -333,7 +332,7 @@ impl<'a> Checker<'a> {
         ))
     }
 
-    /// The function of this name and number of arguments: the host's, or else a built-in one.
+    /// Resolves a function by name and arity. Host functions take precedence over built-in ones.
     fn function(&mut self, name: &ast::Ident, arity: usize, span: &Span) -> Option<FnId> {
         let known = |f: &&Function| f.name == name.text;
         let all: Vec<&Function> = self.host.iter().chain(builtins()).filter(known).collect();
@@ -389,7 +388,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// The name that one edit (a change of case counts as none) or two make of this one.
+/// The closest known name within two edits (one for short names), ignoring case.
 fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
     let most = if name.len() < 4 { 1 } else { 2 };
     known
@@ -429,7 +428,7 @@ fn plural(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
-/// The type that two make together; `None` if they contradict one another.
+/// Unifies two types. Returns `None` if they conflict.
 fn join(a: Type, b: Type) -> Option<Type> {
     match (a, b) {
         (Type::Any, t) | (t, Type::Any) => Some(t),

@@ -1,7 +1,7 @@
-//! What rules run on that were compiled to Rust: `generate` writes them, while a program that runs them is built.
+//! Runtime support for the Rust code that `generate` emits at build time.
 //!
-//! They do what the interpreter does, apart from what is rare: where an expression has no value, a limit is passed or a
-//! float is summed, they give up, and the interpreter runs the tick from its start. Until its end a tick changes nothing.
+//! Compiled rules behave like the interpreter, but bail out on rare cases: an evaluation error, an exceeded limit or a
+//! float sum. The interpreter then reruns the tick, which is safe because state changes only at the end of a tick.
 
 mod effects;
 mod groups;
@@ -23,15 +23,15 @@ use crate::ir::RelId;
 use crate::packed::Row;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Rows that event relations get in a tick.
+/// The input events of a tick.
 pub type Inputs = BTreeMap<RelId, BTreeSet<Row>>;
 
 /// The event rules of a program, compiled.
 pub trait Rules: Send + Sync {
-    /// Of which program: see [`fingerprint`].
+    /// The [`fingerprint`] of the program that was compiled.
     fn fingerprint(&self) -> u64;
 
-    /// Runs the event rules of one tick. `None`: the interpreter has to.
+    /// Runs the event rules of one tick. `None` means that the interpreter must run it instead.
     fn tick<'t>(
         &self,
         tables: &'t Tables<'_>,

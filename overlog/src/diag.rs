@@ -408,11 +408,14 @@ mod tests {
         }
     }
 
+    /// Control, zero-width, wide and ligature-forming characters.
+    const AWKWARD: &str = "[a \t\r\n\u{1b}\u{9b}\u{301}\u{200d}\u{202e}\u{3000}\u{65e5}\u{644}\u{627}\u{2764}\u{fe0f}]{1,2}";
+
     proptest! {
         #[test]
         fn any_span_renders_briefly_and_without_control_characters(
             runs in prop::collection::vec(
-                ("[a \t\r\n\u{1b}\u{9b}\u{301}\u{200d}\u{202e}\u{3000}\u{65e5}\u{644}\u{627}\u{2764}\u{fe0f}]{1,2}", 0..12_u32),
+                (AWKWARD, 0..12_u32),
                 0..6,
             ),
             (start, end) in (0..110_usize, 0..110_usize),

@@ -1,15 +1,15 @@
 //! Digests of rows: equal tables have equal digests, whatever the order of their rows.
 
-/// The sum of rows' hashes, modulo 2^64: a row that comes is added, one that goes is taken away.
+/// The sum of row hashes modulo 2^64, which can be maintained incrementally.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     /// The sum.
     pub sum: u64,
-    /// How many rows.
+    /// The number of rows.
     pub rows: u64,
 }
 
-/// What a table's rows begin their hashes with: equal rows of two tables differ.
+/// A table's hash seed, so that equal rows in different tables hash differently.
 pub fn seed(table: &str) -> u32 {
     crc32c::crc32c(table.as_bytes())
 }
@@ -17,18 +17,18 @@ pub fn seed(table: &str) -> u32 {
 fn hash(seed: u32, row: &[u8]) -> u64 {
     let low = crc32c::crc32c_append(seed, row);
     let high = crc32c::crc32c_append(!seed, row);
-    // The length sets apart rows that differ only in what both CRCs treat alike.
+    // The length separates some rows on which both CRCs collide.
     (u64::from(high) << 32 | u64::from(low)).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ row.len() as u64
 }
 
 impl Digest {
-    /// A row comes, of the table with this [`seed`].
+    /// Adds a row of the table with this [`seed`].
     pub fn add(&mut self, seed: u32, row: &[u8]) {
         self.sum = self.sum.wrapping_add(hash(seed, row));
         self.rows = self.rows.wrapping_add(1);
     }
 
-    /// A row goes.
+    /// Removes a row.
     pub fn remove(&mut self, seed: u32, row: &[u8]) {
         self.sum = self.sum.wrapping_sub(hash(seed, row));
         self.rows = self.rows.wrapping_sub(1);

@@ -1,4 +1,4 @@
-//! Expressions over packed values: what is only moved or compared is never decoded.
+//! Evaluates expressions on packed values. Values that are only copied or compared are never decoded.
 
 use crate::expr;
 use crate::functions::fast;
@@ -8,15 +8,15 @@ use crate::packed;
 use crate::value::Value;
 use std::cell::Cell;
 
-/// Bytes from which on a value is long.
+/// Values of at least this many bytes count toward [`take_handled`].
 const LONG: usize = 1 << 10;
 
 thread_local! {
     static HANDLED: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Bytes of long values that functions and operators were given or made on this thread since this was last asked: they
-/// make expressions slow.
+/// Returns and resets the bytes of long values that expressions processed on this thread. Queries charge them to their
+/// work budget.
 pub fn take_handled() -> usize {
     HANDLED.take()
 }
@@ -27,7 +27,7 @@ fn handle(bytes: &[u8]) {
     }
 }
 
-/// Packed values of variables. Empty bytes: undefined.
+/// The packed values of variables. An empty slice means undefined.
 pub trait Slots {
     /// The value of a slot.
     fn slot(&self, at: usize) -> &[u8];
@@ -45,16 +45,16 @@ impl Slots for Vec<&[u8]> {
     }
 }
 
-/// A value on its way.
+/// An intermediate result.
 #[derive(Debug)]
 pub enum Ev<'a> {
-    /// Packed, somewhere else.
+    /// A borrowed packed value.
     Ref(&'a [u8]),
     /// An int.
     Int(i64),
-    /// A truth value.
+    /// A Boolean.
     Bool(bool),
-    /// Packed.
+    /// An owned packed value.
     Own(Vec<u8>),
 }
 
@@ -69,7 +69,7 @@ impl Ev<'_> {
         }
     }
 
-    /// Shows its packed bytes.
+    /// Calls a closure with the packed bytes.
     pub(crate) fn with<R>(&self, f: impl FnOnce(&[u8]) -> R) -> R {
         match self.packed() {
             Some(b) => f(b),
@@ -136,8 +136,7 @@ fn own(value: &Value) -> Ev<'static> {
     }
 }
 
-/// True if a variable of the expression is undefined: an error before it was reported, and what
-/// depends on it is passed over.
+/// Whether the expression uses a variable that an earlier error left undefined.
 pub fn undefined(e: &Expr, slots: &impl Slots) -> bool {
     match e {
         Expr::Const(_) => false,
@@ -156,7 +155,7 @@ pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool
         .ok_or_else(|| EvalError("a condition must have type bool".to_string()))
 }
 
-/// Evaluates an expression and appends its packed value. What a failure leaves behind it is the caller's to drop.
+/// Evaluates an expression and appends its packed value. On failure, the caller must discard the partial output.
 pub fn eval_into(
     e: &Expr,
     slots: &impl Slots,
@@ -253,7 +252,7 @@ pub fn eval<'a>(
 /// Calls a function.
 ///
 /// # Errors
-/// What the function reports.
+/// Returns the function's error.
 pub fn apply<'a>(function: &Function, args: &[Ev<'a>]) -> Result<Ev<'a>, EvalError> {
     args.iter().filter_map(Ev::packed).for_each(handle);
     if let Some(result) = function.fast.and_then(|fast| fast(args)) {

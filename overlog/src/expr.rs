@@ -16,7 +16,7 @@ impl Env for Vec<Option<Value>> {
     }
 }
 
-/// No variable has a value: for constant expressions.
+/// The empty environment, for constant expressions.
 pub struct NoVars;
 
 impl Env for NoVars {
@@ -90,10 +90,10 @@ pub fn unary(op: UnaryOp, x: &Value) -> Result<Value, EvalError> {
     }
 }
 
-/// Applies an operator to two values; `&&` and `||` of values that are there.
+/// Applies a binary operator, without short-circuiting.
 ///
 /// # Errors
-/// Operands of the wrong type; overflow; division by zero.
+/// An operand has the wrong type, the result overflows, or the divisor is zero.
 pub fn binary(op: BinaryOp, x: &Value, y: &Value) -> Result<Value, EvalError> {
     Ok(match op {
         BinaryOp::Eq => Value::Bool(x == y),
@@ -224,7 +224,7 @@ pub(crate) fn symbol(op: BinaryOp) -> &'static str {
     }
 }
 
-/// A value for an error message: long ones are cut.
+/// Formats a value for an error message, abbreviating long ones.
 pub(crate) fn shown(x: &Value) -> String {
     const LONGEST: usize = 60;
     match x {

@@ -1,7 +1,7 @@
-//! Lays out a source in one way: a statement on a line if it fits, otherwise broken behind `:-` and at commas.
+//! The source formatter. Long statements are wrapped after `:-` and at commas.
 //!
-//! It works on tokens and the comments between them, never on what they mean: the tokens that come out are those that
-//! went in, so the meaning cannot change. (One exception: `Col:-1` becomes `Col: -1`.)
+//! It preserves the token sequence, so it cannot change a program's meaning. The one exception is that `Col:-1` becomes
+//! `Col: -1`.
 
 use crate::diag::{Diagnostics, sort};
 use crate::ir::Source;
@@ -11,10 +11,10 @@ use crate::parser::{aggregate_named, parse};
 /// The longest line, in bytes.
 const WIDTH: usize = 120;
 
-/// The same rules, laid out in the one way. Comments stay, and a blank line between statements too.
+/// Formats a source, preserving comments and single blank lines between statements.
 ///
 /// # Errors
-/// The source does not parse. The diagnostics name it `source`.
+/// The source has syntax errors. The diagnostics use the file name `source`.
 pub fn format(source: &str) -> Result<String, Diagnostics> {
     let mut list = parse(0, source).diags;
     if !list.is_empty() {
@@ -41,23 +41,23 @@ struct Comment {
     text: String,
     /// It begins its line.
     own_line: bool,
-    /// A blank line stands before it.
+    /// Preceded by a blank line.
     blank: bool,
 }
 
-/// A token as it is written.
+/// A token with its layout.
 #[derive(Default)]
 struct Piece {
     text: String,
-    /// What stands before it.
+    /// The preceding comments.
     comments: Vec<Comment>,
-    /// A blank line stands before it.
+    /// Preceded by a blank line.
     blank: bool,
-    /// A space stands before it, if no line ends there.
+    /// Preceded by a space, unless it starts a line.
     space: bool,
-    /// How bad a line would end before it; nothing if it must not.
+    /// The penalty for a line break before it. `None` forbids a break.
     cut: Option<usize>,
-    /// A statement of several lines has one that ends before it.
+    /// It starts a line whenever the statement is wrapped.
     must_cut: bool,
     /// How many brackets are open around it.
     depth: usize,
@@ -68,12 +68,12 @@ struct Page {
     out: String,
     /// Where the last statement begins.
     last: usize,
-    /// It has a comment behind it, or one follows.
+    /// A comment already follows the last statement.
     commented: bool,
 }
 
 impl Page {
-    /// Takes the pieces of a statement, its `;` included, or what stands at the end of the source.
+    /// Writes a statement with its `;`, or the comments at the end of the source.
     fn statement(&mut self, pieces: &mut Vec<Piece>) {
         let mut pieces = std::mem::take(pieces);
         let Some(first) = pieces.first_mut() else {
@@ -104,7 +104,7 @@ impl Page {
         }
     }
 
-    /// A comment between statements. One behind a statement for which the line is too short goes before it.
+    /// Writes a comment between statements. A trailing comment that does not fit moves above its statement.
     fn comment(&mut self, comment: &Comment) {
         let last = self.out.lines().next_back().unwrap_or_default();
         let commented = std::mem::replace(&mut self.commented, true);
@@ -125,7 +125,7 @@ impl Page {
     }
 }
 
-/// A statement on a line, or on as many as it takes.
+/// Formats a statement, wrapping it if necessary.
 fn lines(pieces: &[Piece]) -> String {
     let commented = pieces.iter().any(|p| !p.comments.is_empty());
     let line = joined(pieces);
@@ -172,7 +172,7 @@ fn joined(pieces: &[Piece]) -> String {
     out
 }
 
-/// How many pieces the next line takes: up to the last of the best places that fit.
+/// The number of pieces on the next line, which ends at the last lowest-penalty break that fits.
 fn line_end(pieces: &[Piece], indent: usize) -> usize {
     let mut width = indent;
     let mut best: Option<(usize, usize)> = None;
@@ -195,7 +195,7 @@ fn line_end(pieces: &[Piece], indent: usize) -> usize {
     pieces.len()
 }
 
-/// The tokens with the comments before them. Those before a comma or semicolon go behind it.
+/// Attaches comments to the following token. Comments before a comma or semicolon move after it.
 fn pieces(source: &str, tokens: &[Token]) -> Vec<Piece> {
     let mut spacing = Spacing::default();
     let mut out: Vec<Piece> = Vec::new();
@@ -217,7 +217,7 @@ fn pieces(source: &str, tokens: &[Token]) -> Vec<Piece> {
     out
 }
 
-/// The comments between two tokens, and whether a blank line stands before the second.
+/// The comments between two tokens, and whether a blank line precedes the second.
 fn comments(gap: &str, first: bool) -> (Vec<Comment>, bool) {
     let mut out = Vec::new();
     let mut rest = gap;
@@ -243,7 +243,7 @@ fn comments(gap: &str, first: bool) -> (Vec<Comment>, bool) {
 /// A bracket that is open.
 #[derive(Clone, Copy, PartialEq)]
 enum Open {
-    /// `(`, `[` and the types of the original forms: no spaces inside.
+    /// `(`, `[` or a legacy type list, with no spaces inside.
     Tight,
     /// `count<`
     Angle,
@@ -251,14 +251,14 @@ enum Open {
     Wide,
 }
 
-/// Knows what stands between two tokens.
+/// Decides the spacing between tokens.
 #[derive(Default)]
 struct Spacing {
     before: Option<Tok>,
-    /// The last token clings to the next one: an opening bracket, `!`, a sign.
+    /// No space follows the last token: an opening bracket, `!` or a sign.
     clings: bool,
     open: Vec<Open>,
-    /// For each bracket, and outside, how many `?` wait for their `:`.
+    /// The number of unmatched `?` at each bracket depth.
     conditions: Vec<usize>,
 }
 
@@ -366,7 +366,7 @@ impl Spacing {
         self.conditions.truncate(self.open.len() + 1);
     }
 
-    /// Does a value, or the name of something with arguments, end here?
+    /// Whether the previous token ends an operand or a name.
     fn is_value(&self) -> bool {
         match &self.before {
             Some(Tok::Ident(word)) => word != "in",
@@ -383,7 +383,7 @@ impl Spacing {
     }
 }
 
-/// How bad a line ends before an operator.
+/// The penalty for a line break before an operator.
 fn operator_cost(tok: &Tok) -> Option<usize> {
     match tok {
         Tok::Or | Tok::And | Tok::Pipe => Some(2),

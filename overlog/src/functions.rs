@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 pub use builtin::builtins;
 
-/// The longest string that `+` or a built-in function makes.
+/// The maximum length of a string produced by `+` or a built-in function.
 pub const MAX_BYTES: usize = 1 << 24;
 
-/// The longest list that `+` or a built-in function makes.
+/// The maximum length of a list produced by `+` or a built-in function.
 pub const MAX_ITEMS: usize = 1 << 20;
 
-/// Why an expression has no value. Never stops a node: the binding is dropped.
+/// An evaluation error. It drops the affected binding and never stops a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct EvalError(pub String);
@@ -39,12 +39,12 @@ pub struct Function {
     pub result: Type,
     /// Its code.
     pub body: Body,
-    /// The same on packed values, of some built-in ones.
+    /// An optional fast path on packed values.
     pub(crate) fast: Option<Fast>,
 }
 
 impl Function {
-    /// A function of this name, types and code.
+    /// Creates a function from its signature and implementation.
     pub fn new(
         name: impl Into<String>,
         args: &[Type],
@@ -67,11 +67,10 @@ impl fmt::Debug for Function {
     }
 }
 
-/// Calls a function; its arguments and result are checked against its types.
+/// Calls a function.
 ///
 /// # Errors
-/// The wrong number or types of arguments, a result of another type than the function promises,
-/// or what the function itself reports.
+/// The arguments or the result do not match the signature, or the function fails.
 pub fn call(function: &Function, args: &[Value]) -> Result<Value, EvalError> {
     if args.len() != function.args.len() {
         return Err(EvalError(format!(

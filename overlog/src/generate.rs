@@ -1,5 +1,5 @@
-//! Writes the event rules of a program as Rust, for the build script of whoever runs it: a function for each rule and
-//! event that may drive it, from the same steps that the interpreter goes through, on top of `compiled`.
+//! Compiles event rules to Rust, for use in a build script. It emits one function per rule and driving event, from the
+//! interpreter's plans. The generated code uses the `compiled` module.
 
 mod expr;
 mod function;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use types::{Ty, row_type};
 
-/// The event rules of a program as the source of a Rust module, which has a `RULES` for `overlog::node::Planned::compiled`.
+/// Generates a Rust module that exports `RULES` for `overlog::node::Planned::compiled`.
 ///
 /// # Errors
 /// A rule cannot be planned.
@@ -60,7 +60,7 @@ impl Rules for Compiled {
     fn fingerprint(&self) -> u64 { FINGERPRINT }
 
     fn tick<'t>(&self, t: &'t Tables<'_>, inputs: &'t Inputs, out: &mut Effects<'_>) -> Run {
-        // All that it has is in the arena.
+        // The arena owns all event storage.
         let mut events = std::mem::ManuallyDrop::new(Events::default());
         for (rel, rows) in inputs {
             events.input(t, rel.0, rows)?;
@@ -74,7 +74,7 @@ impl Rules for Compiled {
             }
             let stage = stages.trailing_zeros();
             STAGES[64 * word + stage as usize](&mut events, t, out)?;
-            // One that depends on itself has woken itself, too.
+            // Cleared afterward, because a recursive stage schedules itself.
             events.agenda[word] &= !(1 << stage);
         }
         for rel in out.wanted() {
@@ -85,12 +85,12 @@ impl Rules for Compiled {
 }
 ";
 
-/// What is known of a program when its rules are written.
+/// The inputs of code generation.
 struct Plans<'p> {
     program: &'p Program,
     schedule: &'p Schedule,
     indexes: &'p Indexes,
-    /// Views on demand that become functions, and which of these the rules ask for.
+    /// The on-demand views that can be compiled. `asked` records the variants that rules use.
     functions: BTreeSet<RelId>,
     asked: RefCell<BTreeSet<on_demand::Asked>>,
 }
@@ -123,7 +123,7 @@ impl<'p> Plans<'p> {
         column.map_or(Ty::ANY, |c| Ty::of(c.ty))
     }
 
-    /// The type of a relation's rows.
+    /// Emits a relation's row type.
     fn row(&self, rel: RelId, out: &mut String) {
         let relation = self.program.relation(rel);
         let columns = (0..relation.columns.len()).map(|c| (c, self.column(rel, c)));
@@ -139,7 +139,7 @@ impl<'p> Plans<'p> {
         );
     }
 
-    /// Typed rows for each event, and how they come and go.
+    /// Emits the row types of events and their conversions from and to packed rows.
     fn events(&self, out: &mut String) {
         let (mut fields, mut input, mut observe) = (String::new(), String::new(), String::new());
         for (id, relation) in self.relations().filter(|(_, r)| r.is_event()) {
@@ -213,16 +213,15 @@ impl<'t> Events<'t> {{
         );
     }
 
-    /// Whether a rule has all its events.
+    /// The condition that all of a rule's events have rows.
     fn ready(plan: &EventRule) -> String {
         let has = |rel: &RelId| format!("!e.r{}.is_empty()", rel.0);
         let all: Vec<String> = plan.events.iter().map(has).collect();
         all.join(" && ")
     }
 
-    /// The stages of a tick, in the order in which they run: a rule, or those that depend on one another. Events stratum by
-    /// stratum, then all others. A stage runs if an event has rows that one of its rules needs; so a tick looks at nothing
-    /// else.
+    /// Emits a tick's stages in execution order: event strata first, then rules with other effects. A stage is one rule
+    /// or a recursive component. It runs only if one of its input events has rows.
     fn order(&self, out: &mut String) {
         let (mut stages, mut wakes) =
             (0_usize, vec![BTreeMap::new(); self.program.relations.len()]);
@@ -290,14 +289,13 @@ type Agenda = [u64; {words}];
         format!("    if {ready} {{ {run} }}\n")
     }
 
-    /// A call that notes the rule if it gives up.
+    /// A call that records the rule if it bails out.
     fn run(plan: &EventRule, function: String, more: &str) -> String {
         let rule = plan.rule.0;
         format!("p{function}(e, t, out{more}).or_else(|| t.give_up({rule}))?;")
     }
 
-    /// Semi-naive evaluation: each round reads only what the round before brought, once for each atom that reads the
-    /// component.
+    /// Semi-naive evaluation: each iteration joins only the previous iteration's new rows, once per recursive atom.
     fn recursive(&self, members: &[RelId], plans: &[usize], out: &mut String) {
         let sizes: String = members
             .iter()
@@ -350,7 +348,7 @@ type Agenda = [u64; {words}];
         );
     }
 
-    /// The functions of a rule: one for each event that may drive it, and one that chooses among these.
+    /// Emits a function for each driving event of a rule, and a dispatcher that picks the event with the fewest rows.
     fn rule(&self, at: usize, plan: &EventRule, out: &mut String) {
         let Some(rule) = self.program.rules.get(plan.rule.0 as usize) else {
             return;
@@ -397,7 +395,7 @@ type Agenda = [u64; {words}];
     }
 }
 
-/// Appends text; that cannot fail.
+/// Appends text. Writing to a `String` cannot fail.
 fn add(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }

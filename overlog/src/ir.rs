@@ -1,5 +1,5 @@
-//! The checked program: names resolved, types known, sugar gone. The planner, the engine and the
-//! oracle all read this and nothing else.
+//! The intermediate representation: a program after name resolution, type inference and lowering. It is the only input
+//! of the planner, the engine and the oracle.
 
 use crate::check::Definitions;
 use crate::functions::Function;
@@ -40,7 +40,7 @@ pub struct Program {
     pub functions: Vec<Function>,
     /// The sources, for diagnostics and `why`.
     pub sources: Vec<Source>,
-    /// What constants, functions, words and records mean, for queries. Rules have nothing of it left.
+    /// Constants, functions and named types, for use in queries. The rules no longer refer to them.
     pub definitions: Arc<Definitions>,
 }
 
@@ -53,7 +53,7 @@ pub struct Source {
     pub text: String,
 }
 
-/// A place in a source.
+/// A source location.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     /// Index into [`Program::sources`].
@@ -65,9 +65,9 @@ pub struct Span {
 /// A declared relation.
 #[derive(Clone, Debug)]
 pub struct Relation {
-    /// Its name. Edges are named `t#insert` and `t#delete`; hidden views start with `$`.
+    /// Its name. Change events are named `t#insert` and `t#delete`. Hidden relations start with `$`.
     pub name: String,
-    /// What it is.
+    /// The kind of relation.
     pub kind: RelKind,
     /// Its columns.
     pub columns: Vec<Column>,
@@ -75,20 +75,21 @@ pub struct Relation {
     pub keys: Vec<usize>,
     /// The location column of a located event or relation.
     pub location: Option<usize>,
-    /// A message that may leave before what its run and those before it changed is stored.
+    /// The host may send this message before the changes of the current and earlier runs are stored.
     pub eager: bool,
     /// Where it was declared.
     pub span: Span,
 }
 
-/// What a relation is.
+/// The kind of relation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RelKind {
     /// Stored rows.
     Table(TableClass),
     /// Derived rows.
     View {
-        /// Kept up to date, or evaluated on demand. Decided by the checker from `kept`, `lazy` and from who reads it.
+        /// Materialized, as opposed to evaluated on demand. The checker decides this from the modifiers and the view's
+        /// readers.
         kept: bool,
         /// An `invariant`: a violation per row.
         invariant: bool,
@@ -98,21 +99,22 @@ pub enum RelKind {
         /// Period of a `timer`, ns; its one column is the wall time in ns.
         timer_ns: Option<i64>,
     },
-    /// `t#insert` or `t#delete`: rows of table or view `of` that came or went at the end of the last tick. Read-only.
+    /// The read-only change event `t#insert` or `t#delete`: the rows added to or removed from `of` by the previous
+    /// tick.
     Edge {
         /// The table or kept view.
         of: RelId,
-        /// Insertions, or else deletions.
+        /// True for insertions, false for deletions.
         insert: bool,
     },
     /// `sys_tick(Tick, Wall, Mono)`: one row in each tick; triggers nothing.
     Tick,
 }
 
-/// How long a table's rows last and who may change them.
+/// A table's durability and replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableClass {
-    /// This node's own, durable.
+    /// Durable and local to this node.
     Local,
     /// In memory only.
     Volatile,
@@ -126,7 +128,7 @@ pub enum TableClass {
 /// A column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// Its name; generated (`c0`, `c1`, ...) where the original forms give none.
+    /// Its name. Unnamed legacy columns are called `c0`, `c1` and so on.
     pub name: String,
     /// Its type.
     pub ty: Type,
@@ -174,7 +176,7 @@ pub struct Rule {
     pub body: Vec<Term>,
     /// Its variables, those of nested bodies included (a nested body shares what is bound outside).
     pub vars: Vec<Var>,
-    /// Where it stands.
+    /// Its source location.
     pub span: Span,
 }
 
@@ -192,7 +194,7 @@ pub struct Var {
 pub struct Head {
     /// The relation.
     pub rel: RelId,
-    /// What is done with it.
+    /// The effect on the relation.
     pub action: Action,
     /// One for each column.
     pub args: Vec<HeadArg>,
@@ -220,7 +222,7 @@ pub enum Action {
 /// One column of a head.
 #[derive(Clone, Debug)]
 pub enum HeadArg {
-    /// A value. With aggregates in the head these are the group.
+    /// A value. If the head has aggregates, it is part of the group key.
     Expr(Expr),
     /// An aggregate.
     Agg(Aggregate),
@@ -233,7 +235,7 @@ pub enum HeadArg {
 /// An aggregate.
 #[derive(Clone, Debug)]
 pub struct Aggregate {
-    /// Which.
+    /// The function.
     pub op: AggOp,
     /// Its arguments: none for `count<*>`; two for `argmin`, `argmax`, `top`, `least` (N, X); else one.
     pub args: Vec<Expr>,
@@ -311,7 +313,7 @@ pub struct Atom {
     pub rel: RelId,
     /// One for each column.
     pub args: Vec<Arg>,
-    /// Where it stands.
+    /// Its source location.
     pub span: Span,
 }
 
@@ -326,7 +328,7 @@ pub enum Arg {
     Any,
 }
 
-/// A constant of an expression, packed once and for all.
+/// A constant with its cached packed form.
 #[derive(Clone, Debug)]
 pub struct Constant {
     value: Value,
@@ -371,7 +373,7 @@ pub enum Expr {
     Cond(Box<Expr>, Box<Expr>, Box<Expr>),
     /// `[a, b, c]`.
     List(Vec<Expr>),
-    /// `l[i]`: an element of a list, from 0; outside it is an error.
+    /// `l[i]`, with a zero-based index. An index out of range is an error.
     Index(Box<Expr>, Box<Expr>),
     /// A call.
     Call(FnId, Vec<Expr>),
@@ -404,10 +406,10 @@ pub enum BinaryOp {
     Or,
 }
 
-/// A fact: an insertion made once per store (of a volatile table: at every start).
+/// An initial row. It is inserted when the store is created or, for a volatile table, at every startup.
 #[derive(Clone, Debug)]
 pub struct Fact {
-    /// The table, or the event or view (a view's facts are stored beside what is derived).
+    /// The table, event or view.
     pub rel: RelId,
     /// The row.
     pub row: Vec<Value>,
@@ -418,7 +420,7 @@ pub struct Fact {
 pub struct Watch {
     /// The relation.
     pub rel: RelId,
-    /// Which of a d i s r; all where none are given.
+    /// A subset of `adisr`. Empty means all.
     pub flags: String,
 }
 
@@ -459,7 +461,7 @@ impl Relation {
 }
 
 impl Type {
-    /// A value of this type?
+    /// Whether a value has this type.
     pub fn admits(self, value: &Value) -> bool {
         match self {
             Type::Any => true,

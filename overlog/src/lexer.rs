@@ -1,4 +1,4 @@
-//! Text to tokens. Never fails: what is no token is reported and skipped.
+//! The lexer. It reports and skips invalid input, so it always produces tokens.
 
 use crate::diag::{Diagnostic, code};
 use crate::ir::Span;
@@ -6,7 +6,7 @@ use std::ops::Range;
 
 /// A token.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // the punctuation names itself
+#[allow(missing_docs)] // punctuation is self-explanatory
 pub enum Tok {
     /// A name, `_` included.
     Ident(String),
@@ -61,7 +61,7 @@ pub enum Tok {
 }
 
 impl Tok {
-    /// What it is called in a message.
+    /// Describes the token for a diagnostic.
     pub fn describe(&self) -> String {
         match self {
             Tok::Ident(name) => format!("`{name}`"),
@@ -83,7 +83,7 @@ impl Tok {
     }
 }
 
-/// Longer ones first.
+/// Longer tokens must precede their prefixes.
 const PUNCTUATION: &[(&str, Tok)] = &[
     ("::", Tok::Path),
     (":-", Tok::If),
@@ -126,18 +126,19 @@ const PUNCTUATION: &[(&str, Tok)] = &[
 pub struct Token {
     /// The token.
     pub tok: Tok,
-    /// Its bytes.
+    /// Its byte range in the source.
     pub range: Range<usize>,
-    /// It is the first of its line.
+    /// Whether it is the first token on its line.
     pub starts_line: bool,
 }
 
-/// The greatest magnitude of an int, that of the least one.
+/// The magnitude of `i64::MIN`.
 const MAX_MAGNITUDE: u64 = 1 << 63;
 
-const UNITS: &str = "duration units are ns, us, ms, s, m, h, d and w; size units are B, KB, MB, GB, TB and PB (or KiB, MiB, ...)";
+const UNITS: &str = "duration units are ns, us, ms, s, m, h, d and w; \
+    size units are B, KB, MB, GB, TB and PB (or KiB, MiB, ...)";
 
-/// Splits a text. The last token is [`Tok::Eof`].
+/// Tokenizes a source. The last token is [`Tok::Eof`].
 pub fn lex(source: u32, text: &str) -> (Vec<Token>, Vec<Diagnostic>) {
     let mut lexer = Lexer {
         source,
@@ -467,7 +468,7 @@ fn escape(after: &str, out: &mut Vec<u8>) -> Option<usize> {
     }
 }
 
-/// The letters, digits and `_` at this place.
+/// The run of letters, digits and `_` at an offset.
 fn word_at(text: &str, at: usize) -> &str {
     let rest = text.get(at..).unwrap_or_default();
     let len = rest
@@ -481,7 +482,7 @@ fn digits_at(text: &str, at: usize) -> usize {
     rest.bytes().take_while(u8::is_ascii_digit).count()
 }
 
-/// The length of `e9`, `e+9`, `E-9` at this place.
+/// The length of an exponent such as `e9` or `E-9` at an offset.
 fn exponent_at(text: &str, at: usize) -> Option<usize> {
     let rest = text.get(at..)?;
     let tail = rest.strip_prefix(['e', 'E'])?;

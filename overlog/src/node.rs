@@ -33,31 +33,31 @@ pub struct Node {
     schedule: Arc<Schedule>,
     /// The event rules, if they were compiled.
     rules: Option<&'static dyn Rules>,
-    /// How many ticks each of these left to the interpreter.
+    /// Fallbacks to the interpreter, counted by the rule that caused them.
     given_up: BTreeMap<RuleId, u64>,
     pub(crate) state: State,
     /// The view of paths that the host has declared.
     pub(crate) tree: Option<Tree>,
     pub(crate) garbage: Garbage,
-    /// Arrangements as compiled rules found them in a tick.
+    /// The snapshots that compiled rules took in this tick.
     taken: Vec<OnceCell<index::Snapshot>>,
     machine: Machine,
-    /// What the rules of a tick ask of the tables.
+    /// Storage for a tick's values and pending changes.
     arena: Bump,
-    /// Room for what a rule finds.
+    /// A reusable buffer for a rule's output.
     found: heads::Found,
     tracer: Option<trace::Tracer>,
     pub(crate) runs: u64,
     ticks: u64,
-    /// Rows of the invariants at the last rest.
+    /// The rows of each invariant when it was last checked.
     violated: BTreeMap<RelId, BTreeSet<Row>>,
-    /// Views that were reported not to come to rest, and still do not.
+    /// Non-converging views that were already reported.
     restless: BTreeSet<RelId>,
-    /// Changes of kept queries that nobody has taken yet.
+    /// Undelivered changes of subscriptions.
     watched: BTreeMap<RelId, BTreeMap<Row, bool>>,
 }
 
-/// A program and the plans of its rules: made once, for all nodes that run it.
+/// A program and its plans, shared by all nodes that run it.
 #[derive(Clone)]
 pub struct Planned {
     program: Arc<Program>,
@@ -81,8 +81,7 @@ impl Planned {
         })
     }
 
-    /// The same, with event rules that were compiled while the host was built, if they are of this program. Otherwise the
-    /// interpreter runs them.
+    /// Attaches compiled event rules. If their fingerprint does not match the program, the interpreter is used instead.
     #[must_use]
     pub fn compiled(self, rules: &'static dyn Rules) -> Planned {
         let same = rules.fingerprint() == fingerprint(&self.program);
@@ -107,10 +106,10 @@ impl Planned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Subscription(RelId);
 
-/// Rows that an event relation gets in the next tick.
+/// The input events of the next tick.
 type Pending = Inputs;
 
-/// What a tick did, apart from the state.
+/// The outputs of a tick.
 #[derive(Default)]
 struct Done {
     next: Pending,
@@ -134,10 +133,10 @@ impl Node {
         Node::of(&Planned::new(program)?, options)
     }
 
-    /// The same for a program that is planned already.
+    /// Creates a node from a planned program.
     ///
     /// # Errors
-    /// A view cannot be built.
+    /// A view's dataflow cannot be built.
     pub fn of(planned: &Planned, options: Options) -> Result<Node, RunError> {
         let schedule = Arc::clone(&planned.schedule);
         let state = State::new(
@@ -168,8 +167,7 @@ impl Node {
         })
     }
 
-    /// How many ticks compiled rules have left to the interpreter, by the names of the rules that gave up: an expression
-    /// had no value, or a limit was passed.
+    /// The number of ticks that fell back to the interpreter, by the name of the compiled rule that bailed out.
     pub fn given_up(&self) -> BTreeMap<&str, u64> {
         let name = |rule: &RuleId| Some(self.program.rules.get(rule.0 as usize)?.name.as_str());
         let all = self.given_up.iter();
@@ -177,7 +175,7 @@ impl Node {
             .collect()
     }
 
-    /// The digest of all replicated tables as they stand: nodes that ran the same have the same.
+    /// The current digest of all replicated tables. Replicas with the same state have the same digest.
     pub fn digest(&self) -> Digest {
         self.state.flows().digest()
     }
@@ -187,10 +185,10 @@ impl Node {
         &self.program
     }
 
-    /// Adds stored rows of a table, before the start. Give large tables in parts of some 100,000 rows.
+    /// Loads stored rows before [`Node::start`]. Pass large tables in chunks of about 100,000 rows.
     ///
     /// # Errors
-    /// The relation is no table, or a row does not fit it.
+    /// The relation is not a table, or a row does not match its schema.
     pub fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
         let relation = self.program.relation(rel);
         if !relation.is_table() {
@@ -204,15 +202,15 @@ impl Node {
         }
         let deltas: Vec<_> = rows.into_iter().map(|row| (rel, row, true)).collect();
         self.state.flows_mut().change(&deltas);
-        // Nothing fires for restored state.
+        // Restored rows produce no change events.
         self.state.flows_mut().take_view_changes();
         Ok(())
     }
 
-    /// The first run. `new`: the store is new, so the facts of durable tables are inserted.
+    /// Performs the first run. If the store is `new`, also inserts the facts of durable tables.
     ///
     /// # Errors
-    /// A limit was passed, or a view is read that is not known.
+    /// A limit was exceeded or an unavailable view was read. The run is rolled back.
     pub fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
         self.state.flows_mut().hold_from_nothing();
         let mut earlier = Done::default();
@@ -246,10 +244,10 @@ impl Node {
         self.settle(first, earlier, undo, time)
     }
 
-    /// A run: a tick with these rows of events, and what follows from it.
+    /// Performs a run: one tick with these events, and all ticks that it causes.
     ///
     /// # Errors
-    /// A row does not fit its event, a limit was passed, or a view is read that is not known: the run has no effect.
+    /// An input is invalid, a limit was exceeded or an unavailable view was read. The run is rolled back.
     pub fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
         let mut first = Pending::new();
         for (rel, row) in inputs {
@@ -266,7 +264,7 @@ impl Node {
         self.settle(first, Done::default(), Vec::new(), time)
     }
 
-    /// Ticks until nothing is left to do. `earlier` is what happened before the first tick.
+    /// Runs ticks until no events remain. The errors and conflicts in `earlier` are reported with the first tick.
     fn settle(
         &mut self,
         first: Pending,
@@ -343,11 +341,11 @@ impl Node {
         }
     }
 
-    /// Looks at the invariants that are views. `before` gets their rows as they were before the run.
+    /// Checks the invariants that are views. Saves their previous rows in `before`, for rollback.
     fn at_rest(&mut self, before: &mut BTreeMap<RelId, BTreeSet<Row>>) -> Done {
         let mut done = Done::default();
         for (rel, name) in &self.schedule.invariants {
-            // One that is not known is looked at when it is.
+            // An unavailable invariant is checked once it converges again.
             if self.state.flows().off().contains_key(rel)
                 || !self.state.flows_mut().take_touched(*rel)
             {
@@ -394,7 +392,7 @@ impl Node {
     /// The rows of a table or view, sorted.
     ///
     /// # Errors
-    /// The view is over its limit, and why.
+    /// The view is unavailable or exceeds a limit.
     pub fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         self.state.clear_lazy();
         self.state.catch_up();
@@ -402,10 +400,10 @@ impl Node {
         self.state.rows_of(rel)
     }
 
-    /// Plans a query on the state as it stands; [`Query::step`] works on it, between runs if it is long.
+    /// Plans a query on a snapshot of the current state. Calls of [`Query::step`] can be interleaved with runs.
     ///
     /// # Errors
-    /// It reads an event, or a view that is over its limit, or cannot be planned.
+    /// The query reads an event or an unavailable view, or cannot be planned.
     pub fn query(
         &mut self,
         rule: &Rule,
@@ -416,10 +414,10 @@ impl Node {
         Query::new(&self.state, rule, functions, budget)
     }
 
-    /// Keeps a query's answer up to date: [`Node::changes`] gives its rows, and then the net change of each run.
+    /// Maintains a query's result. [`Node::changes`] returns the initial rows, and then the net changes.
     ///
     /// # Errors
-    /// It reads an event, or a view that is over its limit, or cannot be planned.
+    /// The query reads an event or an unavailable view, or cannot be planned.
     pub fn subscribe(
         &mut self,
         rule: &Rule,
@@ -439,11 +437,10 @@ impl Node {
         self.state.unwatch(subscription.0);
     }
 
-    /// Rows that came and rows that went since the last call; both sorted.
+    /// The rows added and the rows removed since the last call, both sorted.
     ///
     /// # Errors
-    /// Why the answer is not known: a view that it reads is over its limit. Once it is not any more, the changes since
-    /// then come as well.
+    /// The query reads an unavailable view. Changes are retained until the view is available again.
     pub fn changes(&mut self, subscription: Subscription) -> Result<(Vec<Row>, Vec<Row>), String> {
         if let Some(why) = self.state.flows().off().get(&subscription.0) {
             return Err(why.clone());
@@ -463,7 +460,7 @@ impl Node {
         self.note_watched(&deltas);
     }
 
-    /// Adds changes of kept queries to what waits for [`Node::changes`]; what comes and goes is nothing.
+    /// Queues changes for [`Node::changes`]. An insertion and a deletion of one row cancel out.
     fn note_watched(&mut self, deltas: &[(RelId, Row, bool)]) {
         if self.watched.is_empty() {
             return;
@@ -479,13 +476,13 @@ impl Node {
         }
     }
 
-    /// The rows of some tables as they stand, to be read in parts between runs.
+    /// A snapshot of some tables, which can be read in chunks between runs.
     pub fn snapshot(&self, rels: &[RelId]) -> Snapshot {
         Snapshot::new(&self.state, rels)
     }
 }
 
-/// Adds a tick to the output, and gives the events of the next.
+/// Appends a tick to the output and returns the next tick's events.
 fn collect(done: Done, output: &mut Output) -> Pending {
     output.messages.extend(done.messages);
     output.observed.extend(done.observed);
@@ -519,7 +516,6 @@ fn net(program: &Program, deltas: Vec<(RelId, Row, bool)>, replicated: bool) -> 
         .collect()
 }
 
-/// The plan of an event rule by its place.
 fn plan(schedule: &Schedule, at: usize) -> Option<&EventRule> {
     schedule.plans.get(at)
 }

@@ -1,6 +1,5 @@
-//! The reference that the engine is tested against: the same programs, evaluated naively. Bodies are nested loops,
-//! views are computed from scratch, nothing is planned and nothing is shared with the engine but the checked program.
-//! Simple and slow; fit for small states.
+//! A naive reference evaluator for testing the engine. It uses nested loops, recomputes views from scratch and shares
+//! no planning code with the engine. It suits only small states.
 
 mod agg;
 mod body;
@@ -26,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use strata::{Component, components, reads};
 use tick::{Done, Events};
-use views::{Known, Most, Views, cycle, ids};
+use views::{Known, Limits, Views, cycle, ids};
 
 /// A node that runs a program naively. The same interface as the engine's.
 pub struct Node {
@@ -36,7 +35,7 @@ pub struct Node {
     events: Vec<Component>,
     /// Relations that some rule reads.
     read: BTreeSet<RelId>,
-    /// Edges that some rule reads: the edge, its table or view, and whether insertions.
+    /// The change events that rules read: the event, its table or view, and whether it reports insertions.
     edges: Vec<(RelId, RelId, bool)>,
     sys_violation: Option<RelId>,
     state: State,
@@ -51,7 +50,7 @@ struct State {
     known: Known,
     /// Errors of views that were reported.
     reported: BTreeMap<usize, Errors>,
-    /// The rows of the invariants at the last rest.
+    /// The rows of each invariant when it was last checked.
     violated: BTreeMap<RelId, BTreeSet<Tuple>>,
     runs: u64,
     ticks: u64,
@@ -108,10 +107,10 @@ impl Node {
         })
     }
 
-    /// Adds stored rows of a durable table, before the start.
+    /// Loads stored rows before [`Node::start`].
     ///
     /// # Errors
-    /// The relation is no table, or a row does not fit it.
+    /// The relation is not a table, or a row does not match its schema.
     pub fn restore(&mut self, id: RelId, rows: Vec<Row>) -> Result<(), RunError> {
         let relation = self.program.relation(id);
         if !relation.is_table() {
@@ -129,17 +128,17 @@ impl Node {
         Ok(())
     }
 
-    /// The first run. `new`: the store is new, so durable facts are inserted.
+    /// Performs the first run. If the store is `new`, also inserts the facts of durable tables.
     ///
     /// # Errors
-    /// A limit was passed, or a view is read that is not known; the node stays as it was.
+    /// A limit was exceeded or an unavailable view was read. The run is rolled back.
     pub fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-        // The views of what was restored hold even if the first run has no effect, and nothing fires for them.
+        // Views of restored rows survive a rollback of the first run, and produce no change events.
         self.views.refresh_all(
             &self.program,
             &mut self.state.world,
             &mut self.state.known,
-            most(&self.options),
+            limits(&self.options),
         );
         self.state.before = self.state.world.clone();
         let mut state = self.state.clone();
@@ -149,7 +148,7 @@ impl Node {
             &self.program,
             &mut state.world,
             &mut state.known,
-            most(&self.options),
+            limits(&self.options),
         );
         state.before = state.world.clone();
         let mut events = Events::new();
@@ -168,10 +167,10 @@ impl Node {
         self.settle(state, events, done, time)
     }
 
-    /// A run: a tick with these rows of events, and what follows from it.
+    /// Performs a run: one tick with these events, and all ticks that it causes.
     ///
     /// # Errors
-    /// A row does not fit its event, a limit was passed, or a view is read that is not known; the node stays as it was.
+    /// An input is invalid, a limit was exceeded or an unavailable view was read. The run is rolled back.
     pub fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
         let mut events = Events::new();
         for (id, row) in inputs {
@@ -194,7 +193,7 @@ impl Node {
     /// The rows of a table or view, sorted.
     ///
     /// # Errors
-    /// The view is over its limit, and why.
+    /// The view is unavailable or exceeds a limit.
     pub fn rows(&self, id: RelId) -> Result<Vec<Row>, String> {
         let mut world = self.state.world.clone();
         self.demand(&mut world, BTreeSet::from([id]))?;
@@ -203,8 +202,9 @@ impl Node {
     }
 
     fn demand(&self, world: &mut World, needed: BTreeSet<RelId>) -> Result<(), String> {
-        let (known, most) = (&self.state.known, most(&self.options));
-        self.views.demand(&self.program, world, needed, known, most)
+        let (known, limits) = (&self.state.known, limits(&self.options));
+        self.views
+            .demand(&self.program, world, needed, known, limits)
     }
 
     /// The program that it runs.
@@ -236,7 +236,7 @@ impl Node {
         Ok(found.iter().map(|row| Row::new(row)).collect())
     }
 
-    /// Ticks until nothing is left to do. `earlier` is what happened before the first tick, and is reported with it.
+    /// Runs ticks until no events remain. The errors and conflicts in `earlier` are reported with the first tick.
     fn settle(
         &mut self,
         mut state: State,
@@ -280,7 +280,7 @@ impl Node {
         Ok(output)
     }
 
-    /// Looks at the invariants that are views.
+    /// Checks the invariants that are views.
     fn at_rest(&self, state: &mut State) -> Done {
         let mut done = Done::default();
         for id in ids(&self.program) {
@@ -332,14 +332,14 @@ impl Node {
     }
 }
 
-fn most(options: &Options) -> Most {
-    Most {
+fn limits(options: &Options) -> Limits {
+    Limits {
         rounds: options.max_rounds,
         rows: options.max_rows,
     }
 }
 
-/// Adds a tick to the output, and gives the events of the next.
+/// Appends a tick to the output and returns the next tick's events.
 fn collect(done: Done, output: &mut Output) -> Events {
     output.messages.extend(done.messages);
     output.observed.extend(

@@ -42,7 +42,7 @@ impl Row {
         Row(bytes.into_boxed_slice())
     }
 
-    /// Takes bytes from outside: `None` if they are not exactly `columns` packed values.
+    /// Validates untrusted bytes. Returns `None` unless they are exactly `columns` packed values.
     pub fn check(bytes: Vec<u8>, columns: usize) -> Option<Row> {
         let mut rest: &[u8] = &bytes;
         for _ in 0..columns {
@@ -102,7 +102,7 @@ pub fn pack_int(i: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(bytes.get(..len).unwrap_or_default());
 }
 
-/// The packed bytes of an int, and how many they are.
+/// A buffer with the packed int, and its length.
 #[inline]
 pub(crate) fn int_bytes(i: i64) -> ([u8; 9], usize) {
     let magnitude = if i < 0 { !i } else { i };
@@ -145,8 +145,8 @@ fn pack_text(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
 }
 
-/// For each tag how long its values are, if they are all of one length.
-#[allow(clippy::indexing_slicing, reason = "worked out by the compiler")]
+/// The encoded length for each tag, or 0 if it varies.
+#[allow(clippy::indexing_slicing, reason = "evaluated at compile time")]
 const LENGTHS: [u8; 256] = {
     let mut lengths = [0; 256];
     lengths[FALSE as usize] = 1;
@@ -166,7 +166,7 @@ fn length_of(tag: u8) -> usize {
     LENGTHS.get(usize::from(tag)).map_or(0, |n| usize::from(*n))
 }
 
-/// The length of the first packed value; 0 if there is none or it is cut short.
+/// The length of the first packed value, or 0 if it is missing or unterminated.
 #[inline]
 pub fn skip(bytes: &[u8]) -> usize {
     let Some(&tag) = bytes.first() else {
@@ -195,7 +195,7 @@ fn skip_text(bytes: &[u8]) -> usize {
 }
 
 fn skip_list(bytes: &[u8]) -> usize {
-    // Iterative: the depth of nested lists is the sender's choice.
+    // Iterative, because untrusted input can be nested arbitrarily deep.
     let mut depth = 1_usize;
     let mut at = 1;
     while depth > 0 {
@@ -228,7 +228,7 @@ pub fn split_first(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes.split_at(skip(bytes).min(bytes.len()))
 }
 
-/// An int, if the bytes are one.
+/// Decodes an int. Returns `None` for other types.
 #[inline]
 pub fn unpack_int(bytes: &[u8]) -> Option<i64> {
     let (&tag, rest) = bytes.split_first()?;
@@ -245,10 +245,10 @@ pub fn unpack_int(bytes: &[u8]) -> Option<i64> {
     Some(if negative { !x } else { x })
 }
 
-/// Limit on nested lists that come from outside.
+/// The nesting limit for decoded lists.
 const MAX_DEPTH: usize = 64;
 
-/// Decodes the first value and gives the rest; `None` if the bytes are no packed value.
+/// Decodes the first value and returns the remaining bytes. Returns `None` for invalid input.
 pub fn unpack(bytes: &[u8], depth: usize) -> Option<(Value, &[u8])> {
     if depth > MAX_DEPTH {
         return None;
@@ -284,7 +284,7 @@ pub fn unpack(bytes: &[u8], depth: usize) -> Option<(Value, &[u8])> {
     Some((value, rest))
 }
 
-/// What follows the first value, if that is one that [`unpack`] decodes.
+/// Validates the first value as [`unpack`] does, and returns the remaining bytes.
 fn pass(bytes: &[u8], depth: usize) -> Option<&[u8]> {
     if depth > MAX_DEPTH {
         return None;
@@ -326,7 +326,7 @@ pub fn unpack_all(bytes: &[u8]) -> Vec<Value> {
     out
 }
 
-/// The elements of a packed list, as packed bytes; empty if it is no list.
+/// The packed elements of a list. Other types yield nothing.
 pub(crate) fn list_items(bytes: &[u8]) -> ListItems<'_> {
     match bytes.split_first() {
         Some((&LIST, rest)) => ListItems(rest),

@@ -1,7 +1,6 @@
-//! Tokens to syntax: recursive descent, one function for each construct. Never panics and never
-//! gives up: a statement that does not parse is reported and skipped.
+//! A recursive-descent parser. After a syntax error, it resumes at the next statement.
 //!
-//! Nesting is limited, so that neither this parser nor anything that walks its trees can run out of stack.
+//! Nesting is limited, so that neither the parser nor later passes can overflow the stack.
 
 mod decl;
 mod expr;
@@ -21,7 +20,7 @@ use crate::lexer::{Tok, Token, lex};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The deepest expression, and the deepest nesting of bodies.
+/// The nesting limit for expressions and bodies.
 pub const MAX_DEPTH: u32 = 100;
 
 /// Words that begin a statement. A relation cannot have such a name.
@@ -48,12 +47,11 @@ pub const WORDS: &[&str] = &[
 
 /// A parsed source.
 pub struct Parsed {
-    /// What parsed.
+    /// The valid statements.
     pub items: Vec<Item>,
-    /// What did not.
+    /// The syntax errors.
     pub diags: Vec<Diagnostic>,
-    /// Names in statements that did not parse: they may be declarations, so that the checker does
-    /// not report them as unknown.
+    /// Names in invalid statements. These may have been declarations, so the checker does not report them as unknown.
     pub broken: BTreeSet<String>,
 }
 
@@ -75,7 +73,7 @@ pub fn parse(source: u32, text: &str) -> Parsed {
     }
 }
 
-/// The paths that a source includes, in its order, for hosts that load sources.
+/// The paths that a source includes, in order.
 pub fn includes(text: &str) -> Vec<String> {
     let items = parse(0, text).items;
     let path = |item| match item {
@@ -85,7 +83,7 @@ pub fn includes(text: &str) -> Vec<String> {
     items.into_iter().filter_map(path).collect()
 }
 
-/// The statement does not parse; why is in the diagnostics.
+/// A syntax error that is already in the diagnostics.
 struct Failed;
 
 type Parse<T> = Result<T, Failed>;
@@ -146,7 +144,7 @@ impl Parser {
         }
     }
 
-    /// From a start to the end of the last token taken.
+    /// The span from `start` to the end of the last consumed token.
     fn span_from(&self, start: usize) -> Span {
         let end = self
             .at
@@ -215,7 +213,7 @@ impl Parser {
         Ok(ident)
     }
 
-    /// A relation's name; `prog::` before it is dropped, for a program's name prefixes nothing.
+    /// Parses a relation name. A `prog::` qualifier is ignored.
     fn relation_name(&mut self) -> Parse<Ident> {
         let mut name = self.ident("the name of a relation")?;
         while self.eat(&Tok::Path) {
@@ -224,7 +222,7 @@ impl Parser {
         Ok(name)
     }
 
-    /// Runs a nested construct, unless it is nested too deeply.
+    /// Parses a nested construct within the depth limit.
     fn nested<T>(&mut self, inner: impl FnOnce(&mut Parser) -> Parse<T>) -> Parse<T> {
         if self.depth >= MAX_DEPTH {
             return self.too_deep(self.token_span());
@@ -271,7 +269,7 @@ impl Parser {
     }
 }
 
-/// A comma between elements, or the closing token.
+/// Parses comma-separated elements and the closing token.
 fn list<T>(
     parser: &mut Parser,
     close: &Tok,

@@ -1,5 +1,4 @@
-//! From checked rules to steps: the order of each body's terms, the arrangements they use, the
-//! strata of events and views.
+//! Plans rules: orders the terms of each body, chooses arrangements, and stratifies events and views.
 
 use crate::api::RunError;
 use crate::ir::{
@@ -22,7 +21,7 @@ pub use guards::Guard;
 pub use indexes::{IndexDef, IndexId, Indexes};
 pub use schedule::Schedule;
 
-/// What tells programs apart: rules that were compiled run for the program that they were made of, and no other.
+/// A hash that ties compiled rules to the program from which they were generated.
 pub fn fingerprint(program: &Program) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut add = |bytes: &[u8]| {
@@ -51,23 +50,23 @@ pub enum Operand {
     Const(Vec<u8>),
 }
 
-/// What to do with a column of a row.
+/// How a step treats one column.
 #[derive(Clone, Debug)]
 pub enum Col {
-    /// Nothing.
+    /// Ignore the value.
     Skip,
-    /// Store it.
+    /// Store the value in a slot.
     Bind(usize),
-    /// It must be equal.
+    /// Require the value to equal an operand.
     Check(Operand),
 }
 
-/// Bounds of the column behind a prefix: the bound and whether it is itself excluded.
+/// Bounds on the column after a prefix. The flag marks a bound as exclusive.
 #[derive(Clone, Debug, Default)]
 pub struct Range {
-    /// The least value.
+    /// The lower bound.
     pub low: Option<(Operand, bool)>,
-    /// The greatest value.
+    /// The upper bound.
     pub high: Option<(Operand, bool)>,
 }
 
@@ -76,11 +75,11 @@ pub struct Range {
 pub enum Source {
     /// An arrangement: rows that start with `prefix`; `cols` are the columns after it, in its order.
     Index {
-        /// Which.
+        /// The arrangement.
         index: IndexId,
         /// The leading columns.
         prefix: Vec<Operand>,
-        /// Bounds of the next.
+        /// Bounds on the next column.
         range: Range,
         /// All columns in the arrangement's order, for when an operand is undefined.
         all: Vec<Col>,
@@ -106,18 +105,18 @@ pub enum Source {
 /// One step of a body.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// For each row.
+    /// Loops over matching rows.
     Each {
-        /// Where from.
+        /// The access path.
         source: Source,
-        /// What to do with its columns (after the prefix of an arrangement).
+        /// How to treat each column after the lookup prefix.
         cols: Vec<Col>,
     },
-    /// There is no such row.
+    /// Requires that no row matches.
     None {
-        /// Where from.
+        /// The access path.
         source: Source,
-        /// What must be equal.
+        /// The columns to compare.
         cols: Vec<Col>,
     },
     /// A condition.
@@ -128,7 +127,7 @@ pub enum Step {
         slot: usize,
         /// Its value.
         expr: Expr,
-        /// It is bound already: compare.
+        /// The variable is already bound, so the value is compared.
         check: bool,
     },
     /// For each element of a list.
@@ -142,16 +141,16 @@ pub enum Step {
     },
     /// An aggregate over a nested body.
     Agg {
-        /// What to do with the result.
+        /// How to treat the result.
         result: Col,
         /// The aggregate.
         agg: Aggregate,
         /// The nested body.
         body: Body,
-        /// Variables that it shares with what is outside.
+        /// The variables shared with the enclosing body.
         outer: Vec<usize>,
-        /// The nested body's rows come in the order of this variable, which the aggregate's value starts with: enough
-        /// is known when it has passed the value that the last one needed has.
+        /// Set if rows arrive sorted by this variable and the aggregated value starts with it. `least` can then stop
+        /// once it has enough rows and the variable changes.
         in_order: Option<usize>,
     },
 }
@@ -168,11 +167,11 @@ pub struct Body {
 pub struct Driven {
     /// The event.
     pub rel: RelId,
-    /// What to do with its columns.
+    /// How to treat its columns.
     pub cols: Vec<Col>,
-    /// The rest.
+    /// The remaining terms.
     pub body: Body,
-    /// Of a `delete`: finds the stored rows, with the head's values in the slots behind the variables'.
+    /// For a `delete`, finds the matching rows. The head's values are in the slots after the variables.
     pub target: Option<Body>,
 }
 
@@ -185,22 +184,21 @@ pub struct EventRule {
     pub drivers: Vec<Driven>,
     /// All positive events: the rule runs when none is empty.
     pub events: Vec<RelId>,
-    /// Looked at before it runs.
+    /// Cheap tests that can skip the rule.
     pub guards: Vec<Guard>,
-    /// Tables whose changes the views that it reads must have taken.
+    /// The tables with which lagging views must catch up before the rule reads them.
     pub tables_behind_views: Vec<RelId>,
-    /// Slots.
+    /// The number of slots.
     pub slots: usize,
     /// The head has aggregates.
     pub grouped: bool,
-    /// A `delete` that names the columns of the key and no others: what is stored need not be found first.
+    /// The rule deletes by exactly the key, so it needs no lookup.
     pub by_key: bool,
-    /// For each column of the head: what it gets is known to have its type.
+    /// For each head column, whether the runtime type check can be omitted.
     pub unchecked: Vec<bool>,
 }
 
-/// A rule of a view on demand, planned for the columns that are known: its body, and for each variable that these give
-/// its column.
+/// Plans a rule of an on-demand view for a set of bound columns. Also returns the variables that those columns bind.
 pub fn known_body(
     program: &Program,
     indexes: &Indexes,
@@ -227,7 +225,7 @@ pub fn known_body(
     Ok((body, given))
 }
 
-/// How a rule is planned.
+/// The context for planning rules.
 pub struct Planner<'a> {
     /// The program.
     pub program: &'a Program,
@@ -235,7 +233,7 @@ pub struct Planner<'a> {
     pub indexes: &'a Indexes,
     /// Hash indexes of events: the columns of each.
     pub event_indexes: &'a mut BTreeMap<RelId, Vec<Vec<usize>>>,
-    /// Columns of events whose different values are noted.
+    /// The event columns whose distinct values are tracked for guards.
     pub noted: &'a mut BTreeMap<RelId, Vec<usize>>,
     /// Views that may lag behind their tables.
     pub late: &'a lag::Late,
@@ -508,8 +506,8 @@ fn unchecked(program: &Program, rule: &Rule) -> Vec<bool> {
         .collect()
 }
 
-/// `least<N, [X, ..]>` over an arrangement that is scanned in the order of X needs only its first rows. Gives the slot
-/// of X. What could fail in the rows behind would have to be reported, so nothing may.
+/// Returns the slot of `X` if `least<N, [X, ..]>` can stop early because its input is sorted by `X`. The body must be
+/// infallible, or stopping could hide an error.
 fn least_in_order(
     agg: &Aggregate,
     body: &Body,
@@ -531,7 +529,7 @@ fn least_in_order(
     if agg.op != AggOp::Least || !fixed || !terms.iter().all(|term| is_safe(term)) {
         return None;
     }
-    // The outermost loop binds X first: all others are within one value of X.
+    // `X` must be the first free column of the outermost loop.
     let slot = lead.0 as usize;
     let outermost = body.steps.iter().find_map(|s| match s {
         Step::Each { source, cols } => Some((source, cols)),
@@ -549,7 +547,7 @@ fn is_plain(e: &Expr) -> bool {
     matches!(e, Expr::Var(_) | Expr::Const(_))
 }
 
-/// A term that finds rows or compares what is known: it cannot fail.
+/// Whether a term cannot cause an evaluation error.
 fn is_safe(term: &Term) -> bool {
     match term {
         Term::Atom(_) | Term::Not(_) => true,
@@ -581,7 +579,7 @@ pub fn bound_columns(atom: &Atom, bound: &BTreeSet<VarId>) -> BTreeSet<usize> {
         .collect()
 }
 
-/// What is known of an argument.
+/// The operand for an argument; `None` for a wildcard.
 pub fn operand(arg: &Arg) -> Option<Operand> {
     match arg {
         Arg::Var(v) => Some(Operand::Slot(v.0 as usize)),
@@ -594,7 +592,7 @@ pub fn operand(arg: &Arg) -> Option<Operand> {
     }
 }
 
-/// What to do with each column; binds what is not bound yet.
+/// Decides how to treat each column, and adds new variables to `bound`.
 pub fn columns(args: &[Arg], bound: &mut BTreeSet<VarId>) -> Vec<Col> {
     args.iter()
         .map(|a| match a {

@@ -1,4 +1,4 @@
-//! Values, their total order, and rows packed into bytes whose order is the order of values.
+//! Values, their total order and their literal syntax.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 /// A string is a sequence of bytes, by convention UTF-8, as POSIX names are.
 #[derive(Clone)]
 pub enum Value {
-    /// A truth value.
+    /// A Boolean.
     Bool(bool),
     /// A 64-bit integer.
     Int(i64),
-    /// A float: one NaN, the greatest; never -0.0. Make it with [`Value::float`].
+    /// A canonical float, created with [`Value::float`]. NaN sorts last.
     Float(f64),
     /// Text.
     Str(Arc<[u8]>),
@@ -27,7 +27,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// A float in its one form: one NaN, no -0.0.
+    /// Canonicalizes a float: all NaNs become one, and -0.0 becomes 0.0.
     pub fn float(x: f64) -> Value {
         Value::Float(if x.is_nan() {
             f64::NAN
@@ -66,7 +66,7 @@ impl Value {
         }
     }
 
-    /// The truth value, if it is one.
+    /// The bool, if it is one.
     pub fn as_bool(&self) -> Option<bool> {
         match self {
             Value::Bool(b) => Some(*b),

@@ -7,7 +7,7 @@ use crate::ir::{Column, RelId, RelKind, Relation, Span, TableClass, Type, Watch}
 use crate::parser::{STATEMENTS, WORDS};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The built-in relations, in the order that the engine knows.
+/// The built-in relations. The engine depends on this order.
 const SYSTEM: &[(&str, &[(&str, Type)])] = &[
     (
         "sys_tick",
@@ -98,7 +98,7 @@ impl Checker<'_> {
         }
     }
 
-    /// False, with a report, if the name cannot be declared.
+    /// Reports a reserved or duplicate name and returns false.
     pub(super) fn may_declare(&mut self, name: &Ident) -> bool {
         let text = name.text.as_str();
         let reserved = STATEMENTS.contains(&text) || WORDS.contains(&text) || text == "_";
@@ -247,7 +247,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The location column: marked in the declaration, or for the original forms in atoms.
+    /// The location column. In legacy syntax, atoms can mark it instead of the declaration.
     fn location(
         &mut self,
         decl: &Decl,
@@ -287,7 +287,7 @@ impl Checker<'_> {
         let column = columns.get_mut(at)?;
         match column.ty {
             Type::Addr | Type::Any => {}
-            // Before there were addresses, locations were strings.
+            // Legacy programs declare locations as strings.
             Type::Str if decl.original => column.ty = Type::Addr,
             ty => {
                 let span = decl
@@ -310,7 +310,7 @@ impl Checker<'_> {
 
     fn key_columns(&mut self, decl: &Decl, columns: &[Column]) -> Vec<usize> {
         let Some(keys) = &decl.keys else {
-            // What does not merge identifies the row.
+            // The default key is all non-lattice columns.
             return columns
                 .iter()
                 .enumerate()
@@ -468,7 +468,7 @@ impl Checker<'_> {
         );
     }
 
-    /// A positive event among the terms?
+    /// Whether the body has a positive event atom.
     pub(super) fn reads_event(&self, body: &[Term]) -> bool {
         body.iter().any(|term| match term {
             Term::Atom(atom) => {
@@ -479,7 +479,7 @@ impl Checker<'_> {
         })
     }
 
-    /// The names that `define` declares and that an event-free rule of this node derives: they are views.
+    /// The `define` relations that are views, because a local rule without an event derives them.
     fn derived_originals(&self, items: &[Item]) -> BTreeSet<String> {
         let mut events = BTreeSet::new();
         let mut defined = BTreeSet::new();
@@ -512,8 +512,8 @@ impl Checker<'_> {
         views
     }
 
-    /// The original programs keep addresses in strings. A string column of theirs is one of addresses if a variable
-    /// joins it with one.
+    /// Legacy programs store addresses in strings. Changes a string column to `addr` if a rule joins it with an
+    /// address.
     fn spread_addresses(&mut self, items: &[Item]) {
         let groups: Vec<Vec<(RelId, usize)>> = items
             .iter()
@@ -542,7 +542,7 @@ impl Checker<'_> {
         }
     }
 
-    /// For each variable of a rule the columns where it stands, by position.
+    /// The groups of columns that a rule's variables join. Only positional arguments count.
     fn joined_columns(&self, item: &Item) -> Vec<Vec<(RelId, usize)>> {
         let Item::Rule(rule) = item else {
             return Vec::new();
@@ -612,7 +612,7 @@ impl Checker<'_> {
     }
 }
 
-/// Where `@` stands in the atoms of each relation.
+/// For each relation, the columns that its atoms mark with `@`.
 type Marks<'s> = BTreeMap<&'s str, Vec<(usize, Span)>>;
 
 fn location_marks(items: &[Item]) -> Marks<'_> {
@@ -653,7 +653,7 @@ fn location_marks(items: &[Item]) -> Marks<'_> {
     marks
 }
 
-/// Is the location of the head another than that of the body, by the `@` marks?
+/// Whether the `@` marks give the head a different location than the body.
 fn leaves_node(rule: &ast::Rule) -> bool {
     fn location(atom: &ast::Atom) -> Option<&str> {
         let arg = atom.args.iter().find(|a| a.at)?;

@@ -1,7 +1,7 @@
-//! Constants, functions, sets of words and records: what a program defines beside relations and rules.
+//! Constants, functions, enumerations (`words`) and records.
 //!
-//! None of it is left in the rules of a [`Program`](crate::ir::Program): `expand` puts in what a name stands for, and
-//! `named` follows words and records through the types. A program keeps its definitions for queries.
+//! `expand` and `named` remove all uses of them from the rules. A [`Program`](crate::ir::Program) retains the
+//! definitions so that queries can use them.
 
 use super::Checker;
 use crate::ast::{self, ColumnDecl, FunctionBody, Ident, Item};
@@ -17,26 +17,26 @@ const NO_WORDS: &[&str] = &[
     "true", "false", "nan", "inf", "infinity", "null", "in", "notin",
 ];
 
-/// What a program defines, for queries on it.
+/// A program's constants, functions and named types.
 #[derive(Clone, Debug, Default)]
 pub struct Definitions {
-    /// Values of constants; none where there was an error.
+    /// The value is `None` if the definition had an error.
     pub(super) constants: BTreeMap<String, Option<Value>>,
     pub(super) functions: BTreeMap<String, Arc<Function>>,
     pub(super) sets: Vec<WordSet>,
     pub(super) records: Vec<Record>,
-    /// All words of all sets.
+    /// The values of all enumerations.
     pub(super) words: BTreeSet<String>,
-    /// For each relation the columns that hold words or records.
+    /// The named type of each column, by relation.
     pub(super) columns: Vec<Vec<Option<Named>>>,
 }
 
-/// A function whose body calls no others any more.
+/// A function or predicate whose own calls are already inlined.
 #[derive(Clone, Debug)]
 pub(super) struct Function {
     pub(super) params: Vec<String>,
     pub(super) body: FunctionBody,
-    /// How deep aggregates are nested in it.
+    /// The nesting depth of its aggregates.
     pub(super) nesting: u32,
     pub(super) span: Span,
 }
@@ -62,12 +62,12 @@ pub(super) struct Field {
     pub(super) named: Option<Named>,
 }
 
-/// A type that the program declares: what a value is beyond its type at run time.
+/// A user-defined type. It exists only at compile time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Named {
-    /// A string of this set of words.
+    /// An enumeration, represented as a string.
     Words(usize),
-    /// A list that is this record.
+    /// A record, represented as a list.
     Record(usize),
 }
 
@@ -98,7 +98,7 @@ impl Definitions {
 }
 
 impl Checker<'_> {
-    /// Declares sets of words, records and the types of their fields.
+    /// Declares enumerations and records.
     pub(super) fn define_types(&mut self, items: &[Item]) {
         let mut records = Vec::new();
         for item in items {
@@ -192,7 +192,7 @@ impl Checker<'_> {
         fields
     }
 
-    /// The type at run time and the declared one. One that is not there is reported.
+    /// A column's runtime type and named type. Reports an unknown type.
     pub(super) fn type_of_column(&mut self, column: &ColumnDecl) -> (Type, Option<Named>) {
         let Some(name) = &column.named else {
             return (column.ty, None);
@@ -247,7 +247,7 @@ impl Checker<'_> {
         format!("{}:{}", source.name, before.matches('\n').count() + 1)
     }
 
-    /// Errors that a rule has in a function say where it was called. What is wrong with the function itself was said.
+    /// Adds the call site to errors inside inlined functions. Drops errors already reported for the definition.
     pub(super) fn blame_calls(&mut self, before: usize, statement: &Span) {
         let here = |span: &Span| {
             span.source == statement.source
@@ -274,7 +274,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Looks at each function by itself, so that also one that nothing calls is right.
+    /// Checks each definition separately, so that unused functions are checked too.
     pub(super) fn check_functions(&mut self) {
         let functions: Vec<Arc<Function>> = self.defs.functions.values().cloned().collect();
         for function in functions {

@@ -1,7 +1,7 @@
-//! Puts in what constants, words and functions stand for.
+//! Inlines constants, enumeration values, functions and predicates.
 //!
-//! Each function is done once, those that it calls put into it, and then copied where it is called: its parameters
-//! replaced by the arguments, its other variables renamed (`M.3` in the third call; no source can write that).
+//! Each definition is expanded once and then copied to its call sites. Arguments replace parameters, and local
+//! variables get names that no source can spell (`M` becomes `M.3` in the third call).
 
 use super::Checker;
 use super::constants::weight;
@@ -15,7 +15,7 @@ use crate::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most expressions that one statement may grow to, and that calls may copy in a whole program.
+/// Limits on expression nodes: per statement, and copied in a whole program.
 const MAX_SIZE: usize = 20_000;
 const MAX_COPIED: usize = 1_000_000;
 /// The limit on copies for a query, which is checked while a node waits.
@@ -23,22 +23,22 @@ const MAX_COPIED_IN_QUERY: usize = 40_000;
 
 pub(super) struct Expander<'c, 'a, 'i> {
     c: &'c mut Checker<'a>,
-    /// Constants and functions that are not done yet.
+    /// Definitions not yet expanded.
     todo: BTreeMap<&'i str, &'i Item>,
-    /// Those that are being done.
+    /// The stack of definitions being expanded, for cycle detection.
     open: Vec<&'i str>,
-    /// How deep the current expression is.
+    /// The current nesting depth.
     level: u32,
-    /// Expressions made for the current statement.
+    /// Expression nodes in the current statement.
     size: usize,
-    /// It grew too large, which is reported.
+    /// A size limit was exceeded and reported.
     stopped: bool,
-    /// Calls put in so far, and the expressions copied for them.
+    /// The number of calls inlined so far.
     calls: usize,
     copied: usize,
 }
 
-/// What the variables of a function become in a call.
+/// The variable substitution for one call.
 struct Call<'f> {
     args: BTreeMap<&'f str, Expr>,
     number: usize,
@@ -59,7 +59,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         }
     }
 
-    /// All statements of a program, without what they define.
+    /// Expands all statements and removes the definitions.
     pub(super) fn program(&mut self, items: &'i [Item]) -> Vec<Item> {
         self.c.define_types(items);
         for item in items {
@@ -116,7 +116,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         }
     }
 
-    /// Finds out what a constant or function is, unless that is done or cannot be.
+    /// Expands a definition if it is still pending.
     fn define(&mut self, name: &str) {
         let Some((name, item)) = self.todo.remove_entry(name) else {
             return;
@@ -175,7 +175,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             FunctionBody::Value(e) => FunctionBody::Value(self.expr(e)),
             FunctionBody::Terms(terms) => FunctionBody::Terms(self.terms(terms)),
         };
-        // What grew too large is reported, and would only grow on.
+        // Discard an oversized body so that callers do not multiply it. The error is already reported.
         let body = match self.stopped {
             true => FunctionBody::Value(Self::bad(&function.span)),
             false => body,
@@ -194,7 +194,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         functions.insert(function.name.text.clone(), Arc::new(done));
     }
 
-    /// The value that a name stands for, if it is a constant or a word.
+    /// The value of a constant or enumeration name.
     fn value_of(&mut self, name: &str, span: &Span) -> Option<ExprKind> {
         if self.c.defs.words.contains(name) {
             return Some(ExprKind::Const(Value::str(name)));
@@ -227,7 +227,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         circular
     }
 
-    /// The function of this name, if the program declares one.
+    /// Looks up a user-defined function. `Some(None)` means that the call is recursive.
     fn callee(&mut self, name: &Ident) -> Option<Option<Arc<Function>>> {
         self.define(&name.text);
         if self.circular(&name.text, &name.span) {
@@ -240,7 +240,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         Expr::new(ExprKind::Bad, span)
     }
 
-    /// Counts an expression. False if there are too many, or it is too deep.
+    /// Adds to the statement's size. Returns false if a size or depth limit is exceeded.
     fn grows(&mut self, size: usize, depth: u32, span: &Span) -> bool {
         self.size = self.size.saturating_add(size);
         let max_copied = if self.c.query {
@@ -296,7 +296,8 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             let words = self.c.defs.words.iter().map(String::as_str);
             let hint = match super::nearest(name, words) {
                 Some(near) => format!("did you mean {near}?"),
-                None => "quote a string, start a variable with an uppercase letter, or declare the value with `words`".to_owned(),
+                None => "quote a string, capitalize a variable, or declare the value with `words`"
+                    .to_owned(),
             };
             self.c.hinted(
                 code::BARE_NAME,
@@ -364,7 +365,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         })
     }
 
-    /// A record with all its fields in order.
+    /// Builds a record with its fields in declaration order.
     fn record(&mut self, id: usize, args: Vec<(Option<Ident>, Expr)>, span: &Span) -> Expr {
         let fields = self.c.defs.fields_of(id).to_vec();
         let name = self.c.defs.records.get(id).map(|r| r.name.clone());
@@ -395,7 +396,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         Expr::new(ExprKind::Record(id, items.collect()), span)
     }
 
-    /// Does it call a function of the program?
+    /// Whether the atom calls a user-defined function.
     pub(super) fn calls(&self, atom: &Atom) -> bool {
         self.c.defs.functions.contains_key(&atom.rel.text)
     }
@@ -485,7 +486,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         });
     }
 
-    /// What is assigned is no constant.
+    /// Rejects assignment to a constant.
     fn variable(&mut self, name: &Ident) {
         if is_variable(&name.text) && self.value_of(&name.text, &name.span).is_some() {
             let message = format!(
@@ -497,7 +498,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         }
     }
 
-    /// A function that is called as a term, or behind `notin`.
+    /// Inlines a call that is used as a term, possibly negated.
     fn condition(
         &mut self,
         atom: &Atom,
@@ -519,7 +520,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
             return;
         };
         if matches!(function.body, FunctionBody::Terms(_)) && args.len() < function.params.len() {
-            // As the columns of a relation.
+            // Omitted trailing arguments are wildcards, as for relations.
             args.resize(function.params.len(), Expr::new(ExprKind::Any, &atom.span));
         }
         let Some(mut call) = self.bind(&atom.rel, &function, args, &atom.span) else {
@@ -540,7 +541,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         let mut inner = Vec::new();
         for (param, arg) in &mut call.args {
             if !matches!(arg.kind, ExprKind::Var(_) | ExprKind::Const(_)) {
-                // Bound once, here or by the function's terms.
+                // A fresh variable evaluates the argument once and lets the predicate bind it.
                 let name = ExprKind::Var(format!("{param}.{}", call.number));
                 let var = Expr::new(name, &arg.span);
                 let arg = std::mem::replace(arg, var.clone());
@@ -557,7 +558,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         }
     }
 
-    /// A copy for a call.
+    /// Copies an expression and applies the call's substitution.
     fn put(&mut self, e: &Expr, call: &Call<'_>) -> Expr {
         self.copied += 1;
         if !self.grows(1, 0, &call.span) {
@@ -653,7 +654,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     }
 }
 
-/// The name of a variable that a function's term assigns. If a constant was given for it, both must be equal.
+/// Renames a variable that the predicate assigns. If its argument is a constant, adds an equality test.
 fn put_name(name: &Ident, call: &Call<'_>, out: &mut Vec<Term>) -> Ident {
     let renamed = |text: String| Ident {
         text,
@@ -677,7 +678,7 @@ fn put_name(name: &Ident, call: &Call<'_>, out: &mut Vec<Term>) -> Ident {
     }
 }
 
-/// The body has no solution: `notin` of its one relation, or a count of 0.
+/// Negates a body: with `notin` for a single atom, and otherwise as a count of 0.
 fn none_of(mut body: Vec<Term>, number: usize, span: &Span, out: &mut Vec<Term>) {
     if let [Term::Atom(_)] = body.as_slice()
         && let Some(Term::Atom(atom)) = body.pop()
@@ -704,7 +705,7 @@ fn none_of(mut body: Vec<Term>, number: usize, span: &Span, out: &mut Vec<Term>)
     ))));
 }
 
-/// How deep the bodies of aggregates are.
+/// The nesting depth of aggregates.
 fn nesting(terms: &[Term]) -> u32 {
     let inner = terms.iter().map(|term| match term {
         Term::Agg { body, .. } => nesting(body) + 1,

@@ -1,4 +1,4 @@
-//! Heads: what a rule does, and where.
+//! Checks rule heads and determines each rule's action.
 
 use super::scope::{Builder, RAgg, RArg, RExpr, RKind};
 use super::types::{conversion, named};
@@ -13,9 +13,9 @@ use crate::ir::{
 /// The events that a body reads.
 #[derive(Default)]
 pub(super) struct Found {
-    /// Positive ones, at the top.
+    /// Events that can trigger the rule.
     pub(super) positive: Vec<RelId>,
-    /// There is one under `notin` or in an aggregate.
+    /// An event occurs under `notin` or in an aggregate.
     pub(super) hidden_event: bool,
     /// `sys_tick` is read.
     pub(super) tick: bool,
@@ -34,7 +34,7 @@ pub(super) struct RuleHead {
     rel: RelId,
     action: Action,
     args: Vec<RHead>,
-    /// The event by which a row of an original table travels.
+    /// The head is a legacy table on another node, so the row is sent as an event.
     remote_row: bool,
 }
 
@@ -53,7 +53,7 @@ impl RHead {
 }
 
 impl Builder<'_, '_> {
-    /// Resolves a head and decides what the rule does. `None` if that is reported as impossible.
+    /// Resolves a head and its action. Returns `None` after reporting an error.
     pub(super) fn head(&mut self, rel: RelId, rule: &ast::Rule, found: &Found) -> Option<RuleHead> {
         let args = self.head_args(rel, rule);
         let relation = self.c.relation(rel).clone();
@@ -175,7 +175,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// A head at another location than the body's, or at one that the body does not name.
+    /// Whether the head has a location that is not the body's.
     fn is_remote(&self, relation: &Relation, args: &[RHead]) -> bool {
         let Some(arg) = relation.location.and_then(|at| args.get(at)) else {
             return false;
@@ -269,7 +269,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The keys are given, and something is changed.
+    /// Checks that an update specifies the whole key and changes another column.
     fn update_fits(&mut self, relation: &Relation, args: &[RHead], span: &Span) -> bool {
         let mut changes = false;
         let before = self.c.diags.len();
@@ -315,7 +315,7 @@ impl Builder<'_, '_> {
         self.c.diags.len() == before
     }
 
-    /// The type of a head's argument, once all is known of the body.
+    /// The type of a head argument. The body's types must already be inferred.
     pub(super) fn type_of_head(&mut self, arg: &mut RHead) -> Type {
         let ty = match &*arg {
             RHead::Expr(e) | RHead::Add(e) => {
@@ -329,14 +329,14 @@ impl Builder<'_, '_> {
             RHead::Any => Type::Any,
         };
         match arg {
-            RHead::Expr(e) | RHead::Add(e) => self.settle(e),
-            RHead::Agg(agg) => agg.args.iter_mut().for_each(|e| self.settle(e)),
+            RHead::Expr(e) | RHead::Add(e) => self.erase_named(e),
+            RHead::Agg(agg) => agg.args.iter_mut().for_each(|e| self.erase_named(e)),
             RHead::Any => {}
         }
         ty
     }
 
-    /// The values of a head fit their columns.
+    /// Checks the head's arguments against the column types.
     pub(super) fn head_types(&mut self, head: &mut RuleHead) {
         let relation = self.c.relation(head.rel).clone();
         for (at, (arg, column)) in head.args.iter_mut().zip(&relation.columns).enumerate() {
@@ -375,7 +375,7 @@ impl Builder<'_, '_> {
 }
 
 impl Checker<'_> {
-    /// Adds a checked rule to the program, as one rule, or as an edge: a hidden view and a rule on its insertions.
+    /// Adds a checked rule to the program. An edge-triggered rule becomes a hidden view and a rule on its insertions.
     pub(super) fn place(
         &mut self,
         name: String,
@@ -469,7 +469,7 @@ impl Checker<'_> {
         )
     }
 
-    /// The event by which rows of an original table travel to other nodes, and the rule that inserts them there.
+    /// Creates the event that carries a legacy table's rows to other nodes, and the rule that inserts them there.
     fn remote_row(&mut self, table: RelId, span: &Span) -> RelId {
         let relation = self.relation(table).clone();
         let name = format!("$remote_{}", relation.name);

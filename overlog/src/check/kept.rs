@@ -1,4 +1,4 @@
-//! Which views are kept up to date, and the invariants that keys of views are.
+//! Decides which views are kept (materialized), and generates invariants for their keys.
 
 use super::{Checker, Info};
 use crate::diag::code;
@@ -9,8 +9,8 @@ use crate::ir::{
 use std::collections::BTreeSet;
 
 impl Checker<'_> {
-    /// A view is kept if it is declared so, or if an event rule, an edge, an invariant or a kept view
-    /// reads it; `lazy` forbids that where the reader needs it kept.
+    /// Marks a view as kept if it is declared `kept`, or if an event rule, change event, invariant or kept view reads
+    /// it. Of these readers, only event rules can use a `lazy` view.
     pub(super) fn keep_views(&mut self) {
         let mut kept: BTreeSet<RelId> = BTreeSet::new();
         for id in self.ids() {
@@ -80,7 +80,7 @@ impl Checker<'_> {
             .collect()
     }
 
-    /// Two rows of a kept view with the same keys violate its keys.
+    /// Adds a uniqueness invariant for each kept view that declares a key.
     pub(super) fn key_invariants(&mut self) {
         for id in self.ids() {
             let relation = self.relation(id).clone();

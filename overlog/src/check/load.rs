@@ -7,14 +7,14 @@ use crate::ir::{Source, Span};
 use crate::parser::{includes, parse};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The texts that a program is made of, by name.
+/// Source texts by name.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     texts: BTreeMap<String, String>,
 }
 
 impl Sources {
-    /// No sources.
+    /// Creates an empty set.
     pub fn new() -> Sources {
         Sources::default()
     }
@@ -24,8 +24,7 @@ impl Sources {
         self.texts.insert(normal(&name.into()), text.into());
     }
 
-    /// Names that the source and what it includes include and that are not registered: what a host that
-    /// reads files must still load.
+    /// The sources that `main` includes, directly or indirectly, and that the host has yet to register.
     pub fn missing(&self, main: &str) -> Vec<String> {
         let mut missing = BTreeSet::new();
         let mut seen = BTreeSet::new();
@@ -47,7 +46,7 @@ impl Sources {
         missing.into_iter().collect()
     }
 
-    /// The registered name that a path means in a source: beside it, or as it stands.
+    /// Resolves an include path: first relative to the including source, then as a registered name.
     fn find(&self, includer: &str, path: &str) -> Option<String> {
         [beside(includer, path), normal(path)]
             .into_iter()
@@ -55,7 +54,7 @@ impl Sources {
     }
 }
 
-/// A path as seen from the folder of a source.
+/// Resolves a path against the directory of a source.
 fn beside(includer: &str, path: &str) -> String {
     match includer.rfind('/') {
         Some(at) if !path.starts_with('/') => normal(&format!(
@@ -66,7 +65,7 @@ fn beside(includer: &str, path: &str) -> String {
     }
 }
 
-/// Takes `.` and `..` out of a path.
+/// Removes `.` and `..` components.
 fn normal(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -99,7 +98,7 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
     };
     let main = normal(main);
     if !sources.texts.contains_key(&main) {
-        // No place to point at but the source itself.
+        // An empty source gives the diagnostic a location.
         loaded.sources.push(Source {
             name: main.clone(),
             text: String::new(),
@@ -112,7 +111,7 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
         ));
         return loaded;
     }
-    // An include's statements stand before those of its includer, so a stack of what is left to do.
+    // Includes are expanded in place, with an explicit stack.
     let mut seen = BTreeSet::from([main.clone()]);
     let mut stack = vec![loaded.open(&main, sources)];
     while let Some(mut file) = stack.pop() {
@@ -139,7 +138,7 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
             if seen.insert(name) {
                 let mut inner = loaded.open(&found, sources);
                 if let Some(prefix) = prefix {
-                    prefix::put_before(&prefix.text, inner.items.as_mut_slice());
+                    prefix::add_prefix(&prefix.text, inner.items.as_mut_slice());
                 }
                 stack.push(file);
                 file = inner;
@@ -151,7 +150,7 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
 
 struct File {
     name: String,
-    /// It was not taken in before, so what it defines is new.
+    /// This is the file's first inclusion, so its shared definitions are new.
     first: bool,
     items: std::vec::IntoIter<Item>,
 }

@@ -1,10 +1,10 @@
-//! Words and records: types beside those of values at run time, where a word is a string and a record a list.
+//! Type inference for enumerations and records, which are strings and lists at run time.
 //!
-//! A variable holds words of a set, or a record, if a column where it stands or the value that it is assigned does. So
-//! literals are checked against their set, and fields are found. What is left then is what a node knows: [`settle`]
-//! turns `W.Uid` into `W[0]`, `A with { .. }` into `put(A, ..)` and `order(E)` into a few comparisons.
+//! A variable gets a named type from its columns and assignments. The type is used to validate literals and resolve
+//! fields. [`erase_named`] then lowers `W.Uid` to `W[0]`, `A with { .. }` to `put(A, ..)` and `order(E)` to
+//! comparisons.
 //!
-//! [`settle`]: Builder::settle
+//! [`erase_named`]: Builder::erase_named
 
 use super::definitions::{Field, Named};
 use super::scope::{Builder, RArg, RExpr, RKind, RTerm};
@@ -16,7 +16,7 @@ use crate::ir::{AggOp, BinaryOp, RelId, Span, Type, VarId};
 use crate::value::Value;
 
 impl Builder<'_, '_> {
-    /// Finds which variables hold words and records.
+    /// Infers the named types of variables.
     pub(super) fn find_named(&mut self, body: &[RTerm]) {
         self.named_in_atoms(body);
         for _ in 0..=self.vars.len() {
@@ -28,7 +28,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The words or the record of a column.
+    /// The named type of a column.
     pub(super) fn named_column(&self, rel: RelId, at: usize) -> Option<Named> {
         let info = self.c.infos.get(rel.0 as usize)?;
         info.named.get(at).copied().flatten()
@@ -75,7 +75,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// A variable also holds words of this set, or this record.
+    /// Unifies a variable's named type with `named`.
     pub(super) fn meet(&mut self, var: VarId, named: Named, span: &Span) {
         let Some(v) = self.vars.get_mut(var.0 as usize) else {
             return;
@@ -107,7 +107,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The place and the type of a field, if it is known of what.
+    /// A field's index and declaration, if the record type is known.
     pub(super) fn field(&self, of: &RExpr, name: &str) -> Option<(usize, Field)> {
         let Named::Record(record) = self.named_of(of)? else {
             return None;
@@ -118,12 +118,12 @@ impl Builder<'_, '_> {
             .map(|(at, f)| (at, f.clone()))
     }
 
-    /// Reports what an expression does with words and records that it cannot.
+    /// Reports invalid uses of enumerations and records in an expression.
     pub(super) fn check_named(&mut self, e: &RExpr) {
         match &e.kind {
             RKind::Binary(op, x, y) if is_comparison(*op) => {
                 let equality = matches!(op, BinaryOp::Eq | BinaryOp::Ne);
-                // Any list is less or greater than a record, `[]` too.
+                // A record can be ordered against any list, including `[]`.
                 let compared = |n: &Named| equality || matches!(n, Named::Words(_));
                 if let Some(named) = self.named_of(x).filter(compared) {
                     self.fit(y, named);
@@ -204,7 +204,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// Reports a value that is none of these words, or not this record.
+    /// Checks an expression against a named type.
     pub(super) fn fit(&mut self, e: &RExpr, named: Named) {
         match (&e.kind, named) {
             (RKind::Const(value), _) => self.fit_value(value, named, &e.span),
@@ -231,7 +231,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The same for the elements of a list, as far as they are written out.
+    /// Checks the elements of a list literal against a named type.
     fn fit_elements(&mut self, list: &RExpr, named: Named) {
         match &list.kind {
             RKind::List(items) => items.iter().for_each(|item| self.fit(item, named)),
@@ -290,12 +290,12 @@ impl Builder<'_, '_> {
                     }
                 }
             }
-            // The type at run time is checked where all are.
+            // `types` reports mismatched runtime types.
             _ => {}
         }
     }
 
-    /// What a body does with words and records.
+    /// Reports invalid uses of enumerations and records in a term.
     pub(super) fn check_named_term(&mut self, term: &RTerm) {
         let named = |b: &Self, var: &VarId| b.vars.get(var.0 as usize).and_then(|v| v.named);
         match term {
@@ -317,23 +317,23 @@ impl Builder<'_, '_> {
         }
     }
 
-    pub(super) fn settle_body(&mut self, body: &mut [RTerm]) {
+    pub(super) fn erase_named_in_body(&mut self, body: &mut [RTerm]) {
         for term in body {
             match term {
                 RTerm::Test(e) | RTerm::Assign(_, e) | RTerm::Unnest { list: e, .. } => {
-                    self.settle(e);
+                    self.erase_named(e);
                 }
                 RTerm::Agg { agg, body, .. } => {
-                    agg.args.iter_mut().for_each(|e| self.settle(e));
-                    self.settle_body(body);
+                    agg.args.iter_mut().for_each(|e| self.erase_named(e));
+                    self.erase_named_in_body(body);
                 }
                 RTerm::Atom(_) | RTerm::Not(_) => {}
             }
         }
     }
 
-    /// Turns what is said of words and records into what a node knows. What cannot be was reported.
-    pub(super) fn settle(&mut self, e: &mut RExpr) {
+    /// Lowers record and enumeration operations to plain expressions. Invalid ones were reported earlier.
+    pub(super) fn erase_named(&mut self, e: &mut RExpr) {
         e.kind = match std::mem::replace(&mut e.kind, RKind::Bad) {
             RKind::Record(_, items) => RKind::List(items),
             RKind::Field(x, name) => match self.field(&x, &name.text) {
@@ -347,7 +347,9 @@ impl Builder<'_, '_> {
             },
             kind => kind,
         };
-        e.children_mut().into_iter().for_each(|x| self.settle(x));
+        e.children_mut()
+            .into_iter()
+            .for_each(|x| self.erase_named(x));
     }
 
     fn changed(&mut self, mut x: RExpr, fields: Vec<(Ident, RExpr)>, span: &Span) -> RKind {
@@ -379,7 +381,7 @@ impl Builder<'_, '_> {
         matches!(word.kind, RKind::Bad) || self.set_of(word).is_some() && is_cheap(word)
     }
 
-    /// The set of a word. One that is written out must have the same place in all that have it.
+    /// The enumeration of an expression. A literal in several enumerations must have the same position in all.
     fn set_of(&self, word: &RExpr) -> Option<usize> {
         match (self.named_of(word), &word.kind) {
             (Some(Named::Words(set)), _) => Some(set),
@@ -394,7 +396,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The place of a word in its set, by halving the set. What is no word of it comes last.
+    /// Lowers `order` to a binary search. Strings outside the enumeration sort last.
     fn position(&self, word: RExpr, set: usize) -> RKind {
         let words = self.c.defs.words_of(set);
         match word.kind {
@@ -444,7 +446,7 @@ fn int(value: usize, span: &Span) -> RExpr {
     RExpr::new(RKind::Const(Value::Int(value)), span)
 }
 
-/// May it be written several times?
+/// Whether the expression is cheap enough to duplicate.
 fn is_cheap(e: &RExpr) -> bool {
     match &e.kind {
         RKind::Var(_) | RKind::Const(_) => true,
@@ -461,7 +463,7 @@ fn is_comparison(op: BinaryOp) -> bool {
     )
 }
 
-/// The type at run time of what is left only until the types are known.
+/// Runtime types of expressions that are not lowered yet.
 impl Builder<'_, '_> {
     pub(super) fn type_of_named(&mut self, e: &RExpr, report: bool) -> Type {
         for part in e.children() {

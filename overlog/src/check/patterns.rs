@@ -1,9 +1,9 @@
-//! Lists and records that are taken apart: `command(Args: [Kind, ..])`, `[A, B] in L`, `caller(Uid: U) := W`.
+//! List and record patterns: `made([Kind, ..])`, `[A, B] in L`, `caller(Uid: U) := W`.
 //!
-//! A list with a part that nothing else binds is a pattern. What does not fit it does not match, and that is no error.
-//! A list whose variables are all bound elsewhere is a value, to which an argument must be equal: a table is looked up
-//! by it. But `made([Dir, Name]), dentry(Dir, Name, Ino)` should find the entry by what was made, and not look for
-//! all entries: unless the variables are known from the start, such a list is both, and the planner chooses.
+//! A list with an otherwise unbound element is a pattern. A list whose variables are all bound elsewhere is a value,
+//! which can serve as a lookup key. However, `made([Dir, Name]), dentry(Dir, Name, Ino)` should destructure the event
+//! and then look up the entry, not scan `dentry`. So unless its variables are bound from the start, such a list can act
+//! as either, and the planner chooses.
 
 use super::definitions::Named;
 use super::scope::{Builder, RArg, RExpr, RKind, RTerm};
@@ -14,30 +14,30 @@ use crate::value::Value;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// What a body knows before it looks into tables.
+/// The variables that a body binds without reading tables.
 #[derive(Default)]
 struct Known {
     /// The variables that are arguments of each event.
     events: Vec<BTreeSet<String>>,
-    /// The same with those in its lists.
+    /// Like `events`, including variables inside lists.
     patterns: Vec<BTreeSet<String>>,
-    /// What `:=` and `in` give.
+    /// Variables bound by `:=` and `in`.
     assigned: BTreeSet<String>,
 }
 
-/// Where a list stands.
+/// The context of a list expression.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
-    /// In a table, which may be looked up by it.
+    /// An argument of a table or view, where it can be a lookup key.
     Table,
-    /// Where a value is there before it: in an event, or as an element of a list.
+    /// Matched against an available value: an event column or a list element.
     Given,
     /// Under `notin`, which binds nothing.
     Negated,
 }
 
 impl Builder<'_, '_> {
-    /// The terms with their patterns marked. Adds what these bind.
+    /// Marks the patterns in `terms` and adds their variables to `bound`.
     pub(super) fn mark_patterns<'t>(
         &self,
         terms: &'t [Term],
@@ -59,7 +59,7 @@ impl Builder<'_, '_> {
                 }
                 Term::Unnest { item, .. } => self.mark(item, bound, &known, Place::Given),
                 Term::Match(pattern, value) => match &value.kind {
-                    // The parameter of a function, which may be looked up by it.
+                    // This may be a predicate's parameter, which its body can use as a lookup key.
                     ExprKind::Var(name) => {
                         self.mark(pattern, bound, &known, Place::Table);
                         if matches!(pattern.kind, ExprKind::Pattern(_, true))
@@ -135,20 +135,20 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// Are the variables of a list those of one event, or bound by no relation of this body?
+    /// Whether a single event binds all of a list's variables that are not assigned or bound in an outer scope.
     fn is_known(&self, e: &Expr, known: &Known, place: Place) -> bool {
         let mut vars = BTreeSet::new();
         all_variables(e, &mut vars);
         vars.retain(|v| !known.assigned.contains(v) && !self.bound_outside(v));
         let events = match place {
             Place::Table => &known.patterns,
-            // A list of the event itself makes nothing known.
+            // An event's list cannot supply its own variables.
             _ => &known.events,
         };
         vars.is_empty() || events.iter().any(|event| vars.is_subset(event))
     }
 
-    /// Is it a list with a part that nothing else gives a value?
+    /// Whether a list has a wildcard or an otherwise unbound variable.
     fn binds_some(&self, e: &Expr, bound: &BTreeSet<String>) -> bool {
         match &e.kind {
             ExprKind::Open(_) => true,
@@ -163,7 +163,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// `pattern := e`; without a pattern, `e` is a function's parameter and has this value.
+    /// Lowers `pattern := e`. If the left side is a plain value, `e` is an inlined parameter that takes that value.
     pub(super) fn matching(&mut self, pattern: &Expr, e: &Expr, out: &mut Vec<RTerm>) {
         let var = match &e.kind {
             ExprKind::Var(name) => self.lookup(name, &e.span),
@@ -188,7 +188,7 @@ impl Builder<'_, '_> {
                 var
             }
         };
-        self.take_apart(var, pattern, false, out);
+        self.destructure(var, pattern, false, out);
         if *both {
             let value = self.expr(pattern);
             out.push(RTerm::Assign(var, value));
@@ -205,7 +205,7 @@ impl Builder<'_, '_> {
         let var = self.fresh(&pattern.span);
         let column = column.and_then(|(rel, at)| self.c.relation(rel).columns.get(at).cloned());
         let is_list = column.as_ref().is_some_and(|c| c.ty == Type::List);
-        self.take_apart(var, pattern, is_list, out);
+        self.destructure(var, pattern, is_list, out);
         match column {
             Some(c) if !matches!(c.ty, Type::List | Type::Any) => {
                 let message = format!(
@@ -221,9 +221,9 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The terms by which a variable's value, which may be known to be a list, is this one: of so many elements, and
-    /// each as it is given.
-    pub(super) fn take_apart(
+    /// Lowers a match of `var` against a pattern to a length test and a term per element. `is_list` omits the type
+    /// test.
+    pub(super) fn destructure(
         &mut self,
         var: VarId,
         pattern: &Expr,
@@ -236,7 +236,7 @@ impl Builder<'_, '_> {
             ExprKind::Open(items) => (items, None, true),
             ExprKind::List(items) => (items, None, false),
             ExprKind::Record(id, items) => (items, Some(*id), false),
-            ExprKind::Pattern(inner, _) => return self.take_apart(var, inner, is_list, out),
+            ExprKind::Pattern(inner, _) => return self.destructure(var, inner, is_list, out),
             _ => {
                 let value = self.expr(pattern);
                 return out.push(equal(list, value));
@@ -280,7 +280,7 @@ impl Builder<'_, '_> {
             _ if is_list(item) || is_pattern(item) => {
                 let var = self.fresh(&item.span);
                 out.push(RTerm::Assign(var, value));
-                self.take_apart(var, item, false, out);
+                self.destructure(var, item, false, out);
             }
             _ => {
                 let wanted = self.expr(item);
@@ -309,7 +309,7 @@ impl Builder<'_, '_> {
         let fields = self.c.defs.fields_of(id).iter().map(|f| f.name.clone());
         let fields: Vec<String> = fields.collect();
         let missing = items.iter().zip(&fields).filter(|(item, _)| {
-            // What was not given stands where the record stands.
+            // An omitted field has the span of the whole record.
             matches!(item.kind, ExprKind::Any) && item.span == *span
         });
         let missing: Vec<&str> = missing.map(|(_, name)| name.as_str()).collect();
@@ -322,7 +322,7 @@ impl Builder<'_, '_> {
     }
 }
 
-/// Lists are the greatest values, and `[]` is the least of them: what is `>= []` is a list.
+/// Tests for a list. Lists sort after all other types, so only a list is `>= []`.
 fn at_least_empty(list: &RExpr) -> RExpr {
     let empty = RExpr::new(RKind::Const(Value::list(Vec::new())), &list.span);
     binary(BinaryOp::Ge, list.clone(), empty)
@@ -341,7 +341,7 @@ fn binary(op: BinaryOp, a: RExpr, b: RExpr) -> RExpr {
     RExpr::new(RKind::Binary(op, Box::new(a), Box::new(b)), &span)
 }
 
-/// Is it written as a list or a record?
+/// Whether the expression is a list or record constructor.
 pub(super) fn is_list(e: &Expr) -> bool {
     matches!(
         e.kind,
@@ -353,7 +353,7 @@ fn is_pattern(e: &Expr) -> bool {
     matches!(e.kind, ExprKind::Pattern(..))
 }
 
-/// May a list be taken apart in it?
+/// Whether the term may contain a pattern.
 fn has_list(term: &Term) -> bool {
     let list = |e: &Expr| is_list(e) || is_pattern(e);
     match term {
@@ -373,7 +373,7 @@ pub(super) fn has_pattern(atom: &ast::Atom) -> bool {
         .any(|arg| matches!(&arg.value, ArgValue::Expr(e) if is_pattern(e)))
 }
 
-/// The variables that stand for elements of a pattern, in their order.
+/// Visits a pattern's variables from left to right.
 pub(super) fn variables(e: &Expr, add: &mut dyn FnMut(&str, &Span)) {
     match &e.kind {
         ExprKind::Var(name) => add(name, &e.span),

@@ -1,9 +1,9 @@
-//! `include "walk.olg" as question;`: a source is taken in once more, with its relations and rules under other names.
+//! `include "walk.olg" as p;` includes another copy of a source, with prefixed names.
 
 use crate::ast::{Function, FunctionBody, Ident, Item, Term};
 use std::collections::BTreeSet;
 
-/// Does it mean the same wherever its source is taken in?
+/// Whether all copies of a source share this definition.
 pub(super) fn is_shared(item: &Item) -> bool {
     match item {
         Item::Const { .. } | Item::Words { .. } | Item::Record { .. } => true,
@@ -12,8 +12,8 @@ pub(super) fn is_shared(item: &Item) -> bool {
     }
 }
 
-/// Puts `prefix_` before the names that a source gives to relations, conditions, rules and invariants.
-pub(super) fn put_before(prefix: &str, items: &mut [Item]) {
+/// Prepends `prefix_` to the names of a source's relations, predicates, rules and invariants.
+pub(super) fn add_prefix(prefix: &str, items: &mut [Item]) {
     let names = items.iter().filter(|item| !is_shared(item));
     let names = names.filter_map(|item| match item {
         Item::Relation(decl) => Some(decl.name.text.clone()),

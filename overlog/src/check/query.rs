@@ -1,4 +1,4 @@
-//! Queries: rules typed at a prompt, over a program that is there.
+//! Checks queries against a compiled program.
 
 use super::expand::Expander;
 use super::patterns::{is_list, variables};
@@ -18,22 +18,22 @@ pub struct CompiledQuery {
     pub columns: Vec<String>,
     /// Its rule. The head's relation is `RelId(u32::MAX)`.
     pub rule: ir::Rule,
-    /// The program's functions and those that the query calls beyond them; the rule's calls mean these.
+    /// The function table for `rule`: the program's functions, then any others that the query calls.
     pub functions: Vec<Function>,
     /// The program's sources and the query's text.
     pub sources: Vec<Source>,
 }
 
-/// The relation that a query's head has.
+/// The placeholder relation of a query's head.
 const ANSWER: RelId = RelId(u32::MAX);
 
-/// Checks a query, `? head(A, B) :- body;`, `? rel(X, 3);` (all columns of the matching rows) or `? body;`
-/// (its variables). The `?` and the `;` are optional.
+/// Checks a query: `? head(A, B) :- body;`, `? rel(X, 3);` (returns whole rows) or `? body;` (returns its variables).
+/// The `?` and the `;` are optional.
 ///
 /// # Errors
-/// All that is wrong with it.
+/// Returns all diagnostics.
 pub fn compile_query(program: &Program, text: &str) -> Result<CompiledQuery, Diagnostics> {
-    // What the program calls is what the host registered, as far as a query can know.
+    // The program's function table includes the host's functions.
     let mut checker = Checker::over(program, &program.functions);
     let source = checker.add_source("query", text);
     let (query, diags) = parse_query(source, text);
@@ -178,7 +178,7 @@ impl<'a> Checker<'a> {
         ))
     }
 
-    /// `rel(X, 3)` asks for whole rows.
+    /// Rewrites `rel(X, 3)` as a rule that returns whole rows.
     fn all_columns(&mut self, mut atom: ast::Atom, span: &Span) -> Option<ast::Rule> {
         let rel = self.resolve(&atom)?;
         let relation = self.relation(rel).clone();
@@ -281,7 +281,7 @@ impl<'a> Checker<'a> {
         columns
     }
 
-    /// An expression as it was typed.
+    /// The source text of an argument.
     fn text_of(&self, value: &ArgValue) -> Option<String> {
         let span = match value {
             ArgValue::Expr(e) | ArgValue::Add(e) => &e.span,
@@ -297,11 +297,11 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// The answer to terms without a head: their variables, in the order in which they appear.
+/// Gives a headless query a head: its variables, in order of appearance.
 fn named_variables(body: Vec<Term>, span: &Span) -> ast::Rule {
     let mut names: Vec<(String, Span)> = Vec::new();
     let mut add = |name: &str, span: &Span| {
-        // Those of functions have a dot.
+        // Skip the local variables of inlined functions, whose names contain a dot.
         if name != "_" && !name.contains('.') && names.iter().all(|(n, _)| n != name) {
             names.push((name.to_owned(), span.clone()));
         }

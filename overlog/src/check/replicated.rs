@@ -1,5 +1,5 @@
-//! Replicated tables are a function of the log alone: they are changed only by the event that the log gives, by
-//! events derived from it, and by what is itself replicated.
+//! Checks that replicated tables are a deterministic function of the log. Their rules may read only the log's event,
+//! events derived from it, and replicated state.
 
 use super::Checker;
 use super::kept::reads;
@@ -7,7 +7,7 @@ use crate::diag::{Diagnostic, code};
 use crate::ir::{Action, RelId, RelKind, Rule, TableClass, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why a relation is not replicated by an event.
+/// For each non-replicated relation, the reason to report.
 type Reasons = BTreeMap<RelId, String>;
 
 impl Checker<'_> {
@@ -83,7 +83,7 @@ impl Checker<'_> {
                 {
                     format!("{} is received as a message", relation.name)
                 }
-                // If a rule was refused, it may be the one that derives the event.
+                // A rejected rule may be the one that derives the event.
                 RelKind::Event { .. } if !rules.iter().any(|r| fired(&r)) && !self.failed() => {
                     format!("{} is not derived from the replicated event", relation.name)
                 }
@@ -123,7 +123,7 @@ impl Checker<'_> {
 
     fn why_impure(&self, rule: &Rule, impure: &Reasons) -> Option<String> {
         let event = |term: &&Term| matches!(term, Term::Atom(a) if self.relation(a.rel).is_event());
-        // The event first: it is the likelier mistake.
+        // Report events first, because they are the more likely mistake.
         let events = rule
             .body
             .iter()

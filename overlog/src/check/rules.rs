@@ -1,4 +1,4 @@
-//! Rules, facts and invariants, one by one.
+//! Checks individual rules, facts and invariants.
 
 use super::Checker;
 use super::heads::Found;
@@ -13,11 +13,11 @@ use crate::ir::{
 use crate::value::Value;
 use std::collections::BTreeSet;
 
-/// The place of `sys_violation` among the built-in relations.
+/// The id of `sys_violation`.
 pub(super) const VIOLATION: RelId = RelId(4);
 
 impl Checker<'_> {
-    /// Collects the names that rules give themselves, so that made-up names keep clear of them.
+    /// Reserves explicit rule names, so that generated names do not collide with them.
     pub(super) fn name_rules(&mut self, items: &[Item]) {
         for item in items {
             let Item::Rule(ast::Rule {
@@ -41,7 +41,7 @@ impl Checker<'_> {
     }
 
     /// The first of `head_1`, `head_2`, .. that is free.
-    fn made_up_name(&mut self, head: &str) -> String {
+    fn generated_name(&mut self, head: &str) -> String {
         let free = (1..)
             .map(|n| format!("{head}_{n}"))
             .find(|name| !self.rule_names.contains(name));
@@ -53,12 +53,12 @@ impl Checker<'_> {
     pub(super) fn rule(&mut self, rule: &ast::Rule) {
         let name = match &rule.name {
             Some(name) if !rule.bare_name => name.text.clone(),
-            // Original programs use a name more than once.
+            // Legacy programs reuse rule names.
             Some(name) if self.program.rules.iter().any(|r| r.name == name.text) => {
-                self.made_up_name(&name.text)
+                self.generated_name(&name.text)
             }
             Some(name) => name.text.clone(),
-            None => self.made_up_name(&rule.head.rel.text),
+            None => self.generated_name(&rule.head.rel.text),
         };
         let rel = match rule.head.edge {
             None => self.resolve_name(&rule.head.rel),
@@ -105,7 +105,7 @@ impl Checker<'_> {
         });
     }
 
-    /// A value as a column of an original relation takes it.
+    /// Converts a string to an address for an `addr` column of a legacy relation.
     pub(super) fn coerce(&self, rel: RelId, at: usize, value: Value) -> Value {
         let addr = self
             .relation(rel)
@@ -195,7 +195,7 @@ impl Checker<'_> {
         }
     }
 
-    /// An invariant is a kept view, or with events an event whose rows are violations.
+    /// Lowers an invariant to a kept view or, if it reads events, to an event that feeds `sys_violation`.
     pub(super) fn invariant(
         &mut self,
         name: &Ident,
@@ -247,7 +247,7 @@ impl Checker<'_> {
         }
         let args = head.iter().map(|arg| arg.lower(&vars)).collect();
         let action = if event { Action::Emit } else { Action::Derive };
-        let rule_name = self.made_up_name(&name.text);
+        let rule_name = self.generated_name(&name.text);
         self.push(rule_name, Head { rel, action, args }, lowered, vars, span);
         if let Some(relation) = self.relation_mut(rel) {
             relation
@@ -266,7 +266,7 @@ impl Checker<'_> {
                 HeadArg::Expr(Expr::Const(Value::str(&name.text).into())),
                 HeadArg::Expr(Expr::List(row)),
             ];
-            let rule_name = self.made_up_name(&name.text);
+            let rule_name = self.generated_name(&name.text);
             let head = Head {
                 rel: VIOLATION,
                 action: Action::Next,
@@ -413,7 +413,7 @@ impl Builder<'_, '_> {
         body.iter().map(lower).collect()
     }
 
-    /// Reports variables that depend on themselves; all that bind nothing at all are reported already.
+    /// Reports circular bindings. Name resolution already reported variables that no term binds.
     pub(super) fn check_bound(&mut self, body: &[Term], bound: &mut BTreeSet<VarId>) {
         bind(body, bound);
         let mut used = BTreeSet::new();
@@ -459,7 +459,7 @@ impl Builder<'_, '_> {
     }
 }
 
-/// Adds what terms bind, in whatever order they can be evaluated.
+/// Adds the variables that some evaluation order of the terms can bind.
 fn bind(body: &[Term], bound: &mut BTreeSet<VarId>) {
     let mut pending: Vec<&Term> = body.iter().collect();
     loop {
@@ -529,7 +529,7 @@ pub(super) fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
     }
 }
 
-/// The variables of a term; of an aggregate, its result and what it shares with the outside.
+/// Collects a term's variables. For an aggregate, these are its result and its outer variables.
 pub(super) fn term_vars(term: &Term, out: &mut BTreeSet<VarId>) {
     match term {
         Term::Atom(atom) | Term::Not(atom) => out.extend(atom.args.iter().filter_map(arg_var)),
@@ -561,7 +561,7 @@ fn all_vars(body: &[Term], out: &mut BTreeSet<VarId>) {
     }
 }
 
-/// An invariant's arguments stand in the order of its columns, whatever names they have.
+/// Drops argument names: an invariant's arguments define the order of its columns.
 fn positional(args: &[ast::Arg]) -> Vec<ast::Arg> {
     args.iter()
         .map(|arg| ast::Arg {
@@ -571,11 +571,11 @@ fn positional(args: &[ast::Arg]) -> Vec<ast::Arg> {
         .collect()
 }
 
-/// No variable in it?
+/// Whether the expression has no variables or wildcards.
 fn is_ground(e: &ast::Expr) -> bool {
     use ast::ExprKind as K;
     let part = |x: &ast::Expr| {
-        // A record that lacks a field is reported as such.
+        // A missing record field gets its own error later.
         matches!(e.kind, K::Record(..)) && x.span == e.span || is_ground(x)
     };
     !matches!(e.kind, K::Var(_) | K::Any) && e.children().into_iter().all(part)

@@ -1,7 +1,7 @@
-//! Names of a rule: variables in the scopes of its bodies, columns, functions.
+//! Resolves the variables, columns and functions of a rule.
 //!
-//! A variable belongs to the outermost body that binds it, by a positive term or `:=`. One that no body
-//! binds is existential under `notin` and unbound elsewhere.
+//! A variable belongs to the outermost body that binds it with a positive term or `:=`. If no body binds it, it is
+//! existential under `notin` and an error elsewhere.
 
 use super::Checker;
 use super::definitions::Named;
@@ -31,13 +31,13 @@ pub(super) enum RKind {
     List(Vec<RExpr>),
     Index(Box<RExpr>, Box<RExpr>),
     Call(FnId, Vec<RExpr>),
-    // These four are gone when the types are known: see `named`.
+    // `named` lowers the next four variants after type inference.
     Record(usize, Vec<RExpr>),
     Field(Box<RExpr>, Ident),
     With(Box<RExpr>, Vec<(Ident, RExpr)>),
     /// `order(W)`
     Order(Box<RExpr>),
-    /// Reported already.
+    /// A placeholder for an expression whose error was already reported.
     Bad,
 }
 
@@ -49,7 +49,6 @@ impl RExpr {
         }
     }
 
-    /// What it is made of.
     pub(super) fn children(&self) -> Vec<&RExpr> {
         use RKind as K;
         match &self.kind {
@@ -65,7 +64,6 @@ impl RExpr {
         }
     }
 
-    /// The same, to change it.
     pub(super) fn children_mut(&mut self) -> Vec<&mut RExpr> {
         use RKind as K;
         match &mut self.kind {
@@ -81,7 +79,6 @@ impl RExpr {
         }
     }
 
-    /// Whether functions are called in it.
     pub(super) fn calls(&self) -> bool {
         matches!(self.kind, RKind::Call(..)) || self.children().into_iter().any(RExpr::calls)
     }
@@ -134,9 +131,9 @@ pub(super) enum RTerm {
 pub(super) struct RVar {
     pub(super) name: String,
     pub(super) ty: Type,
-    /// The words or the record that it holds.
+    /// Its enumeration or record type.
     pub(super) named: Option<Named>,
-    /// The nesting of the body that it belongs to.
+    /// The nesting depth of its scope.
     pub(super) depth: usize,
     /// Its first use.
     pub(super) span: Span,
@@ -160,7 +157,7 @@ pub(super) struct Builder<'c, 'a> {
     unbound: BTreeSet<String>,
     /// Names that only nested bodies bind, for a hint.
     inner: BTreeSet<String>,
-    /// This is a function by itself: the types of its parameters are not known.
+    /// A function is being checked without a call, so its parameter types are unknown.
     pub(super) general: bool,
 }
 
@@ -183,7 +180,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         self.open_function(terms, &[])
     }
 
-    /// The same for terms some of whose variables are bound where they are called.
+    /// Like `open_body`, with `params` already bound.
     pub(super) fn open_function(&mut self, terms: &[Term], params: &[String]) -> Vec<RTerm> {
         let mut scope = Scope::default();
         scope.binders.extend(params.iter().cloned());
@@ -227,18 +224,18 @@ impl<'c, 'a> Builder<'c, 'a> {
                 add(item);
                 out.extend(pos.iter().map(|p| p.text.clone()));
             }
-            // What is no pattern is the value of a function's parameter.
+            // A match without a pattern binds an inlined parameter.
             Term::Match(pattern, e) if !is_list(pattern) => add(e),
             Term::Atom(_) | Term::Not(_) | Term::Test(_) | Term::Match(..) => {}
         }
     }
 
-    /// Does an outer body bind this name?
+    /// Whether an enclosing body binds this name.
     pub(super) fn bound_outside(&self, name: &str) -> bool {
         self.scopes.iter().any(|s| s.binders.contains(name))
     }
 
-    /// `starts_with(P, "/a")` looks like a relation and is a test.
+    /// Reinterprets an atom such as `starts_with(P, "/a")` as a function call.
     pub(super) fn as_test(&self, atom: &ast::Atom) -> Option<ast::Expr> {
         let name = &atom.rel.text;
         if atom.edge.is_some() || self.c.names.contains_key(name) || !self.c.is_function(name) {
@@ -259,7 +256,7 @@ impl<'c, 'a> Builder<'c, 'a> {
     fn new_var(&mut self, name: String, depth: usize, span: &Span) -> VarId {
         let id = VarId(u32::try_from(self.vars.len()).unwrap_or(u32::MAX));
         self.vars.push(RVar {
-            // In a copy of a function's terms `M` is `M.3`.
+            // Inlining renamed `M` to `M.3`.
             name: plain(&name).to_owned(),
             ty: Type::Any,
             named: None,
@@ -274,7 +271,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         self.scopes.len().saturating_sub(1)
     }
 
-    /// A variable of the innermost body that the source does not name.
+    /// Creates an anonymous variable in the innermost scope.
     pub(super) fn fresh(&mut self, span: &Span) -> VarId {
         let name = format!("_{}", self.vars.len());
         self.new_var(name, self.depth(), span)
@@ -407,7 +404,7 @@ impl<'c, 'a> Builder<'c, 'a> {
             },
             ExprKind::Pattern(pattern, _) => {
                 let var = self.fresh(&item.span);
-                self.take_apart(var, pattern, false, out);
+                self.destructure(var, pattern, false, out);
                 var
             }
             _ => {
@@ -419,7 +416,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         }
     }
 
-    /// `notin p(X, X)` with an existential X asks more than wildcards can say.
+    /// Detects `notin p(X, X)` with an existential `X`, which wildcards cannot express.
     fn repeats_existential(&mut self, atom: &ast::Atom) -> bool {
         let mut seen = BTreeSet::new();
         atom.args.iter().any(|arg| match &arg.value {
@@ -433,7 +430,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         })
     }
 
-    /// `notin p(X, X)` is `N := count<*> { p(X, X) }, N == 0`.
+    /// Lowers `notin p(X, X)` to `N := count<*> { p(X, X) }, N == 0`.
     fn not_as_count(&mut self, atom: &ast::Atom, out: &mut Vec<RTerm>) {
         let span = &atom.span;
         let var = self.fresh(span);
@@ -454,7 +451,7 @@ impl<'c, 'a> Builder<'c, 'a> {
 
     fn atom(&mut self, atom: &ast::Atom, negated: bool, out: &mut Vec<RTerm>) -> Option<RAtom> {
         let Some(rel) = self.c.resolve(atom) else {
-            // Look into the arguments all the same, for what else may be wrong there.
+            // Check the arguments anyway, to report their errors too.
             for arg in &atom.args {
                 if let (ArgValue::Expr(e), false) = (&arg.value, negated) {
                     self.argument(e, None, negated, out);
@@ -501,7 +498,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         Some(resolved)
     }
 
-    /// The located terms of a body share one location.
+    /// Checks that all located terms of a body have the same location.
     fn locate(&mut self, atom: &RAtom) {
         let Some(at) = self.c.relation(atom.rel).location else {
             return;
@@ -555,7 +552,7 @@ impl<'c, 'a> Builder<'c, 'a> {
             _ => {}
         }
         let resolved = self.expr(e);
-        // What functions of a query cost is counted when it runs.
+        // A query's calls are deferred to run time, where they count against its budget.
         if resolved.is_constant() && !(self.c.query && resolved.calls()) {
             return match (self.constant(&resolved), column) {
                 (Some(value), Some((rel, at))) => RArg::Const(self.c.coerce(rel, at, value)),
@@ -571,14 +568,14 @@ impl<'c, 'a> Builder<'c, 'a> {
         RArg::Var(var)
     }
 
-    /// The value of an expression without variables. One that has none is reported.
+    /// Evaluates a constant expression, or reports why it fails.
     pub(super) fn constant(&mut self, e: &RExpr) -> Option<Value> {
         if let RKind::Const(value) = &e.kind {
             return Some(value.clone());
         }
         let mut e = e.clone();
         self.check_named(&e);
-        self.settle(&mut e);
+        self.erase_named(&mut e);
         self.evaluate_calls(&mut e)?;
         match eval(&e.lower(), &NoVars, &self.c.program.functions) {
             Ok(value) => Some(value),
@@ -672,7 +669,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         }
     }
 
-    /// One argument, or none, for each column. Columns at the end may be left out where `open`.
+    /// Maps arguments to columns. `open` allows trailing columns to be omitted.
     pub(super) fn columns<'t>(
         &mut self,
         rel: RelId,
@@ -754,7 +751,7 @@ impl<'c, 'a> Builder<'c, 'a> {
     }
 }
 
-/// A variable's name as the source has it.
+/// A variable's name without the suffix that inlining added.
 fn plain(name: &str) -> &str {
     name.split('.').next().unwrap_or_default()
 }

@@ -1,6 +1,7 @@
-//! Recursion: no relation may depend on its own absence or on an aggregate over itself within a tick.
-//! Views depend on views at all times; events depend on events within a tick, where `next`, messages, changes
-//! of tables and edges do not count, for they take effect in a later tick.
+//! Checks stratification: no relation may depend on itself through negation or aggregation.
+//!
+//! Views and events are checked separately. `next`, messages and table changes take effect in a later tick, so they
+//! cannot close a cycle.
 
 use super::Checker;
 use super::rules::{expr_vars, term_vars};
@@ -119,9 +120,9 @@ impl Checker<'_> {
         }
     }
 
-    /// The cycle that a strict dependency closes, a line for each rule.
+    /// Describes the cycle through a strict dependency, one rule per line.
     fn cycle(&self, strict: &Edge, edges: &[Edge], rules: &[Rule]) -> String {
-        // Breadth first from what the strict rule reads, along heads that it is read for.
+        // Breadth-first search from the strict dependency back to the rule's head.
         let mut from: BTreeMap<RelId, &Edge> = BTreeMap::new();
         let mut todo = std::collections::VecDeque::from([strict.body]);
         while let Some(rel) = todo.pop_front() {
@@ -157,8 +158,7 @@ impl Checker<'_> {
         path.iter().map(line).collect()
     }
 
-    /// A rule that recurs through a lattice column must be monotone in it: a better value may only add rows
-    /// and better values.
+    /// Checks that recursion through a lattice column is monotone: a better value may only add or improve rows.
     fn monotone(&mut self, rule: &Rule, recursive: &dyn Fn(RelId) -> bool) {
         let mut grows: BTreeMap<VarId, Lattice> = BTreeMap::new();
         let mut fixed: BTreeSet<VarId> = BTreeSet::new();
@@ -179,7 +179,7 @@ impl Checker<'_> {
         }
         clash |= grows.keys().any(|v| fixed.contains(v));
         let functions = &self.program.functions;
-        // Assignments carry growth on, in whatever order they stand.
+        // Repeat, so that growth propagates through assignments in any order.
         for _ in &rule.body {
             for term in &rule.body {
                 if let Term::Assign(v, e) = term
@@ -217,7 +217,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Does a term ask of a growing value what a better one may not fulfil?
+    /// Whether a term could stop holding when a lattice value improves.
     fn breaks(&self, term: &Term, grows: &BTreeMap<VarId, Lattice>) -> bool {
         let touches = |e: &Expr| {
             let mut used = BTreeSet::new();
@@ -267,15 +267,15 @@ impl Checker<'_> {
 }
 
 enum Growth {
-    /// No growing value in it.
+    /// Independent of lattice values.
     Fixed,
-    /// Grows as its column does.
+    /// Monotone in this lattice.
     Up(Lattice),
-    /// No telling.
+    /// Not provably monotone.
     Unknown,
 }
 
-/// How an expression changes as the values of lattice columns grow; `None` is as `Fixed`.
+/// How an expression changes as lattice values improve. `None` is equivalent to `Fixed`.
 fn growth(e: &Expr, grows: &BTreeMap<VarId, Lattice>, functions: &[Function]) -> Option<Growth> {
     let mut used = BTreeSet::new();
     expr_vars(e, &mut used);
@@ -319,7 +319,7 @@ fn growth(e: &Expr, grows: &BTreeMap<VarId, Lattice>, functions: &[Function]) ->
     })
 }
 
-/// Does a recursive rule compute a value of its head from values that recursion gave it?
+/// Whether a recursive rule computes new head values from recursive inputs without bounding them.
 fn computes(rule: &Rule, lattice: bool, recursive: &dyn Fn(RelId) -> bool) -> bool {
     if lattice {
         return false;
@@ -360,7 +360,7 @@ fn computes(rule: &Rule, lattice: bool, recursive: &dyn Fn(RelId) -> bool) -> bo
         }
         _ => false,
     };
-    // A test on such a value is taken as its bound.
+    // Assume that any test on such a value bounds it.
     if rule.body.iter().any(bounds) {
         return false;
     }
@@ -382,7 +382,7 @@ fn components(edges: &[Edge]) -> BTreeMap<RelId, RelId> {
     for edge in edges {
         next.entry(edge.head).or_default().insert(edge.body);
     }
-    // What each relation reaches; programs have hundreds of relations, so this need not be clever.
+    // Plain transitive closure is fast enough for hundreds of relations.
     let mut reach: BTreeMap<RelId, BTreeSet<RelId>> = BTreeMap::new();
     for start in next.keys() {
         let mut seen = BTreeSet::new();

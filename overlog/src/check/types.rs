@@ -1,4 +1,4 @@
-//! Types: a variable has the type of the columns that it binds and the values that it is assigned.
+//! Infers the types of variables from their columns and assignments.
 
 use super::join;
 use super::scope::{Builder, RAgg, RArg, RAtom, RExpr, RKind, RTerm};
@@ -7,11 +7,11 @@ use crate::ir::{self, AggOp, BinaryOp, Expr, Span, Type, UnaryOp, VarId};
 use crate::value::Value;
 
 impl Builder<'_, '_> {
-    /// Finds the types of all variables and reports what does not fit.
+    /// Infers all variable types and reports mismatches.
     pub(super) fn types(&mut self, body: &mut [RTerm]) {
         self.find_named(body);
         self.types_of_atoms(body);
-        // Types only become more definite, so this ends; long chains of := against the order of the text are rare.
+        // Types only narrow, so this converges, usually in a few passes.
         for _ in 0..=self.vars.len() {
             let before: Vec<Type> = self.vars.iter().map(|v| v.ty).collect();
             self.types_of_values(body);
@@ -20,7 +20,7 @@ impl Builder<'_, '_> {
             }
         }
         self.check_terms(body);
-        self.settle_body(body);
+        self.erase_named_in_body(body);
     }
 
     fn types_of_atoms(&mut self, body: &[RTerm]) {
@@ -103,7 +103,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// A variable also has this type.
+    /// Unifies a variable's type with `ty`.
     fn narrow(&mut self, var: VarId, ty: Type, span: &Span) {
         let Some(v) = self.vars.get_mut(var.0 as usize) else {
             return;
@@ -194,7 +194,7 @@ impl Builder<'_, '_> {
                 }
                 let (a, b) = (self.type_of(x, report), self.type_of(y, report));
                 match join(a, b) {
-                    // A branch of any type makes the whole any.
+                    // If either branch is `any`, so is the result.
                     Some(_) if a == Type::Any || b == Type::Any => Type::Any,
                     Some(ty) => ty,
                     None => {
@@ -277,7 +277,7 @@ impl Builder<'_, '_> {
         }
         match op {
             BinaryOp::Add | BinaryOp::Sub | BinaryOp::Mul | BinaryOp::Div | BinaryOp::Rem => {
-                // With one side any the result is what the other side is, or an error at run time.
+                // If one operand is `any`, a successful result has the other operand's type.
                 joined.unwrap_or(Type::Any)
             }
             _ => Type::Bool,
@@ -411,7 +411,7 @@ pub(super) fn named(value: &Value) -> String {
     format!("{} {}", of(value).name(), crate::expr::shown(value))
 }
 
-/// How to turn one type into the other.
+/// A hint on converting between two types.
 pub(super) fn conversion(a: Type, b: Type) -> Option<&'static str> {
     match (a, b) {
         (Type::Int, Type::Float) | (Type::Float, Type::Int) => Some(

@@ -39,8 +39,8 @@ impl Checker<'_> {
         self.diags.extend(unread);
     }
 
-    /// What a message says of a volatile table that the same event changes is forgotten in a crash, while the
-    /// receiver still counts on it.
+    /// Warns if a message reports volatile state that the same event changes. The receiver may rely on that state after
+    /// a crash has erased it.
     fn warn_promise(&mut self, rule: &Rule, rules: &[Rule]) {
         let events = |r: &Rule| -> BTreeSet<RelId> {
             let positive = r.body.iter().filter_map(|t| {

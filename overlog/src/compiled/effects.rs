@@ -1,4 +1,4 @@
-//! What the rules of a tick ask for beyond it.
+//! Collects the effects of a tick's compiled rules.
 
 use crate::compiled::{Pack, Writer};
 use crate::engine::changes::{Changes, Set};
@@ -21,7 +21,7 @@ pub struct Effects<'e> {
 }
 
 impl<'e> Effects<'e> {
-    /// None yet. The host observes these events.
+    /// Creates an empty collection. `wanted` lists the events that the host observes.
     pub fn new(arena: &'e Bump, wanted: &'e [RelId]) -> Effects<'e> {
         Effects {
             arena,
@@ -33,13 +33,13 @@ impl<'e> Effects<'e> {
         }
     }
 
-    /// A row or key to be written.
+    /// Starts a row or key with a capacity of `room` bytes.
     #[inline]
     pub fn row(&self, room: usize) -> Writer<'e> {
         Writer::new(self.arena, room)
     }
 
-    /// Asks for a row whose first bytes are its key.
+    /// Queues the insertion of a row whose first `key` bytes are its key.
     #[inline]
     pub fn insert(&mut self, rel: u32, row: Writer<'e>, key: usize) {
         let row = row.end();
@@ -47,19 +47,19 @@ impl<'e> Effects<'e> {
         self.changes.insert(RelId(rel), key, row);
     }
 
-    /// Asks for a row whose key stands apart.
+    /// Queues the insertion of a row whose key is not a prefix.
     #[inline]
     pub fn insert_at(&mut self, rel: u32, row: Writer<'e>, key: Writer<'e>) {
         self.changes.insert(RelId(rel), key.end(), row.end());
     }
 
-    /// Asks to delete the row with a key.
+    /// Queues a deletion by key.
     #[inline]
     pub fn delete(&mut self, rel: u32, key: Writer<'e>) {
         self.changes.delete(RelId(rel), key.end());
     }
 
-    /// Asks to change a column.
+    /// Queues an update of one column.
     #[inline]
     pub fn set(
         &mut self,
@@ -81,13 +81,13 @@ impl<'e> Effects<'e> {
         self.changes.set(RelId(rel), key, set);
     }
 
-    /// An event of the next tick.
+    /// Queues an event for the next tick.
     #[inline]
     pub fn next(&mut self, rel: u32, row: Writer<'e>) {
         self.passed_on.push((RelId(rel), Action::Next, row.end()));
     }
 
-    /// A message.
+    /// Queues a message.
     #[inline]
     pub fn send(&mut self, rel: u32, row: Writer<'e>) {
         self.passed_on.push((RelId(rel), Action::Send, row.end()));
@@ -113,7 +113,7 @@ impl<'e> Effects<'e> {
         self.wanted
     }
 
-    /// A row of such an event.
+    /// Records a row of an observed event.
     pub fn observe(&mut self, rel: RelId, row: Writer<'_>) {
         let row = Row::from_bytes(row.end().to_vec());
         self.observed.push((rel, row));

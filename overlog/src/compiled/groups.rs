@@ -6,10 +6,10 @@ use hashbrown::{DefaultHashBuilder, HashSet, HashTable};
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hash};
 
-/// So few groups are compared one by one.
+/// Up to this many entries are searched linearly instead of hashed.
 const FEW: usize = 8;
 
-/// Aggregates by the values of the other columns, in the order in which these came.
+/// Accumulators by group key, in insertion order.
 pub struct Groups<K, A> {
     groups: Vec<(K, A)>,
     places: HashTable<usize>,
@@ -48,7 +48,7 @@ impl<K: Copy + Eq + Hash, A: Default> Groups<K, A> {
         self.places.find(hasher.hash_one(key), same).copied()
     }
 
-    /// Notes where the groups are that came since.
+    /// Indexes the groups added since the last call.
     fn note(&mut self, hasher: &DefaultHashBuilder) {
         let groups = &self.groups;
         let hash = |at: &usize| groups.get(*at).map_or(0, |(k, _)| hasher.hash_one(k));
@@ -68,13 +68,13 @@ impl<K: Copy + Eq + Hash, A: Default> Groups<K, A> {
 pub struct Count(i64);
 
 impl Count {
-    /// One more.
+    /// Counts a match.
     #[inline]
     pub fn add(&mut self) {
         self.0 += 1;
     }
 
-    /// How many.
+    /// The count.
     pub fn end(self) -> i64 {
         self.0
     }
@@ -90,12 +90,12 @@ impl<T> Default for Distinct<T> {
 }
 
 impl<T: Item> Distinct<T> {
-    /// One more value.
+    /// Adds a value.
     pub fn add(&mut self, value: T) {
         self.0.insert(value);
     }
 
-    /// How many there are.
+    /// The number of distinct values.
     pub fn end(self) -> i64 {
         i64::try_from(self.0.len()).unwrap_or(i64::MAX)
     }
@@ -106,13 +106,13 @@ impl<T: Item> Distinct<T> {
 pub struct Sum(i128);
 
 impl Sum {
-    /// One more contribution.
+    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: i64) {
         self.0 += i128::from(value);
     }
 
-    /// The sum, if it fits.
+    /// The sum, or `None` on overflow.
     pub fn end(self) -> Option<i64> {
         i64::try_from(self.0).ok()
     }
@@ -123,7 +123,7 @@ impl Sum {
 pub struct Least<T>(Option<T>);
 
 impl<T: Ord> Least<T> {
-    /// One more value.
+    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         if self.0.as_ref().is_none_or(|least| value < *least) {
@@ -131,7 +131,7 @@ impl<T: Ord> Least<T> {
         }
     }
 
-    /// The least, if there was any.
+    /// The minimum, or `None` without input.
     pub fn end(self) -> Option<T> {
         self.0
     }
@@ -142,7 +142,7 @@ impl<T: Ord> Least<T> {
 pub struct Greatest<T>(Option<T>);
 
 impl<T: Ord> Greatest<T> {
-    /// One more value.
+    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         if self.0.as_ref().is_none_or(|greatest| value > *greatest) {
@@ -150,7 +150,7 @@ impl<T: Ord> Greatest<T> {
         }
     }
 
-    /// The greatest, if there was any.
+    /// The maximum, or `None` without input.
     pub fn end(self) -> Option<T> {
         self.0
     }
@@ -174,13 +174,13 @@ impl<T> Default for List<T> {
 }
 
 impl<T: Item> List<T> {
-    /// One more contribution.
+    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         self.0.push(value);
     }
 
-    /// Sorted.
+    /// The values as a packed list, in ascending order.
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.0.sort_unstable();
         list(arena, self.0.into_iter())
@@ -197,13 +197,13 @@ impl<T> Default for Set<T> {
 }
 
 impl<T: Item> Set<T> {
-    /// One more value.
+    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         self.0.push(value);
     }
 
-    /// Sorted, without repeats.
+    /// The distinct values as a packed list, in ascending order.
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.0.sort_unstable();
         self.0.dedup();
@@ -227,19 +227,19 @@ impl<T, const GREATEST: bool> Default for Extreme<T, GREATEST> {
 }
 
 impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
-    /// One more value, and how many are wanted: the greatest number that is named counts.
+    /// Adds a value. The largest `wanted` determines the length of the result.
     pub fn add(&mut self, wanted: i64, value: T) {
         self.limit = self.limit.max(usize::try_from(wanted).unwrap_or_default());
         self.items.insert(value);
     }
 
-    /// The same where all name the same number, so that what is over it can go at once.
+    /// Like `add` for a constant `wanted`, which allows excess values to be dropped immediately.
     pub fn add_fixed(&mut self, wanted: i64, value: T) {
         self.add(wanted, value);
         self.cut();
     }
 
-    /// True if nothing that is greater than all before can change a `least` of a fixed number.
+    /// Whether larger values can no longer change the result of a `least` with a constant limit.
     pub fn is_full(&self) -> bool {
         self.items.len() >= self.limit
     }
@@ -254,7 +254,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
         }
     }
 
-    /// Ascending.
+    /// The values as a packed list, in ascending order.
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.cut();
         list(arena, self.items.into_iter())

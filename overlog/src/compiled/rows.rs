@@ -6,16 +6,16 @@ use bumpalo::collections::Vec;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use std::hash::{BuildHasher, Hash};
 
-/// So few rows are compared one by one.
+/// Up to this many entries are searched linearly instead of hashed.
 const FEW: usize = 8;
 
-/// The rows of one event, each once, in the order in which they came. All of them are in the arena of the tick, so that
-/// they go with it and nothing is freed one by one; an event without rows costs a word.
+/// The distinct rows of one event, in insertion order. They are freed together with the tick's arena. An empty event
+/// occupies one word.
 pub struct Rows<'t, T>(Option<&'t mut Filled<'t, T>>);
 
 struct Filled<'t, T> {
     rows: Vec<'t, T>,
-    /// Hashes and places, where there are more than a few.
+    /// Hashes and row indexes, built once there are more than `FEW` rows.
     places: HashTable<(u64, u32), &'t Bump>,
 }
 
@@ -27,13 +27,13 @@ impl<T> Default for Rows<'_, T> {
 }
 
 impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
-    /// How many.
+    /// The number of rows.
     #[inline]
     pub fn len(&self) -> usize {
         self.all().len()
     }
 
-    /// None.
+    /// Whether there are no rows.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|filled| filled.rows.is_empty())
@@ -45,25 +45,25 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
         self.0.as_ref().map_or(&[], |filled| &filled.rows)
     }
 
-    /// Rows from one place up to before another.
+    /// The rows in `from..to`.
     #[inline]
     pub fn part(&self, from: usize, to: usize) -> &[T] {
         self.all().get(from..to).unwrap_or_default()
     }
 
-    /// The row at a place.
+    /// The row at an index.
     #[inline]
     pub fn get(&self, at: u32) -> Option<&T> {
         self.all().get(at as usize)
     }
 
-    /// Takes them out, to be given back with more.
+    /// Moves the rows out, so that a rule can append to them while it borrows other events.
     #[inline]
     pub fn take(&mut self) -> Self {
         std::mem::take(self)
     }
 
-    /// Adds rows, those left out that are there.
+    /// Adds rows, skipping duplicates.
     #[inline]
     pub fn extend(&mut self, new: &[T], t: &Tables<'t>) {
         for row in new {
@@ -71,7 +71,7 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
         }
     }
 
-    /// Adds a row if it is not there.
+    /// Adds a row unless it is a duplicate.
     #[inline]
     pub fn push(&mut self, row: T, t: &Tables<'t>) {
         let filled = self.0.get_or_insert_with(|| {
@@ -111,7 +111,7 @@ impl<T: Copy + Eq + Hash> Filled<'_, T> {
 /// No row.
 const NONE: u32 = u32::MAX;
 
-/// Rows of an event by some of their columns.
+/// A hash index on some columns of an event.
 pub struct Index<'t, K>(Option<&'t mut Places<'t, K>>);
 
 struct Places<'t, K> {
@@ -131,7 +131,7 @@ impl<K> Default for Index<'_, K> {
 }
 
 impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
-    /// Takes in the rows that came since it was asked last.
+    /// Indexes the rows added since the last call.
     #[inline]
     pub fn follow<T: Copy + Eq + Hash>(
         &mut self,
@@ -156,7 +156,7 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
         }
     }
 
-    /// The places of the rows with a key.
+    /// The indexes of the rows with a key.
     #[inline]
     pub fn of(&self, key: K, hasher: &DefaultHashBuilder) -> impl Iterator<Item = u32> {
         let places = self.0.as_deref();
@@ -196,7 +196,7 @@ impl<K: Copy + Eq + Hash> Places<'_, K> {
         }
     }
 
-    /// Notes a row as the last of its key; gives the one before.
+    /// Makes a row the last of its key, and returns the previous last row.
     fn end(&mut self, at: u32, hasher: &DefaultHashBuilder) -> Option<u32> {
         let keys = &self.keys;
         let key = keys.get(at as usize)?;

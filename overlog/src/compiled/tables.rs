@@ -1,4 +1,4 @@
-//! Tables and views as they stand for a tick.
+//! Read access to tables and views as of the start of a tick.
 
 use crate::compiled::{B, Key, Pack, Writer, values};
 use crate::engine::index::{Cursor, Snapshot};
@@ -12,20 +12,20 @@ use bumpalo::Bump;
 use hashbrown::DefaultHashBuilder;
 use std::cell::{Cell, OnceCell, RefCell};
 
-/// A bound of the column behind a prefix, and whether it is itself excluded.
+/// A bound on the column after a prefix, and whether it is exclusive.
 pub type Range<'k> = Option<(&'k [u8], bool)>;
 
-/// What compiled rules read, and the arena for what they make.
+/// The state that compiled rules read, and the arena in which they allocate.
 pub struct Tables<'s> {
     state: &'s State,
     /// Values of this tick.
     pub arena: &'s Bump,
-    /// Of events and groups.
+    /// The hasher for events and groups.
     pub hasher: DefaultHashBuilder,
     /// The tick's number, its wall time and its monotonic time.
     tick: [i64; 3],
     taken: &'s [OnceCell<Snapshot>],
-    /// Of which there is a snapshot.
+    /// The filled entries of `taken`.
     seen: RefCell<Vec<usize>>,
     cursors: RefCell<Vec<Cursor>>,
     found: Cell<u64>,
@@ -34,8 +34,7 @@ pub struct Tables<'s> {
 }
 
 impl<'s> Tables<'s> {
-    /// The tables of a state. `taken` has room for a snapshot of each arrangement, and none yet. No more than `limit`
-    /// rows may be looked at or derived.
+    /// `taken` must have an empty cell for each arrangement. `limit` bounds the rows read or derived.
     pub fn new(
         state: &'s State,
         arena: &'s Bump,
@@ -63,21 +62,21 @@ impl<'s> Tables<'s> {
         self.tick.get(column).copied().unwrap_or_default()
     }
 
-    /// Counts rows. `None`: too many.
+    /// Counts rows. Returns `None` if the limit is exceeded.
     #[inline]
     pub fn count(&self, rows: usize) -> Option<()> {
         self.found.set(self.found.get() + rows as u64);
         (self.found.get() <= self.limit).then_some(())
     }
 
-    /// Notes the rule that left the tick to the interpreter.
+    /// Records the rule that caused a fallback to the interpreter.
     #[cold]
     pub fn give_up(&self, rule: u32) -> Option<()> {
         self.gave_up.set(Some(RuleId(rule)));
         None
     }
 
-    /// The rule that left the tick to the interpreter.
+    /// The rule that caused a fallback to the interpreter.
     pub fn gave_up(&self) -> Option<RuleId> {
         self.gave_up.get()
     }
@@ -102,14 +101,14 @@ impl<'s> Tables<'s> {
         self.seen.into_inner()
     }
 
-    /// The row of a table that there is once at most.
+    /// Looks up a row by a unique key.
     #[inline]
     pub fn point(&self, index: usize, key: &Key) -> Option<(B<'s>, B<'s>)> {
         self.found.set(self.found.get() + 1);
         self.snapshot(index)?.point(&key.point())
     }
 
-    /// The rows that start with so many columns, and whose next is in a range.
+    /// Scans the rows that have a column prefix and whose next column is in a range.
     pub fn scan(
         &self,
         index: usize,
@@ -135,7 +134,7 @@ impl<'s> Tables<'s> {
         }
     }
 
-    /// The rows of a view on demand, with some columns bound.
+    /// The rows of an on-demand view that match the bound columns.
     pub fn on_demand(&self, view: u32, bound: &[Option<B<'_>>]) -> Option<Vec<B<'_>>> {
         let bound: Vec<Option<Vec<u8>>> = bound.iter().map(|b| b.map(<[u8]>::to_vec)).collect();
         let rows = self.state.lazy(RelId(view), &bound).ok()?;
@@ -150,7 +149,7 @@ impl<'s> Tables<'s> {
         value.pack(|bytes| -> B<'_> { self.arena.alloc_slice_copy(bytes) })
     }
 
-    /// A list to be written, with room for so many bytes.
+    /// Starts a list with a capacity of `room` bytes.
     #[inline]
     pub fn list(&self, room: usize) -> Writer<'_> {
         let mut out = Writer::new(self.arena, room);
@@ -158,7 +157,7 @@ impl<'s> Tables<'s> {
         out
     }
 
-    /// `a + b` of what is not known to be ints.
+    /// `a + b` for operands that are not statically known to be ints.
     pub fn add<'t>(&'t self, a: B<'t>, b: B<'t>) -> Option<B<'t>> {
         match (packed::unpack_int(a), packed::unpack_int(b)) {
             (Some(a), Some(b)) => Some(self.pack(a.checked_add(b)?)),

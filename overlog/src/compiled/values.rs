@@ -1,4 +1,4 @@
-//! Packed values as compiled rules handle them: ints and truth values as such, all others as bytes.
+//! Values in compiled rules: ints and bools are native, and all others stay packed.
 
 use crate::engine::recent::Point;
 use crate::functions::fast;
@@ -9,13 +9,13 @@ use bumpalo::Bump;
 /// A packed value.
 pub type B<'t> = &'t [u8];
 
-/// An int, if the value is one.
+/// Decodes an int. Returns `None` for other types.
 #[inline]
 pub fn as_int(value: B<'_>) -> Option<i64> {
     packed::unpack_int(value)
 }
 
-/// A truth value, if the value is one.
+/// Decodes a bool. Returns `None` for other types.
 #[inline]
 pub fn as_bool(value: B<'_>) -> Option<bool> {
     match value {
@@ -25,13 +25,13 @@ pub fn as_bool(value: B<'_>) -> Option<bool> {
     }
 }
 
-/// The value, if it is of a type.
+/// Returns the value if it has the given type.
 #[inline]
 pub fn typed(value: B<'_>, ty: Type) -> Option<B<'_>> {
     (packed::type_of(value) == Some(ty)).then_some(value)
 }
 
-/// Packed.
+/// Packs a bool.
 #[inline]
 pub fn boolean(value: bool) -> B<'static> {
     if value {
@@ -41,13 +41,13 @@ pub fn boolean(value: bool) -> B<'static> {
     }
 }
 
-/// Is it this int?
+/// Whether the value equals an int.
 #[inline]
 pub fn is_int(value: B<'_>, int: i64) -> bool {
     packed::unpack_int(value) == Some(int)
 }
 
-/// Is it this truth value?
+/// Whether the value equals a bool.
 #[inline]
 pub fn is(value: B<'_>, truth: bool) -> bool {
     value == boolean(truth)
@@ -61,13 +61,13 @@ pub fn take<'t>(rest: &mut B<'t>) -> B<'t> {
     value
 }
 
-/// Takes the first value, of a column of ints.
+/// Takes the first value, which must be an int.
 #[inline]
 pub fn take_int(rest: &mut B<'_>) -> i64 {
     packed::unpack_int(take(rest)).unwrap_or_default()
 }
 
-/// Takes the first value, of a column of truth values.
+/// Takes the first value, which must be a bool.
 #[inline]
 pub fn take_bool(rest: &mut B<'_>) -> bool {
     take(rest) == [packed::TRUE]
@@ -85,7 +85,7 @@ pub fn nth(list: B<'_>, at: i64) -> Option<B<'_>> {
     items(list)?.nth(usize::try_from(at).ok()?)
 }
 
-/// A list that is taken apart: its first elements, and what follows them.
+/// A list split into its first `N` elements and the rest.
 #[derive(Clone, Copy)]
 pub struct Parts<'t, const N: usize> {
     list: B<'t>,
@@ -93,7 +93,7 @@ pub struct Parts<'t, const N: usize> {
     rest: B<'t>,
 }
 
-/// Takes a list apart. What is none has no elements.
+/// Splits a list. A value of another type has no elements.
 #[inline]
 pub fn parts<const N: usize>(list: B<'_>) -> Parts<'_, N> {
     let mut first = [&[][..]; N];
@@ -115,7 +115,7 @@ impl<'t, const N: usize> Parts<'t, N> {
         self.first.get(at).copied().filter(|item| !item.is_empty())
     }
 
-    /// `size` of it.
+    /// The result of `size` for the whole value.
     #[inline]
     pub fn size(&self) -> Option<i64> {
         if !packed::is_list(self.list) {
@@ -155,7 +155,7 @@ pub fn join<'t>(arena: &'t Bump, a: B<'t>, b: B<'t>) -> Option<B<'t>> {
 pub struct Writer<'t>(bumpalo::collections::Vec<'t, u8>);
 
 impl<'t> Writer<'t> {
-    /// With room for so many bytes.
+    /// Creates a writer with a capacity of `room` bytes.
     #[inline]
     pub fn new(arena: &'t Bump, room: usize) -> Writer<'t> {
         Writer(bumpalo::collections::Vec::with_capacity_in(room, arena))
@@ -185,19 +185,19 @@ impl<'t> Writer<'t> {
         self.0.push(packed::LIST_END);
     }
 
-    /// How many bytes there are.
+    /// The number of bytes written.
     #[inline]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Nothing is written yet.
+    /// Whether nothing has been written.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// What was written.
+    /// Returns the written bytes.
     #[inline]
     pub fn end(self) -> B<'t> {
         self.0.into_bump_slice()
@@ -206,7 +206,7 @@ impl<'t> Writer<'t> {
 
 /// A value that can be packed.
 pub trait Pack: Copy {
-    /// Gives its packed bytes.
+    /// Calls a closure with the packed bytes.
     fn pack<R>(self, to: impl FnOnce(&[u8]) -> R) -> R;
 }
 
@@ -232,11 +232,11 @@ impl Pack for B<'_> {
     }
 }
 
-/// A value that can be compared as its packed bytes are.
+/// A value that is ordered like its packed form.
 pub trait Item: Pack + Ord + Eq + std::hash::Hash {}
 impl<T: Pack + Ord + Eq + std::hash::Hash> Item for T {}
 
-/// Most keys are no longer.
+/// Keys up to this length are stored inline.
 const SHORT: usize = 56;
 
 /// Leading columns of an arrangement.
@@ -244,7 +244,7 @@ pub struct Key {
     short: [u8; SHORT],
     len: usize,
     long: Vec<u8>,
-    /// Where the columns end that identify a row, and where the arrangement's key ends.
+    /// The byte lengths of the unique prefix and of the arrangement's key.
     identity: usize,
     key: usize,
 }
@@ -270,21 +270,21 @@ impl Key {
         self
     }
 
-    /// The columns so far identify a row.
+    /// Marks the end of the unique prefix.
     #[inline]
     pub fn identity(mut self) -> Key {
         self.identity = self.bytes().len();
         self
     }
 
-    /// The columns so far are the arrangement's key.
+    /// Marks the end of the arrangement's key.
     #[inline]
     pub fn key(mut self) -> Key {
         self.key = self.bytes().len();
         self
     }
 
-    /// The row that they identify.
+    /// The key as a point lookup.
     #[inline]
     pub fn point(&self) -> Point<'_> {
         Point {

@@ -9,12 +9,12 @@ use crate::value::Value;
 use hashbrown::HashSet;
 use std::collections::BTreeSet;
 
-/// What a value takes that is kept, besides its bytes, about.
+/// The approximate overhead of a stored value, in bytes.
 pub const ITEM: usize = 48;
 
 /// The state of one aggregate of one group.
 pub enum Acc {
-    /// Contributions.
+    /// The number of inputs.
     CountAll(i64),
     /// Distinct values.
     Count(HashSet<Vec<u8>>),
@@ -22,56 +22,56 @@ pub enum Acc {
     Sum {
         /// Divide by the number of contributions.
         mean: bool,
-        /// Contributions.
+        /// The number of inputs.
         count: i64,
-        /// Of ints; wide enough for any number of them.
+        /// The sum of the ints, wide enough not to overflow.
         ints: i128,
-        /// Of floats.
+        /// The sum of the floats.
         floats: Option<Box<ExactSum>>,
         /// An int was added.
         any_int: bool,
     },
-    /// The least, or the greatest with `max`.
+    /// A minimum or maximum.
     Best {
-        /// The greatest.
+        /// Whether larger values win.
         max: bool,
         /// X, then for argmin and argmax Y.
         best: Option<Vec<u8>>,
         /// Length of X.
         split: usize,
     },
-    /// Sorted, with repeats.
+    /// All values, sorted when the aggregate finishes.
     List(Vec<Vec<u8>>),
-    /// Sorted, without repeats.
+    /// The distinct values.
     Set(BTreeSet<Vec<u8>>),
-    /// Sorted, without repeats, only so many.
+    /// `top` or `least`.
     Extreme {
         /// The values.
         items: BTreeSet<Vec<u8>>,
-        /// Keep so many: the greatest number that a contribution names.
+        /// The largest `N` seen so far.
         limit: usize,
-        /// All contributions name the same number, so what is over it can go at once.
+        /// `N` is constant, so excess values can be dropped immediately.
         fixed: bool,
-        /// Keep the greatest.
+        /// Whether larger values win.
         greatest: bool,
     },
-    /// A contribution does not fit the aggregate, so the group has no value.
+    /// An input had the wrong type, so the group has no value.
     Failed(EvalError),
 }
 
-/// The packed arguments of a binding's contributions to some aggregates, in room that is used again.
+/// A reusable buffer for the aggregate arguments of one binding.
 #[derive(Default)]
 pub struct Arguments {
     bytes: Vec<u8>,
-    /// For each aggregate: where its first argument ends, and its last.
+    /// For each aggregate, the end offsets of its first and last arguments.
     ends: Vec<(usize, usize)>,
 }
 
 impl Arguments {
-    /// Works out the arguments of all aggregates of a head: a binding contributes to all or to none.
+    /// Evaluates the arguments of all aggregates, so that a binding contributes to all or none.
     ///
     /// # Errors
-    /// One of them has no value.
+    /// An argument cannot be evaluated.
     pub fn fill<'a>(
         &mut self,
         aggs: impl Iterator<Item = &'a Aggregate>,
@@ -94,7 +94,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// For each aggregate its arguments, one behind the other, and where the second starts.
+    /// For each aggregate, its concatenated arguments and the offset of the second.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], usize)> {
         let mut start = 0;
         self.ends.iter().map(move |(split, end)| {
@@ -107,7 +107,7 @@ impl Arguments {
 }
 
 impl Acc {
-    /// Nothing contributed yet.
+    /// Creates an empty accumulator.
     pub fn new(agg: &Aggregate) -> Acc {
         let op = agg.op;
         match op {
@@ -141,7 +141,7 @@ impl Acc {
         }
     }
 
-    /// Adds a contribution: packed arguments, and where the second starts. Gives about how many bytes are kept of it.
+    /// Adds packed arguments, the second of which starts at `split`. Returns the approximate number of bytes retained.
     pub fn add(&mut self, args: &[u8], split: usize) -> usize {
         let before = self.items();
         if let Err(error) = self.contribute(args, split) {
@@ -153,7 +153,7 @@ impl Acc {
         }
     }
 
-    /// So many values are kept.
+    /// The number of stored values.
     fn items(&self) -> usize {
         match self {
             Acc::Count(items) => items.len(),
@@ -226,12 +226,12 @@ impl Acc {
         Ok(())
     }
 
-    /// True if nothing that is greater than all before can change the result of a `least` of a fixed number.
+    /// Whether larger values can no longer change the result of a `least` with a constant limit.
     pub fn full(&self) -> bool {
         matches!(self, Acc::Extreme { items, limit, greatest: false, .. } if items.len() >= *limit)
     }
 
-    /// The result; `None`: nothing has none.
+    /// The aggregate's value, or `None` if it is undefined for empty input.
     pub fn finish(self) -> Result<Option<Vec<u8>>, EvalError> {
         let mut out = Vec::new();
         match self {
@@ -291,10 +291,10 @@ fn write_list<'a>(items: impl Iterator<Item = &'a Vec<u8>>, out: &mut Vec<u8>) {
     packed::end_list(out);
 }
 
-/// The sum or mean of so many ints that add up to this.
+/// The sum or mean of `count` ints whose total is `ints`.
 ///
 /// # Errors
-/// The sum does not fit.
+/// The sum overflows 64 bits.
 pub fn int_total(mean: bool, count: i64, ints: i128) -> Result<Option<Vec<u8>>, EvalError> {
     sum(mean, count, ints, None, count > 0)
 }

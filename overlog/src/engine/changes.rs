@@ -18,39 +18,39 @@ pub struct Set<'a> {
     pub add: bool,
     /// The packed value.
     pub value: &'a [u8],
-    /// The rule that asks for it.
+    /// The rule that made the update.
     pub rule: RuleId,
 }
 
-/// What is asked of a row.
+/// An operation on a row.
 #[derive(Clone, Copy)]
-enum What<'a> {
+enum Operation<'a> {
     Delete,
     Insert(&'a [u8]),
     Set(Set<'a>),
 }
 
-/// So few are compared one by one.
+/// Up to this many entries are searched linearly instead of hashed.
 const FEW: usize = 8;
 
-/// One thing that a rule asks of the row with a key.
+/// A pending operation and its key.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct Pending<'a> {
     rel: RelId,
     key: &'a [u8],
-    what: What<'a>,
+    operation: Operation<'a>,
 }
 
-/// What a tick's rules ask of the tables. Keys are given in the order of the primary arrangement.
+/// A tick's pending table changes. Key columns are in the primary arrangement's order.
 #[derive(Default)]
 pub struct Changes<'a> {
-    asked: Vec<Asked<'a>>,
+    pending: Vec<Pending<'a>>,
 }
 
-/// What became of it.
+/// The outcome of applying changes.
 #[derive(Default)]
 pub struct Applied {
-    /// Changed rows, those of a table together: table, row, came or went.
+    /// Changed rows, grouped by table. The flag is true for insertions.
     pub deltas: Vec<(RelId, Row, bool)>,
     /// Table, winner, loser.
     pub conflicts: BTreeSet<(RelId, Row, Row)>,
@@ -59,56 +59,68 @@ pub struct Applied {
 }
 
 impl<'a> Changes<'a> {
-    /// None yet, with room for so many.
-    pub fn with_room(asked: usize) -> Changes<'a> {
-        let asked = Vec::with_capacity(asked);
-        Changes { asked }
+    /// Creates an empty list with the given capacity.
+    pub fn with_room(pending: usize) -> Changes<'a> {
+        let pending = Vec::with_capacity(pending);
+        Changes { pending }
     }
 
-    /// True if nothing is asked for.
+    /// Whether no changes are pending.
     pub fn is_empty(&self) -> bool {
-        self.asked.is_empty()
+        self.pending.is_empty()
     }
 
-    /// Asks for a row with this key.
+    /// Queues an insertion.
     pub fn insert(&mut self, rel: RelId, key: &'a [u8], row: &'a [u8]) {
-        let what = What::Insert(row);
-        self.asked.push(Asked { rel, key, what });
+        let operation = Operation::Insert(row);
+        self.pending.push(Pending {
+            rel,
+            key,
+            operation,
+        });
     }
 
-    /// Asks to delete the row with a key, if there is one.
+    /// Queues a deletion by key.
     pub fn delete(&mut self, rel: RelId, key: &'a [u8]) {
-        let what = What::Delete;
-        self.asked.push(Asked { rel, key, what });
+        let operation = Operation::Delete;
+        self.pending.push(Pending {
+            rel,
+            key,
+            operation,
+        });
     }
 
-    /// Asks to change a column of the row with a key, if there is one.
+    /// Queues an update of one column.
     pub fn set(&mut self, rel: RelId, key: &'a [u8], set: Set<'a>) {
-        let what = What::Set(set);
-        self.asked.push(Asked { rel, key, what });
+        let operation = Operation::Set(set);
+        self.pending.push(Pending {
+            rel,
+            key,
+            operation,
+        });
     }
 
-    /// Works out the changed rows. `stored` finds the row with a key.
+    /// Computes the net row changes. `stored` looks up the current row for a key.
     pub fn apply<'r>(
         self,
         relation: impl Fn(RelId) -> &'r Relation,
         mut stored: impl FnMut(RelId, &[u8]) -> Option<Row>,
     ) -> Applied {
         let mut applied = Applied {
-            deltas: Vec::with_capacity(2 * self.asked.len()),
+            deltas: Vec::with_capacity(2 * self.pending.len()),
             ..Applied::default()
         };
         let mut change = KeyChange::default();
         let (mut firsts, next) = self.by_key();
-        firsts.sort_by_key(|at| self.asked.get(*at).map(|a| a.rel));
+        firsts.sort_by_key(|at| self.pending.get(*at).map(|a| a.rel));
         for first in firsts {
-            let Some(Asked { rel, key, .. }) = self.asked.get(first).copied() else {
+            let Some(Pending { rel, key, .. }) = self.pending.get(first).copied() else {
                 continue;
             };
             change.clear();
             let mut at = Some(first);
-            while let Some(asked) = at.and_then(|at| self.asked.get(at)) {
-                change.add(asked.what);
+            while let Some(pending) = at.and_then(|at| self.pending.get(at)) {
+                change.add(pending.operation);
                 at = at.and_then(|at| next.get(at).copied()).flatten();
             }
             let relation = relation(rel);
@@ -122,22 +134,22 @@ impl<'a> Changes<'a> {
         applied
     }
 
-    /// The first of what is asked of each row, and for each the next of the same row.
+    /// Groups operations by key, as linked lists. Returns the list heads and each operation's successor.
     fn by_key(&self) -> (Vec<usize>, Vec<Option<usize>>) {
-        if self.asked.len() <= FEW {
+        if self.pending.len() <= FEW {
             return self.few_by_key();
         }
         let hasher = DefaultHashBuilder::default();
-        let hash = |a: &Asked<'_>| hasher.hash_one((a.rel, a.key));
-        let mut lasts: HashTable<usize> = HashTable::with_capacity(self.asked.len());
-        let mut next = vec![None; self.asked.len()];
-        let mut firsts = Vec::with_capacity(self.asked.len());
-        for (at, asked) in self.asked.iter().enumerate() {
+        let hash = |a: &Pending<'_>| hasher.hash_one((a.rel, a.key));
+        let mut lasts: HashTable<usize> = HashTable::with_capacity(self.pending.len());
+        let mut next = vec![None; self.pending.len()];
+        let mut firsts = Vec::with_capacity(self.pending.len());
+        for (at, pending) in self.pending.iter().enumerate() {
             let same = |other: &usize| {
-                let other = self.asked.get(*other);
-                other.is_some_and(|o| o.rel == asked.rel && o.key == asked.key)
+                let other = self.pending.get(*other);
+                other.is_some_and(|o| o.rel == pending.rel && o.key == pending.key)
             };
-            match lasts.find_mut(hash(asked), same) {
+            match lasts.find_mut(hash(pending), same) {
                 Some(last) => {
                     if let Some(link) = next.get_mut(*last) {
                         *link = Some(at);
@@ -145,7 +157,9 @@ impl<'a> Changes<'a> {
                     *last = at;
                 }
                 None => {
-                    lasts.insert_unique(hash(asked), at, |at| self.asked.get(*at).map_or(0, hash));
+                    lasts.insert_unique(hash(pending), at, |at| {
+                        self.pending.get(*at).map_or(0, hash)
+                    });
                     firsts.push(at);
                 }
             }
@@ -153,21 +167,21 @@ impl<'a> Changes<'a> {
         (firsts, next)
     }
 
-    /// The same, compared one by one.
+    /// `by_key` without hashing.
     fn few_by_key(&self) -> (Vec<usize>, Vec<Option<usize>>) {
-        let is_of = |a: &Asked<'_>, b: &Asked<'_>| a.rel == b.rel && a.key == b.key;
-        let later = |at: usize| self.asked.iter().enumerate().skip(at + 1);
-        let next = self.asked.iter().enumerate().map(|(at, asked)| {
-            let same = later(at).find(|(_, other)| is_of(asked, other));
+        let is_of = |a: &Pending<'_>, b: &Pending<'_>| a.rel == b.rel && a.key == b.key;
+        let later = |at: usize| self.pending.iter().enumerate().skip(at + 1);
+        let next = self.pending.iter().enumerate().map(|(at, pending)| {
+            let same = later(at).find(|(_, other)| is_of(pending, other));
             same.map(|(next, _)| next)
         });
         let next: Vec<Option<usize>> = next.collect();
-        let firsts = (0..self.asked.len()).filter(|at| !next.contains(&Some(*at)));
+        let firsts = (0..self.pending.len()).filter(|at| !next.contains(&Some(*at)));
         (firsts.collect(), next)
     }
 }
 
-/// What a tick's rules ask of one row.
+/// The pending operations on one key.
 #[derive(Default)]
 struct KeyChange<'a> {
     deleted: bool,
@@ -182,15 +196,15 @@ impl<'a> KeyChange<'a> {
         self.sets.clear();
     }
 
-    fn add(&mut self, what: What<'a>) {
-        match what {
-            What::Delete => self.deleted = true,
-            What::Insert(row) => self.inserts.push(row),
-            What::Set(set) => self.sets.push(set),
+    fn add(&mut self, operation: Operation<'a>) {
+        match operation {
+            Operation::Delete => self.deleted = true,
+            Operation::Insert(row) => self.inserts.push(row),
+            Operation::Set(set) => self.sets.push(set),
         }
     }
 
-    /// The row as it is then.
+    /// Returns the resulting row.
     fn apply(
         &mut self,
         rel: RelId,
@@ -217,7 +231,7 @@ fn row_of(bytes: &[u8]) -> Row {
     Row::from_bytes(bytes.to_vec())
 }
 
-/// The stored row, if there is one, and those that are inserted.
+/// Merges the inserted rows with the stored row, or picks the winner if there are no lattice columns.
 fn insert(
     rel: RelId,
     relation: &Relation,
@@ -232,7 +246,7 @@ fn insert(
         let first = rows.next()?;
         let is_set = |c: &Column| c.lattice == Some(Lattice::Set);
         let first = match relation.columns.iter().any(is_set) {
-            // With itself: a set is sorted and without repeats.
+            // Merging a set with itself sorts and deduplicates it.
             true => merge(relation, first, first),
             false => row_of(first),
         };
@@ -309,10 +323,10 @@ fn update(
             match total(&value, here().filter(|s| s.add)) {
                 Ok(sum) => value = sum,
                 Err(message) => {
-                    let asked = here().filter(|s| s.add);
+                    let pending = here().filter(|s| s.add);
                     applied
                         .errors
-                        .extend(asked.map(|s| (s.rule, message.clone())));
+                        .extend(pending.map(|s| (s.rule, message.clone())));
                 }
             }
         }
@@ -321,7 +335,7 @@ fn update(
     Row::from_bytes(out)
 }
 
-/// The key columns of a row, ascending.
+/// The key columns in declaration order.
 fn key_of(relation: &Relation, row: &[u8]) -> Vec<u8> {
     let columns = crate::engine::tables::columns_of(row);
     let key = relation.keys.iter().filter_map(|k| columns.get(*k));

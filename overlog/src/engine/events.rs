@@ -13,7 +13,7 @@ pub struct RowBuf {
 }
 
 impl RowBuf {
-    /// The row at a place.
+    /// The row at an index.
     pub fn get(&self, at: usize) -> &[u8] {
         let start = if at == 0 {
             0
@@ -24,12 +24,12 @@ impl RowBuf {
         self.bytes.get(start..end).unwrap_or_default()
     }
 
-    /// How many rows.
+    /// The number of rows.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// No rows.
+    /// Whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
@@ -40,7 +40,7 @@ impl RowBuf {
         self.ends.push(self.bytes.len());
     }
 
-    /// The bytes of a row that is being written at the end; [`RowBuf::seal`] makes it one.
+    /// The buffer to which a new row is appended. [`RowBuf::seal`] completes the row.
     pub fn writer(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
@@ -56,7 +56,7 @@ impl RowBuf {
         self.bytes.truncate(end);
     }
 
-    /// Removes all rows, keeping the room.
+    /// Removes the contents and retains the allocations.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ends.clear();
@@ -68,18 +68,18 @@ impl RowBuf {
     }
 }
 
-/// The different values that a column of the tick's rows has, while they are few.
+/// The distinct values of a column in this tick, up to `FEW`.
 struct Distinct {
     column: usize,
-    /// A row with each of them.
+    /// One row for each value.
     rows: Vec<u32>,
     many: bool,
 }
 
-/// More different values than this are not told apart.
+/// Tracking stops beyond this many distinct values.
 const FEW: usize = 16;
 
-/// Rows of one event with some columns' values. It takes rows when it is asked: most are not in most ticks.
+/// A hash index on an event. It is filled lazily, because most ticks do not use it.
 struct HashIndex {
     columns: Vec<usize>,
     keys: RowBuf,
@@ -105,7 +105,7 @@ pub struct EventRows {
 }
 
 impl EventRows {
-    /// Empty, with so many columns, hash indexes on these, and their different values of some noted.
+    /// Creates an empty event with the given hash indexes. `distinct` lists the columns to track for guards.
     pub fn new(columns: usize, indexes: &[Vec<usize>], distinct: &[usize]) -> EventRows {
         EventRows {
             columns,
@@ -132,12 +132,12 @@ impl EventRows {
         }
     }
 
-    /// The rows, in the order in which they came.
+    /// The rows in insertion order.
     pub fn rows(&self) -> &RowBuf {
         &self.rows
     }
 
-    /// Adds a row; false if it was there.
+    /// Adds a row. Returns false for a duplicate.
     pub fn insert(&mut self, row: &[u8]) -> bool {
         let hash = self.hasher.hash_one(row);
         let rows = &self.rows;
@@ -175,7 +175,7 @@ impl EventRows {
         true
     }
 
-    /// The row at a place, to read its columns.
+    /// The columns of the row at an index.
     #[inline]
     pub fn columns(&self, at: usize) -> Columns<'_> {
         let from = at * self.columns;
@@ -185,7 +185,7 @@ impl EventRows {
         }
     }
 
-    /// False if no row has a value that is wanted in the column that is noted at `at`.
+    /// Returns false only if no value of the tracked column `at` satisfies `wanted`.
     pub fn may_have(&self, at: usize, wanted: impl Fn(&[u8]) -> bool) -> bool {
         let Some(distinct) = self.distinct.get(at).filter(|d| !d.many) else {
             return true;
@@ -194,7 +194,7 @@ impl EventRows {
         distinct.rows.iter().any(|row| wanted(value(row)))
     }
 
-    /// Is the row there?
+    /// Whether the row is present.
     pub fn contains(&self, row: &[u8]) -> bool {
         let hash = self.hasher.hash_one(row);
         self.set
@@ -221,7 +221,7 @@ impl EventRows {
         (next != NONE).then_some(next as usize)
     }
 
-    /// Removes all rows, keeping the room.
+    /// Removes the contents and retains the allocations.
     pub fn clear(&mut self) {
         if self.rows.is_empty() {
             return;
@@ -242,7 +242,7 @@ impl EventRows {
     }
 }
 
-/// A row whose columns are found at once.
+/// A row with constant-time access to its columns.
 #[derive(Clone, Copy)]
 pub struct Columns<'a> {
     row: &'a [u8],

@@ -1,4 +1,4 @@
-//! Tables and kept views: arrangements and dataflows, and what of their changes waits to be taken in.
+//! The arrangements and dataflows of tables and kept views, and their buffered changes.
 
 use crate::api::{Options, RunError};
 use crate::digest::{self, Digest};
@@ -21,16 +21,16 @@ use timely::communication::allocator::{Allocator, thread::Thread};
 use timely::progress::frontier::AntichainRef;
 use timely::worker::Worker;
 
-/// A batch of an arrangement is of at least so many ticks like the last, so that merging has less to do.
+/// A batch holds at least this many ticks of the current size, which reduces merging.
 const FEW_TICKS: usize = 8;
 
-/// So many recent changes become a batch whatever the last tick was like: they take several times the room.
+/// The cap on buffered changes, which use several times the memory of a batch.
 const MANY: usize = 16_384;
 
 /// For each table: the tables that must advance with it, and the views that must follow.
 type Downstream = BTreeMap<RelId, (BTreeSet<RelId>, BTreeSet<usize>)>;
 
-/// A changed row: relation, row, came or went.
+/// A relation, a row, and whether the row was inserted (true) or deleted (false).
 pub type Delta = (RelId, Row, bool);
 
 /// Tables and kept views.
@@ -39,34 +39,34 @@ pub struct Flows {
     indexes: Arc<Indexes>,
     worker: Worker,
     tables: BTreeMap<RelId, TableWriter>,
-    /// Of all replicated tables.
+    /// The digest of all replicated tables.
     digest: Digest,
-    /// Of replicated tables: what their rows' hashes begin with.
+    /// The hash seed of each replicated table.
     seeds: BTreeMap<RelId, u32>,
     views: Vec<ViewFlow>,
     downstream: Downstream,
-    /// The same without the views that may lag.
+    /// Like `downstream`, without the views that may lag.
     at_once: Downstream,
     /// Kept views that may lag behind their tables until they are read.
     lagging: BTreeSet<RelId>,
     /// Tables with recent changes, which no view has seen.
     behind: BTreeSet<RelId>,
     traces: BTreeMap<IndexId, RowTrace<Tick>>,
-    /// For each arrangement: what its trace has, once asked for, and what it has not yet.
+    /// For each arrangement, a cache of its trace's batches. `recent` has the changes not yet in the trace.
     batches: Vec<Option<Batches>>,
     recent: Vec<Rc<Recent>>,
-    /// So many recent changes of an arrangement become a batch.
+    /// The number of buffered changes that triggers a batch.
     recent_rows: usize,
     sink: Sink,
     now: Tick,
-    /// Most rounds that views that depend on themselves may take to come to rest.
+    /// The iteration limit for recursive kept views.
     max_rounds: u64,
-    /// Views that are not known, with the reason: they, or what they read, have not come to rest.
+    /// The unavailable views, with the reason: they or their inputs did not converge.
     off: BTreeMap<RelId, String>,
-    /// How these have changed since they were known.
+    /// The withheld changes of unavailable views.
     held: BTreeMap<(RelId, Row), isize>,
     touched: BTreeSet<RelId>,
-    /// The views of each query that is kept.
+    /// The views of each subscription.
     watched: BTreeMap<RelId, Vec<RelId>>,
     pub(crate) feeds: Feeds,
 }
@@ -136,7 +136,7 @@ impl Flows {
             feeds: Feeds::default(),
             program,
         };
-        // Views of nothing have rows too: facts, `notin`, sums of nothing.
+        // Views can have rows even if all tables are empty, through facts, negation and aggregates.
         flows.advance_all();
         flows.take_view_changes();
         Ok(flows)
@@ -148,7 +148,7 @@ impl Flows {
         self.step(&all, &views);
     }
 
-    /// Changes tables, and brings the views up to date whose changes somebody looks at.
+    /// Changes tables and updates the views that cannot lag.
     pub fn change(&mut self, deltas: &[Delta]) {
         let mut tables = BTreeSet::new();
         let mut views = BTreeSet::new();
@@ -191,12 +191,12 @@ impl Flows {
         self.catch_up_with(&many);
     }
 
-    /// The digest of all replicated tables, as they stand.
+    /// The current digest of all replicated tables. Replicas with the same state have the same digest.
     pub fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// An arrangement as it stands.
+    /// A snapshot of an arrangement.
     pub fn snapshot(&mut self, id: IndexId) -> Snapshot {
         let traces = &self.traces;
         let batches = self.batches.get_mut(id.0).map(|slot| {
@@ -209,12 +209,12 @@ impl Flows {
         }
     }
 
-    /// All arrangements, and the program with the views of the queries that are kept.
+    /// The program and arrangements, including those of subscriptions.
     pub fn shared(&self) -> (Arc<Program>, Arc<Indexes>) {
         (Arc::clone(&self.program), Arc::clone(&self.indexes))
     }
 
-    /// Is any view not known?
+    /// Whether any view is unavailable.
     pub fn has_off(&self) -> bool {
         !self.off.is_empty()
     }
@@ -242,7 +242,7 @@ impl Flows {
         }
         self.behind.retain(|rel| !with.contains(rel));
         self.step(&with, &follow);
-        // Nobody looks at the changes of such views.
+        // Lagging views have no observers.
         let lagging = &self.lagging;
         let mut changes = self.sink.changes.borrow_mut();
         changes.retain(|(rel, _, _)| !lagging.contains(rel));
@@ -258,7 +258,7 @@ impl Flows {
             }
         }
         let reported = self.sink.changes.borrow().len();
-        // It ends: only views that depend on themselves could go on, and their rounds are counted.
+        // This terminates because recursive views have an iteration limit.
         let behind = |flow: &ViewFlow| !flow.done(now);
         while views.iter().any(|v| self.views.get(*v).is_some_and(behind)) {
             self.worker.step();
@@ -282,14 +282,14 @@ impl Flows {
         self.compact(tables, views, now);
     }
 
-    /// Finds the views that are not at rest, and those that read them.
+    /// Marks non-converging views and their dependents as unavailable.
     fn find_off(&mut self) {
         let restless = self.sink.restless.borrow();
         if restless.is_empty() && self.off.is_empty() {
             return;
         }
         self.off.clear();
-        // What reads a view comes after it.
+        // Views are in dependency order, so one pass suffices.
         for flow in &self.views {
             let why = if flow.members.iter().any(|m| restless.contains_key(m)) {
                 let members = flow.members.iter().copied().collect();
@@ -308,7 +308,7 @@ impl Flows {
         }
     }
 
-    /// The views that are not at rest themselves.
+    /// The views that did not converge, excluding their dependents.
     pub fn restless(&self) -> BTreeSet<RelId> {
         let restless = self.sink.restless.borrow();
         let is_restless = |f: &&ViewFlow| f.members.iter().any(|m| restless.contains_key(m));
@@ -319,7 +319,7 @@ impl Flows {
         flows.flat_map(|f| f.members.iter().copied()).collect()
     }
 
-    /// Why a body cannot be read, if it reads a view that is not known.
+    /// The reason, if a body depends on an unavailable view.
     pub fn why_unknown(&self, body: &[Term]) -> Option<&String> {
         if self.off.is_empty() {
             return None;
@@ -328,7 +328,7 @@ impl Flows {
         read.iter().find_map(|rel| self.off.get(rel))
     }
 
-    /// At a start nothing has been known of views that are not known now.
+    /// Treats views that are unavailable at startup as previously empty.
     pub fn hold_from_nothing(&mut self) {
         let off: Vec<RelId> = self.off.keys().copied().collect();
         self.held.clear();
@@ -359,8 +359,7 @@ impl Flows {
         }
     }
 
-    /// Net changes of kept views since the last call, and errors of their rules. Those of views that are not known are
-    /// held until they are.
+    /// The net changes and errors of kept views since the last call. Changes of unavailable views are withheld.
     pub fn take_view_changes(&mut self) -> (Vec<Delta>, Vec<(String, String)>) {
         let changes = std::mem::take(&mut *self.sink.changes.borrow_mut());
         let errors = std::mem::take(&mut *self.sink.errors.borrow_mut());
@@ -389,8 +388,7 @@ impl Flows {
         self.touched.remove(&rel)
     }
 
-    /// Keeps the answer of a query up to date from now on. Its rows come with the view changes of
-    /// the relation that is given; those that are there already come with the first.
+    /// Installs a subscription and returns its relation. Its initial rows and later changes appear as view changes.
     ///
     /// # Errors
     /// A rule cannot be planned.
@@ -428,7 +426,7 @@ impl Flows {
         Ok(rel)
     }
 
-    /// Lets go of a query that was kept.
+    /// Removes a subscription.
     pub fn unwatch(&mut self, rel: RelId) {
         let Some(members) = self.watched.remove(&rel) else {
             return;
@@ -457,7 +455,7 @@ impl Flows {
         self.note_downstream();
     }
 
-    /// After a change of the views. What reads a view that lags makes it follow at once.
+    /// Recomputes dependencies after a subscription is added or removed. A subscribed view cannot lag.
     fn note_downstream(&mut self) {
         let subscribed = self.watched.keys().copied().collect();
         let strata = plan::graph::view_strata(&self.program);
@@ -468,7 +466,7 @@ impl Flows {
         self.downstream = downstream(&self.program, &self.views, |_| true, ids());
     }
 
-    /// Why a view is not known.
+    /// The unavailable views, with the reason: they or their inputs did not converge.
     pub fn off(&self) -> &BTreeMap<RelId, String> {
         &self.off
     }
@@ -528,15 +526,14 @@ fn lags(flow: &ViewFlow, lagging: &BTreeSet<RelId>) -> bool {
     flow.members.iter().all(|m| lagging.contains(m))
 }
 
-/// What must advance together for the wanted views: an import whose frontier stays behind stalls every
-/// join with it.
+/// Finds the tables and views that must advance together, because an import with a stale frontier stalls its joins.
 fn downstream(
     program: &Program,
     views: &[ViewFlow],
     wanted: impl Fn(&ViewFlow) -> bool,
     tables: impl Iterator<Item = RelId>,
 ) -> Downstream {
-    // The tables that each view reads, through other views too.
+    // The base tables of each view.
     let mut sources: BTreeMap<RelId, BTreeSet<RelId>> = BTreeMap::new();
     let mut roots: Vec<BTreeSet<RelId>> = Vec::new();
     for flow in views {
@@ -558,7 +555,7 @@ fn downstream(
     tables
         .map(|table| {
             let mut with = BTreeSet::from([table]);
-            // A table that must advance with this one takes its own views along.
+            // Advancing another table also advances that table's views.
             loop {
                 let more: BTreeSet<RelId> = roots
                     .iter()

@@ -1,8 +1,7 @@
-//! Views on demand: only what a question's bindings ask for, top-down, with answers remembered.
+//! Evaluates on-demand views top-down with memoization (query-subquery evaluation).
 //!
-//! A goal is a view with values for some columns. A goal that is asked for while it is being worked
-//! out gets the answers so far; the outermost goal of such a cycle repeats until nothing is new
-//! (query-sub-query evaluation; what magic sets do bottom-up).
+//! A goal is a view with values for some columns. A recursive call of an active goal gets its answers so far. The
+//! outermost goal of a cycle repeats until it reaches a fixpoint.
 
 use crate::engine::agg::{Acc, Arguments, ITEM};
 use crate::engine::machine::{Machine, Stop, World};
@@ -16,9 +15,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::rc::Rc;
 
-/// Goals within goals: a bound on the depth of recursion over data.
+/// The maximum nesting of goals.
 const MAX_DEPTH: usize = 100_000;
-/// Stack that one goal may need; more is added where less is left.
+/// The stack that one goal may need. The stack grows when less remains.
 const RED_ZONE: usize = 128 * 1024;
 const MORE_STACK: usize = 4 * 1024 * 1024;
 
@@ -30,7 +29,7 @@ enum Goal {
         depth: usize,
         rows: Rc<Vec<Row>>,
     },
-    /// Worked out in this round from answers of an active goal at depth `low`, which may grow.
+    /// Computed in `round` from the incomplete answers of the active goal at depth `low`.
     Partial {
         round: u64,
         low: usize,
@@ -45,18 +44,18 @@ struct Inner {
     machines: Vec<Machine>,
     depth: usize,
     round: u64,
-    /// The least depth of an active goal that was asked for since this was last reset.
+    /// The smallest depth of any active goal that was called since the last reset.
     low: usize,
 }
 
-/// Plans and answers of views on demand.
+/// Cached plans and answers of on-demand views.
 #[derive(Default)]
 pub struct LazyViews {
     inner: RefCell<Inner>,
 }
 
 impl LazyViews {
-    /// Forgets answers, not plans.
+    /// Discards the memoized answers of on-demand views.
     pub fn clear(&mut self) {
         let inner = self.inner.get_mut();
         inner.goals.clear();
@@ -69,11 +68,11 @@ struct RulePlan {
     body: Body,
     slots: usize,
     head: HeadPlan,
-    /// Variables that the bound columns give, with their columns.
+    /// The variables that bound columns supply, with those columns.
     given: Vec<(VarId, usize)>,
 }
 
-/// A head without a relation's actions: values, or groups and aggregates.
+/// The projection and aggregates of a head.
 pub struct HeadPlan {
     columns: Vec<HeadArg>,
     aggs: Vec<Aggregate>,
@@ -93,7 +92,7 @@ impl HeadPlan {
     }
 }
 
-/// Rows of a head as they are found.
+/// Accumulates the rows of a head.
 #[derive(Default)]
 pub struct HeadRows {
     /// Complete rows.
@@ -103,7 +102,7 @@ pub struct HeadRows {
 }
 
 impl HeadRows {
-    /// Adds a binding. Gives about how many bytes are kept of it.
+    /// Adds a binding. Returns the approximate number of bytes retained.
     pub fn add(
         &mut self,
         head: &HeadPlan,
@@ -136,7 +135,7 @@ impl HeadRows {
         Ok(kept)
     }
 
-    /// Ends the groups.
+    /// Turns each group into a row.
     pub fn finish(&mut self, head: &HeadPlan) {
         for (group, accs) in std::mem::take(&mut self.groups) {
             let results: Result<Option<Vec<Vec<u8>>>, _> =
@@ -274,7 +273,7 @@ fn fixpoint<W: World>(
     }
 }
 
-/// All rules of the goal's view once.
+/// Evaluates each rule of a goal once.
 fn round<W: World>(
     world: &W,
     program: &Program,
@@ -294,14 +293,14 @@ fn round<W: World>(
     }
 }
 
-/// The rules of a goal's view on their way, one after the other.
+/// A resumable pass over the rules of a goal.
 struct Round {
     key: Key,
     plans: Rc<Vec<RulePlan>>,
-    /// The rule that runs, and whether it has begun.
+    /// The current rule and whether it has started.
     at: usize,
     begun: bool,
-    /// What it has found.
+    /// The current rule's output.
     found: HeadRows,
     all: BTreeSet<Row>,
     machine: Machine,
@@ -327,7 +326,7 @@ impl Round {
         })
     }
 
-    /// Works for about so many rows; true when all rules are at their end.
+    /// Processes about `steps` rows. Returns true when all rules have finished.
     fn step<W: World>(&mut self, world: &W, program: &Program, steps: u64) -> Result<bool, Stop> {
         let relation = program.relation(self.key.0);
         let until = world.steps().get().saturating_add(steps);
@@ -344,7 +343,7 @@ impl Round {
             let found = &mut self.found;
             let left = until.saturating_sub(world.steps().get());
             let emit = &mut |m: &mut Machine| {
-                // An error drops the binding; views on demand have nobody to report to.
+                // An error drops the binding. On-demand views do not report errors.
                 if let Ok(kept) = found.add(&plan.head, m, world.functions()) {
                     world.keep(kept)?;
                 }
@@ -362,7 +361,7 @@ impl Round {
         Ok(true)
     }
 
-    /// What was found.
+    /// Returns the rows that match the goal.
     fn end(mut self, program: &Program, views: &LazyViews) -> Vec<Row> {
         self.machine.prepare(0);
         self.machine.errors.clear();
@@ -382,17 +381,17 @@ impl Round {
     }
 }
 
-/// Goals that a body will ask for whatever it finds, for they depend on no variable. They are worked out before it, bit by
-/// bit: whoever asks for all of a large view must not keep everybody else waiting.
+/// The goals of a body that depend on no variable. They are evaluated first, in slices, so that scanning a large view
+/// does not block the node.
 #[derive(Default)]
 pub struct Ahead {
-    /// In this order.
+    /// In dependency order.
     goals: VecDeque<Key>,
     round: Option<Round>,
 }
 
 impl Ahead {
-    /// Those of a body, and of the rules behind them.
+    /// Collects the constant goals of a body and of the rules that it uses.
     ///
     /// # Errors
     /// A rule cannot be planned.
@@ -445,10 +444,10 @@ impl Ahead {
         Ok(())
     }
 
-    /// Works for about so many rows; true when all answers are there.
+    /// Processes about `steps` rows. Returns true when all goals are complete.
     ///
     /// # Errors
-    /// The budget is used up.
+    /// The budget is exhausted.
     pub fn step<W: World>(
         &mut self,
         world: &W,
@@ -482,7 +481,7 @@ fn plans_for<W: World>(
     views: &LazyViews,
     (rel, bound): &Key,
 ) -> Result<Rc<Vec<RulePlan>>, Stop> {
-    // What merges must be merged from all its values.
+    // A lattice column can be filtered only after all its values are merged.
     let usable: Vec<bool> = bound
         .iter()
         .zip(&program.relation(*rel).columns)

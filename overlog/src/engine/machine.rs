@@ -1,7 +1,6 @@
-//! Runs planned bodies against arrangements, the events of the tick and views on demand.
+//! Interprets planned bodies against arrangements, events and on-demand views.
 //!
-//! A body is a nest of loops, kept as an explicit stack of frames, so that a long query can stop
-//! between two rows and go on later.
+//! The nested loops of a body use an explicit stack of frames, so that a query can be suspended between rows.
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::{Columns, EventRows};
@@ -16,11 +15,11 @@ use crate::plan::{Body, Col, IndexId, Indexes, Operand, Source, Step};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// So many bytes of long values count as a row that is looked at.
+/// Processing this many bytes of long values costs as much as reading one row.
 const BYTES_OF_ROW: usize = 16;
 
-/// Bytes that the variables of a query's body may take.
-const MOST_IN_VARIABLES: usize = 64 << 20;
+/// The memory limit for a query's variables, in bytes.
+const MAX_VARIABLE_BYTES: usize = 64 << 20;
 
 /// Why a body stopped before its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +30,7 @@ pub enum Stop {
     View(String),
 }
 
-/// What bodies read: fixed for the length of a tick.
+/// The data that bodies read. Tables and views do not change during a tick.
 pub trait World {
     /// The batches of an arrangement.
     fn snapshot(&self, index: IndexId) -> Snapshot;
@@ -43,28 +42,28 @@ pub trait World {
     fn tick(&self) -> &[u8];
     /// The functions.
     fn functions(&self) -> &[Function];
-    /// The rows of a view on demand, with these columns bound.
+    /// The rows of an on-demand view that match the bound columns.
     fn lazy(&self, rel: RelId, bound: &[Option<Vec<u8>>]) -> Result<Rc<Vec<Row>>, Stop>;
-    /// Counts rows looked at.
+    /// The number of rows read so far.
     fn steps(&self) -> &Cell<u64>;
-    /// Most rows to look at.
+    /// The maximum number of rows to read.
     fn limit(&self) -> u64;
-    /// Most rows that an aggregate within a body looks at, where others wait meanwhile, for it runs in one piece. There
-    /// elements of lists count as rows, too. `None`: what is run is waited for as a whole.
+    /// The row limit for work that cannot be suspended, such as a nested aggregate. If it is set, list elements also
+    /// count as rows. `None` means that evaluation is never suspended.
     fn piece(&self) -> Option<u64> {
         None
     }
-    /// So many more bytes are kept for the answer.
+    /// Charges bytes to the memory budget.
     ///
     /// # Errors
-    /// There is no room for them.
+    /// The budget is exhausted.
     fn keep(&self, _bytes: usize) -> Result<(), Stop> {
         Ok(())
     }
 }
 
 enum Iter {
-    /// Boxed: frames are moved about, and scans are large.
+    /// Boxed because scans are large and frames are moved often.
     Scan(Box<Scan>),
     Event {
         rel: RelId,
@@ -85,9 +84,10 @@ enum Iter {
 struct Frame {
     step: usize,
     iter: Iter,
-    /// Use all columns as checks: an operand of the prefix is undefined.
+    /// If an operand of the prefix is undefined, its position. The columns from there on are filtered instead of
+    /// sought.
     loose: Option<usize>,
-    /// Values were set up to here when it started.
+    /// The mark of `Values` when the loop started.
     mark: usize,
 }
 
@@ -102,18 +102,18 @@ struct Poison {
 pub struct Machine {
     slots: Values,
     frames: Vec<Frame>,
-    #[expect(clippy::vec_box, reason = "they go into frames as they are")]
+    #[expect(clippy::vec_box, reason = "the boxes are moved into frames")]
     spare: Vec<Box<Scan>>,
     poison: Option<Poison>,
     scratch: Vec<u8>,
-    /// Bytes of the lists that are being gone through.
+    /// The total bytes of the lists being iterated.
     listed: usize,
     /// Errors of bindings for which the rest of the body held.
     pub errors: Vec<String>,
 }
 
 impl Machine {
-    /// Makes room for the variables of a rule; their values are undefined.
+    /// Allocates `slots` undefined variables.
     pub fn prepare(&mut self, slots: usize) {
         self.release(0);
         self.poison = None;
@@ -130,7 +130,7 @@ impl Machine {
         self.slots.set(slot, bytes);
     }
 
-    /// Binds the event's row that drives a body, after that of the row before; false if it does not match.
+    /// Discards previous bindings and binds a row of the driving event. Returns false if it does not match.
     pub fn bind_row(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
         self.slots.release(0);
         self.slots.bind(cols, row)
@@ -146,7 +146,7 @@ impl Machine {
         self.run_within(world, body, u64::MAX, emit).map(|_| ())
     }
 
-    /// Runs a body, and gives it up after about `budget` rows: false.
+    /// Runs a body. Returns false if it was abandoned after about `budget` rows.
     fn run_within<W: World>(
         &mut self,
         world: &W,
@@ -161,7 +161,7 @@ impl Machine {
         outcome
     }
 
-    /// Runs or resumes a body for about `budget` rows; true when it is at its end.
+    /// Starts or resumes a body for about `budget` rows. Returns true when it has finished.
     pub fn slice<W: World>(
         &mut self,
         world: &W,
@@ -218,19 +218,18 @@ impl Machine {
         Ok(true)
     }
 
-    /// # Errors
-    /// The variables of a query take too much memory.
+    /// Enforces the memory limit on a query's variables.
     fn check_size(&self) -> Result<(), Stop> {
-        match self.slots.mark() + self.listed > MOST_IN_VARIABLES {
+        match self.slots.mark() + self.listed > MAX_VARIABLE_BYTES {
             true => Err(Stop::View(format!(
                 "the query's variables use more than {} MiB; narrow the query",
-                MOST_IN_VARIABLES >> 20
+                MAX_VARIABLE_BYTES >> 20
             ))),
             false => Ok(()),
         }
     }
 
-    /// Starts a step; false if there is nothing for it.
+    /// Starts a step. Returns false if it has no match.
     fn enter<W: World>(&mut self, world: &W, step: &Step, at: usize) -> Result<bool, Stop> {
         match step {
             Step::Test(e) => Ok(match test(e, &self.slots, world.functions()) {
@@ -288,7 +287,7 @@ impl Machine {
                 outer,
                 in_order,
             } => {
-                // What depends on an undefined value is passed over.
+                // Terms that depend on an undefined value are skipped.
                 if self.poison.is_some() && outer.iter().any(|s| self.slots.slot(*s).is_empty()) {
                     self.undefine(result);
                     return Ok(true);
@@ -298,7 +297,7 @@ impl Machine {
         }
     }
 
-    /// Notes an error of this binding, and goes on to see whether the rest of the body holds.
+    /// Records an error. Evaluation continues, because it is reported only if the rest of the body holds.
     fn poisoned(&mut self, known: bool, message: String) -> bool {
         if !known && self.poison.is_none() {
             self.poison = Some(Poison {
@@ -306,11 +305,11 @@ impl Machine {
                 message,
             });
         }
-        // What depends on an undefined value is passed over.
+        // Terms that depend on an undefined value are skipped.
         self.poison.is_some()
     }
 
-    /// What a failed term would have bound.
+    /// Marks the output of a failed term as undefined.
     fn undefine(&mut self, col: &Col) {
         if let Col::Bind(slot) = col {
             self.set(*slot, &[]);
@@ -504,7 +503,6 @@ impl Machine {
         source: &Source,
         cols: &[Col],
     ) -> Result<bool, Stop> {
-        // It only stops at rows that match.
         step_frame(
             world,
             frame,
@@ -542,7 +540,7 @@ impl Machine {
         Ok(more)
     }
 
-    /// The step to go on with after the innermost loop that has another row.
+    /// Advances the innermost loop that has another row, and returns the step after it.
     fn backtrack<W: World>(
         &mut self,
         world: &W,
@@ -579,7 +577,7 @@ fn source_all(source: &Source, loose: Option<usize>) -> Option<(&[Col], usize)> 
     }
 }
 
-/// Counts rows that are looked at.
+/// Charges rows to the work limit.
 fn count<W: World>(world: &W, rows: usize) -> Result<(), Stop> {
     let steps = world.steps();
     steps.set(steps.get() + rows as u64);
@@ -644,7 +642,7 @@ fn step_frame<W: World>(
     }
 }
 
-/// Steps to the next element that matches, and binds it; false at the end. Also gives how many it looked at.
+/// Binds the next matching element. Returns whether there was one, and the number of elements examined.
 fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> (bool, usize) {
     let mark = frame.mark;
     let Iter::List { bytes, at, count } = &mut frame.iter else {
@@ -655,7 +653,7 @@ fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> (b
         let rest = bytes.get(*at..).unwrap_or_default();
         let (element, _) = packed::split_first(rest);
         slots.release(mark);
-        // The list's end is no value.
+        // The list terminator decodes as an empty value.
         if element.is_empty() {
             return (false, passed);
         }

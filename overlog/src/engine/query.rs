@@ -1,4 +1,4 @@
-//! Queries on the state as it stands, and snapshots of tables: read in parts between runs.
+//! Resumable queries and table snapshots, which are read in slices between runs.
 
 use crate::engine::events::EventRows;
 use crate::engine::index::{Scan, Snapshot as Stored};
@@ -16,22 +16,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Rows that an aggregate within a query's body looks at, at most.
-const MOST_AT_ONCE: u64 = 1_000_000;
+/// The row limit for work that cannot be suspended.
+const MAX_UNSLICED_ROWS: u64 = 1_000_000;
 
-/// What a query may use.
+/// A query's resource limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
-    /// Most rows of its answer.
+    /// The maximum number of result rows.
     pub rows: u64,
-    /// Most rows looked at.
+    /// The maximum number of rows to read.
     pub steps: u64,
-    /// Most bytes kept for the answer, about.
+    /// The approximate memory limit, in bytes.
     pub bytes: usize,
 }
 
 impl Default for Budget {
-    /// A million rows of answer, a billion looked at, 512 MiB.
+    /// One million result rows, one billion rows read and 512 MiB.
     fn default() -> Budget {
         Budget {
             rows: 1_000_000,
@@ -41,18 +41,18 @@ impl Default for Budget {
     }
 }
 
-/// How far a query is.
+/// The status of a query.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Not at its end.
+    /// More steps are needed.
     Pending,
-    /// Its answer, sorted.
+    /// The sorted result.
     Done(Vec<Row>),
-    /// It failed, and why.
+    /// An error message.
     Failed(String),
 }
 
-/// The state at some moment.
+/// A snapshot of the state, with the query's resource counters.
 struct Frozen {
     program: Arc<Program>,
     indexes: Arc<Indexes>,
@@ -61,10 +61,10 @@ struct Frozen {
     views: LazyViews,
     steps: Cell<u64>,
     limit: u64,
-    /// Bytes that are kept for the answer.
+    /// The approximate memory in use, in bytes.
     kept: Cell<usize>,
     room: usize,
-    /// Others have a part of its budget.
+    /// Other queries are using part of the memory budget.
     shares: bool,
 }
 
@@ -102,7 +102,7 @@ impl World for Frozen {
     }
 
     fn piece(&self) -> Option<u64> {
-        Some(MOST_AT_ONCE)
+        Some(MAX_UNSLICED_ROWS)
     }
 
     fn keep(&self, bytes: usize) -> Result<(), Stop> {
@@ -121,10 +121,10 @@ impl World for Frozen {
     }
 }
 
-/// A query on its way: it sees the state of the moment when it was made.
+/// A running query. It reads the state as of its creation.
 pub struct Query {
     world: Frozen,
-    /// Views on demand that it needs as a whole; `None` when they are there.
+    /// The on-demand views to evaluate first; `None` once they are complete.
     ahead: Option<Ahead>,
     machine: Machine,
     body: Body,
@@ -138,7 +138,7 @@ impl Query {
     /// Plans a query.
     ///
     /// # Errors
-    /// It reads an event, or a view that is not known, or cannot be planned.
+    /// The query reads an event or an unavailable view, or cannot be planned.
     pub fn new(
         state: &State,
         rule: &Rule,
@@ -186,7 +186,7 @@ impl Query {
         };
         let ahead = Ahead::of(&world, &world.program, &world.views, &body);
         Ok(Query {
-            ahead: Some(ahead.map_err(|stop| said(stop, budget))?),
+            ahead: Some(ahead.map_err(|stop| stop_message(stop, budget))?),
             world,
             machine,
             body,
@@ -197,21 +197,21 @@ impl Query {
         })
     }
 
-    /// Bytes that are kept for its answer, about.
+    /// The approximate memory in use, in bytes.
     #[must_use]
     pub fn kept(&self) -> usize {
         self.world.kept.get()
     }
 
-    /// From now on it may keep so many bytes: what others leave of its budget.
+    /// Sets the memory limit to the share that other queries leave free.
     pub fn may_keep(&mut self, bytes: usize) {
         self.world.room = bytes;
         self.world.shares = bytes < self.budget.bytes;
     }
 
-    /// Works for about so many rows.
+    /// Processes about `steps` rows.
     pub fn step(&mut self, steps: u64) -> Progress {
-        // What rules have handled since is not this query's.
+        // Do not charge this query for work done since its last step.
         take_handled();
         let Query {
             world,
@@ -227,7 +227,7 @@ impl Query {
             match goals.step(&*world, &world.program, &world.views, steps) {
                 Ok(true) => *ahead = None,
                 Ok(false) => return Progress::Pending,
-                Err(stop) => return Progress::Failed(said(stop, *budget)),
+                Err(stop) => return Progress::Failed(stop_message(stop, *budget)),
             }
         }
         let first = !std::mem::replace(started, true);
@@ -256,13 +256,13 @@ impl Query {
                 Progress::Done(std::mem::take(&mut rows.rows).into_iter().collect())
             }
             Ok(false) => Progress::Pending,
-            Err(stop) => Progress::Failed(said(stop, *budget)),
+            Err(stop) => Progress::Failed(stop_message(stop, *budget)),
         }
     }
 }
 
-/// Why a query was stopped, for who asked it.
-fn said(stop: Stop, budget: Budget) -> String {
+/// The error message for a stopped query.
+fn stop_message(stop: Stop, budget: Budget) -> String {
     match stop {
         Stop::Limit => format!(
             "the query reads more than {} rows; narrow the query",
@@ -272,7 +272,7 @@ fn said(stop: Stop, budget: Budget) -> String {
     }
 }
 
-/// Rows of some tables at some moment, to be read in parts.
+/// A snapshot of some tables, read in chunks.
 pub struct Snapshot {
     parts: Vec<(RelId, Stored, usize, Vec<usize>)>,
     scan: Scan,
@@ -280,7 +280,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Takes the tables as they stand.
+    /// Captures the current rows of the tables.
     pub fn new(state: &State, rels: &[RelId]) -> Snapshot {
         let indexes = state.indexes_shared();
         let parts = rels
@@ -299,7 +299,7 @@ impl Snapshot {
         }
     }
 
-    /// The next rows, at most so many, of one table, in the order of its key; `None` at the end.
+    /// The next chunk of one table, with up to `most` rows in key order. Returns `None` at the end.
     pub fn next(&mut self, most: usize) -> Option<(RelId, Vec<Row>)> {
         loop {
             let (rel, batches, key_columns, order) = self.parts.last()?;

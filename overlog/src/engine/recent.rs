@@ -1,25 +1,24 @@
-//! What was changed of an arrangement since its last batch.
+//! The write buffer of an arrangement.
 
 use crate::engine::spine::{Diff, hash};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use std::cell::{OnceCell, RefCell};
 
-/// Changes of an arrangement that are in no batch yet: they are found by the columns that identify a row, and sorted only
-/// when somebody goes over them.
+/// Changes that are not in a batch yet. They are hashed by their unique prefix and sorted only when a scan needs them.
 #[derive(Clone, Default)]
 pub struct Recent {
     /// Rows in the arrangement's column order.
     bytes: Vec<u8>,
-    /// In the order in which they came. What came and went again has no multiplicity.
+    /// In arrival order. Changes that canceled out have a zero diff.
     changed: Vec<Changed>,
-    /// How many have a multiplicity.
+    /// The number of nonzero diffs.
     live: usize,
-    /// The newest of those that are of the same row.
+    /// The newest change for each hash of a unique prefix.
     newest: HashTable<usize>,
-    /// Places of those with a multiplicity in the order of their rows, once somebody goes over them.
+    /// The indexes of live changes in row order, computed on demand.
     order: OnceCell<Vec<usize>>,
-    /// What that was before the last changes: of the first `ordered` of them, also those that went since.
+    /// The previous `order`. It covers the first `ordered` changes, including those now in `gone`.
     before: RefCell<Vec<usize>>,
     ordered: usize,
     gone: Vec<usize>,
@@ -30,32 +29,32 @@ pub struct Recent {
 struct Changed {
     hash: u64,
     start: usize,
-    /// How long its key is, and how long it is itself.
+    /// The lengths of the key and of the whole row.
     val: usize,
     end: usize,
-    /// What is added to its multiplicity.
+    /// The change in multiplicity.
     diff: i32,
-    /// An earlier change of what the row was before.
+    /// The previous change with the same hash.
     earlier: usize,
 }
 
 /// No earlier change.
 const NONE: usize = usize::MAX;
 
-/// So many differences from an order are mended one by one.
+/// Up to this many differences are patched into the previous order individually.
 const FEW: usize = 16;
 
-/// So many changes that are none any more are kept.
+/// The number of canceled changes that is always tolerated before compaction.
 const MANY_GONE: usize = 64;
 
-/// A row of an arrangement by its columns, of which those that identify it are all there.
+/// A lookup key that matches at most one row.
 #[derive(Clone, Copy, Debug)]
 pub struct Point<'k> {
     /// Packed leading columns.
     pub prefix: &'k [u8],
-    /// So many bytes of them identify the row.
+    /// The byte length of the unique prefix.
     pub identity: usize,
-    /// So many bytes of them are the arrangement's key; `None` if that has more columns.
+    /// The byte length of the arrangement's key, or `None` if the key is longer than `prefix`.
     pub key: Option<usize>,
 }
 
@@ -66,8 +65,7 @@ fn row_of<'r>(bytes: &'r [u8], change: &Changed) -> &'r [u8] {
 }
 
 impl Recent {
-    /// Adds a change of a row that `write` appends; it gives where the value starts and where the columns end that
-    /// identify the row.
+    /// Adds a change. `write` appends the row and returns the lengths of its key and its unique prefix.
     pub fn add(&mut self, diff: i32, write: impl FnOnce(&mut Vec<u8>) -> (usize, usize)) {
         if let Some(order) = self.order.take() {
             (self.before, self.ordered) = (RefCell::new(order), self.changed.len());
@@ -93,7 +91,7 @@ impl Recent {
         }
     }
 
-    /// Takes in a change; false if it was added to one of the same row.
+    /// Inserts a change. Returns false if it was merged with an earlier change of the same row.
     fn put(&mut self, mut new: Changed) -> bool {
         let changed = &self.changed;
         let get = |at: usize| changed.get(at);
@@ -141,7 +139,7 @@ impl Recent {
         false
     }
 
-    /// Forgets what came and went again.
+    /// Removes canceled changes.
     fn tidy(&mut self) {
         let old = std::mem::take(self);
         for change in old.changed.iter().filter(|c| c.diff != 0) {
@@ -170,7 +168,7 @@ impl Recent {
         row_of(&self.bytes, change)
     }
 
-    /// Places of the changes in the order of their rows: mostly the order before, with few differences.
+    /// The indexes of live changes in row order. Reuses the previous order.
     fn order(&self) -> &[usize] {
         self.order.get_or_init(|| {
             let change = |at: usize| self.changed.get(at);
@@ -210,7 +208,7 @@ impl Recent {
         })
     }
 
-    /// Keys and values in order, with what is added to their multiplicities.
+    /// The keys, values and diffs, in row order.
     pub fn in_order(&self) -> impl Iterator<Item = (&[u8], &[u8], Diff)> {
         let changes = self.order().iter();
         let changes = changes.filter_map(|at| self.changed.get(*at));
@@ -220,7 +218,7 @@ impl Recent {
         })
     }
 
-    /// What was changed of a row: nothing, that it went, or what it is now.
+    /// Looks up a row. `None` means unchanged, and `Some(None)` means that no row matches anymore.
     #[inline]
     pub fn point(&self, hash: u64, point: &Point<'_>) -> Option<Option<(&[u8], &[u8])>> {
         let get = |at: usize| self.changed.get(at);
@@ -242,14 +240,14 @@ impl Recent {
         gone
     }
 
-    /// The row at a place of their order: key and value.
+    /// The key and value at a position in row order.
     pub fn row(&self, at: usize) -> (&[u8], &[u8]) {
         let change = self.order().get(at);
         let change = change.and_then(|at| self.changed.get(*at));
         change.map_or((&[], &[]), |c| self.bytes_of(c).split_at(c.val))
     }
 
-    /// What is added to its multiplicity.
+    /// The diff at a position in row order.
     pub fn multiplicity(&self, at: usize) -> Diff {
         let change = self.order().get(at);
         let change = change.and_then(|at| self.changed.get(*at));

@@ -4,14 +4,14 @@ use crate::engine::events::Columns;
 use crate::eval::Slots;
 use crate::plan::{Col, Operand};
 
-/// Rows longer than this are not copied whole for the sake of a few columns.
-const MUCH: usize = 1024;
+/// The longest range of columns that is copied as one block, in bytes.
+const MAX_BLOCK_COPY: usize = 1024;
 
-/// Packed values in one buffer that grows as loops go deeper and shrinks as they come back.
+/// Packed values in a buffer that is used as a stack.
 #[derive(Default)]
 pub struct Values {
     bytes: Vec<u8>,
-    /// Where each variable's value starts and ends. Nothing: undefined.
+    /// Each variable's byte range. An empty range means undefined.
     places: Vec<(usize, usize)>,
 }
 
@@ -24,24 +24,24 @@ impl Slots for Values {
 }
 
 impl Values {
-    /// Makes room for so many variables, all undefined.
+    /// Allocates `slots` undefined variables.
     pub fn reset(&mut self, slots: usize) {
         self.bytes.clear();
         self.places.clear();
         self.places.resize(slots, (0, 0));
     }
 
-    /// Where to go back to with [`Values::release`].
+    /// A position for [`Values::release`].
     pub fn mark(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Forgets what was set since: it must be set again before it is read.
+    /// Discards the values set since `mark`. Those variables must be set again before they are read.
     pub fn release(&mut self, mark: usize) {
         self.bytes.truncate(mark);
     }
 
-    /// Sets a variable; no bytes make it undefined.
+    /// Sets a variable. An empty value makes it undefined.
     #[inline]
     pub fn set(&mut self, slot: usize, value: &[u8]) {
         let start = self.bytes.len();
@@ -69,7 +69,7 @@ impl Values {
         }
     }
 
-    /// Equal, or not known.
+    /// An undefined operand matches any value.
     #[inline]
     fn fits(&self, operand: &Operand, value: &[u8]) -> bool {
         let expected = self.operand(operand);
@@ -95,11 +95,11 @@ impl Values {
             return all.all(|(at, col)| self.store(col, row.get(at)));
         };
         let (from, to) = (row.span(first).0, row.span(last).1);
-        if to.saturating_sub(from) > MUCH {
+        if to.saturating_sub(from) > MAX_BLOCK_COPY {
             let mut all = cols.iter().enumerate();
             return all.all(|(at, col)| self.store(col, row.get(at)));
         }
-        // What lies between is copied along: that is less work than to copy each for itself.
+        // One copy that includes unused columns is cheaper than a copy per column.
         let base = self.bytes.len();
         self.bytes.extend_from_slice(row.bytes(from, to));
         cols.iter().enumerate().all(|(at, col)| match col {

@@ -1,4 +1,4 @@
-//! What a node holds: its tables and views, and the events of the tick.
+//! A node's state: tables, views and the current tick's events.
 
 use crate::api::{Options, RunError};
 use crate::engine::events::EventRows;
@@ -22,10 +22,10 @@ pub use crate::engine::flows::Delta;
 
 /// Tables, kept views and events.
 pub struct State {
-    /// The program, with the views of the queries that are kept.
+    /// The program, including the views of subscriptions.
     pub program: Arc<Program>,
     indexes: Arc<Indexes>,
-    /// Views that lag are brought up to date when somebody reads them.
+    /// Reading a lagging view updates it, which needs interior mutability.
     flows: RefCell<Flows>,
     events: Vec<EventRows>,
     filled: Vec<RelId>,
@@ -85,7 +85,7 @@ impl State {
         self.flows.borrow()
     }
 
-    /// Tables and views, to be changed.
+    /// Mutable access to tables and views.
     pub fn flows_mut(&mut self) -> &mut Flows {
         self.flows.get_mut()
     }
@@ -102,7 +102,7 @@ impl State {
         }
     }
 
-    /// Keeps the answer of a query up to date from now on: see [`Flows::watch`].
+    /// Installs a subscription; see [`Flows::watch`].
     ///
     /// # Errors
     /// A rule cannot be planned.
@@ -112,7 +112,7 @@ impl State {
         Ok(rel)
     }
 
-    /// Lets go of a query that was kept.
+    /// Removes a subscription.
     pub fn unwatch(&mut self, rel: RelId) {
         self.flows_mut().unwatch(rel);
         (self.program, self.indexes) = self.flows.get_mut().shared();
@@ -123,7 +123,7 @@ impl State {
         self.events.get(rel.0 as usize)
     }
 
-    /// Adds an event of this tick; false if it was there.
+    /// Adds a row. Returns false for a duplicate.
     pub fn add_event(&mut self, rel: RelId, row: &[u8]) -> bool {
         let Some(rows) = self.events.get_mut(rel.0 as usize) else {
             return false;
@@ -134,7 +134,7 @@ impl State {
         rows.insert(row)
     }
 
-    /// Forgets the events of the tick, and what views on demand were worked out to be.
+    /// Discards the tick's events and the memoized answers of on-demand views.
     pub fn clear_events(&mut self) {
         for rel in self.filled.drain(..) {
             if let Some(rows) = self.events.get_mut(rel.0 as usize) {
@@ -144,7 +144,7 @@ impl State {
         self.lazy.clear();
     }
 
-    /// Forgets what views on demand were worked out to be.
+    /// Discards the memoized answers of on-demand views.
     pub fn clear_lazy(&mut self) {
         self.lazy.clear();
     }
@@ -155,7 +155,7 @@ impl State {
         self.tick_row.extend_from_slice(row.as_bytes());
     }
 
-    /// Allows this many rows to be looked at from now on.
+    /// Resets the count of rows read and sets its limit.
     pub fn set_limit(&self, rows: u64) {
         self.steps.set(0);
         self.limit.set(rows);
@@ -180,10 +180,10 @@ impl State {
         Some(restore_order(key, val, &def.order))
     }
 
-    /// All rows of a table or view, sorted.
+    /// The rows of a table or view, sorted.
     ///
     /// # Errors
-    /// Why the view is not known, or cannot be worked out.
+    /// The view is unavailable or exceeds a limit.
     pub fn rows_of(&self, rel: RelId) -> Result<Vec<Row>, String> {
         if let Some(why) = self.flows().off().get(&rel) {
             return Err(why.clone());
@@ -213,7 +213,7 @@ impl State {
         Ok(rows)
     }
 
-    /// All arrangements as they stand.
+    /// Snapshots of all arrangements.
     pub fn all_snapshots(&self) -> Vec<Snapshot> {
         self.indexes
             .iter()

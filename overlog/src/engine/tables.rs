@@ -25,28 +25,27 @@ use timely::progress::{Antichain, Stamp, Timestamp};
 /// Rows with times and multiplicities inside a dataflow.
 pub type Rows<'scope, T> = VecCollection<'scope, T, Row, Diff>;
 
-/// An arrangement of a table: rows go straight into its trace, and so to the views that import it.
-/// An operator that arranges would give the same batches, at the price of its dataflow's progress
-/// tracking for each table in each tick.
+/// An arrangement whose batches are written directly to its trace. An arrange operator would produce the same batches,
+/// but would add progress tracking for every table in every tick.
 struct Arrangement {
     id: IndexId,
-    /// The columns' order, if it is not their own.
+    /// The column order, unless it is the declaration order.
     order: Option<Vec<usize>>,
     key_columns: usize,
-    /// So many leading columns identify a row.
+    /// The number of leading columns that identify a row.
     identity: usize,
     writer: TraceWriter<RowSpine<Tick>>,
 }
 
-/// A table: an arrangement for each column order that rules use. A batch for each tick would cost more
-/// than all the rest of a small tick, so changes are kept by until they are many or a view needs them.
+/// Writes a table's arrangements. Building a batch would dominate a small tick, so changes are buffered until there are
+/// many or a view needs them.
 pub struct TableWriter {
     arrangements: Vec<Arrangement>,
     now: Tick,
 }
 
 impl TableWriter {
-    /// An empty table; gives the traces of its arrangements, too.
+    /// Creates an empty table and the traces of its arrangements.
     pub fn new(rel: RelId, indexes: &Indexes) -> (TableWriter, BTreeMap<IndexId, RowTrace<Tick>>) {
         let mut traces = BTreeMap::new();
         let mut arrangements = Vec::new();
@@ -70,8 +69,7 @@ impl TableWriter {
         (flow, traces)
     }
 
-    /// Adds rows that came or went to the recent changes of its arrangements, and gives how many an
-    /// arrangement then has.
+    /// Buffers changes for each arrangement. Returns the size of the largest buffer.
     pub fn keep(&self, changes: &[Delta], recent: &mut [Rc<Recent>]) -> usize {
         let mut most = 0;
         for arrangement in &self.arrangements {
@@ -87,7 +85,7 @@ impl TableWriter {
         most
     }
 
-    /// Brings the traces up to `now`: recent changes happened just before.
+    /// Flushes buffered changes at time `now - 1` and advances the traces to `now`.
     pub fn advance(&mut self, now: Tick, recent: &mut [Rc<Recent>]) {
         if self.now >= now {
             return;
@@ -102,8 +100,7 @@ impl TableWriter {
 }
 
 impl Arrangement {
-    /// Appends a row in the arrangement's column order; gives where its value starts, and where the columns end that
-    /// identify it.
+    /// Appends a row in the arrangement's column order. Returns the lengths of its key and its unique prefix.
     fn write(&self, row: &[u8], out: &mut Vec<u8>) -> (usize, usize) {
         let Some(order) = &self.order else {
             out.extend_from_slice(row);
@@ -128,7 +125,7 @@ impl Arrangement {
         (val, identity)
     }
 
-    /// Makes a batch of recent changes: they happened just before `to`.
+    /// Writes the buffered changes as a batch at time `to - 1`.
     fn advance(&mut self, recent: &Recent, from: Tick, to: Tick) {
         let (lower, upper) = (Antichain::from_elem(from), Antichain::from_elem(to));
         let time = to - 1;
@@ -192,12 +189,12 @@ pub fn key_of(row: &Row, order: &[usize], key_columns: usize) -> Row {
     gather(&columns_of(bytes), key)
 }
 
-/// Is it the order that the columns have anyway?
+/// Whether the order is the identity permutation.
 fn is_own(order: &[usize]) -> bool {
     order.iter().enumerate().all(|(i, c)| i == *c)
 }
 
-/// Where so many columns of a row end.
+/// The byte length of a row's first `columns` columns.
 pub fn end_of(bytes: &[u8], columns: usize) -> usize {
     let mut end = 0;
     for _ in 0..columns {
@@ -257,10 +254,10 @@ pub fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
     Row::from_bytes(out)
 }
 
-/// Why a packed value does not fit its column: expressions over `any` are known only when a rule runs.
+/// Checks a packed value against its column's type. Values of type `any` can be checked only at run time.
 ///
 /// # Errors
-/// It does not.
+/// The value has the wrong type.
 pub fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<(), String> {
     let Some(declared) = relation.columns.get(column) else {
         return Ok(());
@@ -279,10 +276,10 @@ pub fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<
     ))
 }
 
-/// The same of all columns of a row.
+/// Applies [`check_column`] to a whole row.
 ///
 /// # Errors
-/// One does not fit.
+/// A value has the wrong type.
 pub fn check_row(relation: &Relation, row: &[u8]) -> Result<(), String> {
     let mut rest = row;
     for column in 0..relation.columns.len() {

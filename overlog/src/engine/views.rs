@@ -27,14 +27,14 @@ use timely::dataflow::{ProbeHandle, Scope};
 use timely::order::Product;
 use timely::worker::Worker;
 
-/// What views report to the host: changed rows, errors of expressions, and that they would go on.
+/// Collects the output of view dataflows.
 #[derive(Clone, Default)]
 pub struct Sink {
-    /// Rows of views that came and went.
+    /// Inserted and deleted rows.
     pub changes: Rc<RefCell<Vec<(RelId, Row, Diff)>>>,
     /// Rule names and messages.
     pub errors: Rc<RefCell<Vec<(String, String)>>>,
-    /// Rows that the last round that a view may take still changed: it is not at rest.
+    /// The rows that still changed in the last permitted iteration. A view listed here did not converge.
     pub restless: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
 }
 
@@ -57,7 +57,7 @@ impl Sink {
 pub struct ViewFlow {
     /// The views.
     pub members: Vec<RelId>,
-    /// What it reads from outside.
+    /// The input relations, excluding `members`.
     pub reads: BTreeSet<RelId>,
     probe: ProbeHandle<Tick>,
     /// The dataflow's number in the worker.
@@ -65,13 +65,13 @@ pub struct ViewFlow {
 }
 
 impl ViewFlow {
-    /// All changes before `now` are in the arrangements?
+    /// Whether the arrangements reflect all changes before `now`.
     pub fn done(&self, now: Tick) -> bool {
         !self.probe.less_than(&now)
     }
 
-    /// Installs the dataflow of a component of kept views; adds the traces of its arrangements. Views that depend on
-    /// themselves may take so many `rounds` to come to rest.
+    /// Installs the dataflow for a component of kept views and adds its traces. `rounds` is the iteration limit if the
+    /// component is recursive.
     pub fn install(
         worker: &mut Worker,
         program: &Program,
@@ -153,10 +153,10 @@ fn rules_of<'a>(program: &'a Program, members: &'a [RelId]) -> impl Iterator<Ite
 /// Views with their rows.
 type Named<'scope> = Vec<(RelId, Rows<'scope, Tick>)>;
 
-/// Views that depend on one another: a fixpoint in a nested scope.
+/// Computes mutually recursive views as a fixpoint in a nested scope.
 ///
-/// What the last round changes is noted and not fed back. So whether a view is at rest is a function of what it reads, the
-/// same on all nodes, whatever came before; and one that was not is right again as soon as it can be.
+/// Changes in the last permitted iteration are recorded but not fed back. Convergence therefore depends only on the
+/// current inputs, so all replicas agree on it and a view recovers as soon as its inputs allow.
 fn recursive_views<'scope>(
     scope: Scope<'scope, Tick>,
     program: &Program,
@@ -180,7 +180,7 @@ fn recursive_views<'scope>(
             scope: inner,
             program,
             indexes,
-            // What is outside comes in as rows.
+            // Inputs enter the nested scope as collections, not arrangements.
             import: &mut |_| None,
             imported: BTreeMap::new(),
             wholes,

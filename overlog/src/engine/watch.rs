@@ -1,12 +1,12 @@
-//! Subscriptions: a query that stays, as a dataflow of its own beside those of the program.
+//! Subscriptions that run as additional dataflows.
 
 use crate::functions::Function;
 use crate::ir::{Action, Atom, Column, Program, RelId, RelKind, Relation, Rule, Term, Type};
 use crate::plan::graph::{self, reads_through};
 use std::collections::BTreeMap;
 
-/// Adds the query's rule to a copy of the program as a kept view. Views on demand that it reads are
-/// added as kept views of its own. Gives the new relations in dependency order, the query's last.
+/// Copies the program and adds the query as a kept view, along with kept copies of the on-demand views it reads.
+/// Returns the new relations, with the query's last.
 pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Program, Vec<RelId>) {
     let mut extended = program.clone();
     extended.functions = functions.to_vec();
@@ -71,7 +71,7 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
     (extended, made)
 }
 
-/// The components of new views, each after what it reads, with whether it reads itself.
+/// The components of the new views in dependency order, each with whether it is recursive.
 pub fn components(program: &Program, made: &[RelId]) -> Vec<(Vec<RelId>, bool)> {
     let strata = graph::view_strata(program);
     strata

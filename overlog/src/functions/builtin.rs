@@ -273,7 +273,7 @@ fn bounded(bytes: usize) -> Result<(), EvalError> {
     }
 }
 
-/// The part from a position on, cut to what is there.
+/// Up to `len` items starting at `from`.
 fn window<T>(items: &[T], from: i64, len: i64) -> &[T] {
     let start = usize::try_from(from.max(0))
         .unwrap_or(usize::MAX)
@@ -349,13 +349,13 @@ fn shift(name: &str, args: &[Value], op: fn(i64, u32) -> Option<i64>) -> Outcome
     })
 }
 
-/// A float made whole, if it then fits 64 bits.
+/// Rounds a float to an int. Fails if it is out of range.
 fn whole(name: &str, args: &[Value], op: fn(f64) -> f64) -> Outcome {
     let [Value::Float(x)] = args else {
         return wrong(name);
     };
     let rounded = op(*x);
-    // 2^63 is a float, 2^63 - 1 is none.
+    // The upper bound is exclusive because 2^63 - 1 is not representable as a float.
     if (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&rounded) {
         #[allow(clippy::cast_possible_truncation)] // within the range by the test above
         Ok(Value::Int(rounded as i64))

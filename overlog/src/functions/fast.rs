@@ -1,5 +1,5 @@
-//! The functions and operators that rules use most, on packed values. Each gives what the ordinary
-//! one gives, or nothing: wrong types, limits and errors are left to that.
+//! Fast paths on packed values for common functions and operators. Each returns the same result as the general
+//! implementation, or `None` to defer to it for errors and unusual inputs.
 
 use crate::eval::Ev;
 use crate::functions::{MAX_BYTES, MAX_ITEMS};
@@ -33,25 +33,25 @@ fn list<'e>(value: &'e Ev<'_>) -> Option<&'e [u8]> {
     value.packed().filter(|b| packed::is_list(b))
 }
 
-/// The bytes of a string that has no zero byte: as they are.
+/// The contents of a packed string that needs no unescaping.
 fn plain(value: &[u8]) -> Option<&[u8]> {
     let (&tag, rest) = value.split_first()?;
     let text = rest.get(..rest.len().checked_sub(2)?)?;
     (tag == packed::STR && !text.contains(&0)).then_some(text)
 }
 
-/// Does the list have the element, or the string the part?
+/// Whether a list contains an element, or a string contains a substring.
 pub fn has(whole: &[u8], part: &[u8]) -> Option<bool> {
     if packed::is_list(whole) {
         return Some(packed::list_items(whole).any(|item| item == part));
     }
     let (text, part) = (plain(whole)?, part.strip_prefix(&[packed::STR])?);
     let part = part.get(..part.len().checked_sub(2)?)?;
-    // A packed zero byte is two bytes, which are not both in the text.
+    // `part` needs no unescaping: `text` has no zero byte, so an escaped zero cannot match.
     (!part.is_empty()).then(|| text.windows(part.len()).any(|window| window == part))
 }
 
-/// How many elements a list has, or bytes a string.
+/// The length of a list in elements, or of a string in bytes.
 pub fn length(value: &[u8]) -> Option<i64> {
     let length = match packed::is_list(value) {
         true => packed::list_items(value).count(),
@@ -66,15 +66,15 @@ pub fn range(from: i64, to: i64) -> Option<std::ops::Range<i64>> {
     (items <= MAX_ITEMS).then_some(from..to)
 }
 
-/// What of a list follows its first element, its end included.
+/// The bytes of a list after its first element, including the terminator.
 pub fn behind_first(list: &[u8]) -> Option<&[u8]> {
     let first = packed::list_items(list).next()?;
     list.get(1 + first.len()..)
 }
 
-/// The two pieces that make `a + b` of lists or strings.
+/// Two slices whose concatenation is the packed `a + b` of lists or strings.
 pub fn pieces<'b>(a: &'b [u8], b: &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
-    // Fewer bytes than items or bytes are allowed: within the limit in any case.
+    // Every element takes at least one byte, so the packed length bounds both limits.
     if a.len() + b.len() >= MAX_ITEMS.min(MAX_BYTES) {
         return None;
     }
@@ -154,7 +154,7 @@ fn put<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
     out.extend_from_slice(l.get(..1 + before)?);
     x.write(&mut out);
     out.extend_from_slice(l.get(1 + before + old.len()..)?);
-    // Longer ones are for the ordinary form, which knows the limits.
+    // The general implementation handles results near the limit.
     (out.len() < MAX_BYTES).then_some(Ev::Own(out))
 }
 
@@ -191,7 +191,7 @@ pub fn concat(a: &Ev<'_>, b: &Ev<'_>) -> Option<Ev<'static>> {
     Some(Ev::Own([a, b].concat()))
 }
 
-/// Compares values; `None` if their bytes have to be made first.
+/// Compares two values. Returns `None` if one must be packed first.
 pub fn compare(a: &Ev<'_>, b: &Ev<'_>) -> Option<Ordering> {
     match (a, b) {
         (Ev::Int(a), Ev::Int(b)) => Some(a.cmp(b)),

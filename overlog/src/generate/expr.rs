@@ -1,15 +1,15 @@
-//! Expressions. One that has no value makes the rule give up, by `?`.
+//! Generates code for expressions. An evaluation error bails out with `?`.
 
 use super::function::Function;
 use super::types::{Ty, literal};
 use crate::ir::{BinaryOp, Expr, Type, UnaryOp};
 use crate::packed;
 
-/// No more elements of a list are taken apart in one go.
-const MOST_PARTS: usize = 32;
+/// The maximum number of list elements that are split off in one pass.
+const MAX_PARTS: usize = 32;
 
 impl Function<'_> {
-    /// An expression, as it comes.
+    /// The code for an expression, and its natural representation.
     pub fn expr(&mut self, e: &Expr) -> (String, Ty) {
         match e {
             Expr::Const(c) => constant(c.packed()),
@@ -34,7 +34,7 @@ impl Function<'_> {
             Expr::Index(list, at) => {
                 if let (Expr::Var(v), Expr::Const(at)) = (&**list, &**at)
                     && let Some(at) = packed::unpack_int(at.packed())
-                    && let Ok(at @ ..MOST_PARTS) = usize::try_from(at)
+                    && let Ok(at @ ..MAX_PARTS) = usize::try_from(at)
                     && matches!(self.type_of(v.0 as usize), Ty::Packed(_))
                     && self.has_parts(v.0 as usize, at + 1)
                 {
@@ -47,7 +47,7 @@ impl Function<'_> {
         }
     }
 
-    /// An expression as a value of a type, which is checked where it is not known.
+    /// The code for an expression in a given representation, with a runtime type check if necessary.
     pub fn expr_as(&mut self, e: &Expr, want: Ty) -> String {
         if let (Expr::Cond(c, a, b), Ty::Packed(_)) = (e, want) {
             return self.choice(c, a, b, want);
@@ -216,7 +216,7 @@ pub fn constant(bytes: &[u8]) -> (String, Ty) {
     match packed::type_of(bytes) {
         Some(Type::Int) => {
             let int = packed::unpack_int(bytes).unwrap_or_default();
-            // The least int is no negated literal.
+            // The magnitude of `i64::MIN` is not a valid literal.
             let text = match int {
                 i64::MIN => "i64::MIN".to_string(),
                 _ => format!("{int}_i64"),
@@ -229,7 +229,7 @@ pub fn constant(bytes: &[u8]) -> (String, Ty) {
     }
 }
 
-/// A value in another form.
+/// Converts a value between representations.
 pub fn convert(value: String, have: Ty, want: Ty) -> String {
     match (have, want) {
         (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) | (Ty::Packed(_), Ty::ANY) => value,
@@ -239,12 +239,12 @@ pub fn convert(value: String, have: Ty, want: Ty) -> String {
         (Ty::Packed(_), Ty::Bool) => format!("as_bool({value})?"),
         (Ty::Int, Ty::ANY) => format!("t.pack({value})"),
         (Ty::Bool, Ty::ANY) => format!("boolean({value})"),
-        // The checker lets nothing of this kind through but what fails.
+        // The checker admits other combinations only where they fail at run time.
         (_, want) => format!("{{ let _ = {value}; None::<{}>? }}", want.rust()),
     }
 }
 
-/// Whether two values are equal, in whatever form.
+/// An equality test between any two representations.
 pub fn equal(a: &str, ta: Ty, b: &str, tb: Ty) -> String {
     match (ta, tb) {
         (Ty::Packed(_), Ty::Packed(_)) | (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) => {

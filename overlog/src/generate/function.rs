@@ -7,27 +7,27 @@ use crate::ir::{Aggregate, Expr, RelId, RelKind, Rule, Type};
 use crate::plan::{Body, Col, Driven, EventRule, IndexId, Operand, Range, Source, Step};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A function that is being written: a rule that one of its events drives.
+/// The generator state for one rule and driving event.
 pub struct Function<'g> {
     pub plans: &'g Plans<'g>,
     pub plan: &'g EventRule,
     pub rule: &'g Rule,
     out: String,
     types: BTreeMap<usize, Ty>,
-    /// What gives up the binding at hand and goes on with the next.
+    /// The statement that skips to the next binding.
     pub miss: String,
-    /// Names that are given out.
+    /// The counter for unique names.
     names: usize,
-    /// Loops that are to be closed.
+    /// The number of open blocks.
     open: usize,
     event_indexes: BTreeSet<(RelId, usize)>,
-    /// Lists that are taken apart in one go, since more than one thing is asked of them: so many elements of each.
+    /// Lists that are accessed repeatedly and therefore split once, with the number of elements to split off.
     parts: BTreeMap<usize, usize>,
-    /// What is asked of lists: how often, and so many elements.
+    /// For each list, the number of accesses and of leading elements needed.
     asked: BTreeMap<usize, (usize, usize)>,
-    /// Ints that stay packed, since they only go from a table into a list.
+    /// Ints that stay packed because they are only copied from a table into a list.
     packed: BTreeSet<usize>,
-    /// The variables that are wanted packed, and those that are wanted as such.
+    /// The variables needed in packed form, and those needed in native form.
     wanted: (BTreeSet<usize>, BTreeSet<usize>),
 }
 
@@ -42,7 +42,7 @@ impl<'g> Function<'g> {
         Function::twice(plans, plan, rule, |function| function.write(driven))
     }
 
-    /// What is written the second time, when it is known which lists are taken apart.
+    /// Generates code in two passes. The first discovers how variables are used.
     pub fn twice(
         plans: &'g Plans<'g>,
         plan: &'g EventRule,
@@ -119,17 +119,17 @@ impl<'g> Function<'g> {
         self.out.push('\n');
     }
 
-    /// What is written so far.
+    /// The code generated so far.
     pub fn text(&self) -> &str {
         &self.out
     }
 
-    /// Takes what was written from a place on.
+    /// Removes and returns the code after an offset.
     pub fn split_off(&mut self, start: usize) -> String {
         self.out.split_off(start)
     }
 
-    /// A name that nothing else has.
+    /// A unique suffix for a name.
     pub fn name(&mut self) -> usize {
         self.names += 1;
         self.names
@@ -140,7 +140,7 @@ impl<'g> Function<'g> {
         self.types.get(&slot).copied().unwrap_or(Ty::ANY)
     }
 
-    /// Whether a list is taken apart in one go. Notes that so many of its elements are asked for.
+    /// Records an access to a list's leading elements, and returns whether the list is already split.
     pub fn has_parts(&mut self, slot: usize, elements: usize) -> bool {
         let (times, most) = self.asked.entry(slot).or_default();
         *times += 1;
@@ -148,7 +148,7 @@ impl<'g> Function<'g> {
         self.parts.contains_key(&slot)
     }
 
-    /// Notes that a variable is wanted packed, or as such.
+    /// Records whether a variable is needed in packed or native form.
     pub fn wants(&mut self, slot: usize, packed: bool) {
         match packed {
             true => self.wanted.0.insert(slot),
@@ -156,7 +156,7 @@ impl<'g> Function<'g> {
         };
     }
 
-    /// Names a value.
+    /// Binds a variable.
     pub fn set(&mut self, slot: usize, value: &str, ty: Ty) {
         self.line(&format!("let v{slot} = {value};"));
         if let Some(elements) = self.parts.get(&slot) {
@@ -165,14 +165,14 @@ impl<'g> Function<'g> {
         self.types.insert(slot, ty);
     }
 
-    /// Opens a loop; the next binding is found by going on with it.
+    /// Opens a loop, which becomes the target of `miss`.
     pub fn enter(&mut self, label: usize, text: &str) {
         self.line(&format!("'l{label}: {text} {{"));
         self.open += 1;
         self.miss = format!("continue 'l{label}");
     }
 
-    /// Closes loops until so many are open.
+    /// Closes blocks until `open` remain.
     pub fn leave(&mut self, open: usize) {
         while self.open > open {
             self.open -= 1;
@@ -180,13 +180,13 @@ impl<'g> Function<'g> {
         }
     }
 
-    /// Gives up the binding if a condition holds.
+    /// Skips the binding if a condition holds.
     pub fn miss_if(&mut self, condition: &str) {
         let line = format!("if {condition} {{ {}; }}", self.miss);
         self.line(&line);
     }
 
-    /// What is known of an operand.
+    /// The code and representation of an operand.
     fn operand(&self, operand: &Operand) -> (String, Ty) {
         match operand {
             Operand::Slot(slot) => (format!("v{slot}"), self.type_of(*slot)),
@@ -194,7 +194,7 @@ impl<'g> Function<'g> {
         }
     }
 
-    /// Names or compares a column.
+    /// Binds or compares a column.
     pub fn bind(&mut self, col: &Col, value: &str, ty: Ty) {
         match col {
             Col::Skip => {}
@@ -262,7 +262,7 @@ impl<'g> Function<'g> {
         }
     }
 
-    /// There is no such row.
+    /// Emits a negated atom.
     fn none(&mut self, source: &Source, cols: &[Col]) {
         let n = self.name();
         let (open, types, miss) = (self.open, self.types.clone(), self.miss.clone());
@@ -283,7 +283,7 @@ impl<'g> Function<'g> {
     fn aggregate(&mut self, result: &Col, agg: &Aggregate, body: &Body, in_order: Option<usize>) {
         let n = self.name();
         let (open, types, miss) = (self.open, self.types.clone(), self.miss.clone());
-        // Its type follows from the arguments, which are known only inside.
+        // The accumulator's type depends on the nested body, so its declaration is inserted afterward.
         let start = self.out.len();
         self.line(&format!("'b{n}: {{"));
         self.open += 1;
@@ -409,7 +409,7 @@ impl<'g> Function<'g> {
         }
     }
 
-    /// A value to look for in a typed column: one of another type is not there, and no error.
+    /// Converts a lookup key to a column's type. A type mismatch is a miss, not an error.
     pub fn as_key(&mut self, value: String, have: Ty, want: Ty) -> String {
         let into = match (have, want) {
             (Ty::Packed(_), Ty::Int) => "as_int",
@@ -464,7 +464,7 @@ impl<'g> Function<'g> {
         if cols.is_empty() {
             return;
         }
-        // Where the columns behind the prefix start: in the key, or in the value.
+        // The columns after the prefix start either in the key or in the value.
         let later = if width < keys {
             self.line(&format!("let mut p{n} = k{n}x.get(k{n}.bytes().len()..)?;"));
             Some(keys - width)
@@ -479,7 +479,7 @@ impl<'g> Function<'g> {
         self.take(n, types, cols, later);
     }
 
-    /// Takes the columns of `p`, of which those from `later` on are in the value.
+    /// Decodes the columns of `p`, switching from the key to the value at column `later`.
     fn take(&mut self, n: usize, types: Vec<Ty>, cols: &[Col], later: Option<usize>) {
         for (at, (col, ty)) in cols.iter().zip(types).enumerate() {
             if later == Some(at) {
@@ -509,7 +509,7 @@ impl<'g> Function<'g> {
         format!("Some(({name}.bytes(), {excluded}))")
     }
 
-    /// Before a view is read: its tables' changes.
+    /// Brings lagging views up to date before they are read.
     fn catch_up(&mut self) {
         let tables = &self.plan.tables_behind_views;
         if !tables.is_empty() {
@@ -519,7 +519,7 @@ impl<'g> Function<'g> {
     }
 }
 
-/// How an aggregate is worked out.
+/// The code fragments that compute an aggregate.
 pub struct Accumulator {
     /// The Rust type.
     pub rust: String,
@@ -529,12 +529,12 @@ pub struct Accumulator {
     pub end: &'static str,
     /// The result's type.
     pub ty: Ty,
-    /// Of nothing there is no result.
+    /// Empty input has no result.
     pub may_lack: bool,
 }
 
 impl Function<'_> {
-    /// How an aggregate of the binding at hand is worked out.
+    /// The code that accumulates the current binding.
     pub fn accumulator(&mut self, agg: &Aggregate) -> Accumulator {
         use crate::ir::AggOp;
         let args: Vec<(String, Ty)> = agg.args.iter().map(|e| self.expr(e)).collect();

@@ -1,4 +1,4 @@
-//! What a rule does for each binding.
+//! Generates code for rule heads.
 
 use super::expr::convert;
 use super::function::{Accumulator, Function};
@@ -6,7 +6,7 @@ use crate::ir::{Action, HeadArg};
 use crate::plan::Body;
 
 impl Function<'_> {
-    /// Writes the head, closes all loops, and gives what has to stand before these and after.
+    /// Emits the head and closes all loops. Returns the code to place before and after the loops.
     pub fn head(&mut self, target: Option<&Body>) -> (String, String) {
         if self.plan.grouped {
             return self.grouped();
@@ -46,14 +46,14 @@ impl Function<'_> {
         self.frame()
     }
 
-    /// Whether the rule may read what it makes in the same tick.
+    /// Whether the rule may read its own output in the same tick.
     fn is_recursive(&self) -> bool {
         let strata = &self.plans.schedule.strata;
         let component = strata.of.get(&self.rule.head.rel);
         component.is_some_and(|c| strata.recursive.contains(c))
     }
 
-    /// What stands around the loops: where the rule may read what it makes, that waits until they are over.
+    /// The code around the loops. A recursive rule buffers its output until they finish.
     fn frame(&self) -> (String, String) {
         if self.rule.head.action != Action::Emit {
             return Default::default();
@@ -68,7 +68,7 @@ impl Function<'_> {
                 ),
             );
         }
-        // The rule does not read them.
+        // The rule does not read its own head, so it can append directly.
         (
             format!("    let mut rows = e.r{}.take();\n", rel.0),
             format!(
@@ -78,7 +78,7 @@ impl Function<'_> {
         )
     }
 
-    /// Does what the head says with these values of its columns.
+    /// Emits the head's action for these column values.
     fn act(&mut self, values: &[Option<String>]) {
         let rel = self.rule.head.rel.0;
         let given = || {
@@ -210,7 +210,7 @@ impl Function<'_> {
                 HeadArg::Any => {}
             }
         }
-        // All arguments have values before any is added.
+        // A failed argument abandons the tick, so a partly updated group is never used.
         let adds: String = (0..)
             .zip(&aggregates)
             .map(|(n, a)| format!("group.{n}.{}; ", a.add))
@@ -229,7 +229,7 @@ impl Function<'_> {
         (before, loops + &after)
     }
 
-    /// What becomes of the groups.
+    /// Emits the head's action for each group.
     fn end_groups(&mut self, aggregates: &[Accumulator]) -> String {
         let rel = self.rule.head.rel;
         let start = self.text().len();

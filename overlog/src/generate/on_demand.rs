@@ -1,4 +1,4 @@
-//! Views on demand that rules ask for: a function for each set of columns that they know.
+//! Compiles on-demand views to one function per set of bound columns.
 
 use super::function::Function;
 use super::types::{Ty, row_type};
@@ -8,7 +8,7 @@ use crate::ir::{Action, HeadArg, RelId, Rule, RuleId, VarId};
 use crate::plan::{Body, EventRule, graph, known_body, slots};
 use std::collections::BTreeSet;
 
-/// A view with the columns that are known.
+/// A view and its bound columns.
 pub type Asked = (RelId, Vec<bool>);
 
 /// The name of its function.
@@ -23,8 +23,7 @@ impl<'p> Plans<'p> {
         rules.filter(move |(_, r)| r.head.action == Action::Derive && r.head.rel == view)
     }
 
-    /// The views that can be functions. The interpreter works out all others: those that depend on themselves, merge, or
-    /// have facts or aggregates in their heads.
+    /// The views that can be compiled. Views with recursion, lattice columns, facts or head aggregates are interpreted.
     pub fn functions_of(&self) -> BTreeSet<RelId> {
         let strata = graph::view_strata(self.program);
         let is_recursive = |view: &RelId| {
@@ -46,7 +45,7 @@ impl<'p> Plans<'p> {
             .collect()
     }
 
-    /// Writes the functions that rules ask for, and those that these ask for in turn.
+    /// Emits the view functions that rules call, directly or indirectly.
     pub fn on_demand(&self, out: &mut String) -> Result<(), RunError> {
         let (mut written, mut rows) = (BTreeSet::new(), BTreeSet::new());
         loop {
@@ -84,7 +83,7 @@ impl<'p> Plans<'p> {
                 drivers: Vec::new(),
                 events: Vec::new(),
                 guards: Vec::new(),
-                // Whoever asks has brought them up to date.
+                // The caller has already brought the views up to date.
                 tables_behind_views: Vec::new(),
                 slots: slots(rule),
                 grouped: false,
@@ -100,7 +99,7 @@ impl<'p> Plans<'p> {
 }
 
 impl Function<'_> {
-    /// One rule of a view. The variables in these columns are known.
+    /// Emits one rule of a view. `given` maps variables to bound columns.
     fn rule_of_view(&mut self, body: &Body, known: &[bool], given: &[(VarId, usize)]) -> String {
         let (view, plans) = (self.rule.head.rel, self.plans);
         self.enter(0, "for _ in [()]");
@@ -130,7 +129,7 @@ impl Function<'_> {
         self.split_off(0)
     }
 
-    /// Opens a loop over the rows of a view; gives the name of a row.
+    /// Opens a loop over a view's rows, and returns the suffix of the row variable.
     pub fn ask(&mut self, view: RelId, known: &[Option<(String, Ty)>]) -> usize {
         let mut args = String::new();
         for (c, value) in known.iter().enumerate() {

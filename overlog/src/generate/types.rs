@@ -1,13 +1,13 @@
-//! How values are held in compiled rules.
+//! Value representations in generated code.
 
 use crate::ir::{RelId, Relation, Type};
 
-/// Ints and truth values as such, all others packed.
+/// Values in compiled rules: ints and bools are native, and all others stay packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ty {
     Int,
     Bool,
-    /// Of a type; `Any` where that is not known.
+    /// A packed value and its static type, which may be `Any`.
     Packed(Type),
 }
 
@@ -17,7 +17,7 @@ impl Ty {
     /// A packed list.
     pub const LIST: Ty = Ty::Packed(Type::List);
 
-    /// How a column of this type is held.
+    /// The representation of a column type.
     pub fn of(ty: Type) -> Ty {
         match ty {
             Type::Int => Ty::Int,
@@ -35,7 +35,7 @@ impl Ty {
         }
     }
 
-    /// The function that takes one from a row.
+    /// The function that decodes this representation from a row.
     pub fn take(self) -> &'static str {
         match self {
             Ty::Int => "take_int",
@@ -45,7 +45,7 @@ impl Ty {
     }
 }
 
-/// The type of an event's rows, with a lifetime if they have any.
+/// The name of a relation's row type, with a lifetime if it borrows packed values.
 pub fn row_type(id: RelId, relation: &Relation) -> String {
     let packed = |ty| matches!(Ty::of(ty), Ty::Packed(_));
     let lifetime = relation.columns.iter().any(|c| packed(c.ty));

@@ -1,4 +1,4 @@
-//! Bodies of event rules run by the interpreter, and the rows of their heads.
+//! Interprets event rules and collects the rows of their heads.
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::RowBuf;
@@ -18,29 +18,29 @@ pub(super) struct NewValue {
     pub(super) value: Vec<u8>,
 }
 
-/// Rows of a head as they are found, and what went wrong.
+/// The rows and errors that one rule produced.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) rows: RowBuf,
-    /// Keys, ascending, and what becomes of their rows.
+    /// Updates by key. Key columns are in declaration order.
     pub(super) sets: Vec<(Row, Vec<NewValue>)>,
     groups: HashMap<Vec<u8>, Vec<Acc>>,
-    /// Room for the key of a group and for what is aggregated.
+    /// Reusable buffers for the group key and the aggregates' arguments.
     key: Vec<u8>,
     args: Arguments,
-    /// Keys of rows to delete, in ascending order of the columns.
+    /// Keys to delete. Key columns are in declaration order.
     pub(super) keys: Vec<Row>,
     pub(super) errors: BTreeSet<String>,
     pub(super) count: u64,
 }
 
-/// Room for more rows than this is given back.
-const MUCH: usize = 1 << 20;
+/// A buffer of more than this many bytes is freed instead of reused.
+const MAX_REUSED_BYTES: usize = 1 << 20;
 
 impl Found {
-    /// Empties it, keeping the room.
+    /// Removes the contents and retains the allocations.
     pub(super) fn clear(&mut self) {
-        if self.rows.writer().capacity() > MUCH {
+        if self.rows.writer().capacity() > MAX_REUSED_BYTES {
             self.rows = RowBuf::default();
         }
         self.rows.clear();
@@ -91,7 +91,7 @@ pub(super) fn drive(
     Ok(())
 }
 
-/// Finds the stored rows that a `delete` head means.
+/// Finds the stored rows that match a `delete` head.
 fn delete(
     state: &impl World,
     program: &Program,
@@ -199,7 +199,7 @@ fn update(program: &Program, rule: &Rule, m: &Machine) -> Result<(Row, Vec<NewVa
     Ok((key_row(relation.keys.as_slice(), &columns), sets))
 }
 
-/// Key columns given in ascending order, in the primary arrangement's.
+/// Reorders key columns from declaration order to the primary arrangement's order.
 pub(super) fn in_order(key: Row, keys: &[usize], order: &[usize]) -> Row {
     if keys.iter().eq(order.iter().take(keys.len())) {
         return key;
@@ -221,7 +221,7 @@ pub(super) fn in_order(key: Row, keys: &[usize], order: &[usize]) -> Row {
     )
 }
 
-/// Key columns, ascending.
+/// The key columns in declaration order.
 fn key_row(keys: &[usize], columns: &[Vec<u8>]) -> Row {
     Row::from_bytes(
         keys.iter()

@@ -1,4 +1,4 @@
-//! One tick: the event rules, stratum by stratum, over the tables as they stood, then the changes.
+//! One tick: evaluates the event rules stratum by stratum against unchanged tables, then applies the changes.
 
 use super::heads::{Found, drive, finish_groups, in_order};
 use super::{Done, Node, Pending, plan};
@@ -17,7 +17,7 @@ use bumpalo::Bump;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-/// Strata that have something to do, and rules for the end of the tick.
+/// The pending strata, and the pending rules whose effects apply after the tick.
 #[derive(Default)]
 struct Agenda {
     components: BTreeSet<usize>,
@@ -34,7 +34,7 @@ pub(super) struct Capture {
 }
 
 impl Node {
-    /// Runs one tick. `undo` gets what it changed. `last`: no other may follow in this run.
+    /// Runs one tick and logs its changes in `undo`. `last` means that the run has reached its tick limit.
     pub(super) fn tick(
         &mut self,
         events: Pending,
@@ -63,7 +63,7 @@ impl Node {
         outcome.map(|()| done)
     }
 
-    /// The rest of a tick. What rules ask of the tables is in the arena until it is done.
+    /// The part of a tick that borrows the arena.
     fn tick_in(
         &mut self,
         arena: &Bump,
@@ -78,7 +78,7 @@ impl Node {
             done.capture.events.extend(tracer.events());
             done.capture.firings = Some(Vec::new());
         }
-        // The interpreter tells which rules kept a run going.
+        // The last permitted tick is interpreted, so that the limit error can name the active rules.
         let compiled = self
             .rules
             .filter(|_| !last && self.program.watches.is_empty());
@@ -98,11 +98,11 @@ impl Node {
         }
         Feeds::tick(&self.state, &rows, self.runs + 1);
         self.change_tables(changes, done, undo)?;
-        self.tell_restless(done);
+        self.report_divergence(done);
         Ok(())
     }
 
-    /// Runs the event rules of a tick as they were compiled. `None`: nothing happened, and the interpreter has to.
+    /// Runs the compiled event rules. `None` means that they had no effect and the interpreter must run the tick.
     fn run_compiled<'a>(
         &mut self,
         rules: &dyn Rules,
@@ -132,7 +132,7 @@ impl Node {
             self.taken.get_mut(seen).map(OnceCell::take);
         }
         self.state.clear_lazy();
-        // A view that was brought up to date may have come to no rest.
+        // A view may have failed to converge while it caught up.
         outcome.filter(|()| !self.state.flows().has_off())?;
         capture.firings = effects.firings;
         if !capture.events.is_empty() {
@@ -178,8 +178,8 @@ impl Node {
         Ok(())
     }
 
-    /// A view that does not come to rest any more is an error of its rules, once.
-    fn tell_restless(&mut self, done: &mut Done) {
+    /// Reports an error for each rule of a view that has just stopped converging.
+    fn report_divergence(&mut self, done: &mut Done) {
         let restless = self.state.flows().restless();
         if restless == self.restless {
             return;
@@ -196,7 +196,7 @@ impl Node {
         self.restless = restless;
     }
 
-    /// Adds an event; the first of its relation wakes the rules that now have all their events.
+    /// Adds an event row. A relation's first row schedules the rules whose events are now all present.
     fn add_event(&mut self, rel: RelId, row: &[u8], agenda: &mut Agenda) -> bool {
         let first = self.state.event(rel).is_some_and(|e| e.rows().is_empty());
         if !self.state.add_event(rel, row) {
@@ -252,8 +252,7 @@ impl Node {
         Ok(())
     }
 
-    /// Semi-naive evaluation: each round reads only what the round before brought, once for each
-    /// atom that reads the component.
+    /// Semi-naive evaluation: each iteration joins only the previous iteration's new rows, once per recursive atom.
     fn recursive(
         &mut self,
         component: usize,
@@ -408,7 +407,7 @@ impl Node {
         Ok(Some((rule.head.rel, found)))
     }
 
-    /// A rule whose head is no event of this tick.
+    /// Runs a rule that changes a table, sends a message or derives a `next` event.
     fn effect<'a>(
         &mut self,
         at: usize,
@@ -473,7 +472,7 @@ impl Node {
         Ok(())
     }
 
-    /// An event of the next tick, a message, or a row of an invariant.
+    /// Routes a `next` event, a message or an invariant violation.
     fn pass_on(&self, rel: RelId, action: Action, row: &[u8], done: &mut Done) {
         if Some(rel) == self.schedule.violation_event {
             if let [name, columns] = columns_of(row).as_slice() {
@@ -519,7 +518,7 @@ impl Node {
         }
     }
 
-    /// What rules made: events of this tick, events of the next, messages.
+    /// Writes `watch` output for events and messages.
     fn watch_derived(&self, done: &mut Done) {
         if self.program.watches.is_empty() {
             return;
@@ -576,7 +575,7 @@ impl Node {
         }
     }
 
-    /// Applies what the rules of a tick ask of the tables, and finds the edges of the next.
+    /// Applies a tick's table changes and derives the next tick's change events.
     pub(super) fn change_tables(
         &mut self,
         changes: Changes<'_>,

@@ -5,7 +5,7 @@ use crate::ir::AggOp;
 use crate::value::Value;
 use std::collections::BTreeSet;
 
-/// The aggregate's value. `None`: of nothing it has none (only in bodies: an empty group of a head does not exist).
+/// The aggregate's value, or `None` if it is undefined for empty input.
 pub(super) fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Option<Value>, String> {
     let first = || contributions.iter().filter_map(|args| args.first());
     let second = || contributions.iter().filter_map(|args| args.get(1));

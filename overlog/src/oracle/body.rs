@@ -7,20 +7,20 @@ use crate::functions::Function;
 use crate::ir::{Aggregate, Arg, Atom, Expr, Term, VarId};
 use crate::value::Value;
 
-/// What bodies are evaluated over.
+/// The relations and functions that a body can use.
 pub(super) struct Solver<'a> {
     pub(super) world: &'a World,
     pub(super) functions: &'a [Function],
 }
 
-/// Values of variables. If an expression failed, the binding is followed to its end only to know whether the
-/// failure is to be reported: what the failed term would have bound stays unbound.
+/// The values of variables. After an error, evaluation continues with the failed term's variables unbound, because the
+/// error is reported only if the rest of the body holds.
 #[derive(Clone)]
 pub(super) struct Binding {
     pub(super) vars: Vec<Option<Value>>,
     /// Why the binding is dropped.
     pub(super) errors: Vec<String>,
-    /// Failures in nested bodies, which drop nothing out here.
+    /// Errors in nested bodies. They do not drop this binding.
     pub(super) notes: Vec<String>,
 }
 
@@ -115,7 +115,7 @@ impl Solver<'_> {
         if !pending.is_empty() && b.errors.is_empty() {
             b.fail("a variable is not bound".to_owned());
         }
-        // After a failure, what is unbound matches anything under `notin` too.
+        // After an error, unbound variables are wildcards under `notin` too.
         if pending
             .iter()
             .any(|t| matches!(t, Term::Not(atom) if self.rows(atom, &b).next().is_some()))
@@ -125,7 +125,7 @@ impl Solver<'_> {
         found(&b);
     }
 
-    /// The next term: what only checks or computes, then the atom that looks smallest, then aggregates.
+    /// Picks the next term: tests and assignments first, then the smallest atom, then aggregates.
     fn pick(&self, pending: &[&Term], vars: &Vars) -> Option<usize> {
         let cost = |term: &Term| -> Option<usize> {
             match term {

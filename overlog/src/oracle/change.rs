@@ -7,7 +7,7 @@ use crate::ir::{Lattice, RelId, Relation};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the rules of a tick ask of one table.
+/// A tick's pending changes to one table.
 #[derive(Default)]
 pub(super) struct Wanted {
     pub(super) deletes: Vec<Vec<Cell>>,
@@ -16,7 +16,7 @@ pub(super) struct Wanted {
     pub(super) updates: Vec<(String, Vec<Cell>)>,
 }
 
-/// What is asked for, by table.
+/// Pending changes by table.
 pub(super) type AllWanted = BTreeMap<RelId, Wanted>;
 
 /// Table, winner, loser.
@@ -116,7 +116,7 @@ fn merge(lattice: Lattice, a: &Value, b: &Value) -> Value {
     }
 }
 
-/// What is to become of one column of one row.
+/// The pending updates to one column of one row.
 #[derive(Default)]
 struct ColumnUpdate {
     values: BTreeSet<Value>,

@@ -4,7 +4,7 @@ use crate::functions::Function;
 use crate::ir::{BinaryOp, Expr, UnaryOp, VarId};
 use crate::value::Value;
 
-/// The value of each variable of a rule, as far as bound.
+/// The values of a rule's variables; `None` if unbound.
 pub(super) type Vars = [Option<Value>];
 
 /// All variables of the expression are bound.
@@ -23,7 +23,6 @@ pub(super) fn lookup(v: VarId, vars: &Vars) -> Option<&Value> {
     vars.get(v.0 as usize)?.as_ref()
 }
 
-/// The value, or why there is none.
 pub(super) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Value, String> {
     let go = |x: &Expr| eval(x, vars, functions);
     match e {

@@ -1,4 +1,4 @@
-//! Sums of floats without rounding on the way: a fixed-point number as wide as all floats together.
+//! Exact float summation, using a fixed-point accumulator that covers the whole range of `f64`.
 
 /// Bits per limb.
 const LIMB: usize = 32;
@@ -82,7 +82,7 @@ impl ExactSum {
     }
 }
 
-/// Carries; what is left over the top tells the sign.
+/// Propagates carries. The final carry gives the sign.
 fn carried(limbs: impl Iterator<Item = i128>) -> (i128, Vec<u32>) {
     let mut carry = 0_i128;
     let digits = limbs

@@ -1,4 +1,4 @@
-//! Heads of rules: what each binding, or each group of bindings, asks for.
+//! Evaluates rule heads for each binding or group.
 
 use super::agg::aggregate;
 use super::body::{Binding, Solver};
@@ -39,7 +39,7 @@ pub(super) fn tuples(
     out
 }
 
-/// The head for each binding (as often as it is found), or for each group if it has aggregates.
+/// Evaluates the head for each binding, including duplicates, or for each group if it has aggregates.
 pub(super) fn heads(
     program: &Program,
     rule: &Rule,
@@ -104,7 +104,7 @@ fn as_aggregate(arg: &HeadArg) -> Option<&Aggregate> {
     }
 }
 
-/// The cells that are no aggregates, and the arguments of each aggregate.
+/// The group key and the arguments of each aggregate.
 type Contribution = (Vec<Cell>, Vec<Vec<Value>>);
 
 fn contribution(
@@ -139,7 +139,7 @@ fn fill(rule: &Rule, group: Vec<Cell>, results: Vec<Value>) -> Vec<Cell> {
     rule.head.args.iter().filter_map(next).collect()
 }
 
-/// Why the cells do not fit the head's relation. The head of a query has none.
+/// Describes a column type mismatch, if any. A query's head has no declared types.
 fn mismatch(program: &Program, rule: &Rule, cells: &[Cell]) -> Option<String> {
     let relation = program.relations.get(rule.head.rel.0 as usize)?;
     for (cell, column) in cells.iter().zip(&relation.columns) {

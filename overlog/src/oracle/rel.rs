@@ -9,7 +9,7 @@ use std::rc::Rc;
 /// A row.
 pub(super) type Tuple = Rc<[Value]>;
 
-/// Rows that hold, by relation.
+/// The current rows of each relation.
 pub(super) type World = Vec<Rc<Rel>>;
 
 type Index = BTreeMap<Vec<Value>, Vec<Tuple>>;
@@ -18,7 +18,7 @@ type Index = BTreeMap<Vec<Value>, Vec<Tuple>>;
 #[derive(Default)]
 pub(super) struct Rel {
     pub(super) rows: BTreeSet<Tuple>,
-    /// Rows by the values of some columns, made when first asked for: a memo of scans, nothing more.
+    /// Indexes that are built on first use.
     memo: RefCell<BTreeMap<Vec<usize>, Rc<Index>>>,
 }
 

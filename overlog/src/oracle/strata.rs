@@ -1,9 +1,9 @@
-//! In which order relations can be computed.
+//! Orders relations by their dependencies.
 
 use crate::ir::{Action, HeadArg, Program, RelId, Rule, RuleId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Relations that depend on one another, and the rules that make them.
+/// Mutually recursive relations and their rules.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Component {
     pub(super) heads: BTreeSet<RelId>,
@@ -17,7 +17,7 @@ impl Component {
     }
 }
 
-/// Relations that a body reads; true: only positively, so that more rows there never mean fewer here.
+/// The relations that a body reads, each with whether the use is monotone.
 pub(super) fn reads(body: &[Term]) -> Vec<(RelId, bool)> {
     let mut out = Vec::new();
     for term in body {
@@ -33,7 +33,7 @@ pub(super) fn reads(body: &[Term]) -> Vec<(RelId, bool)> {
     out
 }
 
-/// What a rule reads, as [`reads`]; an aggregate in the head makes all of it not positive.
+/// Like [`reads`], but an aggregate in the head makes every use non-monotone.
 fn rule_reads(rule: &Rule) -> Vec<(RelId, bool)> {
     let aggregates = rule.head.args.iter().any(|a| matches!(a, HeadArg::Agg(_)));
     reads(&rule.body)
@@ -42,8 +42,8 @@ fn rule_reads(rule: &Rule) -> Vec<(RelId, bool)> {
         .collect()
 }
 
-/// Components of the heads that rules with this action make, each after those it reads. `Err`: a rule in a cycle
-/// through negation or aggregation.
+/// The components of the rules with this action, in dependency order. The error identifies a rule that cannot be
+/// stratified.
 pub(super) fn components(
     program: &Program,
     action: Action,
@@ -104,7 +104,7 @@ pub(super) fn components(
     Ok(out)
 }
 
-/// Everything below each relation.
+/// The transitive dependencies of each relation.
 fn closure(below: &BTreeMap<RelId, BTreeSet<RelId>>) -> BTreeMap<RelId, BTreeSet<RelId>> {
     let mut out = BTreeMap::new();
     for start in below.keys() {

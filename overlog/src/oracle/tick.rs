@@ -1,4 +1,4 @@
-//! One tick: a fixpoint of the event rules over the tables as they stand, then the changes.
+//! One tick: computes the fixpoint of the event rules, then applies the table changes.
 
 use super::body::Solver;
 use super::change::{AllWanted, Conflicts, Wanted, apply};
@@ -6,7 +6,7 @@ use super::head::{Errors, heads, tuples};
 use super::rel::{Tuple, World, put, rel};
 use super::strata::Component;
 use super::views::{ids, rule_of};
-use super::{Node, State, most};
+use super::{Node, State, limits};
 use crate::api::{Message, RunError, Time};
 use crate::ir::{Action, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Rows of events.
 pub(super) type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
 
-/// What a tick did, apart from the state.
+/// The outputs of a tick.
 #[derive(Default)]
 pub(super) struct Done {
     /// Events of the next tick.
@@ -26,7 +26,7 @@ pub(super) struct Done {
     pub(super) errors: Errors,
     pub(super) conflicts: Conflicts,
     pub(super) violations: BTreeSet<(String, Vec<Value>)>,
-    /// Names of the rules that gave something.
+    /// The names of the rules that produced rows.
     pub(super) fired: BTreeSet<String>,
     rows: u64,
 }
@@ -61,7 +61,7 @@ impl Node {
         Ok(done)
     }
 
-    /// Views that read the clock follow it at the start of the tick.
+    /// Sets `sys_tick` and refreshes the views that read it.
     fn set_sys_tick(&self, state: &mut State, time: Time) {
         let clocks =
             ids(&self.program).filter(|id| self.program.relation(*id).kind == RelKind::Tick);
@@ -80,11 +80,11 @@ impl Node {
             &mut state.world,
             &mut changed,
             &mut state.known,
-            most(&self.options),
+            limits(&self.options),
         );
     }
 
-    /// A rule whose events are there reads no view that is not known.
+    /// Fails if a triggered rule reads an unavailable view.
     fn must_be_known(&self, state: &State) -> Result<(), RunError> {
         let happens = |term: &Term| match term {
             Term::Atom(a) if self.program.relation(a.rel).is_event() => {
@@ -150,7 +150,7 @@ impl Node {
         Ok(())
     }
 
-    /// Everything but events of this tick.
+    /// Evaluates the rules whose effects apply after the tick.
     fn effects(&self, world: &World, done: &mut Done) -> Result<AllWanted, RunError> {
         let mut wanted = AllWanted::new();
         let solver = Solver {
@@ -222,7 +222,7 @@ impl Node {
         }
     }
 
-    /// Changes tables, forgets the events, refreshes views, and finds what the next tick is about.
+    /// Applies changes, clears events, refreshes views and derives the next tick's change events.
     fn end(&self, state: &mut State, wanted: &AllWanted, done: &mut Done) -> Result<(), RunError> {
         let mut changed = self.change_tables(&mut state.world, wanted, done);
         for id in ids(&self.program).filter(|id| self.program.relation(*id).is_event()) {
@@ -235,7 +235,7 @@ impl Node {
             &mut state.world,
             &mut changed,
             &mut state.known,
-            most(&self.options),
+            limits(&self.options),
         );
         for (component, errors) in &state.known.errors {
             let known = state.reported.get(component);

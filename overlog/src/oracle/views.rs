@@ -17,22 +17,21 @@ pub(super) struct Views {
     live: Vec<bool>,
 }
 
-/// What is known of views beside their rows.
+/// The errors and availability of views.
 #[derive(Clone, Default)]
 pub(super) struct Known {
     /// Errors of the rules of each component.
     pub(super) errors: BTreeMap<usize, Errors>,
-    /// Views that are not known, and why: they, or what they read, have not come to rest. They keep the rows of when they
-    /// were known.
+    /// Unavailable views, with the reason: they or their inputs did not converge. They retain their last valid rows.
     pub(super) off: BTreeMap<RelId, String>,
 }
 
 /// Limits on views.
 #[derive(Clone, Copy)]
-pub(super) struct Most {
-    /// Rounds of those that are kept.
+pub(super) struct Limits {
+    /// The iteration limit for kept views.
     pub(super) rounds: u64,
-    /// Rows, and rounds, of the others.
+    /// The row and iteration limit for on-demand views.
     pub(super) rows: u64,
 }
 
@@ -60,19 +59,18 @@ impl Views {
         Ok(Views { components, live })
     }
 
-    /// Computes the live views that read, directly or through views, what has changed; adds to `changed` the views
-    /// that did.
+    /// Recomputes the live views that depend on `changed`, and adds those whose rows change to it.
     pub(super) fn refresh(
         &self,
         program: &Program,
         world: &mut World,
         changed: &mut BTreeSet<RelId>,
         known: &mut Known,
-        most: Most,
+        limits: Limits,
     ) {
         for (i, component) in self.components.iter().enumerate() {
             if self.live.get(i) == Some(&true) && !component.reads.is_disjoint(changed) {
-                renew(program, (i, component), world, changed, known, most);
+                renew(program, (i, component), world, changed, known, limits);
             }
         }
     }
@@ -83,7 +81,7 @@ impl Views {
         program: &Program,
         world: &mut World,
         known: &mut Known,
-        most: Most,
+        limits: Limits,
     ) {
         for (i, component) in self.components.iter().enumerate() {
             if self.live.get(i) == Some(&true) {
@@ -93,23 +91,23 @@ impl Views {
                     world,
                     &mut BTreeSet::new(),
                     known,
-                    most,
+                    limits,
                 );
             }
         }
     }
 
-    /// Computes those of the other views that are needed for these relations.
+    /// Computes the on-demand views that these relations need.
     ///
     /// # Errors
-    /// Why one of them is not known.
+    /// One of the views is unavailable.
     pub(super) fn demand(
         &self,
         program: &Program,
         world: &mut World,
         mut needed: BTreeSet<RelId>,
         known: &Known,
-        most: Most,
+        limits: Limits,
     ) -> Result<(), String> {
         let wanted = reached(&self.components, &mut needed);
         if let Some(why) = needed.iter().find_map(|rel| known.off.get(rel)) {
@@ -117,13 +115,13 @@ impl Views {
         }
         for (i, component) in self.components.iter().enumerate() {
             if wanted.get(i) == Some(&true) && self.live.get(i) == Some(&false) {
-                compute(program, component, world, &mut BTreeSet::new(), most)?;
+                compute(program, component, world, &mut BTreeSet::new(), limits)?;
             }
         }
         Ok(())
     }
 
-    /// Why a body cannot be read, if it reads a view that is not known.
+    /// The reason, if a body depends on an unavailable view.
     pub(super) fn why_unknown(&self, body: &[Term], known: &Known) -> Option<String> {
         if known.off.is_empty() {
             return None;
@@ -134,14 +132,14 @@ impl Views {
     }
 }
 
-/// Computes a component again, if what it reads is known.
+/// Recomputes a component if its inputs are available.
 fn renew(
     program: &Program,
     (i, component): (usize, &Component),
     world: &mut World,
     changed: &mut BTreeSet<RelId>,
     known: &mut Known,
-    most: Most,
+    limits: Limits,
 ) {
     let heads = || component.heads.iter().copied();
     let was_off = heads().any(|h| known.off.remove(&h).is_some());
@@ -151,7 +149,7 @@ fn renew(
         .find_map(|r| known.off.get(r).cloned());
     let outcome = match why {
         Some(why) => Err((Errors::new(), why)),
-        None => compute(program, component, world, changed, most).map_err(|why| {
+        None => compute(program, component, world, changed, limits).map_err(|why| {
             let rules = component
                 .rules
                 .iter()
@@ -203,13 +201,13 @@ fn reached(components: &[Component], needed: &mut BTreeSet<RelId>) -> Vec<bool> 
     out
 }
 
-/// The least fixpoint of one component; or why there is none, and the rows stay.
+/// Computes a component's least fixpoint. If it does not converge, restores the previous rows.
 fn compute(
     program: &Program,
     component: &Component,
     world: &mut World,
     changed: &mut BTreeSet<RelId>,
-    most: Most,
+    limits: Limits,
 ) -> Result<Errors, String> {
     let before: Vec<(RelId, BTreeSet<Tuple>)> = component
         .heads
@@ -222,8 +220,8 @@ fn compute(
         .for_each(|h| put(world, *h, BTreeSet::new()));
     let is_kept = |h: &RelId| matches!(program.relation(*h).kind, RelKind::View { kept: true, .. });
     let (max_rounds, max_rows) = match component.heads.iter().all(is_kept) {
-        true => (most.rounds, u64::MAX),
-        false => (most.rows, most.rows),
+        true => (limits.rounds, u64::MAX),
+        false => (limits.rows, limits.rows),
     };
     let mut rounds = 0_u64;
     let errors = loop {
@@ -256,7 +254,7 @@ fn compute(
     Ok(errors)
 }
 
-/// What the rules and facts of a component give over the world as it is.
+/// Applies a component's rules and facts once.
 fn round(
     program: &Program,
     component: &Component,

@@ -1,4 +1,4 @@
-//! Declarations, in our forms and in the original ones.
+//! Parses declarations, including the legacy syntax of JOL and C4.
 
 use super::{Failed, Parse, Parser, list};
 use crate::ast::{ColumnDecl, Decl, DeclKind, Function, FunctionBody, Ident, Item, Key};
@@ -8,7 +8,7 @@ use crate::lexer::Tok;
 
 const MS: u64 = 1_000_000;
 
-/// What stands behind the name of a column.
+/// A column's type annotation.
 struct ColumnType {
     ty: Type,
     named: Option<Ident>,
@@ -33,7 +33,7 @@ impl ColumnType {
 }
 
 impl Parser {
-    /// One statement; `None` for one that says nothing (`program p;`, a lone `;`).
+    /// Parses a statement. Returns `None` if it has no effect (`program p;` or a lone `;`).
     pub(super) fn item(&mut self) -> Parse<Option<Item>> {
         if self.eat(&Tok::Semi) {
             return Ok(None);
@@ -258,7 +258,7 @@ impl Parser {
         Ok(ty)
     }
 
-    /// The type in `max<..>`: a name, or `[A, B]` for a list of what the names say.
+    /// The type in `max<..>`: a name, or `[A, B]` for a list. The names in brackets are only documentation.
     fn element_type(&mut self) -> Parse<ColumnType> {
         if self.eat(&Tok::LBracket) {
             list(self, &Tok::RBracket, |p| p.ident("a name"))?;
@@ -494,7 +494,7 @@ impl Parser {
     }
 }
 
-/// Has a column's type this name without a declaration?
+/// Whether the name is a built-in column type.
 pub fn is_type(name: &str) -> bool {
     built_in_type(name).is_some() || ["or", "and", "max", "min", "set"].contains(&name)
 }

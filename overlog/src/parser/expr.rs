@@ -7,10 +7,10 @@ use crate::ir::{BinaryOp, UnaryOp};
 use crate::lexer::Tok;
 use crate::value::Value;
 
-/// The precedence of `+`: the least one inside the angle brackets of an aggregate.
+/// The precedence of `+`, the lowest allowed in an aggregate's angle brackets.
 const SUM: u8 = 5;
 
-/// The magnitude of the least int.
+/// The magnitude of `i64::MIN`.
 const MIN_MAGNITUDE: u64 = 1 << 63;
 
 impl Parser {
@@ -38,7 +38,7 @@ impl Parser {
         })
     }
 
-    /// A sum: what an aggregate takes without parentheses.
+    /// Parses an additive expression, such as an aggregate's argument.
     pub(super) fn sum(&mut self) -> Parse<Expr> {
         self.nested(|p| p.binary(SUM))
     }
@@ -107,7 +107,7 @@ impl Parser {
         }
     }
 
-    /// Does a call follow these dots?
+    /// Whether a Java-style method call follows.
     fn java_ahead(&self) -> bool {
         let mut at = 0;
         while *self.peek_at(at) == Tok::Dot && self.is_ident(at + 1) {
@@ -133,7 +133,7 @@ impl Parser {
         Ok((Some(name), self.negate(inner, start)?))
     }
 
-    /// An expression up to the last token taken.
+    /// Builds an expression that ends at the last consumed token, and checks its depth.
     pub(super) fn made(&mut self, kind: ExprKind, start: usize) -> Parse<Expr> {
         let expr = Expr::new(kind, &self.span_from(start));
         if expr.depth > super::MAX_DEPTH {
@@ -257,12 +257,12 @@ impl Parser {
     }
 }
 
-/// Does a name denote a variable?
+/// Whether a name is spelled like a variable.
 pub fn is_variable(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_uppercase() || c == '_')
 }
 
-/// May a name be that of a constant: two or more capital letters, digits and `_`?
+/// Whether a name is valid for a constant: two or more uppercase letters, digits or `_`.
 pub fn is_constant(name: &str) -> bool {
     let capitals = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     name.len() > 1

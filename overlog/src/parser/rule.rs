@@ -19,7 +19,7 @@ impl Parser {
             self.advance();
             is_rule = true;
         }
-        // Each word before the head is followed by a further name.
+        // A word that is followed by another word is a modifier or a rule name.
         while self.is_ident(0) && self.is_ident(1) {
             let word = self.ident("a name")?;
             is_rule = true;
@@ -143,7 +143,7 @@ impl Parser {
         })
     }
 
-    /// Takes an `@` that marks a location; `@"host:1"` is a literal.
+    /// Consumes an `@` that marks a location. `@"host:1"` is a literal instead.
     fn eat_location(&mut self) -> bool {
         *self.peek() == Tok::At && !matches!(self.peek_at(1), Tok::Str(_)) && self.eat(&Tok::At)
     }
@@ -171,7 +171,7 @@ impl Parser {
                 span: self.span_from(start),
             });
         }
-        // A comparison in here needs parentheses, for `>` closes the aggregate.
+        // A comparison needs parentheses here, because `>` closes the aggregate.
         let args = list(self, &Tok::Gt, Parser::sum)?;
         let span = self.span_from(start);
         let wanted = match op {
@@ -189,7 +189,7 @@ impl Parser {
         Ok(Agg { op, args, span })
     }
 
-    /// Terms, up to what ends a body.
+    /// Parses comma-separated terms.
     pub(super) fn body(&mut self) -> Parse<Vec<Term>> {
         let mut terms = vec![self.term()?];
         while self.eat(&Tok::Comma) {
@@ -253,7 +253,7 @@ impl Parser {
         Ok(Term::Test(expr))
     }
 
-    /// `[A, B] := e`, behind the pattern.
+    /// Parses the rest of `[A, B] := e` after the pattern.
     fn matching(&mut self, pattern: Expr) -> Parse<Term> {
         if !matches!(
             pattern.kind,
@@ -265,7 +265,7 @@ impl Parser {
         Ok(Term::Match(pattern, self.expr()?))
     }
 
-    /// Is what stands behind `I,` the element of an unnested list?
+    /// Whether `I,` starts the term `I, X in L`.
     fn element_ahead(&self) -> bool {
         let open = match self.peek_at(2) {
             Tok::LBracket => 2,
@@ -277,7 +277,7 @@ impl Parser {
             .is_some_and(|t| matches!(&t.tok, Tok::Ident(word) if word == "in"))
     }
 
-    /// The token behind the bracket that closes this one, within the statement.
+    /// The token after the matching closing bracket, within the statement.
     fn after_brackets(&self, open: usize) -> Option<&Token> {
         let mut depth = 0_usize;
         for (at, token) in self.tokens.iter().enumerate().skip(open) {
@@ -313,7 +313,7 @@ impl Parser {
         Ok(Term::Agg { var, agg, body })
     }
 
-    /// Is this a relation with arguments, and not the start of an expression such as `size(L) > 3`?
+    /// Whether an atom follows, as opposed to an expression such as `size(L) > 3`.
     fn atom_ahead(&self) -> bool {
         if !self.is_ident(0) {
             return false;

@@ -1,5 +1,4 @@
-//! Strata: strongly connected components of what depends on what, in an order in which each
-//! comes after all that it reads.
+//! Strata: the strongly connected components of the dependency graph, in topological order.
 
 use crate::ir::{Action, Program, RelId, Rule, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,14 +27,14 @@ pub fn reads(body: &[Term], out: &mut BTreeSet<RelId>) {
     }
 }
 
-/// The relations that a rule's body reads, through views too.
+/// The relations that a body reads, directly or through views.
 pub fn reads_through(program: &Program, body: &[Term]) -> BTreeSet<RelId> {
     let mut left = BTreeSet::new();
     reads(body, &mut left);
     through(program, left)
 }
 
-/// These relations, and those that the views among them read, through views too.
+/// These relations and the transitive inputs of the views among them.
 pub fn through(program: &Program, mut left: BTreeSet<RelId>) -> BTreeSet<RelId> {
     let mut all = BTreeSet::new();
     while let Some(rel) = left.pop_first() {
@@ -53,7 +52,7 @@ pub fn through(program: &Program, mut left: BTreeSet<RelId>) -> BTreeSet<RelId> 
     all
 }
 
-/// The events whose rules depend on one another within a tick.
+/// The strata of events within a tick.
 pub fn event_strata(program: &Program) -> Strata {
     strata(
         program,
@@ -62,7 +61,7 @@ pub fn event_strata(program: &Program) -> Strata {
     )
 }
 
-/// The views.
+/// The strata of views.
 pub fn view_strata(program: &Program) -> Strata {
     strata(
         program,
@@ -92,7 +91,7 @@ fn strata(
     components(&edges)
 }
 
-/// Tarjan's algorithm, without recursion: programs come from users.
+/// Tarjan's algorithm. It is iterative so that a large program cannot overflow the stack.
 fn components(edges: &BTreeMap<RelId, BTreeSet<RelId>>) -> Strata {
     #[derive(Clone, Copy)]
     struct Mark {
@@ -200,7 +199,7 @@ fn close(
     strata.components.push(members);
 }
 
-/// Why views cannot be read: their rules would go on.
+/// The error message for views that did not converge.
 pub fn restless(program: &Program, views: &BTreeSet<RelId>, max_rounds: u64) -> String {
     let names = |all: BTreeSet<&str>| all.into_iter().collect::<Vec<_>>().join(", ");
     let made = |rule: &&Rule| rule.head.action == Action::Derive && views.contains(&rule.head.rel);

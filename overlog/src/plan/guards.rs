@@ -1,6 +1,5 @@
-//! What tells at a glance that an event rule has nothing to do: `command(Op: "mkdir")`, or
-//! `command(Op: O), contains(["mkdir", "create"], O)`, when the tick has no such command. Conditions on one
-//! column are tried on the column's different values, while these are few, instead of on each row.
+//! Guards skip event rules that cannot match, such as a rule on `command(Op: "mkdir")` in a tick without a mkdir. If a
+//! column has few distinct values, conditions on it are tested once per value instead of once per row.
 
 use crate::eval::{self, Slots};
 use crate::functions::Function;
@@ -9,12 +8,12 @@ use crate::packed;
 use crate::plan::order::expr_vars;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a column of some row of an event must be like, or the rule does nothing.
+/// A condition on one column that some row of an event must meet for a rule to fire.
 #[derive(Clone, Debug)]
 pub struct Guard {
     /// The event.
     pub rel: RelId,
-    /// Which of its noted columns.
+    /// An index into the event's tracked columns.
     pub at: usize,
     wanted: Wanted,
 }
@@ -23,7 +22,7 @@ pub struct Guard {
 enum Wanted {
     /// This packed value.
     Value(Vec<u8>),
-    /// These hold of the variable.
+    /// Conditions on one variable.
     Tests(VarId, Vec<Expr>),
 }
 
@@ -37,7 +36,7 @@ impl Slots for One<'_> {
 }
 
 impl Guard {
-    /// False if a row with this value is none for the rule. What fails is left to the rule.
+    /// Whether a row with this value could match. An evaluation error counts as a match, so that the rule reports it.
     pub fn admits(&self, value: &[u8], functions: &[Function]) -> bool {
         match &self.wanted {
             Wanted::Value(wanted) => wanted == value,
@@ -48,7 +47,7 @@ impl Guard {
     }
 }
 
-/// The guards of a rule's positive events. Notes the columns that they need.
+/// The guards of a rule's positive events. Adds their columns to `noted`.
 pub fn of(
     rule: &Rule,
     events: &[(usize, &Atom)],

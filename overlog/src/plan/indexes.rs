@@ -1,5 +1,5 @@
-//! Which arrangements there are. A column order serves every prefix of it, so needs are gathered
-//! first and then met with few orders.
+//! Index selection. A column order serves lookups on any of its prefixes, so all access patterns are collected first
+//! and then covered with few orders.
 
 use crate::ir::{Program, RelId, RelKind, Relation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,14 +17,14 @@ pub struct IndexDef {
     pub order: Vec<usize>,
     /// How many leading columns are the arrangement's key; the rest is its value.
     pub key_columns: usize,
-    /// So many leading columns identify a row.
+    /// The number of leading columns that identify a row.
     pub unique_width: usize,
 }
 
-/// A need of some rule: these columns are known; this one is limited to a range.
+/// An access pattern that a rule requires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Need {
-    /// Known columns.
+    /// The columns with equality constraints.
     pub known: BTreeSet<usize>,
     /// The column with a range.
     pub ranged: Option<usize>,
@@ -39,14 +39,14 @@ pub struct Indexes {
     of: BTreeMap<RelId, Vec<IndexId>>,
 }
 
-/// A column order that is not fixed yet: sets of columns, in order.
+/// A partial column order: a sequence of unordered sets of columns.
 struct Blocks {
     blocks: Vec<BTreeSet<usize>>,
     key_columns: Option<usize>,
 }
 
 impl Blocks {
-    /// Can the known columns come first, and the ranged one next? Fixes the order so far if so.
+    /// Refines the order to serve an access pattern. Returns false if that is impossible.
     fn fit(&mut self, need: &Need) -> bool {
         let mut left = need.known.clone();
         let mut at = 0;
@@ -128,7 +128,7 @@ impl Indexes {
             key_columns: None,
         }];
         let mut wanted: Vec<&Need> = needs.into_iter().flatten().collect();
-        // Long ones first: the short ones then fit into their prefixes.
+        // Longer patterns go first, so that shorter ones can use their prefixes.
         wanted.sort_by_key(|n| {
             (
                 std::cmp::Reverse(n.known.len()),
@@ -176,8 +176,7 @@ impl Indexes {
         self.choose_for(rel, relation, None);
     }
 
-    /// The arrangement whose order starts with the most of the known columns (and then the ranged
-    /// one), and how many of them lead.
+    /// The best arrangement for the bound and ranged columns, and the length of its usable prefix.
     pub fn best(
         &self,
         rel: RelId,
@@ -225,7 +224,7 @@ impl Indexes {
         self.defs.iter().enumerate().map(|(i, d)| (IndexId(i), d))
     }
 
-    /// How many there are.
+    /// The number of arrangements.
     pub fn len(&self) -> usize {
         self.defs.len()
     }

@@ -1,10 +1,10 @@
-//! What the joins of kept views need of arrangements.
+//! The access patterns of joins in kept views.
 
 use crate::ir::{Action, Program, RelId, RelKind, Term, VarId};
 use crate::plan::{Indexes, bound_columns, order};
 use std::collections::BTreeSet;
 
-/// What joins in views need of arrangements.
+/// Calls `note` with the relation and key columns of each join in a kept view.
 pub fn join_needs(
     program: &Program,
     kept: impl Fn(RelId) -> bool,

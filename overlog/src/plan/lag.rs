@@ -1,8 +1,8 @@
-//! Which kept views may lag behind their tables until they are read.
+//! Decides which kept views may lag behind their tables until they are read.
 //!
-//! A view that nothing looks at by itself (no edge, invariant, subscription or `watch`) can take the
-//! changes of many ticks at once: a dataflow costs mostly by how often it is stepped. It must not be
-//! able to report an error, for that belongs to the tick of the change, and must come to rest.
+//! A dataflow's cost depends mostly on how often it is stepped, so batching many ticks is cheaper. A view may lag if no
+//! change event, invariant, subscription or `watch` observes it. It must also be nonrecursive and infallible, because
+//! errors must be reported in the tick that causes them.
 
 use crate::ir::{
     Action, AggOp, Aggregate, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type,
@@ -11,8 +11,7 @@ use crate::ir::{
 use crate::plan::graph::{Strata, reads, reads_through, view_strata};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The views that may lag, those left out to which somebody has subscribed. Views on demand, which hold nothing,
-/// may be among them.
+/// The views that may lag, given the current subscriptions. The result can include on-demand views.
 pub fn may_lag(
     program: &Program,
     strata: &Strata,
@@ -21,7 +20,7 @@ pub fn may_lag(
     let mut looked_at = looked_at(program);
     looked_at.extend(subscribed);
     let mut lagging = BTreeSet::new();
-    // What reads a view comes after it.
+    // Reverse dependency order visits a view's readers first.
     for (at, members) in strata.components.iter().enumerate().rev() {
         let recursive = strata.recursive.contains(&at);
         let calm = |view: &RelId| {
@@ -37,7 +36,7 @@ pub fn may_lag(
     lagging
 }
 
-/// The kept views that may lag, each with the tables that it is made of, through other views too.
+/// The kept views that may lag, each with its base tables.
 pub type Late = BTreeMap<RelId, BTreeSet<RelId>>;
 
 /// All kept views of a program that may lag.
@@ -54,7 +53,7 @@ pub fn late_views(program: &Program) -> Late {
     lagging.into_iter().filter(kept).map(tables_of).collect()
 }
 
-/// The tables whose changes the views that a body reads must have taken, in order.
+/// The sorted base tables of the lagging views that a body reads.
 pub fn must_be_seen(program: &Program, late: &Late, body: &[Term]) -> Vec<RelId> {
     if late.is_empty() {
         return Vec::new();
@@ -69,7 +68,6 @@ pub fn must_be_seen(program: &Program, late: &Late, body: &[Term]) -> Vec<RelId>
     tables.into_iter().collect()
 }
 
-/// Does the body read one of these?
 fn reads_any(rule: &Rule, rels: &BTreeSet<RelId>) -> bool {
     let mut read = BTreeSet::new();
     reads(&rule.body, &mut read);
@@ -106,7 +104,7 @@ fn kept_readers(program: &Program, view: RelId) -> impl Iterator<Item = RelId> {
         .map(|r| r.head.rel)
 }
 
-/// Views whose changes are looked at as they happen.
+/// The relations whose changes are observed immediately.
 fn looked_at(program: &Program) -> BTreeSet<RelId> {
     let mut all: BTreeSet<RelId> = program.watches.iter().map(|w| w.rel).collect();
     for rel in relations(program) {
@@ -179,7 +177,7 @@ fn sure_aggregate(agg: &Aggregate) -> bool {
     whole && agg.args.iter().all(sure)
 }
 
-/// True if an expression of variables that have values has one.
+/// Whether an expression cannot fail once its variables are bound.
 fn sure(e: &Expr) -> bool {
     match e {
         Expr::Const(_) | Expr::Var(_) => true,
@@ -189,7 +187,7 @@ fn sure(e: &Expr) -> bool {
     }
 }
 
-/// A comparison: it has a result for any two values.
+/// Whether the operator is a comparison, which is defined for any two values.
 pub fn compares(op: BinaryOp) -> bool {
     matches!(
         op,

@@ -1,10 +1,10 @@
-//! The order in which the terms of a body run: cheap filters first, then what finds few rows.
+//! Orders the terms of a body: cheap filters first, then the most selective lookups.
 
 use crate::ir::{Arg, Atom, BinaryOp, Expr, Program, RelKind, Term, VarId};
 use crate::plan::{Indexes, Operand, Range, bound_columns, operand};
 use std::collections::BTreeSet;
 
-/// The positive event atoms of a body, with their places. `sys_tick` is none: it triggers nothing.
+/// A body's positive event atoms and their positions. `sys_tick` is not an event.
 pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &'a Atom)> {
     body.iter()
         .enumerate()
@@ -42,7 +42,7 @@ fn ready(e: &Expr, bound: &BTreeSet<VarId>) -> bool {
     vars.is_subset(bound)
 }
 
-/// Orders terms. An error names what can never be evaluated.
+/// Orders terms greedily by cost. Fails if a term's inputs can never be bound.
 pub fn order_terms<'a>(
     program: &Program,
     indexes: &Indexes,
@@ -92,7 +92,7 @@ pub fn binds(term: &Term, bound: &mut BTreeSet<VarId>) {
     }
 }
 
-/// How late a term should run; `None`: it cannot run yet.
+/// A term's cost, or `None` if its inputs are not bound yet.
 fn cost(program: &Program, indexes: &Indexes, term: &Term, bound: &BTreeSet<VarId>) -> Option<u32> {
     match term {
         Term::Test(e) => ready(e, bound).then_some(0),
@@ -148,14 +148,14 @@ fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet
             if width == 0 && known.is_empty() {
                 100 + free
             } else {
-                // More known columns: fewer rows.
+                // More bound columns usually mean fewer rows.
                 10 + free
             }
         }
     }
 }
 
-/// A column of the atom that is not bound yet and that a comparison with something bound limits.
+/// An unbound column of the atom that is compared with a bound value.
 pub fn ranged_column(atom: &Atom, bound: &BTreeSet<VarId>, all: &[&Term]) -> Option<usize> {
     atom.args.iter().position(|a| {
         let range = range_of(a, bound, all);

@@ -1,4 +1,4 @@
-//! Which rules run when an event comes: planned once, for the life of a node.
+//! Maps events to the rules that they trigger. A program's schedule is computed once.
 
 use crate::api::RunError;
 use crate::ir::{Action, Atom, HeadArg, Program, RelId, RelKind, Rule, RuleId, Term, VarId};
@@ -19,17 +19,17 @@ pub struct Schedule {
     pub of_component: Vec<Vec<usize>>,
     /// Columns of the events' hash indexes.
     pub event_indexes: BTreeMap<RelId, Vec<Vec<usize>>>,
-    /// Columns of events whose different values are noted.
+    /// The event columns whose distinct values are tracked for guards.
     pub noted: BTreeMap<RelId, Vec<usize>>,
-    /// Edges that some rule reads: table or view, edge, whether insertions.
+    /// For each table or view, the change events that rules read, and whether each reports insertions.
     pub edges: BTreeMap<RelId, Vec<(RelId, bool)>>,
     /// Kept views that are invariants.
     pub invariants: Vec<(RelId, String)>,
-    /// If a rule reads it.
+    /// Set only if a rule reads this event.
     pub sys_error: Option<RelId>,
-    /// If a rule reads it.
+    /// Set only if a rule reads this event.
     pub sys_conflict: Option<RelId>,
-    /// If a rule reads it.
+    /// Set only if a rule reads this event.
     pub sys_violation: Option<RelId>,
     /// `sys_violation` itself, read or not.
     pub violation_event: Option<RelId>,
@@ -141,7 +141,7 @@ fn invariants(program: &Program) -> Vec<(RelId, String)> {
 
 type Needs = BTreeMap<RelId, BTreeSet<Need>>;
 
-/// What all rules need of the arrangements.
+/// The access patterns of all rules.
 fn needs(program: &Program) -> Result<Needs, RunError> {
     let mut needs = Needs::new();
     for (_, rule) in event_rules(program) {
@@ -170,7 +170,7 @@ fn needs(program: &Program) -> Result<Needs, RunError> {
             RelKind::View { kept: false, .. }
         );
         if lazy {
-            // With its first variable known: how views on demand are mostly asked.
+            // Lookups in on-demand views usually bind one column, so plan for each.
             for arg in &rule.head.args {
                 let HeadArg::Expr(crate::ir::Expr::Var(v)) = arg else {
                     continue;

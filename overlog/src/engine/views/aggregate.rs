@@ -1,4 +1,4 @@
-//! Aggregates of kept views, and heads: contributions by group, reduced.
+//! Dataflow operators for the aggregates and heads of kept views.
 
 use super::binding::{add, concat, owned, pack_all, project, slot, slots_of, var};
 use super::body::{Bindings, Builder, Failed, distinct, push_updates};
@@ -17,8 +17,8 @@ use timely::dataflow::operators::vec::{Filter, Map};
 use timely::progress::Timestamp;
 
 impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
-    /// For each distinct combination of the outer variables: the nested body, reduced; nothing gives
-    /// the aggregate's value of nothing.
+    /// Evaluates a nested aggregate once per distinct binding of the outer variables. Empty groups get the aggregate's
+    /// default value, if it has one.
     pub(super) fn aggregate(
         &mut self,
         rule: &Rule,
@@ -46,7 +46,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let empty = vec![Acc::new(agg)];
         let mut results = reduced.clone().filter(|(_, value)| has_value(value));
         if let Ok(Some(nothing)) = finish(empty) {
-            // A group that failed is there too: it is not nothing.
+            // A failed group must not be treated as empty.
             let have = distinct(reduced.map(|(k, _)| k)).map(|k| (k, Row::default()));
             let pairs = groups.clone().map(|k| (k, Row::default()));
             let hit = arrange_pairs(pairs).join_core(arrange_pairs(have), |k, _, _| Some(owned(k)));
@@ -69,8 +69,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         Ok(Bindings { rows, layout })
     }
 
-    /// The values of aggregates over the bindings of a body, by group. A group that failed is there without
-    /// [a value](has_value).
+    /// Aggregates a body's bindings by group. A failed group is present but has no [value](has_value).
     fn reduced(
         &self,
         rule: &Rule,
@@ -164,7 +163,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         self.fitting(rule, rows)
     }
 
-    /// Rows whose values have the types of their columns.
+    /// Drops and reports rows that do not match the column types.
     fn fitting(&self, rule: &Rule, rows: Rows<'scope, T>) -> Rows<'scope, T> {
         let relation = self.program.relation(rule.head.rel).clone();
         let errors = Rc::clone(&self.sink.errors);
@@ -183,7 +182,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
     }
 }
 
-/// Reduces contributions by group, from all of them.
+/// Recomputes a group's aggregates from all its inputs whenever one changes.
 fn reduce<'scope, T: Timestamp + Lattice>(
     rule: &Rule,
     pairs: VecCollection<'scope, T, (Row, Row), Diff>,

@@ -1,5 +1,4 @@
-//! Bindings of a body as packed values, one after the other in the order of a layout of slots, and what is done with
-//! one of them: terms that need nothing else, keys and columns of joins.
+//! Operations on single bindings. A binding is a row of packed values, and its layout gives the slot of each value.
 
 use crate::engine::spine::Diff;
 use crate::engine::tables::Rows;
@@ -88,11 +87,11 @@ pub(super) fn pack_all(
     Ok(Row::from_bytes(out))
 }
 
-/// Columns of the value part of a join that are bound by it, or checked against a column before.
+/// How a join treats a non-key column.
 pub(super) enum Fresh {
     Skip,
     Bind,
-    /// Equal to the nth fresh one.
+    /// It must equal the nth newly bound column.
     Same(usize),
 }
 

@@ -1,5 +1,5 @@
-//! Rules of kept views as operators: a view is the union of its rules, a body a chain of joins and anti-joins on the
-//! arrangements of what it reads.
+//! Builds dataflow operators for kept views. A view is the union of its rules, and a body is a chain of joins and
+//! anti-joins.
 
 use super::binding::{
     add, extend, fresh_columns, key_first, keyed, known_columns, owned, run_local, slot, slots_of,
@@ -32,7 +32,7 @@ pub(super) struct Builder<'a, 'scope, T: Timestamp + Lattice> {
     pub(super) scope: Scope<'scope, T>,
     pub(super) program: &'a Program,
     pub(super) indexes: &'a Indexes,
-    /// Brings an arrangement into the dataflow: what nothing asks for costs nothing.
+    /// Imports arrangements lazily, so that unused ones cost nothing.
     pub(super) import: &'a mut Import<'scope, T>,
     pub(super) imported: BTreeMap<IndexId, RowArranged<'scope, T>>,
     pub(super) wholes: BTreeMap<RelId, Rows<'scope, T>>,
@@ -42,7 +42,7 @@ pub(super) struct Builder<'a, 'scope, T: Timestamp + Lattice> {
 
 pub(super) type Failed = (String, String);
 
-/// Gives an arrangement from outside, if there is one.
+/// Imports an arrangement, if it is available in this scope.
 pub(super) type Import<'scope, T> = dyn FnMut(IndexId) -> Option<RowArranged<'scope, T>> + 'scope;
 
 impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
@@ -253,7 +253,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let relation = self.program.relation(atom.rel);
         let stored = matches!(relation.kind, RelKind::Table(_));
         let (present, def) = if stored && relation.keys.iter().all(|k| known.contains(k)) {
-            // At most one row for each key: its arrangement is as good as one of the keys alone.
+            // Each key has at most one row, so `distinct` is unnecessary.
             self.arranged(rule, atom.rel, &known)?
         } else {
             let key: Vec<usize> = known.iter().copied().collect();
@@ -275,7 +275,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
     }
 }
 
-/// All rows of what is stored, in its own column order.
+/// All rows of a table or kept view, with columns in declaration order.
 pub(super) fn rows_of<'scope, T: Timestamp + Lattice>(
     rel: RelId,
     indexes: &Indexes,
@@ -287,7 +287,7 @@ pub(super) fn rows_of<'scope, T: Timestamp + Lattice>(
     Some(arranged.as_collection(move |k, v| restore_order(k, v, &order)))
 }
 
-/// Each row once.
+/// Removes duplicate rows.
 pub(super) fn distinct<'scope, T: Timestamp + Lattice>(rows: Rows<'scope, T>) -> Rows<'scope, T> {
     arrange_pairs(rows.map(|r| (r, Row::default())))
         .reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(

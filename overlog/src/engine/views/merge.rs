@@ -1,4 +1,4 @@
-//! Lattice columns: values that merge when rows have one key.
+//! Merges the lattice columns of rows that have the same key.
 
 use crate::engine::tables::columns_of;
 use crate::ir::Lattice as Merge;
@@ -13,7 +13,7 @@ pub fn merge_rows<'a>(rows: impl Iterator<Item = &'a [u8]>, merges: &[Option<Mer
             if best.len() <= i {
                 best.push(value.to_vec());
             }
-            // Also with itself: a set is sorted and without repeats.
+            // Merging a set with itself sorts and deduplicates it.
             if let (Some(b), Some(merge)) = (
                 best.as_mut_slice().get_mut(i),
                 merges.get(i).copied().flatten(),

@@ -1,5 +1,5 @@
-//! Counts, sums and means of ints, kept as totals in the multiplicity of their group: a change costs the same however
-//! large the group is, and no contribution is stored.
+//! Maintains integer counts, sums and means as totals in each group's multiplicity. An update takes constant time, and
+//! the inputs are not stored.
 
 use super::Sink;
 use super::binding::owned;
@@ -18,13 +18,11 @@ use std::rc::Rc;
 use timely::dataflow::operators::vec::Map;
 use timely::progress::Timestamp;
 
-/// The number of contributions, how many were no ints after all (a function of the host may not keep its word), then the
-/// sum of each aggregate's argument (0 where it only counts). 128 bits hold any sum of 64-bit ints, so what overflows on
-/// the way and comes back is exact.
+/// The number of inputs, the number of non-int inputs (a host function may violate its signature), and then each
+/// aggregate's sum (0 for counts). With 128 bits, a sum stays exact even if it temporarily exceeds 64 bits.
 type Totals = Vec<i128>;
 
-/// True if all these aggregates over a body follow from totals: what they add up is an int, and what they count comes
-/// once.
+/// Whether totals suffice for these aggregates: summed values must be ints, and counted values must be distinct.
 pub(super) fn additive(
     program: &Program,
     body: &[Term],
@@ -39,7 +37,7 @@ pub(super) fn additive(
     })
 }
 
-/// The expression has no values but ints.
+/// Whether the expression always yields an int.
 fn is_int(program: &Program, body: &[Term], e: &Expr) -> bool {
     let int = |e: &Expr| is_int(program, body, e);
     match e {
@@ -66,7 +64,7 @@ fn is_int(program: &Program, body: &[Term], e: &Expr) -> bool {
     }
 }
 
-/// No two bindings of a group have one value of the variable: group and value fix the row of each atom.
+/// Whether `counted` is unique within each group, because it and the group key determine the row of every atom.
 fn comes_once(program: &Program, body: &[Term], group: &[Expr], counted: VarId) -> bool {
     let given = group.iter().filter_map(|e| match e {
         Expr::Var(v) => Some(*v),
