@@ -9,7 +9,7 @@
     reason = "test code"
 )]
 
-#[path = "../suite"]
+#[path = "suite"]
 mod suite {
     pub mod generator;
 }
@@ -25,8 +25,8 @@ const PROGRAMS: u64 = 48;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=views.olg");
-    println!("cargo::rerun-if-changed=../suite/generator.rs");
-    println!("cargo::rerun-if-changed=../suite/generator");
+    println!("cargo::rerun-if-changed=suite/generator.rs");
+    println!("cargo::rerun-if-changed=suite/generator");
     println!("cargo::rerun-if-env-changed=BOOMFS_TEST_SCALE");
     let scale: u64 = std::env::var("BOOMFS_TEST_SCALE").map_or(1, |n| {
         n.parse().expect("BOOMFS_TEST_SCALE must be an integer")

@@ -9,7 +9,7 @@
     clippy::indexing_slicing
 )]
 
-#[path = "../../suite"]
+#[path = "../suite"]
 mod suite {
     pub mod compare;
     pub mod generator;
