@@ -75,7 +75,15 @@ fn load(name: &str) -> anyhow::Result<Sources> {
     let mut tried = std::collections::BTreeSet::new();
     loop {
         let mut new = false;
-        for missing in sources.missing(name) {
+        let mut wanted = sources.missing(name);
+        for (directory, suffix) in sources.wildcards(name) {
+            let files = list(&directory, &suffix);
+            wanted.extend(
+                files
+                    .with_context(|| format!("cannot list included files {directory}*{suffix}"))?,
+            );
+        }
+        for missing in wanted {
             if !tried.insert(missing.clone()) {
                 continue;
             }
@@ -91,6 +99,18 @@ fn load(name: &str) -> anyhow::Result<Sources> {
             return Ok(sources);
         }
     }
+}
+
+/// The files that match a wildcard include. `directory` is empty or ends with a slash.
+fn list(directory: &str, suffix: &str) -> std::io::Result<Vec<String>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(Path::new(".").join(directory))? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.ends_with(suffix) && !name.starts_with('.') {
+            files.push(format!("{directory}{name}"));
+        }
+    }
+    Ok(files)
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {

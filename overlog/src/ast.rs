@@ -11,6 +11,9 @@ pub struct Ident {
     pub span: Span,
 }
 
+/// Stands for the values that an extended enumeration already has. It is not a valid identifier.
+pub const EXISTING_WORDS: &str = "+=";
+
 /// A statement.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
@@ -40,7 +43,7 @@ pub enum Item {
         value: Expr,
     },
     Function(Function),
-    /// `words name = a | b;`
+    /// `words name = a | b;`. In the extension `words name += a | b;`, `words` starts with [`EXISTING_WORDS`].
     Words {
         name: Ident,
         words: Vec<Ident>,

@@ -316,7 +316,7 @@ impl Spacing {
             }
             _ => piece.cut = operator_cost(tok).and_then(cost).or(piece.cut),
         }
-        if self.before == Some(Tok::Eq) && depth == 0 {
+        if matches!(self.before, Some(Tok::Eq | Tok::PlusEq)) && depth == 0 {
             piece.cut = cost(0);
         }
         if self.before == Some(Tok::If) && depth == 0 {

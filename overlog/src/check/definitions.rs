@@ -100,10 +100,15 @@ impl Definitions {
 impl Checker<'_> {
     /// Declares enumerations and records.
     pub(super) fn define_types(&mut self, items: &[Item]) {
-        let mut records = Vec::new();
+        let (mut records, mut extensions) = (Vec::new(), Vec::new());
         for item in items {
             match item {
-                Item::Words { name, words } => self.define_words(name, words),
+                Item::Words { name, words } => match words.as_slice() {
+                    [first, added @ ..] if first.text == ast::EXISTING_WORDS => {
+                        extensions.push((name, added))
+                    }
+                    _ => self.define_words(name, words),
+                },
                 Item::Record { name, fields } if self.may_name_type(name) => {
                     if self.is_function(&name.text) || name.text == "order" {
                         let message =
@@ -118,6 +123,9 @@ impl Checker<'_> {
                 }
                 _ => {}
             }
+        }
+        for (name, words) in extensions {
+            self.extend_words(name, words);
         }
         for (at, columns) in records.into_iter().enumerate() {
             let fields = self.fields(columns);
@@ -144,7 +152,20 @@ impl Checker<'_> {
         if !self.may_name_type(name) {
             return;
         }
-        let mut set: Vec<String> = Vec::new();
+        self.defs_mut().sets.push(WordSet {
+            name: name.text.clone(),
+            words: Vec::new(),
+        });
+        self.extend_words(name, words);
+    }
+
+    fn extend_words(&mut self, name: &Ident, words: &[Ident]) {
+        let Some(Named::Words(id)) = self.defs.named(&name.text) else {
+            let message = format!("cannot extend unknown enumeration {}", name.text);
+            let hint = format!("declare it with: words {} = ..;", name.text);
+            return self.hinted(code::UNKNOWN_TYPE, &name.span, message, hint);
+        };
+        let mut set = self.defs.words_of(id).to_vec();
         for word in words {
             let text = word.text.as_str();
             let small = text.starts_with(|c: char| c.is_ascii_lowercase());
@@ -161,10 +182,9 @@ impl Checker<'_> {
         }
         let defs = self.defs_mut();
         defs.words.extend(set.iter().cloned());
-        defs.sets.push(WordSet {
-            name: name.text.clone(),
-            words: set,
-        });
+        if let Some(declared) = defs.sets.get_mut(id) {
+            declared.words = set;
+        }
     }
 
     fn fields(&mut self, columns: &[ColumnDecl]) -> Vec<Field> {

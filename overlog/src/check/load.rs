@@ -1,7 +1,7 @@
 //! Sources and includes.
 
 use super::prefix;
-use crate::ast::Item;
+use crate::ast::{Ident, Item};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{Source, Span};
 use crate::parser::{includes, parse};
@@ -26,24 +26,58 @@ impl Sources {
 
     /// The sources that `main` includes, directly or indirectly, and that the host has yet to register.
     pub fn missing(&self, main: &str) -> Vec<String> {
-        let mut missing = BTreeSet::new();
+        let names = self.reachable(main).into_iter();
+        names
+            .filter(|name| wildcard(name).is_none() && !self.texts.contains_key(name))
+            .collect()
+    }
+
+    /// The wildcard includes that `main` reaches, as pairs of directory and suffix: `("ops/", ".olg")` for `ops/*.olg`.
+    /// A host that reads files must list these directories and register the matches.
+    pub fn wildcards(&self, main: &str) -> Vec<(String, String)> {
+        let names = self.reachable(main);
+        let parts = names.iter().filter_map(|name| wildcard(name));
+        parts
+            .map(|(directory, suffix)| (directory.to_owned(), suffix.to_owned()))
+            .collect()
+    }
+
+    /// `main` and the names and wildcards that it includes, directly or indirectly.
+    fn reachable(&self, main: &str) -> BTreeSet<String> {
         let mut seen = BTreeSet::new();
         let mut todo = vec![normal(main)];
         while let Some(name) = todo.pop() {
-            let Some(text) = self.texts.get(&name) else {
-                missing.insert(name);
+            if !seen.insert(name.clone()) {
                 continue;
-            };
-            for path in includes(text) {
-                let found = self
-                    .find(&name, &path)
-                    .unwrap_or_else(|| beside(&name, &path));
-                if seen.insert(found.clone()) {
-                    todo.push(found);
-                }
+            }
+            todo.extend(self.matching(&name));
+            for path in self
+                .texts
+                .get(&name)
+                .into_iter()
+                .flat_map(|text| includes(text))
+            {
+                todo.push(
+                    self.find(&name, &path)
+                        .unwrap_or_else(|| beside(&name, &path)),
+                );
             }
         }
-        missing.into_iter().collect()
+        seen
+    }
+
+    /// The sorted names that match a wildcard. As in a shell, `*` matches neither `/` nor a leading dot.
+    fn matching(&self, pattern: &str) -> Vec<String> {
+        let Some((directory, suffix)) = wildcard(pattern) else {
+            return Vec::new();
+        };
+        let matches =
+            |file: &str| file.ends_with(suffix) && !file.starts_with('.') && !file.contains('/');
+        self.texts
+            .keys()
+            .filter(|name| name.strip_prefix(directory).is_some_and(matches))
+            .cloned()
+            .collect()
     }
 
     /// Resolves an include path: first relative to the including source, then as a registered name.
@@ -52,6 +86,12 @@ impl Sources {
             .into_iter()
             .find(|name| self.texts.contains_key(name))
     }
+}
+
+/// Splits a path whose last component starts with `*` into the text before and after the `*`.
+fn wildcard(path: &str) -> Option<(&str, &str)> {
+    let (directory, file) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
+    Some((directory, file.strip_prefix('*')?))
 }
 
 /// Resolves a path against the directory of a source.
@@ -124,6 +164,12 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
             };
             let path = String::from_utf8_lossy(path);
             let Some(found) = sources.find(&file.name, &path) else {
+                let matches = sources.matching(&beside(&file.name, &path));
+                if !matches.is_empty() {
+                    stack.push(file);
+                    file = File::including(matches, prefix.as_ref(), span);
+                    continue;
+                }
                 let message = format!("included file {path} was not found");
                 let hint = format!("the path resolves to {}", beside(&file.name, &path));
                 loaded
@@ -153,6 +199,23 @@ struct File {
     /// This is the file's first inclusion, so its shared definitions are new.
     first: bool,
     items: std::vec::IntoIter<Item>,
+}
+
+impl File {
+    /// The expansion of a wildcard: an unnamed file that includes each match.
+    fn including(names: Vec<String>, prefix: Option<&Ident>, span: &Span) -> File {
+        let include = |name: String| Item::Include {
+            path: name.into_bytes(),
+            prefix: prefix.cloned(),
+            span: span.clone(),
+        };
+        let items: Vec<Item> = names.into_iter().map(include).collect();
+        File {
+            name: String::new(),
+            first: true,
+            items: items.into_iter(),
+        }
+    }
 }
 
 impl Loaded {

@@ -233,6 +233,44 @@ fn a_source_is_taken_in_again_under_other_names() {
 }
 
 #[test]
+fn a_wildcard_includes_each_match_once_in_name_order() {
+    let mut sources = Sources::new();
+    sources.add(
+        "r/main.olg",
+        "include 'ops/c.olg'; include 'ops/*.olg'; include '*.olg'; view x(A: int); x(5);",
+    );
+    sources.add("r/ops/c.olg", "x(1);");
+    sources.add("r/ops/b.olg", "x(3); include '../lib/d.olg';");
+    sources.add("r/ops/a.olg", "x(2);");
+    for ignored in [
+        "r/ops/.a.olg",
+        "r/ops/a.txt",
+        "r/ops/old/a.olg",
+        "ops/a.olg",
+    ] {
+        sources.add(ignored, "x(0);");
+    }
+    assert_eq!(sources.missing("r/main.olg"), ["r/lib/d.olg"]);
+    assert_eq!(
+        sources.wildcards("r/main.olg"),
+        ["r/", "r/ops/"].map(|directory| (directory.to_owned(), ".olg".to_owned()))
+    );
+    sources.add("r/lib/d.olg", "x(4);");
+    let (program, _) = compile("r/main.olg", &sources, &[], CompileOptions::default()).unwrap();
+    let rows: Vec<Value> = program.facts.iter().map(|f| f.row[0].clone()).collect();
+    assert_eq!(rows, [1, 2, 3, 4, 5].map(Value::Int));
+}
+
+#[test]
+fn extensions_follow_the_declared_values_of_an_enumeration() {
+    let text = "words op += c | d;\nwords op = a | b;\nwords op += e;\nview v(Op: op, Order: list);\n\
+        v(e, [order(a), order(b), order(c), order(d), order(e)]);\n";
+    let (program, _) = build(text).unwrap();
+    assert_eq!(program.facts[0].row[1].to_string(), "[0, 1, 2, 3, 4]");
+    assert_eq!(crate::format(text).unwrap(), text);
+}
+
+#[test]
 fn a_missing_main_source_is_reported() {
     let error = compile("none.olg", &Sources::new(), &[], CompileOptions::default()).unwrap_err();
     assert!(

@@ -1,7 +1,9 @@
 //! Parses declarations, including the legacy syntax of JOL and C4.
 
 use super::{Failed, Parse, Parser, list};
-use crate::ast::{ColumnDecl, Decl, DeclKind, Function, FunctionBody, Ident, Item, Key};
+use crate::ast::{
+    ColumnDecl, Decl, DeclKind, EXISTING_WORDS, Function, FunctionBody, Ident, Item, Key,
+};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{Lattice, Span, Type};
 use crate::lexer::Tok;
@@ -151,12 +153,18 @@ impl Parser {
         }))
     }
 
-    /// `words kind = file | dir`
+    /// `words kind = file | dir`, `words kind += symlink`
     fn words(&mut self) -> Parse<Item> {
         self.advance();
         let name = self.ident("a name")?;
-        self.expect(&Tok::Eq)?;
-        let mut words = vec![self.ident("an enumeration value")?];
+        let (mut words, span) = (Vec::new(), self.token_span());
+        if self.eat(&Tok::PlusEq) {
+            let text = EXISTING_WORDS.to_owned();
+            words.push(Ident { text, span });
+        } else {
+            self.expect(&Tok::Eq)?;
+        }
+        words.push(self.ident("an enumeration value")?);
         while self.eat(&Tok::Pipe) {
             words.push(self.ident("an enumeration value")?);
         }
