@@ -196,7 +196,7 @@ fn a_script_keeps_its_helpers_and_stops_at_an_error() -> Result<()> {
             );
             ensure!(
                 ran.stderr
-                    .ends_with("8 | ? inod(I);\n  |   ^^^^\n  = hint: did you mean inode?\n"),
+                    .ends_with("8 | ? inod(I);\n  |   ^^^^\n  |\n  = hint: did you mean inode?\n"),
                 "{ran}"
             );
         }
