@@ -1,47 +1,34 @@
-//! What a command or a question is about, for error messages.
+//! Names requests in error messages.
 
-use boomfs_wire::{Answer, At, Ino, Name, Op, ReadOp};
+use boomfs_wire::{At, Ino, Op, ReadOp};
+use std::borrow::Cow;
 use std::fmt;
 
-/// A verb and its object. Cheap: the text is made only when something failed.
+/// An operation and its object, formatted only if the operation fails.
 #[derive(Clone, Debug)]
 pub struct Subject {
-    verb: &'static str,
-    ino: Option<Ino>,
-    path: Vec<Name>,
+    verb: Cow<'static, str>,
+    object: Option<At>,
 }
 
 impl Subject {
-    fn bare(verb: &'static str) -> Subject {
-        Subject {
-            verb,
-            ino: None,
-            path: Vec::new(),
-        }
+    pub fn bare(verb: impl Into<Cow<'static, str>>) -> Subject {
+        let verb = verb.into();
+        Subject { verb, object: None }
     }
 
     fn at(verb: &'static str, at: &At) -> Subject {
-        Subject {
-            verb,
-            ino: Some(at.base),
-            path: at.path.clone(),
-        }
+        let (verb, object) = (verb.into(), Some(at.clone()));
+        Subject { verb, object }
     }
 
-    /// Something done to an inode.
     pub fn ino(verb: &'static str, ino: Ino) -> Subject {
-        Subject {
-            verb,
-            ino: Some(ino),
-            path: Vec::new(),
-        }
+        Subject::at(verb, &at_inode(ino))
     }
 
     /// What a command is about.
     pub fn of(op: &Op) -> Subject {
         match op {
-            Op::CloseSession => Subject::bare("close session"),
-            Op::ReserveInodes { .. } => Subject::bare("reserve inodes"),
             Op::Mkdir { at, .. } => Subject::at("mkdir", at),
             Op::Create { at, .. } => Subject::at("create", at),
             Op::Symlink { at, .. } => Subject::at("symlink", at),
@@ -65,16 +52,9 @@ impl Subject {
             }
             Op::CopyBlock { ino, .. } => Subject::ino("allocate copy of a block", *ino),
             Op::Punch { ino, .. } => Subject::ino("make a hole", *ino),
-            Op::AddNameNode { .. } => Subject::bare("add NameNode"),
-            Op::RemoveNameNode { .. } => Subject::bare("remove NameNode"),
-            Op::Transfer { .. } => Subject::bare("transfer leadership"),
-            Op::RemoveDataNode { .. } => Subject::bare("remove DataNode"),
-            Op::ForgetLoss { .. } => Subject::bare("forget loss"),
-            Op::Revoke { .. } => Subject::bare("revoke a certificate"),
-            Op::MakeToken { .. } => Subject::bare("make a token"),
-            Op::ReturnLoans => Subject::bare("return lent directories"),
             Op::SetLocks { ino, .. } => Subject::ino("lock", *ino),
             Op::SetQuota { dir, .. } => Subject::ino("set quota", *dir),
+            other => Subject::bare(variant_name(other)),
         }
     }
 
@@ -90,26 +70,22 @@ impl Subject {
             ReadOp::StatFs => Subject::bare("statfs"),
             ReadOp::Locate { ino, .. } => Subject::ino("locate blocks", *ino),
             ReadOp::Status => Subject::bare("status"),
-            ReadOp::Identify => Subject::bare("identify"),
-            ReadOp::CallBack => Subject::bare("call back lent directories"),
+            other => Subject::bare(variant_name(other)),
         }
-    }
-
-    /// A query.
-    pub fn query() -> Subject {
-        Subject::bare("query")
     }
 }
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.verb)?;
-        let Some(ino) = self.ino else { return Ok(()) };
-        if self.path.is_empty() {
+        f.write_str(&self.verb)?;
+        let Some(At { base: ino, path }) = &self.object else {
+            return Ok(());
+        };
+        if path.is_empty() {
             return write!(f, " of inode {ino}");
         }
         f.write_str(" \"")?;
-        for (at, name) in self.path.iter().enumerate() {
+        for (at, name) in path.iter().enumerate() {
             let slash = if at == 0 { "" } else { "/" };
             write!(f, "{slash}{}", name.escape_ascii())?;
         }
@@ -117,26 +93,24 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Which kind of answer came, without its contents.
-pub fn kind_of(answer: &Answer) -> &'static str {
-    match answer {
-        Answer::Done => "Done",
-        Answer::Attr(_) => "Attr",
-        Answer::Inodes { .. } => "Inodes",
-        Answer::Block(_) => "Block",
-        Answer::Made(..) => "Made",
-        Answer::Blocks { .. } => "Blocks",
-        Answer::Entries { .. } => "Entries",
-        Answer::Target(_) => "Target",
-        Answer::Xattrs(_) => "Xattrs",
-        Answer::StatFs(_) => "StatFs",
-        Answer::Status(_) => "Status",
-        Answer::NameNode(_) => "NameNode",
-        Answer::Identity(_) => "Identity",
-        Answer::Locks { .. } => "Locks",
-        Answer::Unlent(_) => "Unlent",
-        Answer::Cookie(_) => "Cookie",
+/// Addresses an inode directly, without a path.
+pub fn at_inode(base: Ino) -> At {
+    let path = Vec::new();
+    At { base, path }
+}
+
+/// The name of an enum variant. A derived `Debug` writes it first, so formatting stops before the fields.
+pub fn variant_name(value: &dyn fmt::Debug) -> String {
+    struct FirstWrite(String);
+    impl fmt::Write for FirstWrite {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0.push_str(text);
+            Err(fmt::Error)
+        }
     }
+    let mut name = FirstWrite(String::new());
+    let _ = fmt::write(&mut name, format_args!("{value:?}"));
+    name.0
 }
 
 #[cfg(test)]
@@ -158,5 +132,6 @@ mod tests {
             "take write lease of inode 9"
         );
         assert_eq!(Subject::of_read(&ReadOp::StatFs).to_string(), "statfs");
+        assert_eq!(Subject::of(&Op::Revoke { number: 7 }).to_string(), "Revoke");
     }
 }

@@ -1,9 +1,8 @@
-//! What goes wrong, with the errno that a mount hands on.
+//! The client's error type.
 
-use boomfs_wire::Failure;
+use crate::describe::variant_name;
+use boomfs_wire::{Answer, Attr, Failure, errno};
 use std::time::Duration;
-
-pub use boomfs_wire::errno;
 
 /// Why a call failed. [`Error::errno`] is what a mount answers with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,10 +73,48 @@ impl Error {
             Error::Protocol { .. } => errno::EPROTO,
         }
     }
+
+    pub(crate) fn data(errno: i32, what: impl ToString, why: impl ToString) -> Error {
+        let (what, why) = (what.to_string(), why.to_string());
+        Self::Data { errno, what, why }
+    }
+
+    pub(crate) fn invalid(errno: i32, what: impl ToString, why: &'static str) -> Error {
+        let what = what.to_string();
+        Self::Invalid { errno, what, why }
+    }
+
+    pub(crate) fn timed_out(what: impl ToString, within: Duration, who: impl ToString) -> Error {
+        let (what, who) = (what.to_string(), who.to_string());
+        Self::TimedOut { what, within, who }
+    }
 }
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         Error::Refused(failure)
+    }
+}
+
+/// The error for a reply of the wrong type.
+pub fn unexpected(what: impl ToString, answer: &Answer) -> Error {
+    Error::Protocol {
+        what: what.to_string(),
+        who: "the NameNode".to_owned(),
+        got: variant_name(answer),
+    }
+}
+
+pub fn expect_attr(what: &'static str, answer: Answer) -> Result<Attr, Error> {
+    match answer {
+        Answer::Attr(attr) => Ok(attr),
+        other => Err(unexpected(what, &other)),
+    }
+}
+
+pub fn expect_done(what: &'static str, answer: &Answer) -> Result<(), Error> {
+    match answer {
+        Answer::Done => Ok(()),
+        other => Err(unexpected(what, other)),
     }
 }

@@ -14,49 +14,41 @@
 //! **Invariant:** of several NameNodes a client uses the one that leads, and finds it by itself: it
 //! asks all of them at once, and follows what they say of one another.
 
-mod administer;
-mod admission;
-mod budget;
-mod bundles;
+mod blocks;
 mod client;
-mod closing;
+mod config;
 mod describe;
-mod dirty;
 mod error;
-mod fetch;
 mod files;
-mod layout;
 mod limits;
-mod link;
-mod locks;
-mod pipeline;
-mod pool;
-mod query;
-mod reader;
+mod metadata;
 mod retry;
-mod seek;
-mod tails;
+mod session;
+mod sync;
 mod traffic;
-mod unsynced;
-mod writeback;
-mod writer;
-mod xattrs;
 
-pub use admission::{Admission, ask_admission};
-pub use client::{Client, Config, CreateFile, SetAttr};
-pub use closing::Closing;
-pub use error::{Error, errno};
-pub use link::QueryStream;
-pub use locks::{Held, IsMapped, Locker, Locking};
-pub use query::{Change, Rows, Watch};
-pub use reader::FileReader;
+pub use client::layer::Client;
+pub use client::namespace::CreateFile;
+pub use client::query::{Change, Rows, Watch};
+pub use config::Config;
+pub use error::Error;
+pub use files::closing::Closing;
+pub use files::handle::{FileWriter, StillComes};
+pub use files::locks::manager::{IsMapped, Locking};
+pub use files::locks::ranges::{Held, Locker};
+pub use files::opens::Turn;
+pub use files::read::FileReader;
+pub use files::writer::copy::Original;
+pub use files::writer::shared::Wrote;
+pub use metadata::query::QueryStream;
+pub use metadata::setattr::SetAttr;
+pub use session::admission::{Admission, ask_admission};
 pub use traffic::Traffic;
-pub use writer::{FileWriter, Original, StillComes, Turn, Wrote};
 
 pub use boomfs_wire::{
     Acl, Answer, At, Attr, Caller, ClusterId, Entry, FileLock, Identity, Ino, Kind, Mode, Name,
     NameNodeStatus, NodeId, NodeStatus, Op, QueryMode, QueryPage, QueryRequest, ReadOp, Seek,
-    SessionId, SetTime, StatFs, Status, Xattr,
+    SessionId, SetTime, StatFs, Status, Xattr, errno,
 };
 
 #[cfg(test)]

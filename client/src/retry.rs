@@ -1,8 +1,12 @@
-//! The one retry policy: how long a call may take in all, and how long to wait between tries.
+//! Deadlines and backoff.
 
-use crate::limits::{ASK_FIRST, ASK_MOST, BACKOFF_FIRST, BACKOFF_MOST};
+use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, CONFLICT_BACKOFF_MAX, CONFLICT_BACKOFF_MIN};
 use boomfs_io::Io;
 use std::time::Duration;
+
+pub fn nanos(span: Duration) -> u64 {
+    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+}
 
 /// When a call has to be over.
 #[derive(Clone, Copy, Debug)]
@@ -14,9 +18,8 @@ pub struct Deadline {
 impl Deadline {
     /// `span` from now.
     pub fn after(io: &Io, span: Duration) -> Deadline {
-        let span_ns = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         Deadline {
-            at_ns: io.mono_ns().saturating_add(span_ns),
+            at_ns: io.mono_ns().saturating_add(nanos(span)),
             span,
         }
     }
@@ -51,25 +54,25 @@ pub struct Backoff {
     next: Duration,
     /// A wait grows by one part of this many.
     part: u32,
-    most: Duration,
+    max: Duration,
 }
 
 impl Backoff {
     /// Starts with the shortest wait, and doubles.
     pub fn new() -> Backoff {
         Backoff {
-            next: BACKOFF_FIRST,
+            next: BACKOFF_MIN,
             part: 1,
-            most: BACKOFF_MOST,
+            max: BACKOFF_MAX,
         }
     }
 
     /// Waits of a command that needs what another session is bringing: that is a matter of milliseconds.
-    pub fn asking() -> Backoff {
+    pub fn for_conflict() -> Backoff {
         Backoff {
-            next: ASK_FIRST,
+            next: CONFLICT_BACKOFF_MIN,
             part: 1,
-            most: ASK_MOST,
+            max: CONFLICT_BACKOFF_MAX,
         }
     }
 
@@ -85,8 +88,8 @@ impl Backoff {
     /// The next wait: between half and the whole of a span that grows up to its limit.
     pub fn next(&mut self, io: &Io) -> Duration {
         let span = self.next;
-        self.next = (span + span / self.part).min(self.most);
-        let half_ns = u64::try_from(span.as_nanos() / 2).unwrap_or(u64::MAX);
+        self.next = (span + span / self.part).min(self.max);
+        let half_ns = nanos(span) / 2;
         let jitter_ns = io.random_u64() % half_ns.max(1);
         Duration::from_nanos(half_ns.saturating_add(jitter_ns))
     }
@@ -118,7 +121,7 @@ mod tests {
     fn backoff_doubles_with_jitter_up_to_its_limit() {
         let io = Io::real();
         let mut backoff = Backoff::new();
-        let mut span = BACKOFF_FIRST;
+        let mut span = BACKOFF_MIN;
         for _ in 0..10 {
             let wait = backoff.next(&io);
             assert!(
@@ -126,9 +129,9 @@ mod tests {
                 "{wait:?} is not within {:?} to {span:?}",
                 span / 2
             );
-            span = (span * 2).min(BACKOFF_MOST);
+            span = (span * 2).min(BACKOFF_MAX);
         }
-        assert_eq!(span, BACKOFF_MOST);
+        assert_eq!(span, BACKOFF_MAX);
     }
 
     #[test]
@@ -139,12 +142,12 @@ mod tests {
         for _ in 0..100 {
             let wait = backoff.next(&io);
             assert!(
-                wait <= passed / 4 + BACKOFF_FIRST && wait <= BACKOFF_MOST,
+                wait <= passed / 4 + BACKOFF_MIN && wait <= BACKOFF_MAX,
                 "{wait:?} after {passed:?}"
             );
             passed += wait;
         }
-        assert!(backoff.next(&io) >= BACKOFF_MOST / 2);
+        assert!(backoff.next(&io) >= BACKOFF_MAX / 2);
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 mod budgets;
 mod data;
+mod delegations;
 mod failover;
-mod lent;
+mod layers;
 mod model;
 mod recall;
 mod session;

@@ -1,7 +1,8 @@
 //! Renames, and the flushes that must precede a new name.
 
-use super::{Client, attr_of};
-use crate::Error;
+use crate::client::layer::Client;
+use crate::error::{Error, expect_attr};
+use crate::files::tasks::flush_before;
 use boomfs_wire::{At, Attr, Caller, Ino, Kind, Op};
 
 impl Client {
@@ -26,7 +27,7 @@ impl Client {
             no_replace,
             exchange,
         };
-        let attr = attr_of("rename", self.command(caller, op).await?)?;
+        let attr = expect_attr("rename", self.command(caller, op).await?)?;
         Ok(self.patched(attr))
     }
 
@@ -48,7 +49,7 @@ impl Client {
             to: to.clone(),
             no_replace,
         };
-        let attr = attr_of("rename", self.command(caller, op).await?)?;
+        let attr = expect_attr("rename", self.command(caller, op).await?)?;
         Ok(self.patched(attr))
     }
 
@@ -61,8 +62,8 @@ impl Client {
         no_replace: bool,
         exchange: bool,
     ) -> Result<(), Error> {
-        let replaces = !self.inner.files.is_quiet() && !no_replace;
-        let leaves = self.leaves_loan(from.base, to.base);
+        let replaces = !self.files.is_quiet() && !no_replace;
+        let leaves = self.leaves_delegation(from.base, to.base);
         // Whatever is wrong with either name is for the rename to say.
         if (replaces || leaves)
             && let Ok(moved) = self.lookup(caller, from, false).await
@@ -71,14 +72,14 @@ impl Client {
                 self.sync_before_rename(caller, &moved, to).await?;
             }
             if leaves {
-                self.bring_closed(moved.ino, to.base).await?;
+                self.flush_closed(moved.ino, to.base).await?;
             }
         }
         if exchange
-            && self.leaves_loan(to.base, from.base)
+            && self.leaves_delegation(to.base, from.base)
             && let Ok(moved) = self.lookup(caller, to, false).await
         {
-            self.bring_closed(moved.ino, from.base).await?;
+            self.flush_closed(moved.ino, from.base).await?;
         }
         Ok(())
     }
@@ -91,8 +92,8 @@ impl Client {
         to: &At,
     ) -> Result<(), Error> {
         let ino = moved.ino;
-        let files = &self.inner.files;
-        let concerned = files.writer(ino).is_some() || files.closed().get(ino).is_some();
+        let concerned =
+            self.files.table.writer(ino).is_some() || self.blocks.closed.lock().get(ino).is_some();
         if moved.kind != Kind::File || !concerned || self.lookup(caller, to, false).await.is_err() {
             return Ok(());
         }
@@ -100,21 +101,19 @@ impl Client {
     }
 
     /// Whether what is moved so leaves the lent directories. A file may have been closed there before its bytes had left.
-    fn leaves_loan(&self, from: Ino, to: Ino) -> bool {
-        let link = &self.inner.link;
-        link.is_lent(from) && !link.is_lent(to)
+    fn leaves_delegation(&self, from: Ino, to: Ino) -> bool {
+        self.meta.is_delegated(from) && !self.meta.is_delegated(to)
     }
 
     /// Brings the bytes of a file that is about to get a name in this directory, for it may have been closed before they
     /// had left. Where the directory is lent they can wait: nobody else reads there yet.
-    pub(super) async fn bring_closed(&self, ino: Ino, dir: Ino) -> Result<(), Error> {
-        let inner = &self.inner;
-        if !inner.closing.are_there() || inner.link.is_lent(dir) {
+    pub(super) async fn flush_closed(&self, ino: Ino, dir: Ino) -> Result<(), Error> {
+        if !self.files.closings.in_progress() || self.meta.is_delegated(dir) {
             return Ok(());
         }
-        match self.writer(ino) {
+        match self.files.table.writer(ino) {
             // Somebody may have opened it again, and write without pause.
-            Some(writer) => writer.flush_before().await,
+            Some(writer) => flush_before(writer).await,
             None => Ok(()),
         }
     }

@@ -1,0 +1,17 @@
+//! Layer 3: block I/O with DataNodes.
+//!
+//! This layer locates, reads, writes and syncs blocks within the client's connection and memory budgets. It knows
+//! nothing of open files.
+
+pub mod budget;
+mod bundles;
+pub mod connection;
+pub mod fetch;
+pub mod layer;
+pub mod layout;
+pub mod pipeline;
+pub mod pool;
+mod seek;
+pub mod sync;
+pub mod tails;
+pub mod unsynced;

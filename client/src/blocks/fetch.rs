@@ -1,0 +1,381 @@
+//! Reads byte ranges from replicas.
+//!
+//! Every chunk is verified. If a replica fails, the next one is tried. If all fail, the block is located again, until
+//! the deadline.
+
+use crate::blocks::connection::NodeError;
+use crate::blocks::layout::{Layout, Locations};
+use crate::blocks::pool::Pool;
+use crate::describe::Subject;
+use crate::error::Error;
+use crate::limits;
+use crate::metadata::layer::Metadata;
+use crate::retry::{Backoff, Deadline};
+use boomfs_wire::{CHUNK, FromDataNode, LocatedBlock, MAX_READ, NodeAddr, ToDataNode, errno};
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// One read of a file.
+pub struct Fetch<'a> {
+    pub meta: &'a Metadata,
+    pub pool: &'a Pool,
+    pub layout: &'a Layout,
+    /// This client's writer of the file, if any.
+    pub writer: Option<&'a dyn LocalBlocks>,
+    /// Orders equally close replicas; constant for a reader.
+    pub seed: u64,
+    pub deadline: Deadline,
+}
+
+/// A writer's view of a file's blocks, which is newer than the NameNode's.
+pub trait LocalBlocks: Sync {
+    fn written(&self) -> Written;
+    /// Adopts the block access tokens of newly located blocks.
+    fn update_tokens(&self, locations: &Locations);
+}
+
+/// What the writer of a file knows better than the NameNode.
+#[derive(Clone, Debug, Default)]
+pub struct Written {
+    /// Length of the file, bytes.
+    pub size: u64,
+    /// Block size of the file, bytes.
+    pub block_size: u64,
+    /// `blocks` holds all that there are.
+    pub complete: bool,
+    /// Blocks that it wrote to, by offset.
+    pub blocks: BTreeMap<u64, LocatedBlock>,
+}
+
+/// Why the replicas of a block gave no bytes.
+struct NoReplica {
+    reasons: Vec<String>,
+    /// All answered, so that asking them again is of little use.
+    all_answered: bool,
+    /// The deadline passed before all were asked.
+    cut_short: bool,
+    /// What lets this client read there has expired.
+    expired: bool,
+}
+
+impl Fetch<'_> {
+    /// The bytes of a range as far as the file goes; holes are zeros. `writer`: that of this file, if it has one here.
+    pub async fn range(mut self, range: Range<u64>) -> Result<Bytes, Error> {
+        let (io, layout) = (&self.meta.io, self.layout);
+        let what = Subject::ino("read", layout.ino);
+        let mut backoff = Backoff::new();
+        let mut wrong_rounds = 0;
+        let mut why = String::new();
+        let mut asked_again = false;
+        loop {
+            let locations = self.locations(&range).await?;
+            let end = range.end.min(locations.size);
+            if range.start >= end {
+                return Ok(Bytes::new());
+            }
+            let is_lost =
+                |(from, len): &&(u64, u64)| *from < end && range.start < from.saturating_add(*len);
+            if let Some((from, len)) = locations.lost.iter().find(is_lost) {
+                // It may have been taken off the list since these places were asked for.
+                if !std::mem::replace(&mut asked_again, true) {
+                    layout.expire();
+                    continue;
+                }
+                let why =
+                    format!("{len} bytes from {from} on were lost in a crash; see `boomfs lost`");
+                return Err(Error::data(errno::EIO, what, why));
+            }
+            let permit = self.pool.budgets.reads.admit(io, &mut self.deadline).await;
+            let gathered = self.gather(&locations, range.start..end).await;
+            drop(permit);
+            let failed = match gathered {
+                Ok(bytes) => return Ok(bytes),
+                Err(failed) => failed,
+            };
+            layout.expire();
+            if failed.expired {
+                self.renew_tokens(&range).await?;
+            }
+            wrong_rounds += u32::from(failed.all_answered);
+            // The last round may end at the deadline; the one before says more then.
+            if !failed.cut_short || why.is_empty() {
+                why = failed.reasons.join("; ");
+            }
+            if failed.all_answered && wrong_rounds >= limits::READ_ROUNDS {
+                let why = format!(
+                    "no replica has right bytes: {why}; see `boomfs status` for what is missing"
+                );
+                return Err(Error::data(errno::EIO, what, why));
+            }
+            if !backoff.wait_within(io, self.deadline).await {
+                return Err(Error::timed_out(what, self.deadline.span(), why));
+            }
+        }
+    }
+
+    /// What the NameNode knows, under what the writer knows.
+    pub async fn locations(&self, range: &Range<u64>) -> Result<Arc<Locations>, Error> {
+        let Some(writer) = self.writer else {
+            return self.layout.locations(self.meta, range.clone()).await;
+        };
+        let Written {
+            size,
+            block_size,
+            complete,
+            blocks,
+        } = writer.written();
+        let mut first = range.start - range.start % block_size.max(1);
+        let mut known = complete;
+        while !known && blocks.contains_key(&first) {
+            first = first.saturating_add(block_size);
+            known = first >= range.end;
+        }
+        let mut locations = Locations {
+            size,
+            block_size,
+            blocks,
+            lost: Vec::new(),
+        };
+        if !known {
+            let asked = self.layout.locations(self.meta, range.clone()).await?;
+            locations.lost.clone_from(&asked.lost);
+            for (start, block) in &asked.blocks {
+                locations
+                    .blocks
+                    .entry(*start)
+                    .or_insert_with(|| block.clone());
+            }
+        }
+        Ok(Arc::new(locations))
+    }
+
+    /// Replaces the writer's expired block access tokens.
+    pub(super) async fn renew_tokens(&self, range: &Range<u64>) -> Result<(), Error> {
+        if let Some(writer) = self.writer {
+            let locations = self.layout.locations(self.meta, range.clone()).await?;
+            writer.update_tokens(&locations);
+        }
+        Ok(())
+    }
+
+    async fn gather(&self, locations: &Locations, range: Range<u64>) -> Result<Bytes, NoReplica> {
+        let mut gathered = BytesMut::new();
+        let mut at = range.start;
+        while at < range.end {
+            let block_start = at - at % locations.block_size;
+            let block_end = block_start
+                .saturating_add(locations.block_size)
+                .min(range.end);
+            let block = locations.blocks.get(&block_start);
+            let data_end = block
+                .map_or(0, |block| {
+                    block_start + block.length.min(locations.block_size)
+                })
+                .min(block_end);
+            if let Some(block) = block
+                && at < data_end
+            {
+                let end = data_end.min(at + MAX_READ);
+                let bytes = self.any_replica(block, at - block_start, end - at).await?;
+                if at == range.start && end == range.end {
+                    return Ok(bytes);
+                }
+                gathered.extend_from_slice(&bytes);
+                at = end;
+            } else {
+                let zeros = usize::try_from(block_end - at).unwrap_or(usize::MAX);
+                gathered.resize(gathered.len() + zeros, 0);
+                at = block_end;
+            }
+        }
+        Ok(gathered.freeze())
+    }
+
+    /// Bytes of one block from the first replica that has them.
+    async fn any_replica(
+        &self,
+        block: &LocatedBlock,
+        offset: u64,
+        len: u64,
+    ) -> Result<Bytes, NoReplica> {
+        let mut failed = NoReplica {
+            reasons: Vec::new(),
+            all_answered: true,
+            cut_short: false,
+            expired: false,
+        };
+        if block.nodes.is_empty() {
+            failed.all_answered = false;
+            failed
+                .reasons
+                .push(format!("block {} has no live replica", block.block));
+        }
+        for node in self.nearest_first(&block.nodes) {
+            let Some(left) = self.deadline.left(&self.meta.io) else {
+                failed.cut_short = true;
+                failed.all_answered = false;
+                break;
+            };
+            let within = left.min(limits::READ_DEADLINE);
+            let want = offset..offset + len;
+            match read_replica(self.pool, node, block, want, within).await {
+                Ok((bytes, _)) if bytes.len() as u64 == len => return Ok(bytes),
+                Ok((bytes, length)) => failed.reasons.push(format!(
+                    "DataNode {} at {} has only {} of {len} bytes at {offset} of block {}, its replica is {length} long",
+                    node.node,
+                    node.addr,
+                    bytes.len(),
+                    block.block
+                )),
+                Err(error) => {
+                    failed.all_answered &= !error.is_unanswered() && !error.is_shortage();
+                    failed.expired |= error.is_expiry();
+                    failed.reasons.push(format!(
+                        "block {} from DataNode {} at {}: {error}",
+                        block.block, node.node, node.addr
+                    ));
+                }
+            }
+        }
+        Err(failed)
+    }
+
+    /// This host first, then in an order of the reader's own; who failed a moment ago comes last.
+    pub fn nearest_first<'n>(&self, nodes: &'n [NodeAddr]) -> Vec<&'n NodeAddr> {
+        let mut nodes: Vec<&NodeAddr> = nodes.iter().collect();
+        nodes.sort_by_key(|node| {
+            let shuffled = (node.node.0 ^ self.seed)
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                .rotate_left(29);
+            (
+                self.pool.is_demoted(&node.addr),
+                !is_loopback(&node.addr),
+                shuffled.wrapping_mul(self.seed | 1),
+            )
+        });
+        nodes
+    }
+}
+
+fn is_loopback(addr: &str) -> bool {
+    addr.starts_with("127.") || addr.starts_with("localhost:") || addr.starts_with("[::1]")
+}
+
+/// Bytes of a block from one replica, verified, and the length of that replica. Fewer bytes than wanted when the
+/// replica ends before.
+pub async fn read_replica(
+    pool: &Pool,
+    node: &NodeAddr,
+    at: &LocatedBlock,
+    want: Range<u64>,
+    within: std::time::Duration,
+) -> Result<(Bytes, u64), NodeError> {
+    let (block, offset, len) = (at.block, want.start, want.end - want.start);
+    let message = ToDataNode::Read {
+        cluster: pool.cluster,
+        block,
+        generation: at.generation,
+        offset,
+        length: len,
+        grant: at.grant.clone(),
+    };
+    let (mut conn, answer, body) = pool.call(&node.addr, &message, &[], within).await?;
+    let FromDataNode::Data {
+        start,
+        checksums,
+        length,
+    } = answer
+    else {
+        return Err(NodeError::unexpected(&answer));
+    };
+    match verified(start, &checksums, &body, offset, len) {
+        Ok(bytes) => {
+            pool.put_back(conn);
+            Ok((bytes, length))
+        }
+        Err(why) => {
+            tracing::warn!(node = %node.node, block = %block, "bad bytes from a replica: {why}");
+            // Its own check decides; without an answer the connection is not used again.
+            let grant = at.grant.clone();
+            let suspect = ToDataNode::Suspect { block, grant };
+            let _ = conn.send(&suspect, &[], limits::READ_DEADLINE).await;
+            pool.demote(&node.addr);
+            Err(NodeError::Corrupt(why))
+        }
+    }
+}
+
+/// Checks the chunks and gives the wanted part of them.
+fn verified(
+    start: u64,
+    checksums: &[u32],
+    body: &Bytes,
+    offset: u64,
+    len: u64,
+) -> Result<Bytes, String> {
+    let chunk = CHUNK as u64;
+    if !start.is_multiple_of(chunk) || start > offset {
+        return Err(format!("its chunks start at {start}, asked was {offset}"));
+    }
+    if body.chunks(CHUNK).len() != checksums.len() {
+        return Err(format!(
+            "{} bytes came with {} checksums",
+            body.len(),
+            checksums.len()
+        ));
+    }
+    for (at, (bytes, sum)) in body.chunks(CHUNK).zip(checksums).enumerate() {
+        if crc32c::crc32c(bytes) != *sum {
+            return Err(format!(
+                "the chunk at {} does not match its checksum",
+                start + at as u64 * chunk
+            ));
+        }
+    }
+    let here = |at: u64| {
+        usize::try_from(at - start)
+            .unwrap_or(usize::MAX)
+            .min(body.len())
+    };
+    Ok(body.slice(here(offset)..here(offset.saturating_add(len))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wanted_part_of_right_chunks() {
+        let body = Bytes::from((0..5000_u32).map(|n| n as u8).collect::<Vec<_>>());
+        let sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
+        assert_eq!(
+            verified(8192, &sums, &body, 8200, 10),
+            Ok(body.slice(8..18))
+        );
+        assert_eq!(
+            verified(8192, &sums, &body, 13_000, 900),
+            Ok(body.slice(4808..5000))
+        );
+        assert_eq!(verified(8192, &sums, &body, 20_000, 5), Ok(Bytes::new()));
+    }
+
+    #[test]
+    fn wrong_chunks_are_named() {
+        let body = Bytes::from(vec![3; 5000]);
+        let mut sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
+        assert_eq!(
+            verified(4096, &sums, &body, 0, 1),
+            Err("its chunks start at 4096, asked was 0".to_owned())
+        );
+        sums[1] ^= 1;
+        let why = "the chunk at 4096 does not match its checksum".to_owned();
+        assert_eq!(verified(0, &sums, &body, 0, 1), Err(why));
+        sums.pop();
+        assert_eq!(
+            verified(0, &sums, &body, 0, 1),
+            Err("5000 bytes came with 1 checksums".to_owned())
+        );
+    }
+}

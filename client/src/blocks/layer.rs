@@ -1,0 +1,75 @@
+//! The state of the block layer.
+
+use crate::blocks::bundles::Bundles;
+use crate::blocks::layout::Layout;
+use crate::blocks::pool::Pool;
+use crate::blocks::tails::Tails;
+use crate::blocks::unsynced::ClosedFiles;
+use crate::metadata::layer::Metadata;
+use crate::sync::Mutex;
+use boomfs_io::Io;
+use boomfs_wire::Ino;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+pub struct Blocks {
+    pub meta: Arc<Metadata>,
+    pub pool: Arc<Pool>,
+    pub bundles: Arc<Bundles>,
+    layouts: Mutex<HashMap<Ino, Weak<Layout>>>,
+    pub closed: Mutex<ClosedFiles>,
+    pub tails: Mutex<Tails>,
+}
+
+impl Blocks {
+    /// DataNode connections are made through `io`.
+    pub fn new(io: Io, meta: &Arc<Metadata>) -> Blocks {
+        let pool = Arc::new(Pool::new(io, meta.session.cluster()));
+        Blocks {
+            meta: Arc::clone(meta),
+            pool,
+            bundles: Arc::default(),
+            layouts: Mutex::default(),
+            closed: Mutex::default(),
+            tails: Mutex::default(),
+        }
+    }
+
+    /// The places of a file, shared by all who read it.
+    pub fn layout(&self, ino: Ino) -> Arc<Layout> {
+        let mut layouts = self.layouts.lock();
+        if let Some(layout) = layouts.get(&ino).and_then(Weak::upgrade) {
+            return layout;
+        }
+        let layout = Arc::new(Layout::new(ino));
+        layouts.insert(ino, Arc::downgrade(&layout));
+        layout
+    }
+
+    /// The length of a file changed by other means than its writer.
+    pub fn resized(&self, ino: Ino, size: u64) {
+        self.closed.lock().resized(ino, size);
+        self.changed(ino);
+    }
+
+    /// A file changed by other means than its writer.
+    pub fn changed(&self, ino: Ino) {
+        if let Some(layout) = self.layouts.lock().get(&ino).and_then(Weak::upgrade) {
+            layout.forget();
+        }
+    }
+
+    /// The NameNode reported this version of a file's contents.
+    pub fn observed(&self, ino: Ino, contents: u64) {
+        if let Some(layout) = self.layouts.lock().get(&ino).and_then(Weak::upgrade) {
+            layout.observe(contents);
+        }
+    }
+
+    /// Drops idle connections and unused layouts.
+    pub fn prune(&self) {
+        self.pool.expire_idle();
+        let mut layouts = self.layouts.lock();
+        layouts.retain(|_, layout| layout.strong_count() > 0);
+    }
+}

@@ -1,0 +1,183 @@
+//! A short-lived cache of block locations, shared by all readers of a file.
+
+use crate::describe::Subject;
+use crate::error::{Error, unexpected};
+use crate::limits;
+use crate::metadata::layer::Metadata;
+use crate::retry::nanos;
+use crate::sync::Mutex;
+use boomfs_wire::{Answer, Caller, Ino, LocatedBlock, ReadOp, errno};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The places of a range of a file.
+#[derive(Clone, Debug, Default)]
+pub struct Locations {
+    /// Length of the file, bytes.
+    pub size: u64,
+    /// Block size of the file, bytes.
+    pub block_size: u64,
+    /// The blocks by offset; holes are absent.
+    pub blocks: BTreeMap<u64, LocatedBlock>,
+    /// Bytes that were lost in a crash, offset and length.
+    pub lost: Vec<(u64, u64)>,
+}
+
+#[derive(Debug, Default)]
+struct CachedRange {
+    /// Which bytes of the file `places` covers.
+    range: Range<u64>,
+    asked_ns: u64,
+    locations: Arc<Locations>,
+}
+
+/// The places of one file.
+#[derive(Debug)]
+pub struct Layout {
+    pub ino: Ino,
+    state: Mutex<(u64, CachedRange)>,
+    /// The contents version in the attributes seen last.
+    contents: Mutex<Option<u64>>,
+}
+
+impl Layout {
+    pub fn new(ino: Ino) -> Layout {
+        Layout {
+            ino,
+            state: Mutex::default(),
+            contents: Mutex::default(),
+        }
+    }
+
+    /// Grows when the file is known to have changed, which invalidates readahead.
+    pub fn version(&self) -> u64 {
+        self.state.lock().0
+    }
+
+    /// Forgets everything, for the file changed or a place turned out to be wrong.
+    pub fn forget(&self) {
+        let mut state = self.state.lock();
+        state.0 += 1;
+        state.1 = CachedRange::default();
+    }
+
+    /// Forgets everything unless the previous attributes showed the same contents version.
+    pub fn observe(&self, contents: u64) {
+        let mut seen = self.contents.lock();
+        if seen.replace(contents) != Some(contents) {
+            self.forget();
+        }
+    }
+
+    /// Forgets where blocks are, but not that what was read is right.
+    pub fn expire(&self) {
+        self.state.lock().1 = CachedRange::default();
+    }
+
+    /// The places of a range, from memory when they are fresh and the range lies inside the file as it was known.
+    pub async fn locations(
+        &self,
+        meta: &Metadata,
+        range: Range<u64>,
+    ) -> Result<Arc<Locations>, Error> {
+        let now_ns = meta.io.mono_ns();
+        let version = {
+            let state = self.state.lock();
+            let known = &state.1;
+            let fresh = known.asked_ns != 0
+                && now_ns.saturating_sub(known.asked_ns) < nanos(limits::LAYOUT_AGE);
+            let inside = known.range.start <= range.start
+                && range.end <= known.range.end.min(known.locations.size);
+            if fresh && inside {
+                return Ok(Arc::clone(&known.locations));
+            }
+            state.0
+        };
+        let asked = self.window(range);
+        let op = ReadOp::Locate {
+            ino: self.ino,
+            offset: asked.start,
+            length: asked.end - asked.start,
+        };
+        let locations = match meta.read(&Caller::CHECKED, op).await? {
+            Answer::Blocks {
+                size,
+                block_size,
+                blocks,
+                lost,
+            } if block_size > 0 => {
+                let blocks = blocks
+                    .into_iter()
+                    .map(|block| (block.offset, block))
+                    .collect();
+                Arc::new(Locations {
+                    size,
+                    block_size,
+                    blocks,
+                    lost,
+                })
+            }
+            other => return Err(unexpected(Subject::ino("locate blocks", self.ino), &other)),
+        };
+        let mut state = self.state.lock();
+        // An answer that was on its way while the file changed is good for its asker only.
+        if state.0 == version {
+            state.1 = CachedRange {
+                range: asked,
+                asked_ns: now_ns.max(1),
+                locations: Arc::clone(&locations),
+            };
+        }
+        Ok(locations)
+    }
+
+    /// What to ask for: whole blocks, and some more behind for a sequential reader.
+    fn window(&self, range: Range<u64>) -> Range<u64> {
+        let block_size = self.state.lock().1.locations.block_size.max(limits::WINDOW);
+        let start = range.start - range.start % block_size;
+        let end = range
+            .end
+            .max(start.saturating_add(block_size.saturating_mul(limits::LAYOUT_BLOCKS)));
+        start..end.min(limits::FILE_SIZE)
+    }
+}
+
+/// Where a read of `len` bytes ends at most; EINVAL for an offset that no file can have.
+pub fn read_end(ino: Ino, offset: u64, len: usize) -> Result<u64, Error> {
+    if offset > limits::FILE_SIZE {
+        let what = format!("read of inode {ino}");
+        let why = "the offset is beyond the largest file size, 2^63 - 1 bytes";
+        return Err(Error::invalid(errno::EINVAL, what, why));
+    }
+    Ok(offset.saturating_add(len as u64).min(limits::FILE_SIZE))
+}
+
+/// Stops with EFBIG where a write goes beyond the last block that a file can have. Gives where the write ends.
+pub fn check_written(
+    verb: &'static str,
+    ino: Ino,
+    block_size: u64,
+    offset: u64,
+    len: usize,
+) -> Result<u64, Error> {
+    let end = check_range(verb, ino, offset, len as u64)?;
+    if end > block_size.saturating_mul(limits::FILE_BLOCKS) {
+        let what = format!("{verb} of inode {ino}");
+        let why = "a file has at most 262,144 blocks: larger ones make a larger file";
+        return Err(Error::invalid(errno::EFBIG, what, why));
+    }
+    Ok(end)
+}
+
+/// Stops with EFBIG where a range leaves what a file can be.
+pub fn check_range(verb: &'static str, ino: Ino, offset: u64, len: u64) -> Result<u64, Error> {
+    match offset.checked_add(len) {
+        Some(end) if end <= limits::FILE_SIZE => Ok(end),
+        _ => {
+            let what = format!("{verb} of inode {ino}");
+            let why = "the offset is beyond the largest file size, 2^63 - 1 bytes";
+            Err(Error::invalid(errno::EFBIG, what, why))
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! A write pipeline through the replicas of one block.
+
+use crate::blocks::connection::{DataConn, Failed, NodeError, write_timeout};
+use crate::blocks::pool::Pool;
+use crate::retry::Deadline;
+use boomfs_wire::{
+    BlockId, CHUNK, Failure, FromDataNode, Generation, Grant, LocatedBlock, MAX_READ, NodeAddr,
+    NodeId, Part, ToDataNode,
+};
+use bytes::Bytes;
+
+/// What to open.
+#[derive(Clone, Debug)]
+pub struct Opening {
+    pub block: BlockId,
+    pub generation: Generation,
+    /// The generation and length that a replica of before must have; `None`: a new block.
+    pub existing: Option<(Generation, u64)>,
+    pub block_size: u64,
+    /// What lets this client write it.
+    pub grant: Option<Grant>,
+}
+
+/// An open pipeline. Dropping it without [`Pipeline::close`] breaks its connection.
+pub struct Pipeline {
+    conn: DataConn,
+    /// Where its block starts in the file.
+    pub block_start: u64,
+    /// Who takes part, the one that is connected first.
+    pub members: Vec<NodeAddr>,
+}
+
+/// What to do with one packet.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PacketFlags {
+    /// Have it on every disk before it is acknowledged.
+    pub sync: bool,
+    /// Close the pipeline behind it, in the same breath.
+    pub close: bool,
+}
+
+impl PacketFlags {
+    pub const SYNC: PacketFlags = PacketFlags {
+        sync: true,
+        close: false,
+    };
+    pub const CLOSE: PacketFlags = PacketFlags {
+        sync: false,
+        close: true,
+    };
+}
+
+fn refusals(failed: Vec<(NodeId, Failure)>) -> Failed {
+    let convert = |(node, failure)| (node, NodeError::Failed(failure));
+    failed.into_iter().map(convert).collect()
+}
+
+impl Pipeline {
+    /// Opens a pipeline through the first of `targets` that works, with all others that do; and says who does not.
+    pub async fn open(
+        pool: &Pool,
+        opening: &Opening,
+        block_start: u64,
+        targets: &[NodeAddr],
+        deadline: Deadline,
+    ) -> (Option<Pipeline>, Failed) {
+        let mut errors = Failed::new();
+        let mut targets = targets;
+        while let Some((head, rest)) = targets.split_first() {
+            targets = rest;
+            let Ok(within) = write_timeout(&pool.io, deadline) else {
+                break;
+            };
+            let message = ToDataNode::OpenPipeline {
+                cluster: pool.cluster,
+                block: opening.block,
+                generation: opening.generation,
+                existing: opening.existing,
+                block_size: opening.block_size,
+                node: head.node,
+                rest: rest.to_vec(),
+                copy: false,
+                grant: opening.grant.clone(),
+            };
+            match pool.call(&head.addr, &message, &[], within).await {
+                Ok((conn, FromDataNode::Opened { members, failed }, _))
+                    if members.contains(&head.node) =>
+                {
+                    errors.extend(refusals(failed));
+                    let asked = std::iter::once(head).chain(rest);
+                    let joined = asked.filter(|node| members.contains(&node.node));
+                    let pipeline = Pipeline {
+                        conn,
+                        block_start,
+                        members: joined.cloned().collect(),
+                    };
+                    return (Some(pipeline), errors);
+                }
+                Ok((_, answer, _)) => errors.push((head.node, NodeError::unexpected(&answer))),
+                Err(error) => errors.push((head.node, error)),
+            }
+        }
+        (None, errors)
+    }
+
+    /// Sends bytes for offsets of the block and waits until every member has them. On failure says who is out: the
+    /// pipeline is of no further use then.
+    pub async fn packet(
+        &mut self,
+        packet: &[(u64, Bytes)],
+        how: PacketFlags,
+        deadline: Deadline,
+    ) -> Result<(), Failed> {
+        let part = |(offset, bytes): &(u64, Bytes)| Part {
+            offset: *offset,
+            length: bytes.len() as u64,
+            checksums: checksums(*offset, bytes),
+        };
+        let parts = packet.iter().map(part).collect();
+        let body: Bytes = match packet {
+            [(_, bytes)] => bytes.clone(),
+            many => many
+                .iter()
+                .flat_map(|(_, bytes)| bytes.iter().copied())
+                .collect(),
+        };
+        let message = ToDataNode::Packet {
+            parts,
+            sync: how.sync,
+        };
+        self.send(&message, &body, deadline).await?;
+        if how.close {
+            self.send(&ToDataNode::ClosePipeline, &[], deadline).await?;
+            // The packet and the close are acknowledged separately.
+            self.await_ack(deadline).await?;
+        }
+        self.await_ack(deadline).await
+    }
+
+    /// Has every member copy the first bytes of another block that it has.
+    pub async fn copy(
+        &mut self,
+        original: &LocatedBlock,
+        length: u64,
+        deadline: Deadline,
+    ) -> Result<(), Failed> {
+        for offset in (0..length).step_by(usize::try_from(MAX_READ).unwrap_or(usize::MAX)) {
+            let copy = ToDataNode::Copy {
+                from: original.block,
+                generation: original.generation,
+                offset,
+                length: MAX_READ.min(length - offset),
+                checksums: Vec::new(),
+                grant: original.grant.clone(),
+            };
+            self.send(&copy, &[], deadline).await?;
+            self.await_ack(deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Closes the pipeline, which finalizes its replicas.
+    pub async fn close(&mut self, deadline: Deadline) -> Result<(), Failed> {
+        self.send(&ToDataNode::ClosePipeline, &[], deadline).await?;
+        self.await_ack(deadline).await
+    }
+
+    /// The connection of a pipeline that was closed in order.
+    pub fn into_conn(self) -> DataConn {
+        self.conn
+    }
+
+    async fn send(
+        &mut self,
+        message: &ToDataNode,
+        body: &[u8],
+        deadline: Deadline,
+    ) -> Result<(), Failed> {
+        let within = write_timeout(&self.conn.io, deadline).map_err(|e| self.head_failed(e))?;
+        let sent = self.conn.send(message, body, within).await;
+        sent.map_err(|e| self.head_failed(e))
+    }
+
+    async fn await_ack(&mut self, deadline: Deadline) -> Result<(), Failed> {
+        let within = write_timeout(&self.conn.io, deadline).map_err(|e| self.head_failed(e))?;
+        match self.conn.answer(within).await {
+            Ok((FromDataNode::Written { failed }, _)) if failed.is_empty() => Ok(()),
+            Ok((FromDataNode::Written { failed }, _)) => Err(refusals(failed)),
+            Ok((answer, _)) => Err(self.head_failed(NodeError::unexpected(&answer))),
+            Err(error) => Err(self.head_failed(error)),
+        }
+    }
+
+    /// Attributes a connection failure to the first member, to which the client is connected.
+    fn head_failed(&self, error: NodeError) -> Failed {
+        Vec::from_iter(self.members.first().map(|head| (head.node, error)))
+    }
+}
+
+/// The checksum of each piece; a piece ends where a chunk of the block ends.
+pub fn checksums(offset: u64, bytes: &[u8]) -> Vec<u32> {
+    let chunk = CHUNK as u64;
+    let to_boundary = usize::try_from((chunk - offset % chunk) % chunk).unwrap_or(0);
+    let (first, rest) = bytes.split_at(to_boundary.min(bytes.len()));
+    let first = (!first.is_empty()).then_some(first);
+    first
+        .into_iter()
+        .chain(rest.chunks(CHUNK))
+        .map(crc32c::crc32c)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_end_where_chunks_end() {
+        let bytes: Vec<u8> = (0..9000_u32).map(|n| (n % 251) as u8).collect();
+        let sums = |parts: &[&[u8]]| {
+            parts
+                .iter()
+                .map(|part| crc32c::crc32c(part))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            checksums(0, &bytes),
+            sums(&[&bytes[..4096], &bytes[4096..8192], &bytes[8192..]])
+        );
+        assert_eq!(
+            checksums(4000, &bytes),
+            sums(&[
+                &bytes[..96],
+                &bytes[96..4192],
+                &bytes[4192..8288],
+                &bytes[8288..]
+            ])
+        );
+        assert_eq!(checksums(4000, &bytes[..50]), sums(&[&bytes[..50]]));
+        assert_eq!(checksums(8192, &[]), Vec::<u32>::new());
+    }
+}

@@ -1,0 +1,216 @@
+//! The pool of DataNode connections, and the health of each DataNode.
+
+use crate::blocks::budget::Budgets;
+use crate::blocks::connection::{Counters, DataConn, NodeError};
+use crate::limits;
+use crate::retry::nanos;
+use crate::sync::Mutex;
+use boomfs_io::Io;
+use boomfs_wire::{ClusterId, FromDataNode, NodeAddr, NodeId, ToDataNode};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+pub struct Pool {
+    pub io: Io,
+    pub cluster: ClusterId,
+    /// Callers hold a place in one of these while they use a connection.
+    pub budgets: Budgets,
+    /// When a packet was last acknowledged, or held back to wait out a shortage.
+    progress_ns: AtomicU64,
+    /// Until when a recent shortage keeps pipelines from being cached.
+    short_until_ns: AtomicU64,
+
+    /// Idle connections with the time of their last use, oldest first.
+    idle: Mutex<VecDeque<(u64, DataConn)>>,
+    /// Until when a DataNode is asked last.
+    demoted: Mutex<HashMap<String, u64>>,
+    /// Until when one that did not answer is left out of what is written.
+    silent: Mutex<BTreeMap<NodeId, u64>>,
+    pub traffic: Arc<Counters>,
+}
+
+impl Pool {
+    pub fn new(io: Io, cluster: ClusterId) -> Pool {
+        Pool {
+            budgets: Budgets::new(io.descriptor_limit().unwrap_or(u64::MAX)),
+            progress_ns: AtomicU64::new(0),
+            short_until_ns: AtomicU64::new(0),
+            io,
+            cluster,
+            idle: Mutex::default(),
+            demoted: Mutex::default(),
+            silent: Mutex::default(),
+            traffic: Arc::default(),
+        }
+    }
+
+    /// Records that the write path is not stalled.
+    pub fn note_progress(&self) {
+        self.progress_ns
+            .fetch_max(self.io.mono_ns(), Ordering::Relaxed);
+    }
+
+    /// Awaits something that is queued behind other writes. `None` if no write of this client makes progress for `span`.
+    pub async fn unless_stalled<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
+        tokio::pin!(future);
+        let mut left = span;
+        loop {
+            if let Ok(output) = self.io.timeout(left, &mut future).await {
+                return Some(output);
+            }
+            let progress_ns = self.progress_ns.load(Ordering::Relaxed);
+            let stalled = Duration::from_nanos(self.io.mono_ns().saturating_sub(progress_ns));
+            left = span.checked_sub(stalled).filter(|left| !left.is_zero())?;
+        }
+    }
+
+    /// Frees descriptors after a shortage. One connection per DataNode stays, since a new one may be impossible.
+    pub fn note_shortage(&self, cause: &NodeError) {
+        if !self.had_shortage() {
+            tracing::warn!(
+                "waiting for file descriptors or memory: {cause}; if this persists, raise the limit (ulimit -n)"
+            );
+        }
+        let until_ns = self.io.mono_ns() + nanos(limits::SHORTAGE_COOLDOWN);
+        self.short_until_ns.store(until_ns, Ordering::Relaxed);
+        let mut kept = BTreeSet::new();
+        self.idle
+            .lock()
+            .retain(|(_, conn)| kept.insert(conn.addr.clone()));
+    }
+
+    /// Whether descriptors or memory were short a moment ago.
+    pub fn had_shortage(&self) -> bool {
+        self.io.mono_ns() < self.short_until_ns.load(Ordering::Relaxed)
+    }
+
+    /// Sends a request and takes its answer, over an idle connection or a new one. A connection that turns out to be
+    /// dead after it idled is replaced once; who is silent is not waited for twice.
+    pub async fn call(
+        &self,
+        addr: &str,
+        message: &ToDataNode,
+        body: &[u8],
+        within: Duration,
+    ) -> Result<(DataConn, FromDataNode, Bytes), NodeError> {
+        let mut idle = self.take_idle(addr);
+        loop {
+            let was_idle = idle.is_some();
+            let mut conn = match idle.take() {
+                Some(conn) => conn,
+                None => DataConn::connect(&self.io, addr, &self.traffic)
+                    .await
+                    .map_err(|error| self.note_failure(addr, error))?,
+            };
+            let reply = match conn.send(message, body, within).await {
+                Ok(()) => conn.answer(within).await,
+                Err(error) => Err(error),
+            };
+            match reply {
+                Ok((answer, body)) => return Ok((conn, answer, body)),
+                Err(NodeError::Broken(_)) if was_idle => {}
+                Err(error) => {
+                    if matches!(error, NodeError::Failed(_)) {
+                        self.put_back(conn);
+                    }
+                    return Err(self.note_failure(addr, error));
+                }
+            }
+        }
+    }
+
+    fn note_failure(&self, addr: &str, error: NodeError) -> NodeError {
+        if error.is_unanswered() {
+            self.demote(addr);
+        } else if error.is_shortage() {
+            self.note_shortage(&error);
+        }
+        error
+    }
+
+    /// Closes connections that have been idle for too long.
+    pub fn expire_idle(&self) {
+        let now_ns = self.io.mono_ns();
+        let mut idle = self.idle.lock();
+        idle.retain(|(since_ns, _)| since_ns + nanos(limits::IDLE_TIMEOUT) >= now_ns);
+    }
+
+    fn take_idle(&self, addr: &str) -> Option<DataConn> {
+        self.expire_idle();
+        let mut idle = self.idle.lock();
+        // The one used last is the least likely to be dead.
+        let at = idle.iter().rposition(|(_, conn)| conn.addr == addr)?;
+        idle.remove(at).map(|(_, conn)| conn)
+    }
+
+    /// Keeps a connection whose answers were all read.
+    pub fn put_back(&self, conn: DataConn) {
+        let now_ns = self.io.mono_ns();
+        let mut idle = self.idle.lock();
+        if idle.len() >= self.budgets.transfers.capacity() {
+            idle.pop_front();
+        }
+        idle.push_back((now_ns, conn));
+    }
+
+    /// Asks a DataNode last for a while.
+    pub fn demote(&self, addr: &str) {
+        let now_ns = self.io.mono_ns();
+        let mut demoted = self.demoted.lock();
+        demoted.retain(|_, until_ns| *until_ns > now_ns);
+        demoted.insert(addr.to_owned(), now_ns + nanos(limits::DEMOTION));
+    }
+
+    /// Whether a DataNode failed a moment ago.
+    pub fn is_demoted(&self, addr: &str) -> bool {
+        let demoted = self.demoted.lock();
+        demoted
+            .get(addr)
+            .is_some_and(|until_ns| *until_ns > self.io.mono_ns())
+    }
+
+    /// Leaves a DataNode that did not answer out of what is written for a while: else each of its blocks would wait for
+    /// it anew. One that fails at once holds up nobody, and may be back soon. Only the first counts: there may have
+    /// been no time left to ask those behind it.
+    pub fn note_timeouts(&self, failed: &[(NodeId, NodeError)]) {
+        let first = failed.iter().find(|(_, error)| error.is_timeout());
+        if let Some((node, _)) = first {
+            self.exclude(*node);
+        }
+    }
+
+    /// Leaves a DataNode out of writes for a while.
+    pub fn exclude(&self, node: NodeId) {
+        let now_ns = self.io.mono_ns();
+        let mut silent = self.silent.lock();
+        silent.retain(|_, until_ns| *until_ns > now_ns);
+        silent.insert(node, now_ns + nanos(limits::EXCLUSION));
+    }
+
+    /// Leaves these out no longer: the others failed.
+    pub fn readmit(&self, nodes: &[NodeId]) {
+        let mut silent = self.silent.lock();
+        silent.retain(|node, _| !nodes.contains(node));
+    }
+
+    /// Who is left out.
+    pub fn silent(&self) -> Vec<NodeId> {
+        let now_ns = self.io.mono_ns();
+        let silent = self.silent.lock();
+        let still = silent.iter().filter(|(_, until_ns)| **until_ns > now_ns);
+        still.map(|(node, _)| *node).collect()
+    }
+
+    /// Who of a block's members is left out: nobody, if there are no others.
+    pub fn excluded_among(&self, members: &[NodeAddr]) -> Vec<NodeId> {
+        let mut silent = self.silent();
+        silent.retain(|out| members.iter().any(|member| member.node == *out));
+        if silent.len() == members.len() {
+            silent.clear();
+        }
+        silent
+    }
+}

@@ -1,0 +1,119 @@
+//! Advisory file locks.
+
+use crate::client::layer::Client;
+use crate::error::Error;
+use crate::files::locks::manager::{IsMapped, Locking};
+use crate::files::locks::ranges::{Held, Locker};
+use crate::limits;
+use boomfs_wire::{FileLock, Ino};
+use std::pin::pin;
+
+impl Client {
+    /// How to know whether a process has mapped a file to write to it: then it is locked as a whole for other clients.
+    pub fn see_mappings(&self, is_mapped: IsMapped) {
+        // The first one stays.
+        let _ = self.files.locks.is_mapped.set(is_mapped);
+    }
+
+    /// Locks a part of a file. `waits`: until it is there, or until this says that nobody wants it any more.
+    ///
+    /// # Errors
+    /// As [`Client::command`]; EIO when locks of it were lost with the session, until their owners have given them up.
+    pub async fn lock(
+        &self,
+        ino: Ino,
+        by: Locker,
+        lock: FileLock,
+        waits: Option<&(dyn Fn() -> bool + Send + Sync)>,
+    ) -> Result<Locking, Error> {
+        let Some(is_wanted) = waits else {
+            return self.files.locks.acquire(ino, None, by, lock, None).await;
+        };
+        let cancel = pin!(async {
+            loop {
+                self.meta.io.sleep(limits::LOCK_CANCEL_POLL).await;
+                if !is_wanted() {
+                    break;
+                }
+            }
+        });
+        self.files
+            .locks
+            .acquire(ino, None, by, lock, Some(cancel))
+            .await
+    }
+
+    /// Locks a range on behalf of an open file, which the caller identifies by `handle`; see [`Client::unlock_handle`].
+    /// Waits for conflicting locks until `cancel` completes.
+    ///
+    /// # Errors
+    /// As [`Client::lock`].
+    pub async fn lock_handle(
+        &self,
+        ino: Ino,
+        handle: u64,
+        by: Locker,
+        lock: FileLock,
+        cancel: impl Future<Output = ()> + Send,
+    ) -> Result<Locking, Error> {
+        let cancel = pin!(cancel);
+        self.files
+            .locks
+            .acquire(ino, Some(handle), by, lock, Some(cancel))
+            .await
+    }
+
+    /// Like [`Client::lock_handle`], but does not wait for conflicting locks.
+    ///
+    /// # Errors
+    /// As [`Client::lock`].
+    pub async fn try_lock_handle(
+        &self,
+        ino: Ino,
+        handle: u64,
+        by: Locker,
+        lock: FileLock,
+    ) -> Result<Locking, Error> {
+        self.files
+            .locks
+            .acquire(ino, Some(handle), by, lock, None)
+            .await
+    }
+
+    /// Releases an owner's locks on bytes `first..=last`. This client's writes are flushed before another client can
+    /// take the lock.
+    pub async fn unlock(&self, ino: Ino, owner: u64, first: u64, last: u64) {
+        self.files.locks.unlock(ino, owner, first, last).await;
+    }
+
+    /// Releases the locks taken through a handle, except ranges that their owner has since locked through another one.
+    pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
+        self.files.locks.unlock_handle(ino, handle).await;
+    }
+
+    /// Whether [`Client::unlock_handle`] has anything to release.
+    pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
+        self.files.locks.handle_has_locks(ino, handle)
+    }
+
+    /// Finds a conflicting lock, like `F_GETLK`. Locks of other clients have owner and PID 0. Fails like
+    /// [`Client::lock`].
+    pub async fn lock_in_the_way(
+        &self,
+        ino: Ino,
+        owner: u64,
+        lock: FileLock,
+    ) -> Result<Option<Held>, Error> {
+        self.files.locks.lock_in_the_way(ino, owner, lock).await
+    }
+
+    /// Whether an owner may hold locks on a file.
+    pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {
+        self.files.locks.has_locks(ino, owner)
+    }
+
+    /// Fails with EIO if locks on the file were lost with the session, since another client may hold them now.
+    pub fn check_locks(&self, ino: Ino) -> Result<(), Error> {
+        self.files.locks.check_locks(ino)
+    }
+}

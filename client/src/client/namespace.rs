@@ -1,0 +1,195 @@
+//! Creating, listing and removing directory entries.
+
+use crate::client::layer::Client;
+use crate::error::{Error, expect_attr, expect_done, unexpected};
+use boomfs_wire::{Answer, At, Attr, Caller, Entry, Ino, Kind, Mode, Name, Op, ReadOp, StatFs};
+
+/// What [`Client::create`] makes.
+#[derive(Clone, Debug)]
+pub struct CreateFile {
+    /// What to make: a file, pipe, socket or device node.
+    pub kind: Kind,
+    /// Permission bits.
+    pub mode: Mode,
+    /// Device number.
+    pub rdev: u64,
+    /// An existing name is an error.
+    pub exclusive: bool,
+    /// Take the write lease with it; [`Client::open_write`] adopts it.
+    pub lease: bool,
+    /// Block size in bytes, or 0 for the cluster's default.
+    pub block_size: u64,
+    /// Wanted replicas, or 0 for the cluster's default.
+    pub replication: u32,
+}
+
+impl CreateFile {
+    /// A regular file with the cluster's defaults.
+    pub fn file(mode: impl Into<Mode>) -> CreateFile {
+        CreateFile {
+            kind: Kind::File,
+            mode: mode.into(),
+            rdev: 0,
+            exclusive: false,
+            lease: false,
+            block_size: 0,
+            replication: 0,
+        }
+    }
+}
+
+impl Client {
+    /// Makes a directory.
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    pub async fn mkdir(
+        &self,
+        caller: &Caller,
+        at: &At,
+        mode: impl Into<Mode>,
+    ) -> Result<Attr, Error> {
+        let op = Op::Mkdir {
+            at: at.clone(),
+            mode: mode.into(),
+            ino: Ino(0),
+            lend: false,
+        };
+        expect_attr("mkdir", self.command(caller, op).await?)
+    }
+
+    /// Makes a file, pipe, socket or device node.
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    pub async fn create(&self, caller: &Caller, at: &At, file: CreateFile) -> Result<Attr, Error> {
+        let op = Op::Create {
+            at: at.clone(),
+            kind: file.kind,
+            mode: file.mode,
+            rdev: file.rdev,
+            exclusive: file.exclusive,
+            lease: file.lease,
+            block_size: file.block_size,
+            replication: file.replication,
+            ino: Ino(0),
+            block: false,
+        };
+        let attr = expect_attr("create", self.command(caller, op).await?)?;
+        Ok(self.patched(attr))
+    }
+
+    /// Makes a file without a name, and takes its write lease; [`Client::open_write`] adopts it. It goes when nobody has it
+    /// open, unless [`Client::link`] gives it a name.
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    pub async fn tmpfile(&self, caller: &Caller, dir: Ino, mode: Mode) -> Result<Attr, Error> {
+        let op = Op::TmpFile { dir, mode };
+        expect_attr("make a nameless file", self.command(caller, op).await?)
+    }
+
+    /// Makes a symbolic link.
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    pub async fn symlink(&self, caller: &Caller, at: &At, target: &[u8]) -> Result<Attr, Error> {
+        let op = Op::Symlink {
+            at: at.clone(),
+            target: target.to_vec(),
+            ino: Ino(0),
+        };
+        expect_attr("symlink", self.command(caller, op).await?)
+    }
+
+    /// Gives an inode another name.
+    ///
+    /// # Errors
+    /// As [`Client::command`], and what [`FileWriter::flush`] gives.
+    pub async fn link(&self, caller: &Caller, ino: Ino, at: &At) -> Result<Attr, Error> {
+        self.flush_closed(ino, at.base).await?;
+        let op = Op::Link {
+            ino,
+            at: at.clone(),
+        };
+        let attr = expect_attr("link", self.command(caller, op).await?)?;
+        Ok(self.patched(attr))
+    }
+
+    /// Removes a name that is no directory; answers the inode as it is now (`nlink` 0 when that was the last name).
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    pub async fn unlink(&self, caller: &Caller, at: &At) -> Result<Attr, Error> {
+        let op = Op::Unlink { at: at.clone() };
+        let attr = expect_attr("unlink", self.command(caller, op).await?)?;
+        Ok(self.patched(attr))
+    }
+
+    /// Removes an empty directory.
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    pub async fn rmdir(&self, caller: &Caller, at: &At) -> Result<(), Error> {
+        let op = Op::Rmdir { at: at.clone() };
+        expect_done("rmdir", &self.command(caller, op).await?)
+    }
+
+    /// A page of a directory after a cookie (0: the start): its parent, the names, and whether no more follow.
+    ///
+    /// # Errors
+    /// As [`Client::read`].
+    pub async fn readdir(
+        &self,
+        caller: &Caller,
+        ino: Ino,
+        after: u64,
+        limit: u32,
+    ) -> Result<(Ino, Vec<Entry>, bool), Error> {
+        let op = ReadOp::ReadDir { ino, after, limit };
+        match self.read(caller, op).await? {
+            Answer::Entries {
+                parent,
+                mut entries,
+                end,
+            } => {
+                for entry in &mut entries {
+                    self.blocks.observed(entry.attr.ino, entry.attr.contents);
+                    self.lay_over(&mut entry.attr);
+                }
+                Ok((parent, entries, end))
+            }
+            other => Err(unexpected("read directory", &other)),
+        }
+    }
+
+    /// The cookie at which a listing that starts now can stop: entries from there on are created later.
+    ///
+    /// # Errors
+    /// As [`Client::read`].
+    pub async fn next_cookie(&self, caller: &Caller, ino: Ino) -> Result<u64, Error> {
+        match self.read(caller, ReadOp::NextCookie { ino }).await? {
+            Answer::Cookie(cookie) => Ok(cookie),
+            other => Err(unexpected("read directory", &other)),
+        }
+    }
+
+    /// A symlink's target.
+    ///
+    /// # Errors
+    /// As [`Client::read`].
+    pub async fn readlink(&self, caller: &Caller, ino: Ino) -> Result<Name, Error> {
+        match self.read(caller, ReadOp::ReadLink { ino }).await? {
+            Answer::Target(target) => Ok(target),
+            other => Err(unexpected("read link", &other)),
+        }
+    }
+
+    /// Space and counts.
+    ///
+    /// # Errors
+    /// As [`Client::read`].
+    pub async fn statfs(&self) -> Result<StatFs, Error> {
+        self.meta.statfs(&Caller::CHECKED).await
+    }
+}

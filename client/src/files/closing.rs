@@ -1,0 +1,206 @@
+//! Background close: in a delegated directory, `close` of a small file returns before its data is sent.
+
+use crate::error::Error;
+use crate::files::table::FileTable;
+use crate::limits;
+use crate::metadata::layer::Metadata;
+use crate::retry::{Backoff, Deadline, nanos};
+use crate::sync::Mutex;
+use boomfs_wire::{Caller, Ino, Op};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+pub struct Closings {
+    meta: Arc<Metadata>,
+    state: Mutex<Progress>,
+    /// Notified when a background close ends.
+    finished: Notify,
+    /// Held while delegations are being returned.
+    returning: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Progress {
+    last: u64,
+    in_flight: BTreeSet<u64>,
+    /// Nothing is closed behind until then, monotonic clock, ns.
+    pause_until_ns: u64,
+    /// Until then the DataNodes surely have room for all that is under way, monotonic clock, ns.
+    has_space_until_ns: u64,
+}
+
+/// Whether one more may be closed behind its `close`.
+enum Begun {
+    Yes(u64),
+    No,
+    /// Too many are under way.
+    Later,
+}
+
+/// A file that is being closed behind its `close`, until this is dropped.
+pub struct Closing {
+    closings: Arc<Closings>,
+    ino: Ino,
+    number: u64,
+}
+
+impl Closing {
+    /// Bytes of it were lost, and its program does not know: the next ones are to hear of such things, and whoever syncs
+    /// next hears of this one.
+    pub fn failed(&self) {
+        let until_ns = self.closings.meta.io.mono_ns() + nanos(limits::CLOSING_PAUSE);
+        self.closings.pause_until(until_ns);
+        let why = format!("bytes of inode {} were lost after it was closed", self.ino);
+        self.closings.meta.defer_error(&why);
+    }
+}
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.closings.state.lock().in_flight.remove(&self.number);
+        self.closings.finished.notify_waiters();
+    }
+}
+
+impl Closings {
+    pub fn new(meta: Arc<Metadata>) -> Closings {
+        Closings {
+            meta,
+            state: Mutex::default(),
+            finished: Notify::new(),
+            returning: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub fn pause_until(&self, until_ns: u64) {
+        let mut state = self.state.lock();
+        state.pause_until_ns = state.pause_until_ns.max(until_ns);
+    }
+
+    fn begin(&self, now_ns: u64) -> Begun {
+        let mut state = self.state.lock();
+        if now_ns < state.pause_until_ns {
+            return Begun::No;
+        }
+        if state.in_flight.len() >= limits::CLOSING {
+            return Begun::Later;
+        }
+        state.last += 1;
+        let number = state.last;
+        state.in_flight.insert(number);
+        Begun::Yes(number)
+    }
+
+    pub fn in_progress(&self) -> bool {
+        !self.state.lock().in_flight.is_empty()
+    }
+
+    /// Waits until those have ended that are under way now.
+    pub async fn wait(&self) {
+        let last = self.state.lock().last;
+        loop {
+            let finished = self.finished.notified();
+            if self
+                .state
+                .lock()
+                .in_flight
+                .first()
+                .is_none_or(|n| *n > last)
+            {
+                return;
+            }
+            finished.await;
+        }
+    }
+
+    /// Starts a background close, if the file qualifies.
+    pub async fn start(self: &Arc<Self>, table: &FileTable, ino: Ino) -> Option<Closing> {
+        loop {
+            let finished = self.finished.notified();
+            let (_, writer) = table.writer(ino)?;
+            let qualifies =
+                writer.may_close_in_background() && self.meta.cached_attr(ino).is_some();
+            if !qualifies || !self.has_space().await {
+                return None;
+            }
+            match self.begin(self.meta.io.mono_ns()) {
+                Begun::Yes(number) => {
+                    let closing = Closing {
+                        closings: Arc::clone(self),
+                        ino,
+                        number,
+                    };
+                    // Whoever returns what is lent waits for this one from here on, or has returned it already.
+                    self.meta.cached_attr(ino)?;
+                    writer.close_in_background();
+                    return Some(closing);
+                }
+                Begun::No => return None,
+                Begun::Later => finished.await,
+            }
+        }
+    }
+
+    /// Whether the DataNodes have room for all that may be closed behind its `close`. Asked once in a while.
+    async fn has_space(&self) -> bool {
+        let now_ns = self.meta.io.mono_ns();
+        if now_ns < self.state.lock().has_space_until_ns {
+            return true;
+        }
+        let caller = Caller::CHECKED;
+        let statfs = self.meta.statfs(&caller);
+        let Ok(Ok(space)) = self
+            .meta
+            .io
+            .timeout(limits::FREE_SPACE_TIMEOUT, statfs)
+            .await
+        else {
+            return false;
+        };
+        // No DataNode begins a block that it could not hold whole.
+        let in_flight = limits::CLOSING_BYTES * limits::CLOSING as u64;
+        let needed = in_flight.saturating_add(space.block_size.saturating_mul(2));
+        let has_space = space.free / u64::from(space.replication.max(1)) >= needed;
+        if has_space {
+            self.state.lock().has_space_until_ns = now_ns + nanos(limits::FREE_SPACE_TTL);
+        }
+        has_space
+    }
+
+    /// Waits until the files closed and the operations completed so far are committed. Later work does not prolong the wait.
+    pub async fn flush(&self) {
+        self.wait().await;
+        let _ = self.meta.wait_committed().await;
+    }
+
+    /// Returns everything that is lent to this client, for somebody looks at this directory: first what was closed is brought
+    /// to its replicas, then all that was done is decided.
+    pub async fn return_delegations(&self, dir: Ino) {
+        let _guard = self.returning.lock().await;
+        if !self.meta.is_delegated(dir) {
+            return;
+        }
+        let _pause = self.meta.pause_delegations();
+        // Whoever keeps others waiting for longer loses the session, and all that is under way with it.
+        let _ = self
+            .meta
+            .io
+            .timeout(limits::RECALL_TIMEOUT, self.wait())
+            .await;
+        let deadline = Deadline::after(&self.meta.io, limits::RECALL_TIMEOUT);
+        let (meta, caller) = (&self.meta, Caller::CHECKED);
+        let mut pause = Backoff::new();
+        while let Err(error) = meta
+            .command_within(&caller, Op::ReturnLoans, None, deadline)
+            .await
+        {
+            tracing::debug!("lent directories were not returned: {error}");
+            // A NameNode whose disk is full refuses what is not promised to somebody.
+            let is_refused = matches!(error, Error::Refused(_));
+            if !is_refused || !pause.wait_within(&self.meta.io, deadline).await {
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The life cycle of a [`FileWriter`]: opening, acquiring the write lease, and closing.
+
+use crate::describe::Subject;
+use crate::error::Error;
+use crate::files::layer::Files;
+use crate::files::opens::Opens;
+use crate::files::table::{Gate, Occupied, Slot};
+use crate::files::tasks::run_detached;
+use crate::files::writer::flush::Flush;
+use crate::files::writer::shared::Writer;
+use crate::limits;
+use crate::sync::Mutex;
+use boomfs_io::Boxed;
+use boomfs_wire::{Caller, Ino, errno};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::OwnedRwLockWriteGuard;
+
+/// Writes one file under its write lease. All opens of an inode in one client share one writer;
+/// clones of a `FileWriter` are one open. The lease is given back when the last open is closed, or when another client
+/// wants to write; whoever writes next takes it again. An open that is dropped without [`close`](FileWriter::close) is
+/// closed in the background, and its failure only logged.
+///
+/// A failure to bring bytes to their replicas is kept: every later write, sync and close fails with it, also of new
+/// opens, until all are closed. So is the loss of the session while it had the lease, but then new opens begin anew.
+#[derive(Clone)]
+pub struct FileWriter {
+    pub(super) open: Arc<OpenWriter>,
+}
+
+pub(super) struct OpenWriter {
+    pub(super) files: Arc<Files>,
+    pub(super) ino: Ino,
+    pub(super) caller: Caller,
+    pub(super) slot: Arc<Slot>,
+    pub(super) opens: Arc<Opens>,
+    /// It counts as an open that is not closed yet.
+    counted: AtomicBool,
+    /// The turn that is kept for the rest of a write.
+    pinned: Mutex<Option<PinnedLease>>,
+}
+
+/// Whether the rest of a write may still come.
+pub type StillComes = Box<dyn Fn() -> bool + Send>;
+
+/// A turn that is kept.
+struct PinnedLease {
+    turn: (Arc<Writer>, Gate),
+    since_ns: u64,
+}
+
+impl FileWriter {
+    /// A handle that does not count as an open.
+    fn new(
+        files: &Arc<Files>,
+        ino: Ino,
+        caller: &Caller,
+        slot: Arc<Slot>,
+        opens: Arc<Opens>,
+    ) -> FileWriter {
+        let open = Arc::new(OpenWriter {
+            files: Arc::clone(files),
+            ino,
+            caller: caller.clone(),
+            slot,
+            opens,
+            counted: AtomicBool::new(false),
+            pinned: Mutex::default(),
+        });
+        FileWriter { open }
+    }
+
+    /// Opens a file and acquires its lease.
+    pub(crate) async fn open(files: &Arc<Files>, caller: &Caller, ino: Ino) -> Result<Self, Error> {
+        let slot = files.table.slot(ino);
+        let opens = slot.open();
+        let handle = FileWriter::new(files, ino, caller, slot, opens);
+        handle.open.counted.store(true, Ordering::Release);
+        if let Err(error) = handle.acquire().await.map(drop) {
+            let _ = handle.close().await;
+            return Err(error);
+        }
+        Ok(handle)
+    }
+
+    /// A handle to an existing writer. It does not count as an open.
+    pub(crate) fn of(files: &Arc<Files>, (slot, writer): Occupied) -> FileWriter {
+        let opens = Arc::clone(&writer.opens);
+        FileWriter::new(files, writer.ino, &writer.caller, slot, opens)
+    }
+
+    /// The turn that is kept for the rest of a write, if there is one; it is not kept any longer.
+    pub(super) fn unpin_lease(&self) -> Option<(Arc<Writer>, Gate)> {
+        self.open.pinned.lock().take().map(|pinned| pinned.turn)
+    }
+
+    /// Keeps a turn for the rest of a write, for a while. A program may be held up between two parts by a busy machine.
+    pub(super) fn pin_lease(&self, writer: Arc<Writer>, gate: Gate, comes: StillComes) {
+        let io = self.open.files.meta.io.clone();
+        let since_ns = io.mono_ns();
+        let pinned = PinnedLease {
+            turn: (writer, gate),
+            since_ns,
+        };
+        *self.open.pinned.lock() = Some(pinned);
+        let open = Arc::downgrade(&self.open);
+        tokio::spawn(async move {
+            for asked in 1..=limits::APPEND_POLLS {
+                io.sleep(limits::APPEND_POLL).await;
+                let Some(open) = open.upgrade() else { return };
+                let comes = asked < limits::APPEND_POLLS && comes();
+                let mut pinned = open.pinned.lock();
+                // Another part may have come, and more be expected since.
+                let is_same = |pinned: &mut PinnedLease| pinned.since_ns == since_ns;
+                if !pinned.as_mut().is_some_and(is_same) {
+                    return;
+                }
+                if !comes {
+                    *pinned = None;
+                    return;
+                }
+            }
+        });
+    }
+
+    /// The current writer, if the client holds the lease. Ends a multipart append.
+    pub(super) async fn turn(&self) -> Result<Option<(Arc<Writer>, Gate)>, Error> {
+        drop(self.unpin_lease());
+        self.open.slot.turn(&self.open.opens).await
+    }
+
+    /// The writer that has the lease, which is taken if this client does not have it.
+    pub(super) async fn acquire(&self) -> Result<(Arc<Writer>, Gate), Error> {
+        let open = &self.open;
+        let files = &open.files;
+        let mut deadline = files.meta.deadline();
+        loop {
+            if let Some(turn) = deadline.suspended(&files.meta.io, self.turn()).await? {
+                return Ok(turn);
+            }
+            let _guard = open.slot.lock_lease(&files.meta.io, deadline).await?;
+            if open.slot.current().is_some() {
+                continue;
+            }
+            let (attr, epoch) = files.meta.take_lease(open.ino, deadline).await?;
+            let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
+            let writer = Arc::new(writer);
+            let gate = Arc::clone(&writer.gate).read_owned().await;
+            open.slot.enter(&writer);
+            files.blocks.changed(open.ino);
+            if open.opens.is_open() {
+                return Ok((writer, gate));
+            }
+            // It was closed meanwhile: nobody else would give the lease back.
+            drop(gate);
+            open.slot.end(&writer).await?;
+            let what = Subject::ino("write", open.ino);
+            return Err(Error::invalid(errno::EBADF, what, "it has been closed"));
+        }
+    }
+
+    /// Like [`FileWriter::acquire`], but excludes all other operations on the writer.
+    pub(super) async fn exclusive(
+        &self,
+    ) -> Result<(Arc<Writer>, OwnedRwLockWriteGuard<()>), Error> {
+        loop {
+            let (writer, gate) = self.acquire().await?;
+            drop(gate);
+            let gate = Arc::clone(&writer.gate).write_owned().await;
+            if !writer.has_ended() {
+                return Ok((writer, gate));
+            }
+        }
+    }
+
+    /// Ends this open (all its clones): flushes, and gives the lease back when it was the last. A second call does nothing.
+    ///
+    /// # Errors
+    /// The kept failure; the open is ended all the same.
+    pub fn close(&self) -> Boxed<'static, Result<(), Error>> {
+        if !self.open.counted.swap(false, Ordering::AcqRel) {
+            return Box::pin(async { Ok(()) });
+        }
+        run_detached("close", self.open.ino, close(self.clone()))
+    }
+}
+
+async fn close(handle: FileWriter) -> Result<(), Error> {
+    drop(handle.unpin_lease());
+    let OpenWriter { slot, opens, .. } = &*handle.open;
+    let own_writer = || {
+        slot.current()
+            .filter(|writer| Arc::ptr_eq(&writer.opens, opens))
+    };
+    if !slot.close(opens) {
+        slot.flush_with(opens, Flush::ToMemory).await
+    } else if own_writer().is_some() {
+        let _guard = slot.lease_lock.lock().await;
+        match own_writer() {
+            // Somebody opened the file in this moment.
+            Some(writer) if opens.is_open() => writer.flush().await,
+            Some(writer) => slot.end(&writer).await,
+            None => opens.check(),
+        }
+    } else {
+        opens.check()
+    }
+}
+
+impl Drop for OpenWriter {
+    fn drop(&mut self) {
+        if !self.counted.swap(false, Ordering::AcqRel) {
+            return;
+        }
+        let (slot, opens) = (Arc::clone(&self.slot), Arc::clone(&self.opens));
+        let handle = FileWriter::new(&self.files, self.ino, &self.caller, slot, opens);
+        let ino = self.ino;
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            tracing::warn!(%ino, "a writer was dropped outside of the runtime: its lease runs out with the session");
+            return;
+        };
+        runtime.spawn(async move {
+            if let Err(error) = close(handle).await {
+                tracing::warn!(%ino, "close of a dropped writer failed: {error}");
+            }
+        });
+    }
+}

@@ -1,0 +1,131 @@
+//! The state of the file layer, and its background tasks.
+
+use crate::blocks::layer::Blocks;
+use crate::files::closing::Closings;
+use crate::files::locks::manager::Locks;
+use crate::files::table::FileTable;
+use crate::files::writeback::Writeback;
+use crate::limits;
+use crate::metadata::cache::Cache;
+use crate::metadata::layer::Metadata;
+use crate::metadata::recall::{Recall, next_recall};
+use crate::retry::nanos;
+use crate::session::layer::Session;
+use boomfs_io::Io;
+use boomfs_wire::Ino;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+/// Every open file refers to this, so recalls and write-back continue until the last handle is dropped.
+pub struct Files {
+    pub meta: Arc<Metadata>,
+    pub blocks: Arc<Blocks>,
+    pub table: Arc<FileTable>,
+    pub writeback: Arc<Writeback>,
+    pub closings: Arc<Closings>,
+    pub locks: Arc<Locks>,
+    /// The number of writers that were finished by a recall.
+    recalled: AtomicU64,
+}
+
+impl Files {
+    pub fn start(blocks: &Arc<Blocks>) -> Arc<Files> {
+        let Blocks { meta, pool, .. } = &**blocks;
+        let table = Arc::new(FileTable::new(Arc::clone(pool)));
+        let files = Arc::new(Files {
+            meta: Arc::clone(meta),
+            blocks: Arc::clone(blocks),
+            writeback: Arc::new(Writeback::new(Arc::clone(pool), Arc::clone(&table))),
+            closings: Arc::new(Closings::new(Arc::clone(meta))),
+            locks: Arc::new(Locks::new(Arc::clone(blocks), Arc::clone(&table))),
+            table,
+            recalled: AtomicU64::new(0),
+        });
+        let (session, io) = (Arc::clone(&meta.session), meta.io.clone());
+        tokio::spawn(maintain(Arc::downgrade(&files), io.clone()));
+        tokio::spawn(serve_recalls(Arc::downgrade(&files), session, io));
+        files
+    }
+
+    /// Whether no file has a writer or unsynced data.
+    pub fn is_quiet(&self) -> bool {
+        self.blocks.pool.budgets.writers() == 0 && self.blocks.closed.lock().is_empty()
+    }
+
+    pub fn recalled(&self) -> u64 {
+        self.recalled.load(Ordering::Acquire)
+    }
+
+    /// Brings what was written to a file, and gives its lease back although it is open. When it is just being taken or given
+    /// back there is nothing to do: whoever wants it asks again.
+    async fn release(&self, ino: Ino) {
+        if self.meta.is_delegated(ino) {
+            return self.closings.return_delegations(ino).await;
+        }
+        let slot = self.table.slot(ino);
+        if let Some(writer) = slot.current() {
+            // Who holds the door now has the lease or gives it back, and waits for no other client.
+            let _guard = slot.lease_lock.lock().await;
+            let same = slot.current().filter(|now| Arc::ptr_eq(now, &writer));
+            if let Some(writer) = same {
+                // The failure is kept for those that have the file open.
+                let _ = slot.end(&writer).await;
+                self.recalled.fetch_add(1, Ordering::Release);
+            }
+        } else if let Ok(_guard) = slot.lease_lock.try_lock() {
+            self.meta.release_spare_lease(ino).await;
+        }
+    }
+}
+
+/// Looks after the writers of a client until it is gone.
+async fn maintain(files: Weak<Files>, io: Io) {
+    loop {
+        io.sleep(limits::MAINTENANCE_INTERVAL).await;
+        let Some(files) = files.upgrade() else { return };
+        for (_, writer) in files.table.writers() {
+            writer.close_idle_pipelines();
+        }
+        files.writeback.schedule();
+        files.blocks.prune();
+        files.table.prune();
+        tokio::spawn(Arc::clone(&files.locks).maintain());
+        let now_ns = io.mono_ns();
+        let again_ns = now_ns + nanos(limits::UNSYNCED_AGAIN);
+        let due = files.blocks.closed.lock().due(now_ns, again_ns);
+        if !due.is_empty() {
+            tokio::spawn(Arc::clone(&files.blocks).forget_synced(due));
+        }
+    }
+}
+
+/// Gives back what others want to write, until the client is gone.
+async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io) {
+    while let Some(recall) = next_recall(&session, &io).await {
+        let Some(files) = files.upgrade() else { return };
+        match recall {
+            Recall::Locks { ino, are_wanted } => {
+                files.locks.changed_elsewhere(ino);
+                if are_wanted {
+                    tokio::spawn(async move {
+                        files.meta.set_returning_locks(ino, true);
+                        files.locks.recall(ino).await;
+                        files.meta.set_returning_locks(ino, false);
+                    });
+                }
+            }
+            Recall::Flush => {
+                tokio::spawn(async move {
+                    files.closings.flush().await;
+                    files.meta.flushed();
+                });
+            }
+            Recall::Inode(ino) => {
+                tokio::spawn(async move {
+                    files.release(ino).await;
+                    files.meta.finish_recall(ino);
+                });
+            }
+        }
+    }
+}

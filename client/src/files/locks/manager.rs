@@ -1,0 +1,388 @@
+//! Acquiring and releasing locks, locally and at the NameNode.
+
+use crate::blocks::layer::Blocks;
+use crate::describe::Subject;
+use crate::error::{Error, unexpected};
+use crate::files::locks::ranges::{Held, Locker, Table, exclude};
+use crate::files::locks::state::{LockState, LockedFile};
+use crate::files::table::FileTable;
+use crate::files::tasks::{flush_before, flush_many};
+use crate::limits;
+use crate::metadata::layer::Metadata;
+use crate::retry::nanos;
+use crate::sync::Mutex;
+use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op};
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const WHOLE: FileLock = FileLock {
+    first: 0,
+    last: i64::MAX as u64,
+    exclusive: true,
+};
+
+/// What became of a wish for a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Locking {
+    /// It is there. The file as it is now, if others may have written it since this client last locked it.
+    Taken(Option<Attr>),
+    /// Somebody has one that is in the way.
+    Barred,
+    /// Who waited for it does not want it any more.
+    GivenUp,
+}
+
+/// Whether a process has mapped a file to write to it.
+pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
+
+pub struct Locks {
+    meta: Arc<Metadata>,
+    blocks: Arc<Blocks>,
+    table: Arc<FileTable>,
+    /// Files that are locked or were locked recently.
+    files: Mutex<HashMap<Ino, Arc<LockedFile>>>,
+    pub is_mapped: OnceLock<IsMapped>,
+}
+
+impl Locks {
+    pub fn new(blocks: Arc<Blocks>, table: Arc<FileTable>) -> Locks {
+        Locks {
+            meta: Arc::clone(&blocks.meta),
+            blocks,
+            table,
+            files: Mutex::default(),
+            is_mapped: OnceLock::new(),
+        }
+    }
+
+    fn known(&self, ino: Ino) -> Option<Arc<LockedFile>> {
+        self.files.lock().get(&ino).cloned()
+    }
+
+    /// What others are to find locked.
+    fn claim(&self, ino: Ino, table: &Table) -> Vec<FileLock> {
+        let is_mapped = |pid| self.is_mapped.get().is_some_and(|is| is(pid, ino));
+        if table.pids().into_iter().any(is_mapped) {
+            return vec![WHOLE];
+        }
+        let locks = table.summary();
+        match locks.len() > limits::LOCKS {
+            true => vec![WHOLE],
+            false => locks,
+        }
+    }
+
+    /// Others have changed theirs: whoever waits asks again.
+    pub fn changed_elsewhere(&self, ino: Ino) {
+        if let Some(file) = self.known(ino) {
+            file.freed.notify_waiters();
+        }
+    }
+
+    /// Cancellation takes effect only between attempts, so a cancelled call never holds the lock.
+    pub async fn acquire(
+        &self,
+        ino: Ino,
+        handle: Option<u64>,
+        by: Locker,
+        lock: FileLock,
+        mut cancel: Option<Pin<&mut (dyn Future<Output = ()> + Send + '_)>>,
+    ) -> Result<Locking, Error> {
+        let io = &self.meta.io;
+        let file = Arc::clone(self.files.lock().entry(ino).or_default());
+        loop {
+            let yield_ns = file
+                .fairness
+                .lock()
+                .yield_until_ns
+                .saturating_sub(io.mono_ns());
+            if yield_ns > 0 && !file.holders.lock().owners.contains(&by.owner) {
+                io.sleep(Duration::from_nanos(yield_ns)).await;
+            }
+            let freed = file.freed.notified();
+            let locking = self
+                .try_lock(&file, ino, handle, by, lock, cancel.is_some())
+                .await?;
+            let Some(cancel) = cancel.as_mut().filter(|_| locking == Locking::Barred) else {
+                return Ok(locking);
+            };
+            tokio::select! {
+                biased;
+                () = cancel => return Ok(Locking::GivenUp),
+                _ = io.timeout(limits::LOCK_RETRY, freed) => {}
+            }
+        }
+    }
+
+    async fn try_lock(
+        &self,
+        file: &LockedFile,
+        ino: Ino,
+        handle: Option<u64>,
+        by: Locker,
+        lock: FileLock,
+        waits: bool,
+    ) -> Result<Locking, Error> {
+        let mut state = self.state(file, ino).await?;
+        if state.table.conflict(by.owner, &lock).is_some() {
+            return Ok(Locking::Barred);
+        }
+        let mut table = state.table.clone();
+        table.lock(by, lock);
+        let downgrades = state.table.downgrades(by.owner, &lock);
+        let mut published = None;
+        if !self.is_delegated(&state) {
+            let locks = self.claim(ino, &table);
+            if !self.is_published(&state, &locks) {
+                if downgrades {
+                    self.flush_all().await;
+                }
+                let keep = file.fairness.lock().is_uncontended(self.meta.io.mono_ns());
+                let (taken, _, attr) = self.publish(&mut state, ino, locks, keep, waits).await?;
+                if !taken {
+                    return Ok(Locking::Barred);
+                }
+                published = Some(attr);
+            }
+        }
+        state.table = table;
+        state.origins.lock(handle, by, lock);
+        file.update_holders(&state);
+        if downgrades {
+            file.freed.notify_waiters();
+        }
+        Ok(Locking::Taken(published))
+    }
+
+    /// The locks of a file, if the session still has them.
+    async fn state<'a>(
+        &self,
+        file: &'a LockedFile,
+        ino: Ino,
+    ) -> Result<tokio::sync::MutexGuard<'a, LockState>, Error> {
+        let mut state = file.state.lock().await;
+        let epoch = self.meta.session.epoch();
+        if state.epoch != epoch {
+            if !state.table.is_empty() {
+                let what = Subject::ino("lock", ino).to_string();
+                return Err(Error::SessionLost { what });
+            }
+            *state = LockState {
+                epoch,
+                ..LockState::default()
+            };
+        }
+        if state.table.is_empty() {
+            state.since_ns = self.meta.io.mono_ns();
+        }
+        state.used_ns = self.meta.io.mono_ns();
+        Ok(state)
+    }
+
+    fn is_delegated(&self, state: &LockState) -> bool {
+        state.delegated && !state.in_doubt && self.meta.is_session_alive()
+    }
+
+    /// The NameNode has this session with just these locks.
+    fn is_published(&self, state: &LockState, locks: &[FileLock]) -> bool {
+        let is_sure = !state.in_doubt && self.meta.is_session_alive();
+        is_sure && !locks.is_empty() && state.published == locks
+    }
+
+    /// Tells the NameNode what this client has locked in a file. Gives whether it may, what others have, and the file.
+    async fn publish(
+        &self,
+        state: &mut LockState,
+        ino: Ino,
+        locks: Vec<FileLock>,
+        keep: bool,
+        waits: bool,
+    ) -> Result<(bool, Vec<FileLock>, Attr), Error> {
+        let op = Op::SetLocks {
+            ino,
+            locks: locks.clone(),
+            keep,
+            waits,
+        };
+        state.in_doubt = true;
+        let caller = Caller::CHECKED;
+        let answer = self.meta.command(&caller, op, Some(state.epoch)).await?;
+        let Answer::Locks {
+            taken,
+            kept,
+            others,
+            attr,
+        } = answer
+        else {
+            return Err(unexpected(Subject::ino("lock", ino), &answer));
+        };
+        (state.in_doubt, state.delegated) = (false, kept);
+        if taken {
+            state.published = locks;
+        }
+        self.blocks.changed(ino);
+        Ok((taken, others, attr))
+    }
+
+    pub async fn unlock(&self, ino: Ino, owner: u64, first: u64, last: u64) {
+        let Some(file) = self.known(ino) else {
+            return;
+        };
+        let mut state = file.state.lock().await;
+        if !state.table.has(owner) {
+            return;
+        }
+        state.table.unlock(owner, first, last);
+        state.origins.unlock(owner, first, last);
+        self.publish_unlock(&file, state, ino).await;
+    }
+
+    pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
+        let file = self.known(ino);
+        let Some(file) = file.filter(|file| file.holders.lock().handles.contains(&handle)) else {
+            return;
+        };
+        let mut state = file.state.lock().await;
+        for Held { by, lock } in state.origins.take(handle) {
+            state.table.unlock(by.owner, lock.first, lock.last);
+        }
+        self.publish_unlock(&file, state, ino).await;
+    }
+
+    pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
+        let file = self.known(ino);
+        file.is_some_and(|file| file.holders.lock().handles.contains(&handle))
+    }
+
+    /// Tells the NameNode and local waiters that locks were removed.
+    async fn publish_unlock(
+        &self,
+        file: &LockedFile,
+        mut state: tokio::sync::MutexGuard<'_, LockState>,
+        ino: Ino,
+    ) {
+        file.update_holders(&state);
+        // Locks that were lost are nobody's.
+        let is_current = state.epoch == self.meta.session.epoch();
+        let now = self.claim(ino, &state.table);
+        if is_current && !state.delegated && (state.in_doubt || now != state.published) {
+            self.flush_and_publish(&mut state, ino, now).await;
+        }
+        drop(state);
+        file.fairness.lock().release(self.meta.io.mono_ns());
+        file.freed.notify_waiters();
+    }
+
+    /// Whoever has the lock next sees what was written to other files, too.
+    async fn flush_all(&self) {
+        let mut flushing = self.table.writers();
+        // Background closes can be skipped: other clients reach those files only after a recall, which waits for them.
+        flushing.retain(|(_, writer)| {
+            writer.state().has_unsent() && !writer.is_closing_in_background()
+        });
+        // A failure is kept for the opens of its file.
+        let flushed = flush_many(flushing, flush_before);
+        // A file that has nothing to do with the lock may be large, and DataNodes slow.
+        let _ = self
+            .meta
+            .io
+            .timeout(limits::UNLOCK_FLUSH_TIMEOUT, flushed)
+            .await;
+    }
+
+    async fn flush_and_publish(&self, state: &mut LockState, ino: Ino, locks: Vec<FileLock>) {
+        self.flush_all().await;
+        if let Err(error) = self.publish(state, ino, locks, false, false).await {
+            // It is told again (`tend`).
+            tracing::debug!(%ino, "the NameNode was not told what is unlocked: {error}");
+        }
+    }
+
+    pub async fn lock_in_the_way(
+        &self,
+        ino: Ino,
+        owner: u64,
+        lock: FileLock,
+    ) -> Result<Option<Held>, Error> {
+        let file = Arc::clone(self.files.lock().entry(ino).or_default());
+        let mut state = self.state(&file, ino).await?;
+        let here = state.table.conflict(owner, &lock);
+        if here.is_some() || self.is_delegated(&state) {
+            return Ok(here);
+        }
+        let locks = self.claim(ino, &state.table);
+        let (_, others, _) = self.publish(&mut state, ino, locks, false, false).await?;
+        let other = others.into_iter().find(|other| exclude(other, &lock));
+        let by = Locker { owner: 0, pid: 0 };
+        Ok(other.map(|lock| Held { by, lock }))
+    }
+
+    pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {
+        let file = self.known(ino);
+        file.is_some_and(|file| file.holders.lock().owners.contains(&owner))
+    }
+
+    pub fn check_locks(&self, ino: Ino) -> Result<(), Error> {
+        let Some(file) = self.known(ino) else {
+            return Ok(());
+        };
+        let holders = file.holders.lock();
+        if holders.owners.is_empty() || holders.epoch == self.meta.session.epoch() {
+            return Ok(());
+        }
+        let what = Subject::ino("use locks", ino).to_string();
+        Err(Error::SessionLost { what })
+    }
+
+    /// Somebody else wants to lock a file: from now on the NameNode decides, and the programs of this client leave others a
+    /// turn.
+    pub async fn recall(&self, ino: Ino) {
+        let Some(file) = self.known(ino) else {
+            return;
+        };
+        file.fairness.lock().contend(self.meta.io.mono_ns());
+        let since_ns = file.state.lock().await.since_ns;
+        let age = Duration::from_nanos(self.meta.io.mono_ns().saturating_sub(since_ns));
+        if age < limits::LOCK_TURN {
+            // A program that has just begun may be about to map the file.
+            self.meta.io.sleep(limits::LOCK_TURN - age).await;
+        }
+        self.return_delegation(ino, &file).await;
+    }
+
+    async fn return_delegation(&self, ino: Ino, file: &LockedFile) {
+        let mut state = file.state.lock().await;
+        if state.epoch == self.meta.session.epoch() && (state.delegated || state.in_doubt) {
+            let locks = self.claim(ino, &state.table);
+            self.flush_and_publish(&mut state, ino, locks).await;
+        }
+    }
+
+    /// Gives back what is not used any more, tells again what the NameNode may not have heard, and forgets the rest.
+    pub async fn maintain(self: Arc<Self>) {
+        let files: Vec<_> = {
+            let mut files = self.files.lock();
+            files.retain(|_, file| {
+                // Nobody else can get hold of it meanwhile.
+                Arc::strong_count(file) > 1 || file.state.try_lock().is_ok_and(|s| !s.is_unused())
+            });
+            let all = files.iter();
+            all.map(|(ino, file)| (*ino, Arc::clone(file))).collect()
+        };
+        for (ino, file) in files {
+            let is_due = {
+                let Ok(state) = file.state.try_lock() else {
+                    continue;
+                };
+                let idle_ns = self.meta.io.mono_ns().saturating_sub(state.used_ns);
+                let is_idle = state.table.is_empty() && idle_ns >= nanos(limits::LOCKS_IDLE);
+                is_idle || state.in_doubt
+            };
+            if is_due {
+                self.return_delegation(ino, &file).await;
+            }
+        }
+    }
+}

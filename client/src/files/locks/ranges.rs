@@ -1,0 +1,250 @@
+//! The byte ranges that this client's processes have locked in one file. No I/O.
+
+use boomfs_wire::FileLock;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A program, or an open file: what `fcntl` and `flock` have locks belong to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Locker {
+    /// Tells it from others of the same client.
+    pub owner: u64,
+    /// Its process, for people.
+    pub pid: u32,
+}
+
+/// A lock and whose it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Held {
+    /// Whose it is.
+    pub by: Locker,
+    /// What is locked.
+    pub lock: FileLock,
+}
+
+fn overlap(a: &FileLock, b: &FileLock) -> bool {
+    a.first <= b.last && b.first <= a.last
+}
+
+fn touch(a: &FileLock, b: &FileLock) -> bool {
+    a.first <= b.last.saturating_add(1) && b.first <= a.last.saturating_add(1)
+}
+
+/// Whether two locks of different owners cannot be held at the same time.
+pub fn exclude(a: &FileLock, b: &FileLock) -> bool {
+    overlap(a, b) && (a.exclusive || b.exclusive)
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Table(Vec<Held>);
+
+impl Table {
+    /// Nothing is locked.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether it has locked anything.
+    pub fn has(&self, owner: u64) -> bool {
+        self.0.iter().any(|held| held.by.owner == owner)
+    }
+
+    /// Who has locked anything.
+    pub fn owners(&self) -> BTreeSet<u64> {
+        self.0.iter().map(|held| held.by.owner).collect()
+    }
+
+    /// Their processes.
+    pub fn pids(&self) -> BTreeSet<u32> {
+        self.0.iter().map(|held| held.by.pid).collect()
+    }
+
+    /// A lock of somebody else that is in the way of this one.
+    pub fn conflict(&self, owner: u64, lock: &FileLock) -> Option<Held> {
+        let others = self.0.iter().filter(|held| held.by.owner != owner);
+        others.copied().find(|held| exclude(&held.lock, lock))
+    }
+
+    /// Whether a lock lets others in where its owner has been alone.
+    pub fn downgrades(&self, owner: u64, lock: &FileLock) -> bool {
+        let mut own = self.0.iter().filter(|held| held.by.owner == owner);
+        !lock.exclusive && own.any(|held| exclude(&held.lock, lock))
+    }
+
+    /// Takes a lock, in the place of what its owner has there; those of one kind that touch become one.
+    pub fn lock(&mut self, by: Locker, lock: FileLock) {
+        let mut new = lock;
+        self.0.retain(|held| {
+            let joins = held.by.owner == by.owner
+                && held.lock.exclusive == lock.exclusive
+                && touch(&held.lock, &lock);
+            if joins {
+                new.first = new.first.min(held.lock.first);
+                new.last = new.last.max(held.lock.last);
+            }
+            !joins
+        });
+        self.unlock(by.owner, lock.first, lock.last);
+        self.0.push(Held { by, lock: new });
+    }
+
+    /// An owner has nothing locked between these bytes any more.
+    pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
+        let cut = |held: Held| {
+            let FileLock {
+                first: from,
+                last: to,
+                ..
+            } = held.lock;
+            if held.by.owner != owner || to < first || from > last {
+                return [Some(held), None];
+            }
+            let part = |first: u64, last: u64| Held {
+                lock: FileLock {
+                    first,
+                    last,
+                    ..held.lock
+                },
+                ..held
+            };
+            let before = (from < first).then(|| part(from, first - 1));
+            let behind = (to > last).then(|| part(last + 1, to));
+            [before, behind]
+        };
+        let old = std::mem::take(&mut self.0);
+        self.0 = old.into_iter().flat_map(cut).flatten().collect();
+    }
+
+    /// What the client as a whole has locked, in order. Shared locks of several owners become one.
+    pub fn summary(&self) -> Vec<FileLock> {
+        let mut locks: Vec<FileLock> = self.0.iter().map(|held| held.lock).collect();
+        locks.sort_unstable_by_key(|lock| (lock.first, lock.last));
+        let mut all: Vec<FileLock> = Vec::with_capacity(locks.len());
+        for lock in locks {
+            match all.last_mut() {
+                Some(last) if last.exclusive == lock.exclusive && touch(last, &lock) => {
+                    last.last = last.last.max(lock.last);
+                }
+                _ => all.push(lock),
+            }
+        }
+        all
+    }
+}
+
+/// For each open file handle, the ranges that were most recently locked through it.
+#[derive(Debug, Default)]
+pub struct Origins(BTreeMap<u64, Table>);
+
+impl Origins {
+    /// Records a lock; `None` if it belongs to no handle.
+    pub fn lock(&mut self, handle: Option<u64>, by: Locker, lock: FileLock) {
+        self.unlock(by.owner, lock.first, lock.last);
+        if let Some(handle) = handle {
+            self.0.entry(handle).or_default().lock(by, lock);
+        }
+    }
+
+    /// Removes an owner's range from all handles.
+    pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
+        self.0.retain(|_, table| {
+            if table.has(owner) {
+                table.unlock(owner, first, last);
+            }
+            !table.is_empty()
+        });
+    }
+
+    /// The handles that hold locks.
+    pub fn handles(&self) -> BTreeSet<u64> {
+        self.0.keys().copied().collect()
+    }
+
+    /// Removes and returns the locks of a handle.
+    pub fn take(&mut self, handle: u64) -> Vec<Held> {
+        self.0.remove(&handle).unwrap_or_default().0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const BYTES: u64 = 24;
+
+    /// For each owner and byte: locked, and exclusively.
+    type Model = [[Option<bool>; BYTES as usize]; 3];
+
+    fn step() -> impl Strategy<Value = (u64, u64, u64, Option<bool>)> {
+        (0..3_u64, 0..BYTES, 0..BYTES, any::<Option<bool>>())
+            .prop_map(|(owner, a, b, kind)| (owner, a.min(b), a.max(b), kind))
+    }
+
+    proptest! {
+        #[test]
+        fn locks_are_as_if_each_byte_had_its_own(steps in proptest::collection::vec(step(), 1..40)) {
+            let mut table = Table::default();
+            let mut model: Model = Default::default();
+            for (owner, first, last, kind) in steps {
+                let bytes = first as usize..=last as usize;
+                if let Some(exclusive) = kind {
+                    let lock = FileLock { first, last, exclusive };
+                    let barred = (0..3).filter(|other| *other != owner as usize).any(|other| {
+                        model[other][bytes.clone()].iter().flatten().any(|theirs| *theirs || exclusive)
+                    });
+                    prop_assert_eq!(table.conflict(owner, &lock).is_some(), barred);
+                    if barred {
+                        continue;
+                    }
+                    table.lock(Locker { owner, pid: 1 }, lock);
+                } else {
+                    table.unlock(owner, first, last);
+                }
+                model[owner as usize][bytes].fill(kind);
+                let mut shown: Model = Default::default();
+                for held in &table.0 {
+                    for byte in held.lock.first..=held.lock.last {
+                        let place = &mut shown[held.by.owner as usize][byte as usize];
+                        prop_assert_eq!(place.replace(held.lock.exclusive), None, "twice");
+                    }
+                }
+                prop_assert_eq!(shown, model);
+                let in_all = |byte: usize| model.iter().filter_map(|of| of[byte]).max();
+                let mut summary = [None; BYTES as usize];
+                for lock in table.summary() {
+                    for byte in lock.first..=lock.last {
+                        prop_assert_eq!(summary[byte as usize].replace(lock.exclusive), None, "twice");
+                    }
+                }
+                let wanted: Vec<_> = (0..BYTES as usize).map(in_all).collect();
+                prop_assert_eq!(summary.to_vec(), wanted);
+            }
+        }
+    }
+
+    #[test]
+    fn locks_of_one_kind_that_touch_are_one() {
+        let by = Locker { owner: 1, pid: 7 };
+        let mut table = Table::default();
+        for first in [0, 20, 10] {
+            let last = first + 9;
+            table.lock(
+                by,
+                FileLock {
+                    first,
+                    last,
+                    exclusive: true,
+                },
+            );
+        }
+        let whole = FileLock {
+            first: 0,
+            last: 29,
+            exclusive: true,
+        };
+        assert_eq!(table.0, [Held { by, lock: whole }]);
+        table.unlock(1, 0, i64::MAX as u64);
+        assert!(table.is_empty());
+    }
+}

@@ -1,0 +1,276 @@
+//! Reading a file, with readahead.
+
+use crate::blocks::budget::Permit;
+use crate::blocks::fetch::Fetch;
+use crate::blocks::layout::{Layout, read_end};
+use crate::error::Error;
+use crate::files::layer::Files;
+use crate::files::table::Slot;
+use crate::limits;
+use crate::retry::nanos;
+use crate::sync::Mutex;
+use boomfs_io::{Boxed, Io, watch};
+use boomfs_wire::Ino;
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+/// Reads one file. Clones share readahead. When this client also has the file open for writing,
+/// reads see what its writer has not yet sent.
+#[derive(Clone)]
+pub struct FileReader {
+    reader: Arc<Reader>,
+}
+
+struct Reader {
+    files: Arc<Files>,
+    ino: Ino,
+    layout: Arc<Layout>,
+    /// It keeps the failure of who wrote the file, for those that only have it open.
+    _slot: Arc<Slot>,
+    /// Orders the replicas for this reader.
+    seed: u64,
+    ahead: Mutex<Readahead>,
+}
+
+/// The bytes of a window and their part of the readahead budget. Empty after a failure, `None` while in flight.
+type Fetched = Option<Arc<(Bytes, Permit)>>;
+
+/// A step of readahead, on its way or there.
+struct Window {
+    asked_ns: u64,
+    fetched: watch::Receiver<Fetched>,
+}
+
+#[derive(Default)]
+struct Readahead {
+    /// Of the layout when the windows were asked for.
+    version: u64,
+    windows: BTreeMap<u64, Window>,
+    /// Where a sequential reader comes next.
+    next: u64,
+    /// How many reads followed one another.
+    run: u64,
+    /// A task is running [`expire_windows`].
+    is_watched: bool,
+}
+
+impl Readahead {
+    /// Drops windows that are too old to be served.
+    fn expire(&mut self, now_ns: u64) {
+        let oldest_ns = now_ns.saturating_sub(nanos(limits::LAYOUT_AGE));
+        self.windows
+            .retain(|_, window| window.asked_ns >= oldest_ns);
+    }
+}
+
+/// Frees the windows of a reader that has gone idle.
+async fn expire_windows(reader: Weak<Reader>, io: Io) {
+    loop {
+        io.sleep(limits::MAINTENANCE_INTERVAL).await;
+        let Some(reader) = reader.upgrade() else {
+            return;
+        };
+        let mut ahead = reader.ahead.lock();
+        ahead.expire(io.mono_ns());
+        if ahead.windows.is_empty() {
+            ahead.is_watched = false;
+            return;
+        }
+    }
+}
+
+impl FileReader {
+    pub(crate) fn new(files: &Arc<Files>, ino: Ino) -> FileReader {
+        let reader = Reader {
+            files: Arc::clone(files),
+            ino,
+            layout: files.blocks.layout(ino),
+            _slot: files.table.slot(ino),
+            seed: files.meta.io.random_u64(),
+            ahead: Mutex::default(),
+        };
+        FileReader {
+            reader: Arc::new(reader),
+        }
+    }
+
+    /// The file.
+    pub fn ino(&self) -> Ino {
+        self.reader.ino
+    }
+
+    /// Reads at most `len` bytes from `offset`; fewer only at the end of the file. Holes, and the file behind a
+    /// block's end, are zeros.
+    ///
+    /// # Errors
+    /// EIO when no replica has right bytes, ETIMEDOUT when those that may have them do not answer within the
+    /// deadline, ENOENT or ESTALE when the file is gone, EINVAL beyond the largest file size.
+    pub fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, Result<Bytes, Error>> {
+        Box::pin(self.read_range(offset, len))
+    }
+
+    async fn read_range(&self, offset: u64, len: usize) -> Result<Bytes, Error> {
+        let reader = &self.reader;
+        let end = read_end(reader.ino, offset, len)?;
+        if let Some(writer) = reader.files.table.lease_holder(reader.ino) {
+            return writer.read(offset, len, reader.seed).await;
+        }
+        if let Some(bytes) = reader.read_cached(offset..end) {
+            return Ok(bytes);
+        }
+        if reader.is_sequential(offset, end) {
+            reader.through_windows(offset..end).await
+        } else {
+            reader.fetch(offset..end).await
+        }
+    }
+}
+
+impl Reader {
+    /// What this client knows by itself of a file that nobody else can reach: where it ends, and the last bytes that it
+    /// wrote.
+    fn read_cached(&self, range: Range<u64>) -> Option<Bytes> {
+        let attr = self.files.meta.cached_attr(self.ino)?;
+        let range = range.start..range.end.min(attr.size);
+        if range.is_empty() {
+            return Some(Bytes::new());
+        }
+        self.files.blocks.tails.lock().read(&attr, &range)
+    }
+
+    async fn fetch(&self, range: Range<u64>) -> Result<Bytes, Error> {
+        let fetch = Fetch {
+            meta: &self.files.meta,
+            pool: &self.files.blocks.pool,
+            layout: &self.layout,
+            writer: None,
+            seed: self.seed,
+            deadline: self.files.meta.deadline(),
+        };
+        fetch.range(range).await
+    }
+
+    /// Takes note of a read. Those of one sequential reader may overtake each other by some steps.
+    fn is_sequential(&self, offset: u64, end: u64) -> bool {
+        let version = self.layout.version();
+        let now_ns = self.files.meta.io.mono_ns();
+        let mut ahead = self.ahead.lock();
+        if ahead.version != version {
+            ahead.windows.clear();
+            ahead.version = version;
+        }
+        ahead.expire(now_ns);
+        let near =
+            ahead.next.saturating_sub(limits::WINDOW)..=ahead.next.saturating_add(limits::WINDOW);
+        if near.contains(&offset) && ahead.next > 0 {
+            ahead.run += 1;
+            ahead.next = ahead.next.max(end);
+        } else {
+            ahead.run = 0;
+            ahead.next = end;
+        }
+        ahead.run >= 2
+    }
+
+    /// Reads through windows, and asks for those that come next.
+    async fn through_windows(self: &Arc<Reader>, range: Range<u64>) -> Result<Bytes, Error> {
+        let first = range.start - range.start % limits::WINDOW;
+        let mut windows = Vec::new();
+        {
+            let mut ahead = self.ahead.lock();
+            // The span ahead grows with the run, so that a short one costs little.
+            let steps = match self.files.blocks.pool.budgets.readahead.is_half_used() {
+                true => 0,
+                false => (ahead.run / 2).clamp(1, limits::WINDOWS_AHEAD),
+            };
+            // One consumed window stays, for reads that were overtaken.
+            ahead
+                .windows
+                .retain(|start, _| start.saturating_add(limits::WINDOW) >= first);
+            let mut start = first;
+            let mut behind = 0;
+            while behind <= steps {
+                let wanted = start < range.end;
+                if wanted || ahead.run > 2 {
+                    let fetched = self.window(&mut ahead, start);
+                    if wanted {
+                        windows.push((start, fetched));
+                    }
+                }
+                behind += u64::from(!wanted);
+                start = start.saturating_add(limits::WINDOW);
+                if start >= limits::FILE_SIZE {
+                    break;
+                }
+            }
+            while ahead.windows.len() > limits::WINDOWS_KEPT {
+                ahead.windows.pop_first();
+            }
+        }
+        let mut gathered = BytesMut::new();
+        for (start, fetched) in windows {
+            let wanted =
+                range.start.max(start)..range.end.min(start.saturating_add(limits::WINDOW));
+            let len = wanted.end - wanted.start;
+            let window = match fetched {
+                Some(mut fetched) => fetched.wait_for(Option::is_some).await.ok().flatten(),
+                None => None,
+            };
+            let window = window.map(|window| window.0.clone()).unwrap_or_default();
+            let here = |at: u64| {
+                usize::try_from(at - start)
+                    .unwrap_or(usize::MAX)
+                    .min(window.len())
+            };
+            let mut part = window.slice(here(wanted.start)..here(wanted.end));
+            if (part.len() as u64) < len {
+                // The window had no budget, failed, or ended where the file did at the time.
+                part = self.fetch(wanted).await?;
+            }
+            let short = (part.len() as u64) < len;
+            if part.len() as u64 == range.end - range.start {
+                return Ok(part);
+            }
+            gathered.extend_from_slice(&part);
+            if short {
+                break;
+            }
+        }
+        Ok(gathered.freeze())
+    }
+
+    /// The window at `start`, fetched if it is missing and the budget allows.
+    fn window(
+        self: &Arc<Reader>,
+        ahead: &mut Readahead,
+        start: u64,
+    ) -> Option<watch::Receiver<Fetched>> {
+        if let Some(window) = ahead.windows.get(&start) {
+            return Some(window.fetched.clone());
+        }
+        let budget = &self.files.blocks.pool.budgets.readahead;
+        let mut memory = budget.try_take(usize::try_from(limits::WINDOW).ok()?)?;
+        if !std::mem::replace(&mut ahead.is_watched, true) {
+            tokio::spawn(expire_windows(
+                Arc::downgrade(self),
+                self.files.meta.io.clone(),
+            ));
+        }
+        let (sender, fetched) = watch::channel(None);
+        let reader = Arc::clone(self);
+        let end = start.saturating_add(limits::WINDOW).min(limits::FILE_SIZE);
+        tokio::spawn(async move {
+            let bytes = reader.fetch(start..end).await.unwrap_or_default();
+            memory.shrink_to(bytes.len());
+            sender.set(Some(Arc::new((bytes, memory))));
+        });
+        let window = Window {
+            asked_ns: self.files.meta.io.mono_ns(),
+            fetched: fetched.clone(),
+        };
+        ahead.windows.insert(start, window);
+        Some(fetched)
+    }
+}

@@ -1,0 +1,217 @@
+//! The table of open files and their writers.
+//!
+//! **Invariant:** an operation that needs the lease holds its writer's gate shared, and a writer finishes with the gate
+//! held exclusively. A writer therefore serves at least the write that created it, and no write reaches a finished one.
+
+use crate::blocks::pool::Pool;
+use crate::describe::Subject;
+use crate::error::Error;
+use crate::files::opens::Opens;
+use crate::files::writer::flush::Flush;
+use crate::files::writer::shared::Writer;
+use crate::retry::Deadline;
+use crate::sync::Mutex;
+use boomfs_io::{Boxed, Io};
+use boomfs_wire::Ino;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use tokio::sync::OwnedRwLockReadGuard;
+
+/// Keeps a turn from ending.
+pub type Gate = OwnedRwLockReadGuard<()>;
+
+/// A writer and the slot that it occupies.
+pub type Occupied = (Arc<Slot>, Arc<Writer>);
+
+/// Where the writer of one file is found.
+#[derive(Default)]
+pub struct Slot {
+    /// Held while the lease is taken or given back: the two do not overlap.
+    pub lease_lock: tokio::sync::Mutex<()>,
+    current: Mutex<Option<Arc<Writer>>>,
+    opens: Mutex<Arc<Opens>>,
+}
+
+impl Slot {
+    /// One more open.
+    pub fn open(&self) -> Arc<Opens> {
+        self.forget_lost();
+        let mut opens = self.opens.lock();
+        if opens.0.lock().retired {
+            *opens = Arc::default();
+        }
+        opens.0.lock().count += 1;
+        Arc::clone(&opens)
+    }
+
+    /// One open less; true when it was the last.
+    pub fn close(&self, of: &Opens) -> bool {
+        // Nobody joins these opens in between.
+        let _opens = self.opens.lock();
+        let mut state = of.0.lock();
+        state.count = state.count.saturating_sub(1);
+        let last = state.count == 0;
+        state.retired |= last;
+        last
+    }
+
+    /// The failure of those that wrote the file last, if something that they wrote was lost. It stays for others that
+    /// have the file open, until somebody opens it for writing anew.
+    pub fn check(&self) -> Result<(), Error> {
+        self.opens.lock().check_lost()
+    }
+
+    /// The writer, if there is one.
+    pub fn current(&self) -> Option<Arc<Writer>> {
+        self.current.lock().clone()
+    }
+
+    pub fn enter(&self, writer: &Arc<Writer>) {
+        if self.current.lock().replace(Arc::clone(writer)).is_none() {
+            writer.pool.budgets.writers.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Takes a writer out of its slot, unless another took its place.
+    fn leave(&self, writer: &Arc<Writer>) {
+        let mut current = self.current.lock();
+        if current
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, writer))
+        {
+            *current = None;
+            writer.pool.budgets.writers.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    pub async fn lock_lease(
+        &self,
+        io: &Io,
+        deadline: Deadline,
+    ) -> Result<tokio::sync::MutexGuard<'_, ()>, Error> {
+        let left = deadline.left(io).unwrap_or_default();
+        let lease_lock = io.timeout(left, self.lease_lock.lock()).await;
+        lease_lock.map_err(|_| Error::TimedOut {
+            what: "take the write lease of a file".to_owned(),
+            within: deadline.span(),
+            who: "others of this client wait for it, too".to_owned(),
+        })
+    }
+
+    /// Takes a writer away whose session has ended.
+    pub fn forget_lost(&self) {
+        if let Some(writer) = self.current()
+            && !writer.has_lease()
+            && !writer.has_ended()
+        {
+            writer.lose();
+            self.leave(&writer);
+        }
+    }
+
+    /// Ends a turn. The caller holds the door.
+    pub fn end<'a>(&'a self, writer: &'a Arc<Writer>) -> Boxed<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let result = writer.finish().await;
+            if let Err(error) = &result {
+                // Opens that are newer than the writer may have written through it too.
+                let has_lost = writer.state().has_lost();
+                let opens = self.opens.lock();
+                if opens.is_open() {
+                    opens.fail(error, has_lost);
+                }
+            }
+            self.leave(writer);
+            result
+        })
+    }
+
+    /// The writer that has the lease, if this client has it.
+    pub(super) async fn turn(&self, opens: &Opens) -> Result<Option<(Arc<Writer>, Gate)>, Error> {
+        self.forget_lost();
+        opens.check()?;
+        let Some(writer) = self.current() else {
+            return Ok(None);
+        };
+        let gate = Arc::clone(&writer.gate).read_owned();
+        let deadline = writer.meta.timeout;
+        let gate = writer.pool.unless_stalled(deadline, gate).await;
+        let gate = gate.ok_or_else(|| Error::TimedOut {
+            what: Subject::ino("write", writer.ino).to_string(),
+            within: deadline,
+            who: "the DataNodes do not take what was written before".to_owned(),
+        })?;
+        if writer.has_ended() {
+            opens.check()?;
+            return Ok(None);
+        }
+        Ok(Some((writer, gate)))
+    }
+
+    /// Flushes the current writer, if any.
+    pub async fn flush_with(&self, opens: &Opens, how: Flush) -> Result<(), Error> {
+        match self.turn(opens).await? {
+            Some((writer, _gate)) => writer.flush_with(how).await,
+            None => Ok(()),
+        }
+    }
+}
+
+pub struct FileTable {
+    pool: Arc<Pool>,
+    /// A slot lives while a reader, a writer or an operation refers to it.
+    slots: Mutex<BTreeMap<Ino, Weak<Slot>>>,
+}
+
+impl FileTable {
+    pub fn new(pool: Arc<Pool>) -> FileTable {
+        let slots = Mutex::default();
+        FileTable { pool, slots }
+    }
+
+    /// The slot of a file, made when it is missing.
+    pub fn slot(&self, ino: Ino) -> Arc<Slot> {
+        let mut slots = self.slots.lock();
+        let slot = slots.entry(ino).or_default();
+        slot.upgrade().unwrap_or_else(|| {
+            let new = Arc::default();
+            *slot = Arc::downgrade(&new);
+            new
+        })
+    }
+
+    pub fn writer(&self, ino: Ino) -> Option<Occupied> {
+        let slot = self.slots.lock().get(&ino)?.upgrade()?;
+        let writer = slot.current()?;
+        Some((slot, writer))
+    }
+
+    /// The writer of a file that knows it better than the NameNode: its session stands.
+    pub fn lease_holder(&self, ino: Ino) -> Option<Arc<Writer>> {
+        let (_, writer) = self.writer(ino)?;
+        Some(writer).filter(|writer| writer.has_lease())
+    }
+
+    /// All writers.
+    pub fn writers(&self) -> Vec<Occupied> {
+        // Those who only read have slots, too, and there may be many.
+        if self.pool.budgets.writers() == 0 {
+            return Vec::new();
+        }
+        let slots: Vec<_> = self
+            .slots
+            .lock()
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect();
+        slots
+            .into_iter()
+            .filter_map(|slot| slot.current().map(|writer| (slot, writer)))
+            .collect()
+    }
+
+    pub fn prune(&self) {
+        self.slots.lock().retain(|_, slot| slot.strong_count() > 0);
+    }
+}

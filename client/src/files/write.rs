@@ -1,0 +1,204 @@
+//! The operations of a [`FileWriter`].
+
+use crate::blocks::layout::check_written;
+use crate::error::Error;
+use crate::files::handle::{FileWriter, StillComes};
+use crate::files::opens::Turn;
+use crate::files::read::FileReader;
+use crate::files::tasks::run_detached;
+use crate::files::writer::copy::Original;
+use crate::files::writer::flush::Flush;
+use crate::files::writer::shared::Wrote;
+use crate::metadata::setattr::SetAttr;
+use boomfs_io::Boxed;
+use boomfs_wire::Ino;
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+
+impl FileWriter {
+    /// The file.
+    pub fn ino(&self) -> Ino {
+        self.open.ino
+    }
+
+    /// The turn that this client has at writing the file, or the last one that these opens had.
+    pub fn last_turn(&self) -> Turn {
+        let now = self.open.slot.current();
+        now.map_or_else(|| self.open.opens.last_turn(), |writer| writer.turn())
+    }
+
+    /// Writes at an offset. Returns when the bytes are in the writer's bounded buffer; they leave in packets, with
+    /// [`flush`](FileWriter::flush) or by write-back after 5 s. While another client writes the file, it waits.
+    ///
+    /// # Errors
+    /// EFBIG beyond the last block that a file can have; the kept failure (EIO, ENOSPC, ..); ETIMEDOUT when the buffer
+    /// stays full; EBUSY when another client does not give the lease back.
+    pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<Wrote, Error> {
+        let (writer, _gate) = self.acquire().await?;
+        check_written("write", writer.ino, writer.block_size, offset, data.len())?;
+        writer.put(offset, &data, || self.reclaim()).await?;
+        Ok(writer.wrote(offset))
+    }
+
+    /// Writes at the end that the file has under the lease.
+    ///
+    /// # Errors
+    /// As [`write_at`](FileWriter::write_at).
+    pub async fn append(&self, data: Bytes) -> Result<Wrote, Error> {
+        self.append_part(data, false, None).await
+    }
+
+    /// The same of a part. `sync`: the file is on disk then, as by [`fsync`](FileWriter::fsync). `rest`: what is
+    /// appended next through this open may belong to it, so no other client has its turn in between. After each second
+    /// it is asked whether that may still come, and after 5 s it does not.
+    ///
+    /// # Errors
+    /// As [`write_at`](FileWriter::write_at).
+    pub async fn append_part(
+        &self,
+        data: Bytes,
+        sync: bool,
+        rest: Option<StillComes>,
+    ) -> Result<Wrote, Error> {
+        let (writer, gate) = match self.unpin_lease() {
+            Some(turn) => turn,
+            None => self.acquire().await?,
+        };
+        writer.check("append")?;
+        let offset = {
+            let mut state = writer.state();
+            let (ino, block_size) = (writer.ino, writer.block_size);
+            let end = check_written("append", ino, block_size, state.size, data.len())?;
+            // Nobody else gets this place, also while the bytes wait for room.
+            std::mem::replace(&mut state.size, end)
+        };
+        let put = writer.put(offset, &data, || self.reclaim()).await;
+        put.inspect_err(|_| {
+            writer
+                .state()
+                .cancel_append(offset..offset + data.len() as u64)
+        })?;
+        if sync {
+            // Not later: a sync by itself ends a turn that is kept.
+            let syncing = Arc::clone(&writer);
+            let synced = async move { syncing.flush_with(Flush::ToDisk).await };
+            run_detached("fsync", self.ino(), synced).await?;
+        }
+        let wrote = writer.wrote(offset);
+        if let Some(comes) = rest {
+            self.pin_lease(writer, gate, comes);
+        }
+        Ok(wrote)
+    }
+
+    /// Sets the file's length, discarding data or adding a hole. Returns once the change is committed.
+    pub fn truncate(&self, size: u64) -> Boxed<'static, Result<(), Error>> {
+        self.detach("truncate", |this| async move {
+            let (writer, _gate) = this.exclusive().await?;
+            writer.change(&writer.caller, &SetAttr::size(size)).await?;
+            Ok(())
+        })
+    }
+
+    /// Extends the file with a hole if it is shorter than `size`.
+    pub fn extend(&self, size: u64) -> Boxed<'static, Result<(), Error>> {
+        self.detach("extend", |this| async move {
+            let (writer, _gate) = this.exclusive().await?;
+            if writer.state().size < size {
+                writer.change(&writer.caller, &SetAttr::size(size)).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Makes a range read as zeros without changing the file's length. Whole blocks are freed; partial blocks are
+    /// overwritten with zeros.
+    pub fn punch(&self, range: Range<u64>) -> Boxed<'static, Result<(), Error>> {
+        self.detach("punch hole", |this| async move {
+            let (writer, _gate) = this.exclusive().await?;
+            writer.punch(&range, || this.reclaim()).await
+        })
+    }
+
+    /// Has the DataNodes copy whole blocks of another file to offset `to`, as far as this file has no blocks there.
+    /// Returns the length of the copied prefix; the caller must copy the rest.
+    pub fn copy_blocks(&self, from: Original, to: u64) -> Boxed<'static, Result<u64, Error>> {
+        self.detach("copy", |this| async move {
+            let size = this.acquire().await?.0.block_size;
+            let is_aligned = from.offset.is_multiple_of(size) && to.is_multiple_of(size);
+            if !is_aligned || from.ino == this.ino() {
+                return Ok(0);
+            }
+            if let Some((_, source)) = this.open.files.table.writer(from.ino) {
+                source.flush().await?;
+            }
+            let (writer, _gate) = this.exclusive().await?;
+            writer.copy_blocks(from, to).await
+        })
+    }
+
+    /// Sends all buffered data to the memory of every replica, and commits length and mtime. Sends no request if the
+    /// file is clean.
+    pub fn flush(&self) -> Boxed<'static, Result<(), Error>> {
+        self.detach("flush", |this| async move {
+            drop(this.unpin_lease());
+            let open = &this.open;
+            open.slot.flush_with(&open.opens, Flush::ToMemory).await
+        })
+    }
+
+    /// As [`flush`](FileWriter::flush), and the bytes are on the disk of every replica.
+    ///
+    /// # Errors
+    /// The kept failure.
+    pub fn fsync(&self) -> Boxed<'static, Result<(), Error>> {
+        self.sync(Flush::ToDisk)
+    }
+
+    /// As [`fsync`](FileWriter::fsync), but when only the time of the last write is new, that follows a moment later: with
+    /// it, others learn that they have to read the file anew.
+    ///
+    /// # Errors
+    /// The kept failure.
+    pub fn fdatasync(&self) -> Boxed<'static, Result<(), Error>> {
+        self.sync(Flush::DataToDisk)
+    }
+
+    fn sync(&self, how: Flush) -> Boxed<'static, Result<(), Error>> {
+        self.detach("fsync", |this| async move {
+            let turn = match this.turn().await? {
+                // What was brought when another client wanted to write may be in memory alone.
+                None if !this.open.files.blocks.sync_closed_file(this.ino()).await => {
+                    Some(this.acquire().await?)
+                }
+                turn => turn,
+            };
+            match turn {
+                Some((writer, _gate)) => writer.flush_with(how).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    /// Reads, seeing own writes that are not yet sent; as [`FileReader::read_at`].
+    ///
+    /// # Errors
+    /// As [`FileReader::read_at`].
+    pub async fn read_at(&self, offset: u64, len: usize) -> Result<Bytes, Error> {
+        let reader = FileReader::new(&self.open.files, self.ino());
+        reader.read_at(offset, len).await
+    }
+
+    fn reclaim(&self) {
+        self.open.files.writeback.reclaim_memory();
+    }
+
+    fn detach<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        &self,
+        verb: &'static str,
+        work: impl FnOnce(FileWriter) -> F,
+    ) -> Boxed<'static, Result<T, Error>> {
+        run_detached(verb, self.ino(), work(self.clone()))
+    }
+}

@@ -1,0 +1,16 @@
+//! The writer of one file, which exists while the client holds the file's write lease.
+
+mod attempt;
+mod buffer;
+mod cache;
+mod commit;
+pub mod copy;
+mod dirty;
+pub mod flush;
+mod read;
+mod recovery;
+mod resize;
+mod sender;
+pub mod shared;
+mod space;
+mod state;

@@ -1,0 +1,169 @@
+//! Commits lengths and modification times to the NameNode.
+
+use crate::blocks::connection::NodeError;
+use crate::error::{Error, expect_attr};
+use crate::files::writer::shared::Writer;
+use crate::files::writer::state::ToCommit;
+use crate::limits;
+use crate::retry::Deadline;
+use crate::session::layer::Pending;
+use boomfs_wire::{Answer, BlockId, FromDataNode, Op, SetTime, ToDataNode, errno};
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+impl Writer {
+    /// Runs a command in the session that holds the lease.
+    pub(super) async fn command(&self, op: Op, deadline: Deadline) -> Result<Answer, Error> {
+        let session = &self.meta.session;
+        let pending = session.submit(&self.caller, op, Some(self.epoch), deadline);
+        self.answer(pending.await?).await
+    }
+
+    /// The answer to a command of a writer. ESTALE, of a session or of a file that is gone, is EIO to those that have
+    /// the file open.
+    async fn answer(&self, pending: Pending) -> Result<Answer, Error> {
+        match self.meta.session.answer(pending).await {
+            Err(Error::Refused(failure)) if failure.errno == errno::ESTALE => {
+                let what = format!("write of inode {}", self.ino);
+                let why = format!(
+                    "its file or the session is gone: {}; open the file again",
+                    failure.message
+                );
+                Err(Error::data(errno::EIO, what, why))
+            }
+            answer => answer,
+        }
+    }
+
+    /// Puts the commit of lengths and mtime in line, when there is something to commit. `release`: the lease goes back
+    /// with it.
+    pub(super) async fn submit_commit(
+        &self,
+        release: bool,
+    ) -> Result<Option<(ToCommit, Pending)>, Error> {
+        let Some(mut commit) = self.state().to_commit() else {
+            return Ok(None);
+        };
+        let holes = self.count_holes(&mut commit).await;
+        let (ino, size, blocks) = (self.ino, commit.size, commit.blocks.clone());
+        let mtime = commit.mtime_ns.map(SetTime::At);
+        let op = match holes.is_empty() {
+            true => Op::Commit {
+                ino,
+                size,
+                blocks,
+                mtime,
+                release,
+            },
+            false => Op::CommitSparse {
+                ino,
+                size,
+                blocks,
+                mtime,
+                release,
+                holes,
+            },
+        };
+        let may_delay = self.in_background.load(Ordering::Relaxed);
+        let (session, deadline) = (&self.meta.session, self.deadline());
+        let pending = session
+            .submit_batched(&self.caller, op, Some(self.epoch), may_delay, deadline)
+            .await?;
+        Ok(Some((commit, pending)))
+    }
+
+    /// Waits for a commit; a failure is kept.
+    pub(super) async fn committed(
+        &self,
+        submitted: Option<(ToCommit, Pending)>,
+    ) -> Result<(), Error> {
+        let Some((commit, pending)) = submitted else {
+            return Ok(());
+        };
+        let answer = self.answer(pending).await;
+        let attr = answer.and_then(|answer| expect_attr("commit", answer));
+        let mut state = self.state();
+        match attr {
+            Ok(attr) => {
+                state.committed(&commit, attr.contents);
+                Ok(())
+            }
+            Err(error) => {
+                state.fail(&error);
+                Err(error)
+            }
+        }
+    }
+
+    /// Whether a block has data although the NameNode still knows it as empty.
+    pub(super) fn has_uncommitted_block(&self) -> bool {
+        let state = self.state();
+        let mut blocks = state.blocks.values();
+        blocks.any(|block| block.committed_length == 0 && block.at.length > 0)
+    }
+
+    /// Adds the blocks whose holes may have changed to a commit, and returns the holes of all its blocks. The caller
+    /// holds the core, so no block changes meanwhile.
+    async fn count_holes(&self, commit: &mut ToCommit) -> Vec<(BlockId, u64)> {
+        let mut named: BTreeSet<BlockId> = commit.blocks.iter().map(|(id, ..)| *id).collect();
+        let changed: Vec<u64> = {
+            let state = self.state();
+            let changed = state.blocks.iter().filter(|(_, block)| block.needs_count);
+            changed.map(|(start, _)| *start).collect()
+        };
+        for start in changed {
+            let mut counted = self.ask_for_holes(start).await;
+            if counted.is_none() && self.renew_token(start).await.is_ok() {
+                counted = self.ask_for_holes(start).await;
+            }
+            // Accounting must not fail a write. Without an answer the whole block counts as data.
+            let holes = counted.unwrap_or(0);
+            let mut state = self.state();
+            state.is_sparse |= holes > 0;
+            if let Some(block) = state.blocks.get_mut(&start) {
+                (block.holes, block.needs_count) = (holes, false);
+                let at = &block.at;
+                if named.insert(at.block) {
+                    commit.blocks.push((at.block, at.generation, at.length));
+                }
+            }
+        }
+        let state = self.state();
+        let holes = state
+            .blocks
+            .values()
+            .map(|block| (block.at.block, block.holes));
+        holes
+            .filter(|(id, bytes)| *bytes > 0 && named.contains(id))
+            .collect()
+    }
+
+    /// Asks the block's responsive DataNodes in turn.
+    async fn ask_for_holes(&self, start: u64) -> Option<u64> {
+        let at = self.state().blocks.get(&start)?.at.clone();
+        let request = ToDataNode::CountHoles {
+            cluster: self.pool.cluster,
+            block: at.block,
+            generation: at.generation,
+            length: at.length,
+            grant: at.grant,
+        };
+        let pool = &self.pool;
+        let _permit = pool.budgets.requests.take(1).await;
+        let silent = pool.silent();
+        for node in at.nodes.iter().filter(|node| !silent.contains(&node.node)) {
+            match pool
+                .call(&node.addr, &request, &[], limits::READ_DEADLINE)
+                .await
+            {
+                Ok((conn, FromDataNode::Holes { bytes }, _)) => {
+                    pool.put_back(conn);
+                    return Some(bytes);
+                }
+                Err(NodeError::TimedOut(_)) => pool.exclude(node.node),
+                _ => {}
+            }
+        }
+        None
+    }
+}

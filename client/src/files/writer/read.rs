@@ -1,0 +1,74 @@
+//! Reads that see the writer's uncommitted data.
+
+use crate::blocks::fetch::{Fetch, LocalBlocks, Written};
+use crate::blocks::layout::{Locations, read_end};
+use crate::error::Error;
+use crate::files::writer::shared::Writer;
+use crate::files::writer::state::{covers, overlay};
+use bytes::Bytes;
+
+impl LocalBlocks for Writer {
+    fn written(&self) -> Written {
+        self.state().written()
+    }
+
+    fn update_tokens(&self, locations: &Locations) {
+        let mut state = self.state();
+        for (start, located) in &locations.blocks {
+            if let Some(block) = state.blocks.get_mut(start)
+                && block.at.block == located.block
+                && block.at.generation == located.generation
+                && !located.nodes.is_empty()
+            {
+                block.at.grant.clone_from(&located.grant);
+            }
+        }
+    }
+}
+
+impl Writer {
+    /// Replaces the block access token of a block, which may have expired.
+    pub(super) async fn renew_token(&self, start: u64) -> Result<(), Error> {
+        let locations = self.layout.locations(&self.meta, start..start + 1).await?;
+        self.update_tokens(&locations);
+        Ok(())
+    }
+
+    /// Reads under what is not yet sent.
+    pub async fn read(&self, offset: u64, len: usize, seed: u64) -> Result<Bytes, Error> {
+        let range = {
+            let end = read_end(self.ino, offset, len)?;
+            offset..end.min(self.state().size)
+        };
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        // First what waits, then the replicas: bytes that get there in between are seen either way.
+        let (waiting, tail) = {
+            let state = self.state();
+            (state.waiting(&range), state.tail.read(&range))
+        };
+        if let Some(tail) = tail.filter(|_| waiting.is_empty()) {
+            return Ok(tail);
+        }
+        if let [(start, bytes)] = waiting.as_slice()
+            && *start == range.start
+            && bytes.len() as u64 == range.end - range.start
+        {
+            return Ok(bytes.clone());
+        }
+        if covers(&waiting, &range) {
+            return Ok(overlay(Bytes::new(), &waiting, &range));
+        }
+        let fetch = Fetch {
+            meta: &self.meta,
+            pool: &self.pool,
+            layout: &self.layout,
+            writer: Some(self),
+            seed,
+            deadline: self.deadline(),
+        };
+        let base = fetch.range(range.clone()).await?;
+        Ok(overlay(base, &waiting, &range))
+    }
+}

@@ -1,0 +1,438 @@
+//! Allocates blocks, opens pipelines and rebuilds them after failures.
+//!
+//! **Invariant:** data counts as written only under a generation that is committed with exactly the members that hold
+//! the data. (Allocation commits a block's first generation.) A member that missed a write stays excluded until the
+//! NameNode has repaired its replica.
+
+use crate::blocks::connection::{Failed, NodeError, has_failed};
+use crate::blocks::fetch::read_replica;
+use crate::blocks::pipeline::{Opening, Pipeline};
+use crate::describe::Subject;
+use crate::error::{Error, unexpected};
+use crate::files::writer::attempt::{Attempt, Route};
+use crate::files::writer::shared::Writer;
+use crate::files::writer::space::is_out_of_space;
+use crate::files::writer::state::Block;
+use crate::limits;
+use crate::retry::Deadline;
+use boomfs_wire::{Answer, Generation, LocatedBlock, NodeAddr, NodeId, Op, errno};
+use bytes::Bytes;
+use std::sync::atomic::Ordering;
+
+/// How an attempt to open a pipeline went.
+enum Opened {
+    Pipeline(Box<Pipeline>),
+    /// All bytes of the block are with its members.
+    Written,
+    /// What was learned makes another way possible now.
+    TryAgain,
+    /// Nobody works at the moment.
+    Wait,
+    /// Nobody has room.
+    Full,
+}
+
+impl Writer {
+    pub(super) fn route(&self, block_start: u64, is_whole: bool) -> Route {
+        if is_whole && !self.state().blocks.contains_key(&block_start) {
+            Route::Bundle
+        } else {
+            Route::Pipeline
+        }
+    }
+
+    /// Drops the members that failed, except those that are waited for because they lack space, descriptors or memory.
+    /// Returns whether to retry with these.
+    pub(super) async fn members_failed(
+        &self,
+        block_start: u64,
+        members: &[NodeAddr],
+        mut failed: Failed,
+        attempt: &mut Attempt,
+    ) -> Result<bool, Error> {
+        let is_short = attempt.excuse_shortage(&self.pool, members, &mut failed);
+        if is_short {
+            attempt.await_resources(&self.pool).await;
+            if failed.is_empty() {
+                return Ok(true);
+            }
+        }
+        tracing::info!(ino = %self.ino, block_start, ?failed, "members of a pipeline failed");
+        attempt.note(&failed);
+        self.pool.note_timeouts(&failed);
+        if failed.iter().any(|(_, error)| is_out_of_space(error))
+            && self
+                .members_are_full(block_start, members, &failed, attempt)
+                .await?
+        {
+            failed.retain(|(_, error)| !is_out_of_space(error));
+            if failed.is_empty() {
+                return Ok(true);
+            }
+        }
+        self.state()
+            .drop_members(block_start, |node| has_failed(&failed, node));
+        Ok(is_short)
+    }
+
+    /// Opens a pipeline. `whole`: the complete contents, should the block be new. `None`: the block was stored with them
+    /// and needs no pipeline.
+    pub(super) async fn open_pipeline(
+        &self,
+        block_start: u64,
+        whole: Option<&(Bytes, bool)>,
+        attempt: &mut Attempt,
+    ) -> Result<Option<Pipeline>, Error> {
+        loop {
+            let route = self.route(block_start, whole.is_some());
+            attempt.admit(&self.pool, route).await;
+            let block = self.state().blocks.get(&block_start).cloned();
+            let opened = match block {
+                None => self.open_new(block_start, whole, attempt).await?,
+                Some(block) => self.reopen(block_start, block, attempt).await?,
+            };
+            match opened {
+                Opened::Pipeline(pipeline) => return Ok(Some(*pipeline)),
+                Opened::Written => return Ok(None),
+                Opened::TryAgain => {}
+                Opened::Full => self.cluster_is_full(block_start, attempt).await?,
+                Opened::Wait => {
+                    if !attempt.back_off(&self.pool).await {
+                        return Err(self.gave_up(block_start, attempt));
+                    }
+                }
+            }
+            if attempt.deadline.left(&self.io).is_none() {
+                return Err(self.gave_up(block_start, attempt));
+            }
+        }
+    }
+
+    pub(super) fn writing(&self, block_start: u64) -> String {
+        format!("write of inode {}, block at {block_start}", self.ino)
+    }
+
+    fn gave_up(&self, block_start: u64, attempt: &Attempt) -> Error {
+        let what = self.writing(block_start);
+        let reasons = attempt.reasons.join("; ");
+        let within = attempt.deadline.span().as_secs_f64();
+        let why = format!("no replica took the bytes within {within} s: {reasons}");
+        Error::data(attempt.errno(), what, why)
+    }
+
+    pub(super) async fn block_command(
+        &self,
+        op: Op,
+        deadline: Deadline,
+    ) -> Result<LocatedBlock, Error> {
+        let what = Subject::of(&op);
+        match self.command(op, deadline).await? {
+            Answer::Block(block) => Ok(block),
+            other => Err(unexpected(what, &other)),
+        }
+    }
+
+    /// A new block, or the one that is there.
+    async fn new_block(
+        &self,
+        block_start: u64,
+        send_now: bool,
+        attempt: &Attempt,
+    ) -> Result<LocatedBlock, Error> {
+        if block_start == 0
+            && attempt.reasons.is_empty()
+            && let Some(first) = self
+                .meta
+                .first_block(self.ino, send_now, attempt.deadline)
+                .await
+            && self.pool.excluded_among(&first.nodes).is_empty()
+        {
+            return Ok(first);
+        }
+        let op = Op::AddBlock {
+            ino: self.ino,
+            offset: block_start,
+            exclude: attempt.exclude.clone(),
+        };
+        let block = self.block_command(op, attempt.deadline).await?;
+        if block_start == 0 {
+            self.has_block.store(true, Ordering::Relaxed);
+        }
+        Ok(block)
+    }
+
+    /// Allocates a block and opens its first pipeline, or brings all its bytes at once.
+    async fn open_new(
+        &self,
+        block_start: u64,
+        whole: Option<&(Bytes, bool)>,
+        attempt: &mut Attempt,
+    ) -> Result<Opened, Error> {
+        let send_now = whole.is_none_or(|(_, sync)| *sync);
+        let mut at = match self.new_block(block_start, send_now, attempt).await {
+            Ok(at) => at,
+            // A quota charges uncommitted blocks in full, however sparse they are.
+            Err(Error::Refused(failure))
+                if failure.errno == errno::EDQUOT && self.has_uncommitted_block() =>
+            {
+                let submitted = self.submit_commit(false).await?;
+                self.committed(submitted).await?;
+                return Ok(Opened::TryAgain);
+            }
+            // Nobody has failed yet: those that did not answer a moment ago are better than none.
+            Err(Error::Refused(failure))
+                if failure.errno == errno::ENOSPC
+                    && attempt.errnos.is_empty()
+                    && !attempt.exclude.is_empty() =>
+            {
+                attempt.exclude.clear();
+                return Ok(Opened::TryAgain);
+            }
+            // Those that failed were full, too, if any did.
+            Err(Error::Refused(failure))
+                if failure.errno == errno::ENOSPC
+                    && (attempt.exclude.is_empty()
+                        || attempt.errnos.iter().all(|errno| *errno == errno::ENOSPC)) =>
+            {
+                attempt.exclude.clear();
+                attempt.add_reason(failure.message);
+                return Ok(Opened::Full);
+            }
+            // Without the failed ones there are too few: they may be back soon.
+            Err(Error::Refused(failure))
+                if !attempt.exclude.is_empty() || failure.errno == errno::EAGAIN =>
+            {
+                attempt.exclude.clear();
+                attempt.add_reason(failure.message);
+                return Ok(Opened::Wait);
+            }
+            Err(error) => return Err(error),
+        };
+        if at.length > 0 {
+            let known = !at.nodes.is_empty();
+            self.state().blocks.insert(block_start, Block::new(at));
+            if known {
+                return Ok(Opened::TryAgain);
+            }
+            attempt.add_reason("no DataNode that has the block is live".to_owned());
+            return Ok(Opened::Wait);
+        }
+        let (opened, failed) = loop {
+            let (opened, mut failed) = self
+                .create_replicas(block_start, &at, whole, &mut attempt.deadline)
+                .await;
+            let is_short = attempt.excuse_shortage(&self.pool, &at.nodes, &mut failed);
+            self.pool.note_timeouts(&failed);
+            if !is_short {
+                break (opened, failed);
+            }
+            // Members that already have the block accept it again, or answer that it exists.
+            drop(opened);
+            attempt.await_resources(&self.pool).await;
+        };
+        attempt.note(&failed);
+        let Some((members, opened)) = opened else {
+            if failed.iter().all(|(_, error)| error.is_expiry()) {
+                // It came long ago. The NameNode is asked anew, as after any failure.
+                return Ok(Opened::Wait);
+            }
+            at.nodes.retain(|node| has_replica(&failed, node));
+            if !at.nodes.is_empty() {
+                // Allocated by a writer that died before it committed a length, or who told that they have it was not heard.
+                self.state().blocks.insert(block_start, Block::new(at));
+                return Ok(Opened::TryAgain);
+            }
+            attempt.exclude.extend(failed.iter().map(|(node, _)| *node));
+            return Ok(Opened::Wait);
+        };
+        at.nodes
+            .retain(|node| members.contains(&node.node) || has_replica(&failed, node));
+        self.state().blocks.insert(block_start, Block::new(at));
+        // With members missing, those left get a generation of their own.
+        Ok(if failed.is_empty() {
+            opened
+        } else {
+            Opened::TryAgain
+        })
+    }
+
+    /// Brings a new block to where it is to be: its members and what was opened, if there are any, and who failed.
+    async fn create_replicas(
+        &self,
+        block_start: u64,
+        at: &LocatedBlock,
+        whole: Option<&(Bytes, bool)>,
+        deadline: &mut Deadline,
+    ) -> (Option<(Vec<NodeId>, Opened)>, Failed) {
+        if let Some((bytes, sync)) = whole {
+            let bundles = &self.blocks.bundles;
+            let stored = bundles.store(&self.pool, at, self.block_size, bytes, *sync, deadline);
+            let failed = stored.await;
+            let all = at.nodes.iter().map(|node| node.node);
+            let members: Vec<NodeId> = all
+                .filter(|node| failed.iter().all(|(out, _)| out != node))
+                .collect();
+            let stored = (!members.is_empty()).then_some((members, Opened::Written));
+            return (stored, failed);
+        }
+        let opening = self.opening(at, None);
+        let (pipeline, failed) =
+            Pipeline::open(&self.pool, &opening, block_start, &at.nodes, *deadline).await;
+        let opened = pipeline.map(|pipeline| {
+            let members = pipeline.members.iter().map(|node| node.node).collect();
+            (members, Opened::Pipeline(Box::new(pipeline)))
+        });
+        (opened, failed)
+    }
+
+    /// Opens a pipeline on a block that is there, under a new generation.
+    async fn reopen(
+        &self,
+        block_start: u64,
+        block: Block,
+        attempt: &mut Attempt,
+    ) -> Result<Opened, Error> {
+        let Block { at, committed, .. } = block;
+        let mut targets = at.nodes.clone();
+        if targets.is_empty() {
+            if at.length == 0 {
+                // Nothing was acknowledged, so the block may go elsewhere.
+                attempt
+                    .exclude
+                    .extend(committed.iter().map(|node| node.node));
+                self.state().blocks.remove(&block_start);
+                return Ok(Opened::Wait);
+            }
+            if committed.is_empty() {
+                // Nobody who has it was live: they may have come back.
+                return self.open_new(block_start, None, attempt).await;
+            }
+            targets = self
+                .intact_members(block_start, &at, &committed, attempt)
+                .await?;
+            if targets.is_empty() {
+                return Ok(Opened::Wait);
+            }
+            // If some of these fail now, the others go on.
+            if let Some(block) = self.state().blocks.get_mut(&block_start) {
+                block.at.nodes.clone_from(&targets);
+            }
+        }
+        let silent = self.pool.excluded_among(&targets);
+        targets.retain(|node| !silent.contains(&node.node));
+        let op = Op::ReserveGeneration {
+            ino: self.ino,
+            block: at.block,
+            nodes: targets.iter().map(|node| node.node).collect(),
+        };
+        let reserved = self.block_command(op, attempt.deadline).await?;
+        let existing = Some((at.generation, at.length));
+        let opening = Opening {
+            generation: reserved.generation,
+            grant: reserved.grant.clone(),
+            ..self.opening(&at, existing)
+        };
+        let deadline = attempt.deadline;
+        let (mut pipeline, failed) =
+            Pipeline::open(&self.pool, &opening, block_start, &targets, deadline).await;
+        if pipeline.is_none() {
+            self.pool.readmit(&silent);
+        }
+        if !failed.is_empty() {
+            // A member whose answer was lost may have adopted the generation: those left get one of their own, so that
+            // it is stale.
+            let some_work = pipeline.take().is_some();
+            let stay = self
+                .members_failed(block_start, &targets, failed, attempt)
+                .await?;
+            if some_work || stay {
+                return Ok(Opened::TryAgain);
+            }
+        }
+        let Some(pipeline) = pipeline else {
+            self.state().drop_members(block_start, |_| true);
+            return Ok(Opened::Wait);
+        };
+        let members: Vec<NodeId> = pipeline.members.iter().map(|node| node.node).collect();
+        let op = Op::CommitGeneration {
+            ino: self.ino,
+            block: at.block,
+            generation: reserved.generation,
+            members,
+        };
+        self.command(op, attempt.deadline).await?;
+        if let Some(block) = self.state().blocks.get_mut(&block_start) {
+            block.at.generation = reserved.generation;
+            block.at.grant = reserved.grant;
+            block.at.nodes.clone_from(&pipeline.members);
+            block.committed.clone_from(&pipeline.members);
+        }
+        Ok(Opened::Pipeline(Box::new(pipeline)))
+    }
+
+    /// The members that can be reached again after all had failed, and hold all that they acknowledged: one that lost
+    /// bytes in a crash would refuse. When all have lost some there is nothing to wait for.
+    async fn intact_members(
+        &self,
+        block_start: u64,
+        at: &LocatedBlock,
+        committed: &[NodeAddr],
+        attempt: &mut Attempt,
+    ) -> Result<Vec<NodeAddr>, Error> {
+        let mut intact = Vec::new();
+        let mut failed = Failed::new();
+        let mut lost = Vec::new();
+        for node in committed {
+            let read = read_replica(&self.pool, node, at, 0..1, limits::READ_DEADLINE);
+            match read.await {
+                Ok((_, length)) if length >= at.length => intact.push(node.clone()),
+                Ok((_, length)) => lost.push(format!(
+                    "DataNode {} lost bytes that it had acknowledged: it has {length} of {}",
+                    node.node, at.length
+                )),
+                Err(error) => failed.push((node.node, error)),
+            }
+        }
+        if attempt.excuse_shortage(&self.pool, committed, &mut failed) {
+            attempt.await_resources(&self.pool).await;
+            intact.clear();
+        }
+        attempt.note(&failed);
+        if failed.iter().any(|(_, error)| error.is_expiry()) {
+            self.renew_token(block_start).await?;
+        }
+        let reasons = lost.join("; ");
+        if lost.len() == committed.len() {
+            let why = format!("no replica has all bytes any more: {reasons}");
+            return Err(Error::data(errno::EIO, self.writing(block_start), why));
+        }
+        if !lost.is_empty() {
+            attempt.add_reason(reasons);
+        }
+        Ok(intact)
+    }
+
+    pub(super) fn opening(
+        &self,
+        at: &LocatedBlock,
+        existing: Option<(Generation, u64)>,
+    ) -> Opening {
+        Opening {
+            block: at.block,
+            generation: at.generation,
+            existing,
+            block_size: self.block_size,
+            grant: at.grant.clone(),
+        }
+    }
+}
+
+/// This node failed for it has a replica of the block already.
+fn has_replica(failed: &Failed, node: &NodeAddr) -> bool {
+    let mut all = failed.iter();
+    all.any(|(out, error)| *out == node.node && is_duplicate(error))
+}
+
+fn is_duplicate(error: &NodeError) -> bool {
+    matches!(error, NodeError::Failed(failure) if matches!(failure.errno, errno::EEXIST | errno::ESTALE))
+}

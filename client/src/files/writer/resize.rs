@@ -1,0 +1,113 @@
+//! Attribute changes, truncation and hole punching under the write lease.
+
+use crate::blocks::layout::check_range;
+use crate::blocks::pipeline::PacketFlags;
+use crate::describe::at_inode;
+use crate::error::{Error, expect_attr};
+use crate::files::writer::shared::Writer;
+use crate::metadata::setattr::SetAttr;
+use boomfs_wire::{Attr, Caller, Op};
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl Writer {
+    /// Changes attributes behind all bytes that were written before; `None`: it has no lease any more, and nothing was
+    /// done.
+    pub async fn set_attr(&self, caller: &Caller, set: &SetAttr) -> Result<Option<Attr>, Error> {
+        let _gate = self.gate.write().await;
+        if self.has_ended() {
+            return Ok(None);
+        }
+        self.change(caller, set).await.map(Some)
+    }
+
+    /// The caller holds the gate for writing.
+    pub async fn change(&self, caller: &Caller, set: &SetAttr) -> Result<Attr, Error> {
+        self.check("set attributes")?;
+        if let Some(size) = set.size {
+            check_range("truncate", self.ino, size, 0)?;
+            self.state().cut(size);
+            self.buffer_space.notify_waiters();
+        }
+        let mut sender = self.sender.lock().await;
+        self.check("set attributes")?;
+        if set.size.is_some() {
+            self.drain(&mut sender, PacketFlags::default()).await?;
+            // An open pipeline would leave the bytes that are cut off on its replicas.
+            self.close_pipelines(&mut sender, u64::MAX).await;
+            let submitted = self.submit_commit(false).await?;
+            self.committed(submitted).await?;
+        }
+        // A time that is set stays, also when bytes that were written before are committed behind it.
+        let wrote_ns = match set.mtime {
+            Some(_) => self.state().mtime_ns.take(),
+            None => None,
+        };
+        let op = set.op(at_inode(self.ino));
+        let answer = self.meta.command(caller, op, Some(self.epoch)).await;
+        if answer.is_err() && wrote_ns.is_some() {
+            self.state().mtime_ns = wrote_ns;
+        }
+        let attr = expect_attr("set attributes", answer?)?;
+        if let Some(size) = set.size {
+            self.state().resized(size, attr.contents);
+            self.has_block.store(attr.allocated > 0, Ordering::Relaxed);
+            self.layout.forget();
+        }
+        Ok(attr)
+    }
+
+    /// Makes a range read as zeros. The caller must hold the gate exclusively.
+    pub async fn punch(
+        self: &Arc<Writer>,
+        range: &Range<u64>,
+        reclaim: impl Fn(),
+    ) -> Result<(), Error> {
+        let range = range.start..range.end.min(self.state().size);
+        if range.is_empty() {
+            return Ok(());
+        }
+        self.deallocate(&range).await?;
+        // Only what these blocks have is left.
+        let locations = self.layout.locations(&self.meta, range.clone()).await?;
+        let parts = locations.blocks.iter().map(|(start, block)| {
+            range.start.max(*start)..range.end.min(start.saturating_add(block.length))
+        });
+        let zeros = Bytes::from_static(&[0; 1 << 16]);
+        for part in parts {
+            for at in part.clone().step_by(zeros.len()) {
+                let length = usize::try_from(part.end - at).unwrap_or(usize::MAX);
+                self.put(at, &zeros.slice(..length.min(zeros.len())), &reclaim)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The NameNode cuts the range out of the file's blocks, as far as it can.
+    async fn deallocate(&self, range: &Range<u64>) -> Result<(), Error> {
+        let mut sender = self.sender.lock().await;
+        self.check("make a hole")?;
+        self.drain(&mut sender, PacketFlags::default()).await?;
+        // A block that goes is on disk before, so that no sync asks for it afterwards.
+        if !self.state().unsynced.is_empty() {
+            self.sync(&mut sender).await?;
+        }
+        self.close_pipelines(&mut sender, u64::MAX).await;
+        let submitted = self.submit_commit(false).await?;
+        self.committed(submitted).await?;
+        let op = Op::Punch {
+            ino: self.ino,
+            from: range.start,
+            to: range.end,
+        };
+        let command = self.meta.command(&self.caller, op, Some(self.epoch));
+        let attr = expect_attr("make a hole", command.await?)?;
+        self.state().punched(range, attr.contents);
+        self.has_block.store(attr.allocated > 0, Ordering::Relaxed);
+        self.layout.forget();
+        Ok(())
+    }
+}

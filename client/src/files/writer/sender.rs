@@ -1,0 +1,180 @@
+//! Sends buffered data to the replicas, one packet at a time.
+
+use crate::blocks::pipeline::PacketFlags;
+use crate::blocks::tails::Tail;
+use crate::error::Error;
+use crate::files::writer::attempt::Attempt;
+use crate::files::writer::shared::{Cached, Sender, Writer};
+use crate::files::writer::state::{Block, Packet};
+use crate::limits;
+use bytes::Bytes;
+
+impl Writer {
+    /// Sends everything that waits. `sync`: have it on disk, too. `close`: close each pipeline with its last packet.
+    pub(super) async fn drain(&self, sender: &mut Sender, how: PacketFlags) -> Result<(), Error> {
+        while self.send_next(sender, how).await? {}
+        Ok(())
+    }
+
+    /// Sends one packet as [`Shared::drain`] does. False if the buffer was empty.
+    pub(super) async fn send_next(
+        &self,
+        sender: &mut Sender,
+        how: PacketFlags,
+    ) -> Result<bool, Error> {
+        let taken = {
+            let mut state = self.state();
+            state.take(sender.cursor, false).map(|packet| {
+                let of_block =
+                    |(offset, _): &(u64, Bytes)| state.dirty.has_block(state.block_start(*offset));
+                let last_of_block = !packet.first().is_some_and(of_block);
+                (packet, last_of_block)
+            })
+        };
+        let Some((packet, last)) = taken else {
+            return Ok(false);
+        };
+        let how = PacketFlags {
+            sync: how.sync && last,
+            close: how.close && last,
+        };
+        self.send(sender, packet, how).await?;
+        Ok(true)
+    }
+
+    /// Sends in the background as long as there are full packets, or too many bytes.
+    pub(super) async fn send_full(&self) {
+        loop {
+            let mut sender = self.sender.lock().await;
+            let share = self.pool.budgets.buffer_limit();
+            let taken = {
+                let mut state = self.state();
+                let pressed = state.space_wanted || state.dirty.cost() >= share / 2;
+                let taken = state.take(sender.cursor, !pressed);
+                if taken.is_none() {
+                    state.sender_runs = false;
+                    state.space_wanted = false;
+                    if state.failed.is_some() {
+                        self.buffer_space.notify_waiters();
+                    }
+                }
+                taken
+            };
+            let Some(packet) = taken else { return };
+            // The failure is kept in the state; the next round finds nothing to send.
+            let _ = self.send(&mut sender, packet, PacketFlags::default()).await;
+        }
+    }
+
+    /// Brings one packet to its block, through as many pipelines as it takes. A failure is kept.
+    async fn send(
+        &self,
+        sender: &mut Sender,
+        mut packet: Packet,
+        how: PacketFlags,
+    ) -> Result<(), Error> {
+        let Some((last, bytes)) = packet.last() else {
+            return Ok(());
+        };
+        let (block_start, end) = (self.state().block_start(*last), last + bytes.len() as u64);
+        // A block that is written up to its end will hardly be written again.
+        let fills = end == block_start + self.block_size;
+        let how = PacketFlags {
+            close: how.close || fills,
+            ..how
+        };
+        for (offset, _) in &mut packet {
+            *offset -= block_start;
+        }
+        let sent = self.on_block(sender, block_start, &packet, how).await;
+        match &sent {
+            Ok(()) => {
+                sender.cursor = end;
+                self.pool.note_progress();
+                let mut state = self.state();
+                state.acknowledged(how.sync);
+                if self.pool.budgets.writers() > limits::OPEN_TAILS {
+                    state.tail = Tail::default();
+                }
+            }
+            Err(error) => {
+                tracing::warn!(ino = %self.ino, "write failed: {error}");
+                self.state().fail(error);
+            }
+        }
+        self.buffer_space.notify_waiters();
+        sent
+    }
+
+    /// Does something with a block that has bytes already, and writes nothing.
+    pub(super) async fn send_empty(
+        &self,
+        sender: &mut Sender,
+        block_start: u64,
+        how: PacketFlags,
+    ) -> Result<(), Error> {
+        let length = |block: &Block| block.at.length;
+        let end = self.state().blocks.get(&block_start).map_or(0, length);
+        let nothing = [(end, Bytes::new())];
+        self.on_block(sender, block_start, &nothing, how).await
+    }
+
+    /// Does one packet on a block, with offsets in it, until all members of a pipeline have done it.
+    async fn on_block(
+        &self,
+        sender: &mut Sender,
+        block_start: u64,
+        packet: &[(u64, Bytes)],
+        how: PacketFlags,
+    ) -> Result<(), Error> {
+        let (io, pool) = (&self.io, &self.pool);
+        let cached = sender.take_cached(|cached| cached.pipeline.block_start == block_start);
+        let (mut open, slot) = match cached {
+            Some(cached) => (Some(cached.pipeline), Some(cached.slot)),
+            None if how.close => (None, None),
+            None => (None, self.cache_slot(sender).await),
+        };
+        let how = PacketFlags {
+            close: how.close || slot.is_none(),
+            ..how
+        };
+        // A small file: its one block is made, written and closed with one message.
+        let whole = match packet {
+            [(0, bytes)] if how.close && !bytes.is_empty() => Some((bytes.clone(), how.sync)),
+            _ => None,
+        };
+        let route = self.route(block_start, whole.is_some());
+        let mut attempt = Attempt::start(&self.pool, route, self.deadline()).await;
+        // A pipeline with an unresponsive member is abandoned; the other members get a new one.
+        open.take_if(|pipeline| !pool.excluded_among(&pipeline.members).is_empty());
+        loop {
+            if open.is_none() {
+                open = self
+                    .open_pipeline(block_start, whole.as_ref(), &mut attempt)
+                    .await?;
+            }
+            let Some(mut pipeline) = open.take() else {
+                return Ok(());
+            };
+            match pipeline.packet(packet, how, attempt.deadline).await {
+                Ok(()) => {
+                    match slot.filter(|_| !how.close) {
+                        Some(slot) => sender.pipelines.push(Cached {
+                            used_ns: io.mono_ns(),
+                            pipeline,
+                            slot,
+                        }),
+                        None => pool.put_back(pipeline.into_conn()),
+                    }
+                    return Ok(());
+                }
+                Err(failed) => {
+                    let members = std::mem::take(&mut pipeline.members);
+                    drop(pipeline);
+                    self.members_failed(block_start, &members, failed, &mut attempt)
+                        .await?;
+                }
+            }
+        }
+    }
+}

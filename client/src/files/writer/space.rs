@@ -1,0 +1,78 @@
+//! Waiting for free space when DataNodes are full.
+
+use crate::blocks::connection::{Failed, NodeError};
+use crate::error::Error;
+use crate::files::writer::attempt::Attempt;
+use crate::files::writer::shared::Writer;
+use crate::limits;
+use crate::retry::nanos;
+use boomfs_wire::{Caller, NodeAddr, StatFs, errno};
+
+/// The DataNode is full.
+pub(super) fn is_out_of_space(error: &NodeError) -> bool {
+    matches!(error, NodeError::Failed(failure) if failure.errno == errno::ENOSPC)
+}
+
+impl Writer {
+    /// After some of a block's members, or all, said that they are full. True: all of them keep the block, and it is tried
+    /// again in a moment. False: others have room, so that those that are full can be left out and replaced.
+    ///
+    /// A full cluster cannot replace anybody: with each member left out the bytes that all have would be on one disk less.
+    ///
+    /// # Errors
+    /// ENOSPC, when that lasts and nothing is on its way back.
+    pub(super) async fn members_are_full(
+        &self,
+        block_start: u64,
+        members: &[NodeAddr],
+        failed: &Failed,
+        attempt: &mut Attempt,
+    ) -> Result<bool, Error> {
+        let is_full = |node: &NodeAddr| {
+            let mut all = failed.iter();
+            all.any(|(out, error)| *out == node.node && is_out_of_space(error))
+        };
+        let space = self.meta.statfs(&Caller::default()).await?;
+        let block_everywhere = space
+            .block_size
+            .saturating_mul(u64::from(space.replication));
+        if !members.iter().all(is_full) && space.free >= block_everywhere {
+            return Ok(false);
+        }
+        self.wait_for_space(block_start, &space, attempt).await?;
+        Ok(true)
+    }
+
+    /// Nobody has room for a block: waits a moment.
+    ///
+    /// # Errors
+    /// ENOSPC, when that lasts and nothing is on its way back.
+    pub(super) async fn cluster_is_full(
+        &self,
+        block_start: u64,
+        attempt: &mut Attempt,
+    ) -> Result<(), Error> {
+        let space = self.meta.statfs(&Caller::default()).await?;
+        self.wait_for_space(block_start, &space, attempt).await
+    }
+
+    async fn wait_for_space(
+        &self,
+        block_start: u64,
+        space: &StatFs,
+        attempt: &mut Attempt,
+    ) -> Result<(), Error> {
+        let io = &self.io;
+        let now_ns = io.mono_ns();
+        if space.returning > 0 {
+            attempt.full_since_ns = None;
+        }
+        let since_ns = *attempt.full_since_ns.get_or_insert(now_ns);
+        let lasts = now_ns.saturating_sub(since_ns) >= nanos(limits::NO_SPACE_TIMEOUT);
+        if lasts || !attempt.back_off(&self.pool).await {
+            let why = format!("no space left: {}", attempt.reasons.join("; "));
+            return Err(Error::data(errno::ENOSPC, self.writing(block_start), why));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,478 @@
+//! A writer's buffered, acknowledged and committed data. No I/O.
+
+use crate::blocks::budget::Permit;
+use crate::blocks::fetch::Written;
+use crate::blocks::tails::Tail;
+use crate::blocks::unsynced::{Unsynced, cut};
+use crate::error::Error;
+use crate::files::writer::dirty::{Dirty, clip};
+use crate::limits::PACKET;
+use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PARTS, NodeAddr};
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A block this writer knows.
+#[derive(Clone, Debug)]
+pub struct Block {
+    /// Its length here is what the members acknowledged; its nodes are the members that have not failed.
+    pub at: LocatedBlock,
+    /// The members of the committed generation.
+    pub committed: Vec<NodeAddr>,
+    /// The length that the NameNode knows.
+    pub committed_length: u64,
+    /// Bytes of holes, as last counted by this writer.
+    pub holes: u64,
+    /// It may have holes and has changed since they were counted.
+    pub needs_count: bool,
+}
+
+impl Block {
+    /// A block as the NameNode answered it.
+    pub fn new(at: LocatedBlock) -> Block {
+        Block {
+            committed: at.nodes.clone(),
+            committed_length: at.length,
+            holes: 0,
+            needs_count: false,
+            at,
+        }
+    }
+}
+
+/// Bytes that go to one block together, by their offsets in the file.
+pub type Packet = Vec<(u64, Bytes)>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct WriterState {
+    pub dirty: Dirty,
+    /// The packet that is on its way.
+    pub sending: Packet,
+    /// The part of the dirty budget that covers `dirty` and `sending`.
+    pub memory: Permit,
+    /// A write-back worker is flushing this file.
+    pub in_writeback: bool,
+    pub block_size: u64,
+    /// Length of the file with all that was written, bytes.
+    pub size: u64,
+    /// Length of the file with what was acknowledged, bytes.
+    pub acked_size: u64,
+    pub committed_size: u64,
+    /// [`Attr::contents`](boomfs_wire::Attr::contents) as of the last commit.
+    pub contents: u64,
+    /// Time of the last write that is not committed, if it is to be the file's.
+    pub mtime_ns: Option<i64>,
+    /// There was a write that is not committed.
+    pub is_changed: bool,
+    /// Time of the last write, committed or not.
+    pub wrote_ns: i64,
+    pub failed: Option<Error>,
+    /// Bytes that waited were dropped when it failed.
+    pub has_dropped: bool,
+    pub blocks: BTreeMap<u64, Block>,
+    /// `blocks` holds all that there are.
+    pub complete: bool,
+    /// The file may have holes inside its blocks.
+    pub is_sparse: bool,
+    /// Blocks with acknowledged bytes that may not be on disk.
+    pub unsynced: Unsynced,
+    /// Of what was acknowledged.
+    pub tail: Tail,
+    pub sender_runs: bool,
+    /// A write waits for room: whatever there is has to leave.
+    pub space_wanted: bool,
+    /// So many wait until what was written before has left: new bytes find no room until then.
+    pub pauses: usize,
+    /// Since when bytes wait.
+    pub dirty_since_ns: Option<u64>,
+    /// An `fdatasync` has left the time of a write to be committed.
+    pub mtime_deferred: bool,
+    /// A task does that, until none is owed.
+    pub mtime_task_runs: bool,
+}
+
+/// What [`Op::Commit`](boomfs_wire::Op::Commit) is to say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ToCommit {
+    pub size: u64,
+    pub blocks: Vec<(BlockId, Generation, u64)>,
+    pub mtime_ns: Option<i64>,
+}
+
+impl WriterState {
+    pub fn new(attr: &Attr, mut unsynced: Unsynced) -> WriterState {
+        let (block_size, size) = (attr.block_size.max(1), attr.size);
+        // Another client may have cut the file since.
+        cut(&mut unsynced, size);
+        WriterState {
+            dirty: Dirty::new(block_size),
+            block_size,
+            size,
+            acked_size: size,
+            committed_size: size,
+            contents: attr.contents,
+            wrote_ns: attr.mtime_ns,
+            complete: size == 0,
+            is_sparse: attr.allocated < size,
+            unsynced,
+            ..WriterState::default()
+        }
+    }
+
+    /// Where the block with this offset starts.
+    pub fn block_start(&self, offset: u64) -> u64 {
+        self.dirty.block_start(offset)
+    }
+
+    /// Takes bytes from the application.
+    pub fn insert(&mut self, offset: u64, data: &[u8], now_ns: i64, mono_ns: u64) {
+        self.dirty.write(offset, data);
+        self.size = self.size.max(offset + data.len() as u64);
+        self.mtime_ns = Some(now_ns);
+        self.is_changed = true;
+        self.wrote_ns = now_ns;
+        self.dirty_since_ns.get_or_insert(mono_ns);
+        self.release_memory();
+    }
+
+    /// Returns the budget that the buffer no longer needs.
+    fn release_memory(&mut self) {
+        let sending: usize = self.sending.iter().map(|(_, bytes)| bytes.len()).sum();
+        self.memory.shrink_to(self.dirty.cost() + sending);
+    }
+
+    /// Discards buffered bytes at or beyond `size`.
+    pub fn cut(&mut self, size: u64) {
+        self.dirty.cut(size);
+        self.dirty_since_ns.take_if(|_| self.dirty.is_empty());
+        self.release_memory();
+    }
+
+    /// Gives up the unwritten part of the range reserved by a failed append, so that the next one leaves no hole.
+    pub fn cancel_append(&mut self, reserved: Range<u64>) {
+        if self.size == reserved.end {
+            let sending = self.sending.last();
+            let sending = sending.map_or(0, |(start, bytes)| start + bytes.len() as u64);
+            let written = self.acked_size.max(sending).max(self.dirty.end());
+            self.size = reserved.start.max(written);
+        }
+    }
+
+    /// Moves the next bytes onto their way.
+    pub fn take(&mut self, cursor: u64, full_only: bool) -> Option<Packet> {
+        let full = self.dirty.take_full();
+        let taken = if full.is_some() || full_only {
+            vec![full?]
+        } else {
+            let first = self.dirty.take_next(cursor)?;
+            self.with_next_ones(first)
+        };
+        if self.dirty.is_empty() {
+            self.dirty_since_ns = None;
+        }
+        self.sending.clone_from(&taken);
+        Some(taken)
+    }
+
+    /// Scattered bytes of a block go together, as many as fit into a packet.
+    fn with_next_ones(&mut self, first: (u64, Bytes)) -> Packet {
+        let block_end = self.block_start(first.0).saturating_add(self.block_size);
+        let mut buffer_space = usize::try_from(PACKET).unwrap_or(usize::MAX) - first.1.len();
+        let mut end = first.0 + first.1.len() as u64;
+        let mut packet = vec![first];
+        while packet.len() < MAX_PARTS
+            && end < block_end
+            && let Some((start, bytes)) = self.dirty.take_piece(end..block_end, buffer_space)
+        {
+            buffer_space -= bytes.len();
+            end = start + bytes.len() as u64;
+            packet.push((start, bytes));
+        }
+        packet
+    }
+
+    /// All members have the packet that was on its way.
+    pub fn acknowledged(&mut self, synced: bool) {
+        for (offset, bytes) in std::mem::take(&mut self.sending) {
+            let (start, end) = (self.block_start(offset), offset + bytes.len() as u64);
+            if let Some(block) = self.blocks.get_mut(&start) {
+                self.is_sparse |= offset - start > block.at.length;
+                block.needs_count |= self.is_sparse;
+                block.at.length = block.at.length.max(end - start);
+                if synced {
+                    self.unsynced.remove(&start);
+                } else {
+                    self.unsynced.insert(start, block.at.clone());
+                }
+            }
+            self.acked_size = self.acked_size.max(end);
+            self.tail.wrote(offset, &bytes, self.acked_size);
+        }
+        self.release_memory();
+    }
+
+    /// Members of a block that are out.
+    pub fn drop_members(&mut self, block_start: u64, out: impl Fn(&NodeAddr) -> bool) {
+        if let Some(block) = self.blocks.get_mut(&block_start) {
+            let before = block.at.nodes.len();
+            block.at.nodes.retain(|node| !out(node));
+            // Who names nobody we know has nobody to go on with either.
+            if block.at.nodes.len() == before {
+                block.at.nodes.clear();
+            }
+        }
+    }
+
+    /// Keeps the first failure; what waits is dropped, for it cannot be brought anywhere, and readers see what was
+    /// acknowledged.
+    pub fn fail(&mut self, error: &Error) {
+        self.failed.get_or_insert_with(|| error.clone());
+        self.has_dropped |= !self.dirty.is_empty() || !self.sending.is_empty();
+        self.dirty.clear();
+        self.size = self.acked_size;
+        self.tail = Tail::default();
+        self.sending.clear();
+        self.release_memory();
+        self.dirty_since_ns = None;
+    }
+
+    /// What differs from what the NameNode knows; `None`: nothing.
+    pub fn to_commit(&self) -> Option<ToCommit> {
+        let changed = self
+            .blocks
+            .values()
+            .filter(|block| block.at.length != block.committed_length);
+        let blocks: Vec<_> = changed
+            .map(|block| (block.at.block, block.at.generation, block.at.length))
+            .collect();
+        // Times go with the bytes: those that still wait are committed with theirs.
+        let has_arrived = self.dirty.is_empty() || !blocks.is_empty();
+        let mtime_ns = self.mtime_ns.filter(|_| has_arrived);
+        let is_changed = self.is_changed && has_arrived;
+        if blocks.is_empty() && self.acked_size == self.committed_size && !is_changed {
+            return None;
+        }
+        Some(ToCommit {
+            size: self.acked_size,
+            blocks,
+            mtime_ns,
+        })
+    }
+
+    /// Something that was written has not reached its replicas, or the NameNode does not know of it.
+    pub fn has_unsent(&self) -> bool {
+        !self.dirty.is_empty() || !self.sending.is_empty() || self.to_commit().is_some()
+    }
+
+    /// Something that was written is lost when the writer ends as it is now.
+    pub fn has_lost(&self) -> bool {
+        self.has_dropped || self.has_unsent()
+    }
+
+    /// Whether the time of the last write is all that is to be committed.
+    pub fn has_only_time(&self) -> bool {
+        self.to_commit()
+            .is_some_and(|commit| commit.blocks.is_empty() && commit.size == self.committed_size)
+    }
+
+    /// The NameNode took a commit.
+    pub fn committed(&mut self, done: &ToCommit, contents: u64) {
+        self.committed_size = done.size;
+        self.contents = contents;
+        for (id, _, length) in &done.blocks {
+            if let Some(block) = self.blocks.values_mut().find(|block| block.at.block == *id) {
+                block.committed_length = *length;
+            }
+        }
+        if self.mtime_ns == done.mtime_ns && self.dirty.is_empty() && self.sending.is_empty() {
+            self.mtime_ns = None;
+            self.is_changed = false;
+        }
+    }
+
+    /// The NameNode cut or extended the file.
+    pub fn resized(&mut self, size: u64, contents: u64) {
+        let before = self.blocks.keys().filter(|start| **start < size).count();
+        // Whose bytes were cut is asked for again, for its length and perhaps its block changed.
+        self.blocks
+            .retain(|start, block| start + block.at.length <= size);
+        cut(&mut self.unsynced, size);
+        self.tail = Tail::default();
+        let forgotten = self.blocks.keys().filter(|start| **start < size).count() < before;
+        self.complete = size == 0 || (self.complete && !forgotten);
+        self.size = size;
+        self.acked_size = size;
+        self.committed_size = size;
+        self.contents = contents;
+    }
+
+    /// Blocks up to here were copied from elsewhere.
+    pub fn copied(&mut self, end: u64, now_ns: i64) {
+        self.size = self.size.max(end);
+        self.acked_size = self.acked_size.max(end);
+        self.tail = Tail::default();
+        (self.mtime_ns, self.wrote_ns) = (Some(now_ns), now_ns);
+        self.is_changed = true;
+    }
+
+    /// The NameNode made a hole in the file.
+    pub fn punched(&mut self, range: &Range<u64>, contents: u64) {
+        let is_outside = |start: u64, length| start + length <= range.start || start >= range.end;
+        let before = self.blocks.len();
+        self.blocks
+            .retain(|start, block| is_outside(*start, block.at.length));
+        self.complete &= self.blocks.len() == before;
+        self.is_sparse = true;
+        self.tail = Tail::default();
+        self.contents = contents;
+    }
+
+    /// Lays length and time of what is not committed over attributes from the NameNode.
+    pub fn lay_over(&self, attr: &mut Attr) {
+        attr.size = self.size;
+        if let Some(mtime_ns) = self.mtime_ns {
+            attr.mtime_ns = mtime_ns;
+            attr.ctime_ns = attr.ctime_ns.max(mtime_ns);
+        }
+        if self.is_changed {
+            // How much of it is hole is known at commit. Until then it counts as data: programs take
+            // a file of no blocks for one that is empty.
+            attr.allocated = attr.allocated.max(attr.size);
+        }
+    }
+
+    /// Blocks and length for a reader.
+    pub fn written(&self) -> Written {
+        let mut written = Written {
+            size: self.size,
+            block_size: self.block_size,
+            complete: self.complete,
+            blocks: BTreeMap::new(),
+        };
+        for (start, block) in &self.blocks {
+            let mut at = block.at.clone();
+            if at.nodes.is_empty() {
+                // All have failed, and may be back.
+                at.nodes.clone_from(&block.committed);
+            }
+            if at.nodes.is_empty() {
+                written.complete = false;
+            } else {
+                written.blocks.insert(*start, at);
+            }
+        }
+        written
+    }
+
+    /// The bytes of a range that have not reached their replicas, in the order in which they lie over one another.
+    pub fn waiting(&self, range: &Range<u64>) -> Vec<(u64, Bytes)> {
+        let sending = self.sending.iter().filter_map(|(start, bytes)| {
+            clip(*start, bytes, range).map(|(start, part)| (start, bytes.slice_ref(part)))
+        });
+        sending.chain(self.dirty.in_range(range.clone())).collect()
+    }
+}
+
+/// Whether pieces cover a range without a gap.
+pub fn covers(pieces: &[(u64, Bytes)], range: &Range<u64>) -> bool {
+    let mut pieces: Vec<_> = pieces
+        .iter()
+        .map(|(start, bytes)| (*start, start + bytes.len() as u64))
+        .collect();
+    pieces.sort_unstable();
+    let mut at = range.start;
+    for (start, end) in pieces {
+        if start > at {
+            return false;
+        }
+        at = at.max(end);
+    }
+    at >= range.end
+}
+
+/// Lays pieces over the bytes of a range; what `base` is short of is zeros.
+pub fn overlay(base: Bytes, pieces: &[(u64, Bytes)], range: &Range<u64>) -> Bytes {
+    let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+    if pieces.is_empty() && base.len() == len {
+        return base;
+    }
+    let mut all = BytesMut::from(base);
+    all.resize(len, 0);
+    for (start, piece) in pieces {
+        let at = usize::try_from(start - range.start).unwrap_or(usize::MAX);
+        if let Some(place) = all.get_mut(at..at.saturating_add(piece.len())) {
+            place.copy_from_slice(piece);
+        }
+    }
+    all.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use boomfs_wire::{Ino, Kind};
+
+    /// A file of 1000 bytes in blocks of 1 MiB.
+    fn attr() -> Attr {
+        Attr {
+            ino: Ino(9),
+            kind: Kind::File,
+            mode: 0o644,
+            uid: 0,
+            gid: 0,
+            size: 1000,
+            allocated: 1000,
+            nlink: 1,
+            rdev: 0,
+            atime_ns: 1,
+            mtime_ns: 2,
+            ctime_ns: 3,
+            crtime_ns: 4,
+            block_size: 1 << 20,
+            replication: 3,
+            contents: 5,
+            extended: false,
+        }
+    }
+
+    #[test]
+    fn what_is_not_committed_lies_over_what_is() {
+        let attr = attr();
+        let mut state = WriterState::new(&attr, BTreeMap::new());
+        let mut clean = attr.clone();
+        state.lay_over(&mut clean);
+        assert_eq!(clean, attr);
+        state.insert(4000, &[0; 1000], 77, 0);
+        let mut dirty = attr;
+        state.lay_over(&mut dirty);
+        assert_eq!(
+            (dirty.size, dirty.mtime_ns, dirty.ctime_ns, dirty.allocated),
+            (5000, 77, 77, 5000)
+        );
+    }
+
+    #[test]
+    fn scattered_bytes_of_a_block_go_together() {
+        let mut state = WriterState::new(&attr(), BTreeMap::new());
+        let block = state.block_size;
+        let all: Vec<u64> = (0..300).map(|n| 1000 * n).chain([block + 7]).collect();
+        for offset in &all {
+            state.insert(*offset, &[1; 10], 0, 0);
+        }
+        let mut taken = Vec::new();
+        // It goes on behind the last one, and comes to those before it at the end.
+        let mut cursor = 5000;
+        while let Some(packet) = state.take(cursor, false) {
+            let (last, bytes) = packet.last().unwrap();
+            cursor = last + bytes.len() as u64;
+            assert_eq!(
+                state.waiting(&(0..2 * block)).len(),
+                all.len() - taken.iter().sum::<usize>()
+            );
+            taken.push(packet.len());
+            state.acknowledged(false);
+        }
+        assert_eq!(taken, [MAX_PARTS, 39, 1, 5]);
+    }
+}

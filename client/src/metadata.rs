@@ -1,0 +1,18 @@
+//! Layer 2: metadata requests, directory delegations and write leases.
+//!
+//! Operations in a delegated directory complete locally and are sent to the NameNode afterwards. Other requests go
+//! through the session and are retried while the NameNode recalls a conflicting lease or delegation.
+
+pub mod cache;
+mod delegations;
+mod first_blocks;
+mod flushes;
+pub mod layer;
+mod leases;
+mod local_ops;
+pub mod query;
+pub mod recall;
+pub mod setattr;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,322 @@
+//! Keeps delegations and leases consistent with the session's command queue. No I/O.
+
+use crate::describe::Subject;
+use crate::metadata::delegations::Delegations;
+use crate::metadata::first_blocks::{First, may_drop_block};
+use crate::metadata::flushes::Flushes;
+use crate::metadata::leases::Leases;
+use crate::metadata::local_ops::Local;
+use crate::session::hooks::{Command, Hooks, Reply};
+use crate::session::state::State;
+use boomfs_wire::{
+    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, SetTime, ToNameNode,
+};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// What a command was answered before it was decided.
+pub struct Prediction {
+    pub answer: Answer,
+    pub ticket: u64,
+    /// The inodes that it changes.
+    pub changes: Vec<Ino>,
+}
+
+impl Prediction {
+    /// The NameNode has decided the same. Times may differ, if a clock ran wrong, and how much the blocks of a large file
+    /// hold is known behind its commit.
+    pub fn matches(&self, answer: &Answer) -> bool {
+        match (&self.answer, answer) {
+            (Answer::Attr(predicted), Answer::Attr(actual)) => {
+                let comparable = |attr: &Attr| Attr {
+                    allocated: 0,
+                    atime_ns: 0,
+                    mtime_ns: 0,
+                    ctime_ns: 0,
+                    crtime_ns: 0,
+                    contents: 0,
+                    ..attr.clone()
+                };
+                comparable(predicted) == comparable(actual)
+            }
+            (predicted, actual) => predicted == actual,
+        }
+    }
+}
+
+/// What this layer attaches to each command.
+#[derive(Default)]
+pub struct Tag {
+    prediction: Option<Box<Prediction>>,
+    /// How often delegations had been returned when the command was queued.
+    returns: u64,
+}
+
+/// The metadata state that is guarded by the session's lock.
+#[derive(Default)]
+pub struct Cache {
+    pub(super) delegations: Delegations,
+    pub(super) leases: Leases,
+    pub(super) flushes: Flushes,
+    /// Files whose locks another client changed (false) or wants (true).
+    pub(super) lock_notices: BTreeMap<Ino, bool>,
+    /// Notified when a recall arrives.
+    pub(super) recalled: Arc<Notify>,
+    /// Notified when a locally completed command is committed or lost.
+    pub(super) committed: Arc<Notify>,
+    /// The first unreported failure of an operation that had been reported as successful.
+    pub(super) deferred_error: Option<String>,
+    pub(super) mispredictions: u64,
+}
+
+impl Hooks for Cache {
+    type Tag = Tag;
+
+    fn connected(&mut self, block_size: u64, replication: u32) {
+        (self.delegations.block_size, self.delegations.replication) = (block_size, replication);
+        self.flushes.reconnect();
+    }
+
+    fn submitted(&mut self, command: &mut Command<Tag>, mono_ns: u64) {
+        command.at_ns = self.delegations.observe(&mut command.op, mono_ns);
+        // The cache already reflects these commands.
+        command.must_send = command.at_ns.is_some() || matches!(command.op, Op::ReturnLoans);
+        command.tag.returns = self.delegations.returns;
+    }
+
+    fn replied(&mut self, command: &Command<Tag>, reply: Reply) -> Result<Answer, Failure> {
+        let Command { op, tag, .. } = command;
+        let (result, is_declined) = match self.delegations.first_blocks.deliver(op, reply.result) {
+            Ok(Answer::Unlent(attr)) => (Ok(Answer::Attr(attr)), true),
+            result => (result, false),
+        };
+        if let Some(prediction) = &tag.prediction {
+            self.verify(prediction, op, &result);
+            self.committed.notify_waiters();
+        } else if let Op::ReleaseLease { ino } = op {
+            self.leases.returned(*ino, reply.seq, reply.acked);
+        } else if let Ok(Answer::Attr(attr)) = &result {
+            self.leases.refresh(attr);
+            match op {
+                Op::AcquireLease { .. } | Op::Create { lease: true, .. } | Op::TmpFile { .. }
+                    if attr.kind == Kind::File =>
+                {
+                    self.leases.granted(attr, reply.seq)
+                }
+                Op::Commit { ino, release, .. } | Op::CommitSparse { ino, release, .. } => {
+                    if *release {
+                        self.leases.returned(*ino, reply.seq, reply.acked);
+                    }
+                    self.delegations.allocated(attr);
+                }
+                Op::Mkdir { at, lend: true, .. } if !is_declined => {
+                    if let Some(name) = at.path.first() {
+                        let entry = (at.base, name.clone());
+                        self.delegations
+                            .begin(attr, entry, tag.returns, reply.mono_ns);
+                    }
+                }
+                _ => {}
+            }
+        } else if result.is_err() && command.at_ns.is_some() {
+            // The cache assumed that the command would succeed.
+            self.delegations.evict_all();
+        }
+        result
+    }
+
+    fn discarded(&mut self, tag: Tag) {
+        if let Some(prediction) = tag.prediction {
+            self.delegations
+                .decided(prediction.ticket, &prediction.changes);
+            self.defer_error("the session has ended");
+        }
+    }
+
+    fn received(&mut self, message: FromNameNode) {
+        match message {
+            FromNameNode::Flush { number } => self.flushes.request(number),
+            FromNameNode::Recall { ino, locks: false } => self.leases.recall(ino),
+            FromNameNode::Recall { ino, locks: true } => _ = self.lock_notices.insert(ino, true),
+            FromNameNode::Unlocked { ino } => _ = self.lock_notices.entry(ino).or_insert(false),
+            _ => return,
+        }
+        self.recalled.notify_one();
+    }
+
+    fn may_delay(&self, mono_ns: u64) -> bool {
+        !self.delegations.is_paused(mono_ns)
+    }
+
+    fn next_message(&mut self) -> Option<ToNameNode> {
+        self.flushes.next_message()
+    }
+
+    fn renewal_message(&mut self, mono_ns: u64) -> Option<ToNameNode> {
+        let inodes = self.leases.returning(mono_ns);
+        (!inodes.is_empty()).then_some(ToNameNode::Bringing { inodes })
+    }
+
+    fn session_lost(&mut self, queued: &mut VecDeque<Command<Tag>>) {
+        let lost = self.delegations.undecided();
+        if lost > 0 {
+            tracing::error!("{lost} uncommitted metadata changes are lost with the session");
+        }
+        for command in queued {
+            // The cache would not record a delegation that was requested in an earlier session.
+            if let Op::Mkdir { lend, .. } = &mut command.op {
+                *lend = false;
+            }
+        }
+        self.delegations.lose();
+        self.leases.lose();
+        self.committed.notify_waiters();
+    }
+
+    fn closed(&mut self) {
+        self.delegations.first_blocks.0.clear();
+    }
+}
+
+impl Cache {
+    /// A command that was answered is decided.
+    fn verify(&mut self, prediction: &Prediction, op: &Op, result: &Result<Answer, Failure>) {
+        self.delegations
+            .decided(prediction.ticket, &prediction.changes);
+        let subject = Subject::of(op);
+        match result {
+            Ok(answer) if prediction.matches(answer) => {}
+            Ok(answer) => {
+                self.mispredictions += 1;
+                let predicted = &prediction.answer;
+                tracing::error!(
+                    "{subject}: was answered with {predicted:?} and decided as {answer:?}"
+                );
+                self.delegations.evict_all();
+            }
+            Err(failure) => {
+                self.mispredictions += 1;
+                tracing::error!("{subject}: was answered, and failed: {}", failure.message);
+                self.defer_error(&format!("{subject}: {}", failure.message));
+                self.delegations.evict_all();
+            }
+        }
+    }
+
+    pub fn defer_error(&mut self, why: &str) {
+        self.deferred_error.get_or_insert_with(|| why.to_owned());
+    }
+}
+
+impl State<Cache> {
+    /// Answers a command, if it is about what is lent to this session; then it is in line, if the NameNode needs to know.
+    /// The caller holds a place in the window, which is used if the second value says so.
+    pub fn apply_locally(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> (Local, bool) {
+        if !self.renewals.is_alive(mono_ns) {
+            return (Local::Remote, false);
+        }
+        let local = self.hooks.delegations.apply(caller, op, mono_ns);
+        let Local::Done {
+            answer,
+            op,
+            at_ns,
+            changes,
+        } = local
+        else {
+            return (local, false);
+        };
+        if let Answer::Attr(attr) = &answer {
+            self.renewals.note_nlink(attr);
+            if let Op::Create { lease: true, .. } = &op
+                && attr.kind == Kind::File
+            {
+                // Nobody gave one back before: the file is new.
+                self.hooks.leases.granted(attr, u64::MAX);
+            }
+        }
+        let last = self.queue.back_mut();
+        if last.is_some_and(|last| last.merge(caller, &op, &answer, at_ns)) {
+            return (Local::Answered(Ok(answer)), false);
+        }
+        let prediction = Prediction {
+            answer: answer.clone(),
+            ticket: self.hooks.delegations.issue_ticket(&changes),
+            changes,
+        };
+        let mut command = Command::<Tag>::new(caller, op, Some(self.epoch));
+        command.at_ns = Some(at_ns);
+        command.tag.prediction = Some(Box::new(prediction));
+        self.enqueue(command, true, mono_ns);
+        (Local::Answered(Ok(answer)), true)
+    }
+
+    /// Something is written to a file: has the command that makes it bring its first block along. False: that has left.
+    pub fn want_first_block(&mut self, ino: Ino) -> bool {
+        if self.hooks.delegations.attr(ino).is_none() {
+            return false;
+        }
+        let is_about = |next: &&mut Command<Tag>| match &next.op {
+            Op::Create { ino: new, .. } => *new == ino,
+            op => may_drop_block(op, ino),
+        };
+        let last = self.queue.iter_mut().rev().find(is_about);
+        if let Some(Op::Create { block, .. }) = last.map(|next| &mut next.op) {
+            *block = true;
+            let first_blocks = &mut self.hooks.delegations.first_blocks;
+            first_blocks.0.insert(ino, First::Requested);
+            return true;
+        }
+        false
+    }
+}
+
+impl Command<Tag> {
+    /// Makes one command of this one and the next, if both set attributes of the same inode: then nobody sees what was
+    /// between them. The next one was answered at this time.
+    fn merge(&mut self, caller: &Caller, next: &Op, answer: &Answer, at_ns: i64) -> bool {
+        let (Some(prediction), Some(before_ns)) = (&mut self.tag.prediction, self.at_ns) else {
+            return false;
+        };
+        let (
+            Op::SetAttr {
+                at,
+                mode,
+                uid,
+                gid,
+                size: None,
+                atime,
+                mtime,
+            },
+            Op::SetAttr {
+                at: next_at,
+                mode: next_mode,
+                uid: next_uid,
+                gid: next_gid,
+                size: None,
+                atime: next_atime,
+                mtime: next_mtime,
+            },
+            Answer::Attr(attr),
+        ) = (&mut self.op, next, answer)
+        else {
+            return false;
+        };
+        if at != next_at || self.caller != *caller {
+            return false;
+        }
+        // A change of owner may have taken bits off since the mode was set.
+        *mode = mode.or(*next_mode).map(|_| attr.mode);
+        *uid = next_uid.or(*uid);
+        *gid = next_gid.or(*gid);
+        let then = |set| match set {
+            SetTime::Now => SetTime::At(before_ns),
+            at => at,
+        };
+        *atime = next_atime.or(atime.map(then));
+        *mtime = next_mtime.or(mtime.map(then));
+        prediction.answer = answer.clone();
+        self.at_ns = Some(at_ns);
+        true
+    }
+}

@@ -1,0 +1,70 @@
+//! Opening a query and reading its pages.
+
+use crate::describe::Subject;
+use crate::error::Error;
+use crate::metadata::cache::Cache;
+use crate::metadata::layer::Metadata;
+use crate::retry::Deadline;
+use crate::session::layer::Request;
+use crate::session::state::State;
+use crate::session::streams::Next;
+use boomfs_io::Io;
+use boomfs_wire::{QueryPage, QueryRequest};
+use std::time::Duration;
+
+/// A running query. The NameNode produces pages only as fast as they are read. Dropping the stream cancels the query.
+pub struct QueryStream {
+    request: Request<Cache>,
+    is_subscription: bool,
+    io: Io,
+    timeout: Duration,
+}
+
+impl Metadata {
+    pub async fn open_query(&self, request: QueryRequest) -> Result<QueryStream, Error> {
+        let (subject, deadline) = (Subject::bare("query"), self.deadline());
+        let is_subscription = request.mode.is_subscription();
+        let enqueue = |state: &mut State<Cache>| state.query(request);
+        let started = self.session.start_request(&subject, deadline, enqueue);
+        Ok(QueryStream {
+            request: started.await?,
+            is_subscription,
+            io: self.io.clone(),
+            timeout: self.timeout,
+        })
+    }
+}
+
+impl QueryStream {
+    /// The next page, or `None` after the last. Cancelling this call loses no page.
+    ///
+    /// A subscription waits without a deadline and resumes on the next leader.
+    ///
+    /// # Errors
+    /// EINVAL for an invalid query or an exceeded budget. For queries other than subscriptions, ECONNRESET if the
+    /// connection was lost after a page was read, and ETIMEDOUT if no NameNode reports progress within the client's
+    /// deadline.
+    pub async fn next(&mut self) -> Result<Option<QueryPage>, Error> {
+        let session = &self.request.session;
+        loop {
+            let next = session.state().streams.read(self.request.req);
+            // There may be credit to send, or a silence to time.
+            session.work.notify_one();
+            match next.ok_or_else(|| session.closed("query"))? {
+                Next::Page(page) => return Ok(Some(page)),
+                Next::End(end) => return Ok(end.map(|()| None)?),
+                Next::Wait(activity) if self.is_subscription => activity.notified().await,
+                Next::Wait(activity) => {
+                    let deadline = Deadline::after(&self.io, self.timeout);
+                    if session
+                        .within(deadline, activity.notified())
+                        .await
+                        .is_none()
+                    {
+                        return Err(session.timed_out("query", deadline));
+                    }
+                }
+            }
+        }
+    }
+}

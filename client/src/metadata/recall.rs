@@ -1,0 +1,133 @@
+//! Acquiring and releasing write leases, and receiving recalls.
+
+use crate::error::Error;
+use crate::metadata::cache::Cache;
+use crate::metadata::layer::Metadata;
+use crate::retry::Deadline;
+use crate::session::layer::{Session, stopped};
+use boomfs_io::Io;
+use boomfs_wire::{Attr, Caller, Ino, Op};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What a NameNode tells of what others do.
+pub enum Recall {
+    /// Somebody else wants to write the file, or looks into the directory. [`Link::brought`] is to follow.
+    Inode(Ino),
+    /// Others want to lock the file, or have changed their locks of it.
+    Locks { ino: Ino, are_wanted: bool },
+    /// A query waits for delegated work. [`Link::flushed`] must follow.
+    Flush,
+}
+
+impl Metadata {
+    /// Takes the write lease of a file, or one that this session has and no writer uses. Gives the file as it is under
+    /// the lease, and the session that holds it.
+    pub async fn take_lease(&self, ino: Ino, deadline: Deadline) -> Result<(Attr, u64), Error> {
+        loop {
+            let (epoch, yield_ns) = {
+                let mut state = self.state();
+                if let Some(attr) = state.hooks.leases.take(ino) {
+                    return Ok((attr, state.epoch));
+                }
+                let yield_ns = state.hooks.leases.yield_for_ns(ino, self.io.mono_ns());
+                (state.epoch, yield_ns)
+            };
+            if yield_ns > 0 {
+                self.io.sleep(Duration::from_nanos(yield_ns)).await;
+                continue;
+            }
+            let op = Op::AcquireLease { ino };
+            // Whoever has opened the file may write it, whatever has become of its mode since.
+            let caller = Caller::CHECKED;
+            match self
+                .command_within(&caller, op, Some(epoch), deadline)
+                .await
+            {
+                // It is with the leases now, if nobody has been called back for it in this moment.
+                Ok(_) => {}
+                // The next session asks anew.
+                Err(Error::SessionLost { .. }) if deadline.left(&self.io).is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Releases a lease. If the outcome is unknown, the next recall releases it again.
+    pub async fn release_lease(&self, caller: &Caller, ino: Ino, epoch: u64, deadline: Deadline) {
+        let op = Op::ReleaseLease { ino };
+        let answer = match self.session.submit(caller, op, Some(epoch), deadline).await {
+            Ok(pending) => self.session.answer(pending).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = answer {
+            tracing::debug!(%ino, "cannot release the write lease: {error}");
+            let mut state = self.state();
+            if state.epoch == epoch {
+                state.hooks.leases.mark_in_doubt(ino);
+            }
+        }
+    }
+
+    /// Acknowledges [`Called::Flush`].
+    pub fn flushed(&self) {
+        self.state().hooks.flushes.finish();
+        self.session.work.notify_one();
+        self.state().hooks.recalled.notify_one();
+    }
+
+    /// Gives back a lease that no writer of this client has, if there is one.
+    pub async fn release_spare_lease(&self, ino: Ino) {
+        let epoch = {
+            let mut state = self.state();
+            if !state.hooks.leases.take_spare(ino) {
+                return;
+            }
+            state.epoch
+        };
+        self.release_lease(&Caller::CHECKED, ino, epoch, self.deadline())
+            .await;
+    }
+
+    /// The locks of a file are being given back, or that has ended. While it is under way, renewals say so.
+    pub fn set_returning_locks(&self, ino: Ino, in_progress: bool) {
+        self.state()
+            .hooks
+            .leases
+            .set_returning_locks(ino, in_progress);
+    }
+
+    /// What was called back has been given back, or is not here.
+    pub fn finish_recall(&self, ino: Ino) {
+        let now_ns = self.io.mono_ns();
+        self.state().hooks.leases.finish_recall(ino, now_ns);
+    }
+}
+
+/// Waits for the next recall; `None` once the session is stopped. It does not borrow [`Metadata`], so a waiting task
+/// does not keep the client alive.
+pub async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
+    let mut stop = session.stop.subscribe();
+    loop {
+        let recalled = {
+            let mut state = session.state();
+            if let Some((ino, are_wanted)) = state.hooks.lock_notices.pop_first() {
+                return Some(Recall::Locks { ino, are_wanted });
+            }
+            if state.hooks.flushes.start() {
+                state.send_now();
+                session.work.notify_one();
+                return Some(Recall::Flush);
+            }
+            if let Some(ino) = state.hooks.leases.start_recall(io.mono_ns()) {
+                return Some(Recall::Inode(ino));
+            }
+            Arc::clone(&state.hooks.recalled)
+        };
+        tokio::select! {
+            biased;
+            () = stopped(&mut stop) => return None,
+            () = recalled.notified() => {}
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! The session's state machine together with the metadata cache.
+
+use crate::limits;
+use crate::metadata::cache::{Cache, Tag};
+use crate::metadata::local_ops::Local;
+use crate::retry::nanos;
+use crate::session::hooks::{Command, Outcome};
+use crate::session::state::Effect;
+use boomfs_wire::frame::read_message;
+use boomfs_wire::{
+    Answer, At, Attr, BlockId, Caller, FromNameNode, Generation, Ino, Kind, LocatedBlock, Op,
+    SessionId, SetTime, ToNameNode, errno,
+};
+use std::pin::pin;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+type State = crate::session::state::State<Cache>;
+
+fn command(state: &mut State, ino: u64) -> oneshot::Receiver<Outcome> {
+    enqueue(state, Op::AcquireLease { ino: Ino(ino) })
+}
+
+/// Sends what waits and gives the (seq, ack, inode) of the commands.
+fn sent(state: &mut State) -> Vec<(u64, u64, u64)> {
+    let mut bytes = Vec::new();
+    state.fill(&mut bytes, usize::MAX, 0);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let mut rest = &bytes[..];
+        let mut commands = Vec::new();
+        while let Some((message, _)) = read_message::<ToNameNode, _>(&mut rest).await.unwrap() {
+            if let ToNameNode::Command {
+                seq,
+                ack,
+                op: Op::AcquireLease { ino },
+                ..
+            } = message
+            {
+                commands.push((seq, ack, ino.0));
+            }
+        }
+        commands
+    })
+}
+
+fn done(seq: u64) -> FromNameNode {
+    FromNameNode::Answered {
+        seq,
+        result: Ok(Answer::Done),
+    }
+}
+
+#[test]
+fn ack_is_the_last_number_without_a_gap_before_it() {
+    let mut state = State::new(1);
+    let _answers: Vec<_> = (1..=3).map(|ino| command(&mut state, ino)).collect();
+    assert_eq!(sent(&mut state), [(1, 0, 1), (2, 0, 2), (3, 0, 3)]);
+    state.receive(done(1), 0);
+    state.receive(done(3), 0);
+    assert_eq!(state.take_freed(), 1);
+    let _answer = command(&mut state, 4);
+    assert_eq!(sent(&mut state), [(4, 1, 4)]);
+    state.receive(done(2), 0);
+    assert_eq!(state.take_freed(), 2);
+    let _answer = command(&mut state, 5);
+    assert_eq!(sent(&mut state), [(5, 3, 5)]);
+}
+
+#[test]
+fn unanswered_commands_leave_again_in_order_under_their_numbers() {
+    let mut state = State::new(1);
+    state.welcome(SessionId(5));
+    let _answers: Vec<_> = (1..=3).map(|ino| command(&mut state, ino)).collect();
+    sent(&mut state);
+    state.receive(done(2), 0);
+    let _late = command(&mut state, 4);
+    state.welcome(SessionId(5));
+    assert_eq!(sent(&mut state), [(1, 0, 1), (3, 0, 3), (4, 0, 4)]);
+    // The answer of before the reconnect may still come twice.
+    state.receive(done(1), 0);
+    assert_eq!(state.receive(done(1), 0), Effect::None);
+    assert_eq!(state.take_freed(), 2);
+}
+
+#[test]
+fn command_that_nobody_waits_for_any_more_is_sent_only_when_it_was_before() {
+    let mut state = State::new(1);
+    state.welcome(SessionId(5));
+    let first = command(&mut state, 1);
+    sent(&mut state);
+    let second = command(&mut state, 2);
+    drop((first, second));
+    state.welcome(SessionId(5));
+    assert_eq!(sent(&mut state), [(1, 0, 1)]);
+    assert_eq!(state.take_freed(), 1);
+}
+
+#[test]
+fn lost_session_fails_what_was_sent_and_moves_the_rest_to_the_next() {
+    let mut state = State::new(1);
+    state.welcome(SessionId(5));
+    let mut first = command(&mut state, 1);
+    sent(&mut state);
+    let _second = command(&mut state, 2);
+    let op = Op::AcquireLease { ino: Ino(3) };
+    let mut bound = state.submit(Command::new(&Caller::default(), op, Some(1)), false, 0);
+    state.lose_session(77);
+    state.welcome(SessionId(6));
+    assert!(matches!(first.try_recv(), Ok(Outcome::SessionLost)));
+    assert_eq!(sent(&mut state), [(1, 0, 2)]);
+    assert!(matches!(bound.try_recv(), Ok(Outcome::SessionLost)));
+    assert_eq!(
+        (state.epoch, state.session, state.nonce),
+        (2, SessionId(6), 77)
+    );
+}
+
+#[test]
+fn an_answer_is_owed_until_it_comes() {
+    let mut state = State::new(1);
+    assert!(!state.awaits_reply());
+    let _answer = command(&mut state, 1);
+    sent(&mut state);
+    assert!(state.awaits_reply());
+    state.receive(done(1), 0);
+    assert!(!state.awaits_reply());
+    state.renewals.in_flight = true;
+    state.receive(FromNameNode::Renewed, 0);
+    assert!(!state.awaits_reply());
+}
+
+/// Puts a command in line that somebody waits for.
+fn enqueue(state: &mut State, op: Op) -> oneshot::Receiver<Outcome> {
+    state.submit(Command::new(&Caller::default(), op, None), false, 0)
+}
+
+fn named(base: u64, name: &str) -> At {
+    At {
+        base: Ino(base),
+        path: vec![name.as_bytes().to_vec()],
+    }
+}
+
+fn attr(ino: u64, kind: Kind) -> Attr {
+    Attr {
+        ino: Ino(ino),
+        kind,
+        mode: 0o755,
+        uid: 0,
+        gid: 0,
+        size: 0,
+        allocated: 0,
+        nlink: if kind == Kind::Dir { 2 } else { 1 },
+        rdev: 0,
+        atime_ns: 1_000,
+        mtime_ns: 1_000,
+        ctime_ns: 1_000,
+        crtime_ns: 1_000,
+        block_size: 0,
+        replication: 0,
+        contents: 1_000,
+        extended: false,
+    }
+}
+
+/// A session that has made directory 70; `returns`: and returned all that is lent before the answer came.
+fn delegated(returns: bool) -> State {
+    let mut state = State::new(1);
+    state.welcome(SessionId(5));
+    state.hooks.delegations.enabled = true;
+    let mkdir = Op::Mkdir {
+        at: named(1, "d"),
+        mode: 0o755.into(),
+        ino: Ino(0),
+        lend: false,
+    };
+    let _answer = enqueue(&mut state, mkdir);
+    if returns {
+        let _answer = enqueue(&mut state, Op::ReturnLoans);
+    }
+    sent(&mut state);
+    let result = Ok(Answer::Attr(attr(70, Kind::Dir)));
+    state.receive(FromNameNode::Answered { seq: 1, result }, 0);
+    state
+}
+
+#[test]
+fn a_return_covers_delegations_still_in_flight() {
+    assert!(delegated(false).hooks.delegations.is_delegated(Ino(70)));
+    assert!(!delegated(true).hooks.delegations.is_delegated(Ino(70)));
+}
+
+#[test]
+fn delegations_are_tracked_across_session_loss_and_cancellation() {
+    let mut state = State::new(1);
+    state.welcome(SessionId(5));
+    state.hooks.delegations.enabled = true;
+    let mkdir = Op::Mkdir {
+        at: named(1, "d"),
+        mode: 0o755.into(),
+        ino: Ino(0),
+        lend: false,
+    };
+    // It waits for a connection, and the session ends meanwhile: the next one does not know the directory.
+    let _answer = enqueue(&mut state, mkdir);
+    let delegates = |next: &Command<Tag>| matches!(next.op, Op::Mkdir { lend: true, .. });
+    assert!(state.queue.iter().all(delegates));
+    state.lose_session(77);
+    assert!(state.queue.len() == 1 && !state.queue.iter().any(delegates));
+    // What is returned leaves although nobody waits for it any more.
+    drop(enqueue(&mut state, Op::ReturnLoans));
+    sent(&mut state);
+    assert_eq!(state.sent.len(), 2);
+}
+
+fn new_file(name: &str) -> Op {
+    Op::Create {
+        at: named(70, name),
+        kind: Kind::File,
+        mode: 0o755.into(),
+        rdev: 0,
+        exclusive: true,
+        lease: false,
+        block_size: 0,
+        replication: 0,
+        ino: Ino(0),
+        block: false,
+    }
+}
+
+/// The same, and it may answer by itself.
+fn answering() -> State {
+    let mut state = delegated(false);
+    state.renewals.note_renewal(0);
+    state.receive(FromNameNode::Renewed, 0);
+    state.hooks.delegations.add_inodes(Ino(90), 10);
+    state
+}
+
+fn first_block(state: &mut State, ino: u64) -> Option<oneshot::Receiver<LocatedBlock>> {
+    state.hooks.delegations.first_blocks.take(Ino(ino))
+}
+
+fn apply(state: &mut State, op: &Op, mono_ns: u64) -> (Attr, bool) {
+    let caller = Caller::default();
+    match state.apply_locally(&caller, op, mono_ns) {
+        (Local::Answered(Ok(Answer::Attr(attr))), is_used) => (attr, is_used),
+        _ => panic!("it was not answered"),
+    }
+}
+
+#[test]
+fn attributes_that_are_set_one_after_the_other_are_one_command() {
+    let mut state = answering();
+    apply(&mut state, &new_file("f"), 0);
+    let set = |mode, uid, mtime| Op::SetAttr {
+        at: At {
+            base: Ino(90),
+            path: vec![],
+        },
+        mode,
+        uid,
+        gid: None,
+        size: None,
+        atime: None,
+        mtime,
+    };
+    assert!(apply(&mut state, &set(Some(0o4711), None, Some(SetTime::Now)), 10).1);
+    let (_, is_used) = apply(&mut state, &set(None, Some(7), None), 20);
+    assert!(!is_used, "it takes no place of its own");
+    let (last, _) = apply(&mut state, &set(None, None, None), 30);
+    let [_, joined] = state.queue.make_contiguous() else {
+        panic!("a create and one more")
+    };
+    let then = SetTime::At(1_010);
+    // The new owner took the set-id bit off.
+    assert_eq!(joined.op, set(Some(0o711), Some(7), Some(then)));
+    assert_eq!(joined.at_ns, Some(last.ctime_ns));
+    assert_eq!((last.mode, last.uid, last.mtime_ns), (0o711, 7, 1_010));
+    // Another file's are another command.
+    apply(&mut state, &new_file("g"), 40);
+    assert!(apply(&mut state, &set(Some(0o600), None, None), 50).1);
+}
+
+#[test]
+fn a_new_file_brings_its_first_block_if_it_has_not_left() {
+    let mut state = answering();
+    apply(&mut state, &new_file("f"), 0);
+    apply(&mut state, &new_file("g"), 0);
+    assert!(state.want_first_block(Ino(90)));
+    let mut first = first_block(&mut state, 90).unwrap();
+    assert!(first_block(&mut state, 91).is_none(), "nothing was written");
+    let mut bytes = Vec::new();
+    state.fill(&mut bytes, usize::MAX, nanos(limits::BATCH_DELAY));
+    assert!(!state.want_first_block(Ino(91)));
+    assert!(first_block(&mut state, 91).is_none(), "it has left");
+    let asks = |seq| matches!(&state.sent[&seq].op, Op::Create { block: true, .. });
+    assert!(asks(2) && !asks(3));
+    let block = LocatedBlock {
+        block: BlockId(5),
+        offset: 0,
+        generation: Generation(1),
+        length: 0,
+        nodes: vec![],
+        grant: None,
+    };
+    let result = Ok(Answer::Made(attr(90, Kind::File), block.clone()));
+    state.receive(FromNameNode::Answered { seq: 2, result }, 0);
+    assert_eq!(first.try_recv(), Ok(block));
+    assert!(state.hooks.mispredictions == 0);
+}
+
+#[test]
+fn what_was_answered_is_sent_again_until_the_namenode_takes_it() {
+    let mut state = delegated(false);
+    let create = new_file("f");
+    let caller = Caller::default();
+    // Without a renewal that was confirmed nobody knows whether the directory is still lent.
+    assert!(matches!(
+        state.apply_locally(&caller, &create, 0),
+        (Local::Remote, false)
+    ));
+    state.renewals.note_renewal(0);
+    state.receive(FromNameNode::Renewed, 0);
+    assert!(matches!(
+        state.apply_locally(&caller, &create, 0),
+        (Local::NeedsInodes, false)
+    ));
+    state.hooks.delegations.add_inodes(Ino(90), 10);
+    let (local, is_used) = state.apply_locally(&caller, &create, 0);
+    assert!(matches!(local, Local::Answered(Ok(Answer::Attr(attr))) if attr.ino == Ino(90)));
+    assert!(is_used && !state.hooks.delegations.is_committed(1));
+    let later_ns = nanos(limits::BATCH_DELAY);
+    let left = |state: &mut State, mono_ns| {
+        let mut bytes = Vec::new();
+        state.fill(&mut bytes, usize::MAX, mono_ns);
+        !bytes.is_empty()
+    };
+    assert!(!left(&mut state, 0), "it waits for others");
+    assert!(left(&mut state, later_ns));
+    let full = errno::failure(errno::ENOSPC, "the disk is full".to_owned());
+    let refused = FromNameNode::Answered {
+        seq: 2,
+        result: Err(full),
+    };
+    assert_eq!(state.receive(refused, later_ns), Effect::LogFull);
+    state.welcome(SessionId(5));
+    assert!(left(&mut state, later_ns), "again, under its number");
+    let result = Ok(Answer::Attr(attr(90, Kind::File)));
+    let answered = FromNameNode::Answered { seq: 2, result };
+    let committed = Arc::clone(&state.hooks.committed);
+    let waiter = pin!(committed.notified());
+    assert_eq!(state.receive(answered, later_ns), Effect::None);
+    assert!(waiter.enable(), "waiters are woken");
+    assert!(state.hooks.delegations.is_committed(1) && state.hooks.mispredictions == 0);
+}
+
+#[test]
+fn a_command_with_unlisted_effects_evicts_the_cache() {
+    let mut state = answering();
+    let _lease = command(&mut state, 3);
+    assert!(state.hooks.delegations.concerns(&new_file("f")));
+    let _unlisted = enqueue(&mut state, Op::ForgetLoss { loss: 1 });
+    assert!(!state.hooks.delegations.concerns(&new_file("f")));
+    assert!(
+        state.hooks.delegations.is_delegated(Ino(70)),
+        "it must still be returned"
+    );
+}

@@ -1,0 +1,16 @@
+//! Layer 1: the connection to the leader NameNode and the session on it.
+//!
+//! This layer finds the leader, renews the session and delivers commands exactly once and in order. It does not
+//! interpret commands; the layer above observes them through [`hooks::Hooks`].
+
+mod addresses;
+pub mod admission;
+mod discovery;
+mod driver;
+mod handshake;
+pub mod hooks;
+pub mod layer;
+mod liveness;
+mod renewals;
+pub mod state;
+pub mod streams;

@@ -1,0 +1,93 @@
+//! The known NameNodes and the last error from each. No I/O.
+
+use crate::limits;
+use std::collections::{BTreeMap, VecDeque};
+
+#[derive(Default)]
+pub struct Addresses {
+    pub configured: Vec<String>,
+    /// Leaders learned from redirects, oldest first.
+    learned: VecDeque<String>,
+    pub errors: BTreeMap<String, String>,
+    pub connected: Option<String>,
+    /// When a NameNode of another cluster was last logged.
+    pub warned_ns: Option<u64>,
+}
+
+impl Addresses {
+    /// All NameNodes that may lead: those of the configuration, then those that were named.
+    pub fn candidates(&self) -> Vec<String> {
+        let mut all: Vec<String> = Vec::new();
+        for addr in self.configured.iter().chain(&self.learned) {
+            if !all.contains(addr) {
+                all.push(addr.clone());
+            }
+        }
+        all
+    }
+
+    /// Remembers a NameNode that another one named. False: it is no address.
+    pub fn learn(&mut self, addr: &str) -> bool {
+        let port = addr.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
+        if addr.len() > limits::ADDRESS || !matches!(port, Some(Ok(1..))) {
+            return false;
+        }
+        if self.configured.iter().any(|known| known == addr) {
+            return true;
+        }
+        self.learned.retain(|known| known != addr);
+        self.learned.push_back(addr.to_owned());
+        if self.learned.len() > limits::LEARNED
+            && let Some(oldest) = self.learned.pop_front()
+        {
+            self.errors.remove(&oldest);
+        }
+        true
+    }
+
+    /// Remembers what went wrong with a NameNode.
+    pub fn note_error(&mut self, addr: &str, why: &str) {
+        // One that was forgotten meanwhile leaves nothing behind.
+        if self.candidates().iter().any(|known| known == addr) {
+            self.errors.insert(addr.to_owned(), why.to_owned());
+        }
+    }
+
+    /// Who the NameNodes are and what is wrong with them, for an error message.
+    pub fn describe(&self) -> String {
+        let all = self.candidates();
+        let said = |addr: &String| self.errors.get(addr).map(|why| format!("; {addr}: {why}"));
+        if let Some(connected) = &self.connected {
+            let others = all.iter().filter(|addr| *addr != connected);
+            let others: String = others.filter_map(said).collect();
+            return format!("NameNode {connected} is connected but did not answer{others}");
+        }
+        let all = all
+            .iter()
+            .map(|addr| said(addr).unwrap_or_else(|| format!("; {addr}: no answer yet")));
+        format!("no NameNode can be reached{}", all.collect::<String>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_leaders_are_remembered_up_to_a_limit() {
+        let configured = ["a:1".to_owned(), "b:1".to_owned()];
+        let mut state = Addresses::default();
+        state.configured.extend(configured.clone());
+        for wrong in ["", "a", "a:", "a:0", "a:70000", &"x".repeat(400)] {
+            assert!(!state.learn(wrong), "{wrong}");
+        }
+        assert!(state.learn("b:1"));
+        assert_eq!(state.candidates(), configured);
+        for n in 0..=limits::LEARNED {
+            assert!(state.learn(&format!("c{n}:1")));
+        }
+        let all = state.candidates();
+        assert_eq!(all.len(), 2 + limits::LEARNED);
+        assert_eq!(all[2], "c1:1");
+    }
+}

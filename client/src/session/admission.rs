@@ -1,0 +1,110 @@
+//! Obtaining a certificate from the cluster's CA.
+
+use crate::error::Error;
+use crate::limits;
+use crate::retry::{Backoff, Deadline};
+use boomfs_io::Io;
+use boomfs_io::trust::{Badge, Credentials, Secret};
+use boomfs_wire::frame::{read_message, write_message};
+use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno, part};
+use std::io::ErrorKind;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+
+/// What a newcomer is given.
+#[derive(Debug)]
+pub struct Admission {
+    /// Its certificate, with its key.
+    pub credentials: Credentials,
+    /// For a NameNode: the authority with its key (PEM).
+    pub authority: Option<String>,
+}
+
+/// Asks the NameNode that leads for a certificate that says this. With a token, `io` believes the authority that the token
+/// names; without one, it has keys that may let others in.
+///
+/// # Errors
+/// EACCES: the token is not good; ETIMEDOUT: nobody answers within the deadline.
+pub async fn ask_admission(
+    io: &Io,
+    namenodes: &[String],
+    badge: &Badge,
+    token: &[u8],
+    deadline: Duration,
+) -> Result<Admission, Error> {
+    let what = format!("certificate for a {}", badge.part);
+    let failed = |why: std::io::Error| Error::data(errno::EIO, &what, why);
+    let secret = Secret::new(io).map_err(failed)?;
+    let hello = ToNameNode::Hello {
+        cluster: None,
+        peer: Peer::Newcomer {
+            token: token.to_vec(),
+            part: badge.part.clone(),
+            number: badge.number,
+            key: secret.public(),
+        },
+    };
+    let (deadline, mut backoff) = (Deadline::after(io, deadline), Backoff::new());
+    loop {
+        let (mut reasons, mut next) = (Vec::new(), namenodes.to_vec());
+        let (mut asked, mut untrusted) = (0, 0);
+        while let Some(addr) = next.get(asked).cloned() {
+            asked += 1;
+            match say_hello(io, &addr, &hello, limits::HELLO_DEADLINE * 2).await {
+                Ok(FromNameNode::Admitted {
+                    certificate,
+                    authority,
+                }) => {
+                    let credentials = Credentials::new(&secret, &certificate).map_err(failed)?;
+                    return Ok(Admission {
+                        credentials,
+                        authority,
+                    });
+                }
+                Ok(FromNameNode::Refused { failure }) => return Err(Error::Refused(failure)),
+                Ok(FromNameNode::NotLeader { leader }) => {
+                    reasons.push(format!("{addr} does not lead"));
+                    next.extend(leader.filter(|leader| !next.contains(leader)));
+                }
+                Ok(_) => reasons.push(format!("{addr} answered with something else")),
+                Err(why) => {
+                    untrusted += usize::from(why.kind() == ErrorKind::PermissionDenied);
+                    reasons.push(why.to_string());
+                }
+            }
+        }
+        if untrusted > 0 && untrusted == asked {
+            return Err(Error::Refused(errno::failure(
+                errno::EACCES,
+                reasons.join("; "),
+            )));
+        }
+        if !backoff.wait_within(io, deadline).await {
+            return Err(Error::timed_out(what, deadline.span(), reasons.join("; ")));
+        }
+    }
+}
+
+/// Connects, says hello, and gives the first answer. An error is why there is none.
+async fn say_hello(
+    io: &Io,
+    addr: &str,
+    hello: &ToNameNode,
+    within: Duration,
+) -> Result<FromNameNode, std::io::Error> {
+    let stream = io.connect(addr, part::NAMENODE, limits::CONNECT_DEADLINE);
+    let mut stream = stream.await?;
+    let asked = async {
+        write_message(&mut stream, hello, &[]).await?;
+        stream.flush().await?;
+        read_message::<FromNameNode, _>(&mut stream).await
+    };
+    match io.timeout(within, asked).await {
+        Ok(Ok(Some((answer, _)))) => Ok(answer),
+        Ok(Ok(None)) => Err(std::io::Error::other(format!(
+            "{addr} closed the connection"
+        ))),
+        Ok(Err(e)) => Err(std::io::Error::other(format!("{addr}: {e}"))),
+        Err(e) => Err(std::io::Error::other(format!("{addr}: {e}"))),
+    }
+}

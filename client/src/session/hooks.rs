@@ -1,0 +1,95 @@
+//! Commands, and the interface through which the layer above observes them.
+
+use boomfs_wire::frame::{FrameError, encode_message};
+use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Op, ToNameNode};
+use std::collections::VecDeque;
+use tokio::sync::oneshot;
+
+/// How a command ended.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The NameNode answered.
+    Answered(Result<Answer, Failure>),
+    /// Its session ended first.
+    SessionLost,
+    /// It cannot be encoded.
+    Unsendable(String),
+}
+
+/// A command that is queued or awaiting its reply.
+pub struct Command<T> {
+    pub caller: Caller,
+    pub op: Op,
+    /// The session that the command must run in; `None` allows any.
+    pub epoch: Option<u64>,
+    /// `None` if success was already reported to the caller.
+    pub reply: Option<oneshot::Sender<Outcome>>,
+    /// The command's timestamp, if the client chose it.
+    pub at_ns: Option<i64>,
+    /// Send the command even if the caller has stopped waiting.
+    pub must_send: bool,
+    pub tag: T,
+}
+
+impl<T: Default> Command<T> {
+    pub fn new(caller: &Caller, op: Op, epoch: Option<u64>) -> Self {
+        Command {
+            caller: caller.clone(),
+            op,
+            epoch,
+            reply: None,
+            at_ns: None,
+            must_send: false,
+            tag: T::default(),
+        }
+    }
+
+    /// The message under this number, for a client that has all answers up to `ack`.
+    pub fn frame(&self, seq: u64, ack: u64) -> Result<Vec<u8>, FrameError> {
+        let command = ToNameNode::Command {
+            seq,
+            ack,
+            caller: self.caller.clone(),
+            op: self.op.clone(),
+            at_ns: self.at_ns,
+        };
+        encode_message(&command, 0)
+    }
+}
+
+/// The NameNode's reply to command `seq`, received at `mono_ns`.
+pub struct Reply {
+    pub result: Result<Answer, Failure>,
+    pub seq: u64,
+    /// All replies up to this sequence number have arrived.
+    pub acked: u64,
+    pub mono_ns: u64,
+}
+
+/// State of the layer above that must change atomically with the command queue. Every method runs under the session's
+/// lock and must not block.
+pub trait Hooks: Default + Send + 'static {
+    /// Data attached to each command.
+    type Tag: Default + Send;
+
+    /// A connection was established to a cluster with these defaults.
+    fn connected(&mut self, block_size: u64, replication: u32);
+    /// A submitted command is about to be queued.
+    fn submitted(&mut self, command: &mut Command<Self::Tag>, mono_ns: u64);
+    /// A command got its reply. Returns the result for the caller.
+    fn replied(&mut self, command: &Command<Self::Tag>, reply: Reply) -> Result<Answer, Failure>;
+    /// A command will never get a reply.
+    fn discarded(&mut self, tag: Self::Tag);
+    /// The NameNode sent a message that the session does not handle.
+    fn received(&mut self, message: FromNameNode);
+    /// Whether commands may be delayed to form a batch.
+    fn may_delay(&self, mono_ns: u64) -> bool;
+    /// A message to send ahead of the next batch.
+    fn next_message(&mut self) -> Option<ToNameNode>;
+    /// A message to send with a renewal.
+    fn renewal_message(&mut self, mono_ns: u64) -> Option<ToNameNode>;
+    /// The session expired. `queued` holds the unsent commands, which may run in the next session.
+    fn session_lost(&mut self, queued: &mut VecDeque<Command<Self::Tag>>);
+    /// The client was closed.
+    fn closed(&mut self);
+}

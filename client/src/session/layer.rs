@@ -1,0 +1,258 @@
+//! The session as its callers see it: submitting requests and awaiting their replies.
+
+use crate::config::Config;
+use crate::describe::Subject;
+use crate::error::Error;
+use crate::limits;
+use crate::retry::Deadline;
+use crate::session::hooks::{Command, Hooks, Outcome};
+use crate::session::state::State;
+use crate::sync::Mutex;
+use boomfs_io::{Io, watch};
+use boomfs_wire::frame::FrameError;
+use boomfs_wire::{Answer, Caller, ClusterId, Failure, Op, ReadOp, SessionId, errno};
+use std::sync::{Arc, MutexGuard};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// Whether there has been a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Connecting,
+    Connected,
+    Refused(Failure),
+}
+
+/// A client's session. If it expires, a new one with a higher epoch replaces it.
+pub struct Session<H: Hooks> {
+    pub(super) io: Io,
+    pub(super) config: Config,
+    pub(super) observer: bool,
+    state: Mutex<State<H>>,
+    /// Wakes the task that writes to the connection.
+    pub work: Notify,
+    /// One permit per command, returned once its reply and all earlier replies have arrived.
+    pub window: Semaphore,
+    /// One permit per read request or query.
+    reads: Arc<Semaphore>,
+    pub(super) phase: watch::Sender<Phase>,
+    pub stop: watch::Sender<bool>,
+}
+
+/// A command that is on its way.
+pub struct Pending {
+    subject: Subject,
+    answer: oneshot::Receiver<Outcome>,
+    deadline: Deadline,
+}
+
+/// A question that somebody waits for; dropping it takes it back.
+pub struct Request<H: Hooks> {
+    pub session: Arc<Session<H>>,
+    pub req: u64,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<H: Hooks> Drop for Request<H> {
+    fn drop(&mut self) {
+        if self.session.state().forget(self.req) {
+            self.session.work.notify_one();
+        }
+    }
+}
+
+pub async fn stopped(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+impl<H: Hooks> Session<H> {
+    pub(super) fn new(io: Io, config: Config, observer: bool) -> Self {
+        let mut state = State::new(io.random_u64() >> 1);
+        state.addresses.configured.clone_from(&config.namenodes);
+        Session {
+            io,
+            config,
+            observer,
+            state: Mutex::new(state),
+            work: Notify::new(),
+            window: Semaphore::new(limits::COMMANDS_IN_FLIGHT),
+            reads: Arc::new(Semaphore::new(limits::READS_IN_FLIGHT)),
+            phase: watch::Sender::new(Phase::Connecting),
+            stop: watch::Sender::new(false),
+        }
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State<H>> {
+        self.state.lock()
+    }
+
+    /// The end of the session is being asked for.
+    pub fn closing(&self) {
+        self.state().closing = true;
+    }
+
+    /// Ends the link. Calls that wait fail.
+    pub fn stop(&self) {
+        self.stop.set(true);
+        self.state().close();
+        self.window.close();
+        self.reads.close();
+    }
+
+    /// The session; 0 while there is none.
+    pub fn id(&self) -> SessionId {
+        self.state().session
+    }
+
+    /// Counts the sessions: leases belong to one of them.
+    pub fn epoch(&self) -> u64 {
+        self.state().epoch
+    }
+
+    pub fn cluster(&self) -> ClusterId {
+        self.state().cluster.unwrap_or_default()
+    }
+
+    /// Has everything sent that waits in line.
+    pub fn send_now(&self) {
+        self.state().send_now();
+        self.work.notify_one();
+    }
+
+    pub async fn within<F: Future>(&self, deadline: Deadline, future: F) -> Option<F::Output> {
+        let left = deadline.left(&self.io)?;
+        self.io.timeout(left, future).await.ok()
+    }
+
+    pub fn timed_out(&self, what: impl ToString, deadline: Deadline) -> Error {
+        let who = self.state().addresses.describe();
+        Error::timed_out(what, deadline.span(), who)
+    }
+
+    pub fn closed(&self, what: impl ToString) -> Error {
+        Error::invalid(errno::ENOTCONN, what, "the client is closed")
+    }
+
+    /// Puts a command in line, behind all that were put there before, and does not wait for its answer.
+    pub async fn submit(
+        &self,
+        caller: &Caller,
+        op: Op,
+        epoch: Option<u64>,
+        deadline: Deadline,
+    ) -> Result<Pending, Error> {
+        self.submit_batched(caller, op, epoch, false, deadline)
+            .await
+    }
+
+    /// The same. `patient`: it may wait a moment for others, to leave with them.
+    pub async fn submit_batched(
+        &self,
+        caller: &Caller,
+        op: Op,
+        epoch: Option<u64>,
+        may_delay: bool,
+        deadline: Deadline,
+    ) -> Result<Pending, Error> {
+        let subject = Subject::of(&op);
+        if self.observer {
+            let why = "an observer has no session and runs no commands";
+            return Err(Error::invalid(errno::EPERM, subject, why));
+        }
+        self.check_refused()?;
+        match self.within(deadline, self.window.acquire()).await {
+            None => return Err(self.timed_out(subject, deadline)),
+            Some(Err(_)) => return Err(self.closed(subject)),
+            // Given back when the answer is acknowledged.
+            Some(Ok(permit)) => permit.forget(),
+        }
+        let command = Command::new(caller, op, epoch);
+        let mono_ns = self.io.mono_ns();
+        let (answer, wakes) = {
+            let mut state = self.state();
+            let was_delayed = state.delay_ns(mono_ns) > 0;
+            let answer = state.submit(command, may_delay, mono_ns);
+            (answer, !was_delayed || state.delay_ns(mono_ns) == 0)
+        };
+        if wakes {
+            self.work.notify_one();
+        }
+        Ok(Pending {
+            subject,
+            answer,
+            deadline,
+        })
+    }
+
+    pub async fn answer(&self, pending: Pending) -> Result<Answer, Error> {
+        let Pending {
+            subject,
+            answer,
+            deadline,
+        } = pending;
+        match self.within(deadline, answer).await {
+            None => Err(self.timed_out(subject, deadline)),
+            Some(Err(_)) => Err(self.closed(subject)),
+            Some(Ok(Outcome::Answered(result))) => Ok(result?),
+            Some(Ok(Outcome::SessionLost)) => Err(Error::SessionLost {
+                what: subject.to_string(),
+            }),
+            Some(Ok(Outcome::Unsendable(why))) => Err(Error::data(errno::EINVAL, subject, why)),
+        }
+    }
+
+    /// Sends a read request and awaits its reply.
+    pub async fn ask(
+        self: &Arc<Self>,
+        caller: &Caller,
+        op: ReadOp,
+        deadline: Deadline,
+    ) -> Result<Answer, Error> {
+        let subject = Subject::of_read(&op);
+        let (reply, answer) = oneshot::channel();
+        let enqueue = |state: &mut State<H>| state.ask(caller.clone(), op, reply);
+        let _request = self.start_request(&subject, deadline, enqueue).await?;
+        let pending = Pending {
+            subject,
+            answer,
+            deadline,
+        };
+        self.answer(pending).await
+    }
+
+    /// Waits for a permit, then calls `enqueue`, which queues a read request or query and returns its ID.
+    pub async fn start_request(
+        self: &Arc<Self>,
+        subject: &Subject,
+        deadline: Deadline,
+        enqueue: impl FnOnce(&mut State<H>) -> Result<u64, FrameError>,
+    ) -> Result<Request<H>, Error> {
+        self.check_refused()?;
+        let permit = Arc::clone(&self.reads).acquire_owned();
+        let permit = self.within(deadline, permit).await;
+        let permit = permit.ok_or_else(|| self.timed_out(subject, deadline))?;
+        let _permit = permit.map_err(|_| self.closed(subject))?;
+        let req = enqueue(&mut self.state()).map_err(|e| Error::data(errno::EINVAL, subject, e))?;
+        self.work.notify_one();
+        Ok(Request {
+            session: Arc::clone(self),
+            req,
+            _permit,
+        })
+    }
+
+    pub(super) fn note_error(&self, addr: &str, why: &str) {
+        self.state().addresses.note_error(addr, why);
+    }
+
+    pub(super) fn has_session(&self) -> bool {
+        self.id() != SessionId(0)
+    }
+
+    /// Fails for who was thrown out: nobody will answer.
+    fn check_refused(&self) -> Result<(), Error> {
+        match self.phase.get() {
+            Phase::Refused(failure) => Err(Error::Refused(failure)),
+            Phase::Connecting | Phase::Connected => Ok(()),
+        }
+    }
+}

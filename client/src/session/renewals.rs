@@ -1,0 +1,137 @@
+//! Session renewals and the open inodes that they list. No I/O.
+
+use crate::limits;
+use crate::retry::nanos;
+use boomfs_wire::{Attr, Ino, ToNameNode};
+use std::collections::{HashMap, HashSet};
+
+#[derive(Debug, Default)]
+struct Opened {
+    count: u64,
+    unlinked: bool,
+}
+
+#[derive(Default)]
+pub struct Renewals {
+    /// A renewal is awaiting its reply.
+    pub in_flight: bool,
+    /// Renew ahead of schedule.
+    pub renew_now: bool,
+    count: u64,
+    opened: HashMap<Ino, Opened>,
+    /// The inodes in the last renewal.
+    listed: HashSet<Ino>,
+    /// When the oldest unconfirmed renewal was sent.
+    sent_ns: Option<u64>,
+    /// When the last confirmed renewal was sent.
+    pub(super) confirmed_ns: Option<u64>,
+}
+
+impl Renewals {
+    pub fn note_renewal(&mut self, mono_ns: u64) {
+        if !self.in_flight {
+            self.sent_ns = Some(mono_ns);
+        }
+        self.in_flight = true;
+    }
+
+    /// What is lent to this session is surely lent still: the NameNode ends no session that it has heard so lately.
+    pub fn is_alive(&self, mono_ns: u64) -> bool {
+        let age = |at_ns: u64| mono_ns.saturating_sub(at_ns) < nanos(limits::DELEGATION_VALID);
+        self.confirmed_ns.is_some_and(age)
+    }
+
+    pub fn confirm(&mut self) {
+        self.in_flight = false;
+        self.confirmed_ns = self.sent_ns.take().max(self.confirmed_ns);
+    }
+
+    pub fn reconnect(&mut self) {
+        (self.in_flight, self.sent_ns) = (false, None);
+    }
+
+    pub fn is_open(&self, ino: Ino) -> bool {
+        self.opened.contains_key(&ino)
+    }
+
+    /// The NameNode takes it for open, and it is not any more.
+    pub fn closed_since_renewal(&self, ino: Ino) -> bool {
+        self.listed.contains(&ino) && !self.opened.contains_key(&ino)
+    }
+
+    pub fn note_nlink(&mut self, attr: &Attr) {
+        if let Some(opened) = self.opened.get_mut(&attr.ino) {
+            opened.unlinked = attr.nlink == 0;
+        }
+    }
+
+    pub fn note_open(&mut self, ino: Ino) {
+        self.opened.entry(ino).or_default().count += 1;
+    }
+
+    /// Takes back an open. True: the file has no name any more, and the NameNode is to know that nobody has it open.
+    pub fn note_close(&mut self, ino: Ino) -> bool {
+        let Some(opened) = self.opened.get_mut(&ino) else {
+            return false;
+        };
+        opened.count = opened.count.saturating_sub(1);
+        let (is_closed, is_unlinked) = (opened.count == 0, opened.unlinked);
+        if is_closed {
+            self.opened.remove(&ino);
+        }
+        let tells = is_closed && is_unlinked && self.closed_since_renewal(ino);
+        self.renew_now |= tells;
+        tells
+    }
+
+    /// Whether an extra renewal is affordable. Each one lists every open file.
+    pub fn is_renewal_cheap(&self) -> bool {
+        self.opened.len() <= limits::CHEAP_RENEWAL
+    }
+
+    /// A renewal, in messages of at most `each` inodes. All open ones are in it, not only those that are known to have no
+    /// name: another client, or a rename over them, may have taken their last one.
+    pub fn renewal(&mut self, each: usize) -> Vec<ToNameNode> {
+        let mut inodes: Vec<Ino> = self.opened.keys().copied().collect();
+        inodes.sort_unstable();
+        self.listed = inodes.iter().copied().collect();
+        self.count += 1;
+        let mut parts: Vec<&[Ino]> = inodes.chunks(each).collect();
+        let last = parts.pop().unwrap_or_default();
+        let part = |open: &[Ino], ends| ToNameNode::Renew {
+            open: open.to_vec(),
+            number: self.count,
+            ends,
+        };
+        let others = parts.iter().map(|open| part(open, false));
+        others.chain([part(last, true)]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_names_all_open_inodes_in_parts() {
+        let mut state = Renewals::default();
+        for ino in [1, 2, 2, 3] {
+            state.note_open(Ino(ino));
+        }
+        state.note_close(Ino(1));
+        state.note_close(Ino(2));
+        let part = |open: &[u64], number, ends| ToNameNode::Renew {
+            open: open.iter().map(|ino| Ino(*ino)).collect(),
+            number,
+            ends,
+        };
+        assert_eq!(state.renewal(2), [part(&[2, 3], 1, true)]);
+        state.note_open(Ino(7));
+        let parts = [part(&[2, 3], 2, false), part(&[7], 2, true)];
+        assert_eq!(state.renewal(2), parts);
+        for ino in [2, 3, 7] {
+            state.note_close(Ino(ino));
+        }
+        assert_eq!(state.renewal(2), [part(&[], 3, true)]);
+    }
+}

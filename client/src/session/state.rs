@@ -1,0 +1,373 @@
+//! The session's state machine: sequence numbers, queues and waiting callers. No I/O.
+//!
+//! **Invariant:** a command has a sequence number if and only if it was sent at least once. An unsent command may be
+//! abandoned. A sent command is kept until its reply arrives or its session ends.
+
+use crate::limits;
+use crate::retry::nanos;
+use crate::session::addresses::Addresses;
+use crate::session::hooks::{Command, Hooks, Outcome, Reply};
+use crate::session::renewals::Renewals;
+use crate::session::streams::Streams;
+use crate::traffic::Traffic;
+use boomfs_wire::frame::{FrameError, encode_message};
+use boomfs_wire::{
+    Answer, Caller, ClusterId, Failure, FromNameNode, QueryRequest, ReadOp, SessionId, ToNameNode,
+    errno,
+};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use tokio::sync::oneshot;
+
+struct PendingRead {
+    frame: Vec<u8>,
+    reply: oneshot::Sender<Outcome>,
+}
+
+/// What a message from the NameNode means for the connection.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Go on.
+    None,
+    /// Ask at once whether the session still stands.
+    Renew,
+    /// The NameNode cannot take a command that was answered already: it has to be sent again.
+    LogFull,
+    /// The connection is refused.
+    Refused(Failure),
+    /// This NameNode does not lead any more; another one may.
+    NotLeader(Option<String>),
+}
+
+#[derive(Default)]
+pub struct State<H: Hooks> {
+    pub hooks: H,
+    pub addresses: Addresses,
+    pub renewals: Renewals,
+    pub streams: Streams,
+    /// Incremented for each new session.
+    pub epoch: u64,
+    pub session: SessionId,
+    /// The client has asked to end the session.
+    pub(super) closing: bool,
+    pub nonce: u64,
+    pub(super) cluster: Option<ClusterId>,
+    pub block_size: u64,
+    pub replication: u32,
+    /// Incremented for each new connection.
+    pub(super) connection: u64,
+    next_seq: u64,
+    /// Commands sent in all sessions.
+    commands: u64,
+    /// All replies up to this sequence number have arrived.
+    acked: u64,
+    /// Replies above `acked` that have arrived.
+    early: BTreeSet<u64>,
+    /// Unsent commands, which may still be amended.
+    pub queue: VecDeque<Command<H::Tag>>,
+    /// When the queue became non-empty, if all its commands may be delayed.
+    delayed_since_ns: Option<u64>,
+    pub sent: BTreeMap<u64, Command<H::Tag>>,
+    resend: VecDeque<u64>,
+    /// Permits to return to the command window.
+    freed: usize,
+    next_req: u64,
+    reads: BTreeMap<u64, PendingRead>,
+    unsent_reads: VecDeque<u64>,
+}
+
+/// Appends a message that is known to fit a frame.
+pub fn append_frame(out: &mut Vec<u8>, message: &ToNameNode) {
+    match encode_message(message, 0) {
+        Ok(frame) => out.extend_from_slice(&frame),
+        Err(e) => tracing::error!("cannot encode a message to the NameNode: {e}"),
+    }
+}
+
+impl<H: Hooks> State<H> {
+    pub fn new(nonce: u64) -> Self {
+        State {
+            epoch: 1,
+            nonce,
+            next_seq: 1,
+            next_req: 1,
+            ..State::default()
+        }
+    }
+
+    /// Passes a command through the hooks and queues it. Returns the receiver of its outcome.
+    pub fn submit(
+        &mut self,
+        mut command: Command<H::Tag>,
+        may_delay: bool,
+        mono_ns: u64,
+    ) -> oneshot::Receiver<Outcome> {
+        let (reply, outcome) = oneshot::channel();
+        command.reply = Some(reply);
+        self.hooks.submitted(&mut command, mono_ns);
+        self.enqueue(command, may_delay, mono_ns);
+        outcome
+    }
+
+    /// Queues a command, for which the caller must hold a window permit. With `may_delay` it can wait to form a batch.
+    pub fn enqueue(&mut self, command: Command<H::Tag>, may_delay: bool, mono_ns: u64) {
+        if !may_delay {
+            self.delayed_since_ns = None;
+        } else if self.queue.is_empty() {
+            self.delayed_since_ns = Some(mono_ns);
+        }
+        self.queue.push_back(command);
+    }
+
+    /// Queues a question and gives its number.
+    pub fn ask(
+        &mut self,
+        caller: Caller,
+        op: ReadOp,
+        reply: oneshot::Sender<Outcome>,
+    ) -> Result<u64, FrameError> {
+        let req = self.next_req;
+        let frame = encode_message(&ToNameNode::Read { req, caller, op }, 0)?;
+        self.next_req += 1;
+        self.reads.insert(req, PendingRead { frame, reply });
+        self.unsent_reads.push_back(req);
+        Ok(req)
+    }
+
+    /// Queues a query and gives its number.
+    pub fn query(&mut self, request: QueryRequest) -> Result<u64, FrameError> {
+        let req = self.next_req;
+        // A request that does not fit a frame must fail here, where the caller is told.
+        let opening = ToNameNode::OpenQuery {
+            req,
+            request: request.clone(),
+            credit: 0,
+        };
+        encode_message(&opening, 0)?;
+        self.next_req += 1;
+        self.streams.open(req, request);
+        Ok(req)
+    }
+
+    /// Nobody waits for this question any more. True when there is something to tell the NameNode.
+    pub fn forget(&mut self, req: u64) -> bool {
+        self.reads.remove(&req);
+        self.streams.cancel(req)
+    }
+
+    /// What was asked and commanded so far.
+    pub fn traffic(&self) -> Traffic {
+        Traffic {
+            questions: self.next_req - 1,
+            commands: self.commands,
+            undecided: (self.queue.len() + self.sent.len()) as u64,
+            ..Traffic::default()
+        }
+    }
+
+    /// Places in the window that became free since the last call.
+    pub fn take_freed(&mut self) -> usize {
+        std::mem::take(&mut self.freed)
+    }
+
+    /// For how long nothing of the queue leaves, ns: commands that nobody waits for go together.
+    pub fn delay_ns(&self, mono_ns: u64) -> u64 {
+        let until_ns = match self.delayed_since_ns {
+            Some(since_ns)
+                if self.queue.len() < limits::BATCH_COMMANDS && self.hooks.may_delay(mono_ns) =>
+            {
+                since_ns.saturating_add(nanos(limits::BATCH_DELAY))
+            }
+            _ => 0,
+        };
+        until_ns.saturating_sub(mono_ns)
+    }
+
+    /// Somebody waits for what is in the queue.
+    pub fn send_now(&mut self) {
+        self.delayed_since_ns = None;
+    }
+
+    /// Appends messages that wait to leave, until there are none or `limit` bytes.
+    pub fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
+        let held = self.delay_ns(mono_ns) > 0;
+        while out.len() < limit {
+            if let Some(message) = self.streams.next_message() {
+                append_frame(out, &message);
+            } else if let Some(seq) = self.resend.pop_front() {
+                if let Some(Ok(frame)) = self.sent.get(&seq).map(|s| s.frame(seq, self.acked)) {
+                    out.extend_from_slice(&frame);
+                }
+            } else if !held && let Some(next) = self.queue.pop_front() {
+                self.send(next, out);
+            } else if let Some(req) = self.unsent_reads.pop_front() {
+                if let Some(read) = self.reads.get(&req) {
+                    out.extend_from_slice(&read.frame);
+                }
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Numbers a command and appends it.
+    fn send(&mut self, next: Command<H::Tag>, out: &mut Vec<u8>) {
+        if !next.must_send && next.reply.as_ref().is_some_and(|reply| reply.is_closed()) {
+            self.freed += 1;
+            return;
+        }
+        let end = if next.epoch.is_some_and(|epoch| epoch != self.epoch) {
+            Outcome::SessionLost
+        } else {
+            let seq = self.next_seq;
+            match next.frame(seq, self.acked) {
+                Ok(frame) => {
+                    self.next_seq += 1;
+                    self.commands += 1;
+                    out.extend_from_slice(&frame);
+                    self.sent.insert(seq, next);
+                    return;
+                }
+                Err(e) => Outcome::Unsendable(e.to_string()),
+            }
+        };
+        self.freed += 1;
+        self.discard(next, end);
+    }
+
+    fn discard(&mut self, command: Command<H::Tag>, outcome: Outcome) {
+        self.hooks.discarded(command.tag);
+        if let Some(reply) = command.reply {
+            let _ = reply.send(outcome);
+        }
+    }
+
+    /// Whether the NameNode has to say something.
+    pub fn awaits_reply(&self) -> bool {
+        self.renewals.in_flight
+            || !self.sent.is_empty()
+            || !self.reads.is_empty()
+            || self.streams.are_waiting()
+    }
+
+    /// A connection stands: takes what `Welcome` said. Everything unanswered is sent again.
+    pub fn welcome(&mut self, session: SessionId) {
+        self.connection += 1;
+        self.renewals.reconnect();
+        if session != self.session {
+            if self.session != SessionId(0) {
+                self.lose_session(self.nonce);
+            }
+            self.session = session;
+        }
+        self.resend = self.sent.keys().copied().collect();
+        self.unsent_reads = self.reads.keys().copied().collect();
+        self.streams.reconnect();
+        self.hooks.connected(self.block_size, self.replication);
+    }
+
+    /// The session ended: what was sent under it has no answer, what was not goes to the next one.
+    pub fn lose_session(&mut self, nonce: u64) {
+        let outstanding = self.next_seq - 1 - self.acked;
+        self.freed += usize::try_from(outstanding).unwrap_or(usize::MAX);
+        self.hooks.session_lost(&mut self.queue);
+        // Commands already reported as successful end with their session.
+        let queue = std::mem::take(&mut self.queue).into_iter();
+        let (reported, waiting): (VecDeque<_>, _) = queue.partition(|next| next.reply.is_none());
+        self.queue = waiting;
+        self.freed += reported.len();
+        for command in std::mem::take(&mut self.sent).into_values().chain(reported) {
+            self.discard(command, Outcome::SessionLost);
+        }
+        self.renewals.confirmed_ns = None;
+        self.resend.clear();
+        self.early.clear();
+        self.next_seq = 1;
+        self.acked = 0;
+        self.session = SessionId(0);
+        self.nonce = nonce;
+        self.epoch += 1;
+    }
+
+    /// The client is closed: nobody is answered any more.
+    pub fn close(&mut self) {
+        self.queue.clear();
+        self.sent.clear();
+        self.reads.clear();
+        self.streams.close();
+        self.hooks.closed();
+    }
+
+    /// Takes a message.
+    pub fn receive(&mut self, message: FromNameNode, mono_ns: u64) -> Effect {
+        match message {
+            FromNameNode::Answered { seq, result } => return self.answered(seq, result, mono_ns),
+            FromNameNode::ReadAnswered { req, result } => {
+                if let Some(read) = self.reads.remove(&req) {
+                    let _ = read.reply.send(Outcome::Answered(result));
+                }
+            }
+            FromNameNode::QueryPage { req, page } => self.streams.receive(req, Some(page)),
+            FromNameNode::QueryProgress { req, warning } => {
+                if let Some(warning) = warning {
+                    tracing::warn!("{warning}");
+                }
+                self.streams.receive(req, None);
+            }
+            FromNameNode::Rows { req, failure, .. } => self.streams.finish(req, failure),
+            FromNameNode::Refused { failure } => return Effect::Refused(failure),
+            FromNameNode::Renewed => self.renewals.confirm(),
+            FromNameNode::NotLeader { leader } => return Effect::NotLeader(leader),
+            other => self.hooks.received(other),
+        }
+        Effect::None
+    }
+
+    fn answered(&mut self, seq: u64, result: Result<Answer, Failure>, mono_ns: u64) -> Effect {
+        if self.must_resend(seq, &result) {
+            return Effect::LogFull;
+        }
+        // A command that was sent twice may be answered twice.
+        let Some(command) = self.sent.remove(&seq) else {
+            return Effect::None;
+        };
+        self.early.insert(seq);
+        while self.early.remove(&(self.acked + 1)) {
+            self.acked += 1;
+            self.freed += 1;
+        }
+        let reply = Reply {
+            result,
+            seq,
+            acked: self.acked,
+            mono_ns,
+        };
+        let result = self.hooks.replied(&command, reply);
+        let Some(caller) = command.reply else {
+            return Effect::None;
+        };
+        let renew = match &result {
+            // The NameNode reclaims an unlinked file once a renewal no longer lists it.
+            Ok(Answer::Attr(attr)) => {
+                self.renewals.note_nlink(attr);
+                attr.nlink == 0 && self.renewals.closed_since_renewal(attr.ino)
+            }
+            Ok(_) => false,
+            // ESTALE means a deleted inode or an expired session; a renewal shows which.
+            Err(failure) => failure.errno == errno::ESTALE,
+        };
+        let _ = caller.send(Outcome::Answered(result));
+        if renew { Effect::Renew } else { Effect::None }
+    }
+
+    /// The NameNode did not take a command that somebody was told is done, for it has no room in its log, or misses one
+    /// before it, which it did not take either.
+    fn must_resend(&self, seq: u64, result: &Result<Answer, Failure>) -> bool {
+        let Err(failure) = result else { return false };
+        let is_reported = |sent: &Command<H::Tag>| sent.reply.is_none();
+        match failure.errno {
+            errno::ENOSPC => self.sent.range(..=seq).any(|(_, sent)| is_reported(sent)),
+            errno::EPROTO => self.sent.range(..seq).any(|(_, sent)| is_reported(sent)),
+            _ => false,
+        }
+    }
+}
