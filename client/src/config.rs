@@ -3,18 +3,18 @@
 use crate::limits;
 use std::time::Duration;
 
-/// Where the NameNodes are and how long a call may take.
+/// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `host:port` of NameNodes; all are asked at once which of them leads, and who they name is asked too.
+    /// NameNode addresses, as `host:port`. Redirects to other addresses are followed.
     pub namenodes: Vec<String>,
-    /// Name of the session for people: host, process, purpose.
+    /// A descriptive session name, such as host, process and purpose.
     pub name: String,
     /// How long one call may take before it fails with ETIMEDOUT.
     pub deadline: Duration,
-    /// An observer takes answers from a NameNode that does not lead, too, from what that one has applied.
+    /// Lets an observer read from a follower, whose state may be stale.
     pub stale: bool,
-    /// Blocks come and go in clear, where the DataNodes allow it.
+    /// Transfers block data in plaintext if the DataNodes allow it.
     pub clear_data: bool,
 }
 

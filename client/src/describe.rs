@@ -26,13 +26,12 @@ impl Subject {
         Subject::at(verb, &at_inode(ino))
     }
 
-    /// What a command is about.
     pub fn of(op: &Op) -> Subject {
         match op {
             Op::Mkdir { at, .. } => Subject::at("mkdir", at),
             Op::Create { at, .. } => Subject::at("create", at),
             Op::Symlink { at, .. } => Subject::at("symlink", at),
-            Op::TmpFile { dir, .. } => Subject::ino("make a nameless file", *dir),
+            Op::TmpFile { dir, .. } => Subject::ino("create unnamed file", *dir),
             Op::Link { at, .. } => Subject::at("link", at),
             Op::Unlink { at } => Subject::at("unlink", at),
             Op::Rmdir { at } => Subject::at("rmdir", at),
@@ -42,7 +41,7 @@ impl Subject {
             }
             Op::SetAttr { at, .. } => Subject::at("set attributes", at),
             Op::SetXattr { ino, .. } => Subject::ino("set extended attribute", *ino),
-            Op::AcquireLease { ino } => Subject::ino("take write lease", *ino),
+            Op::AcquireLease { ino } => Subject::ino("acquire write lease", *ino),
             Op::ReleaseLease { ino } => Subject::ino("release write lease", *ino),
             Op::AddBlock { ino, .. } => Subject::ino("allocate block", *ino),
             Op::ReserveGeneration { ino, .. } => Subject::ino("reserve generation", *ino),
@@ -50,15 +49,14 @@ impl Subject {
             Op::Commit { ino, .. } | Op::CommitSparse { ino, .. } => {
                 Subject::ino("commit length", *ino)
             }
-            Op::CopyBlock { ino, .. } => Subject::ino("allocate copy of a block", *ino),
-            Op::Punch { ino, .. } => Subject::ino("make a hole", *ino),
+            Op::CopyBlock { ino, .. } => Subject::ino("copy block", *ino),
+            Op::Punch { ino, .. } => Subject::ino("punch hole", *ino),
             Op::SetLocks { ino, .. } => Subject::ino("lock", *ino),
             Op::SetQuota { dir, .. } => Subject::ino("set quota", *dir),
             other => Subject::bare(variant_name(other)),
         }
     }
 
-    /// What a question is about.
     pub fn of_read(op: &ReadOp) -> Subject {
         match op {
             ReadOp::Lookup { at, .. } => Subject::at("look up", at),
@@ -129,7 +127,7 @@ mod tests {
         );
         assert_eq!(
             Subject::of(&Op::AcquireLease { ino: Ino(9) }).to_string(),
-            "take write lease of inode 9"
+            "acquire write lease of inode 9"
         );
         assert_eq!(Subject::of_read(&ReadOp::StatFs).to_string(), "statfs");
         assert_eq!(Subject::of(&Op::Revoke { number: 7 }).to_string(), "Revoke");

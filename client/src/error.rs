@@ -4,60 +4,58 @@ use crate::describe::variant_name;
 use boomfs_wire::{Answer, Attr, Failure, errno};
 use std::time::Duration;
 
-/// Why a call failed. [`Error::errno`] is what a mount answers with.
+/// A failed call. A mount returns [`Error::errno`] to the application.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The NameNode answered that it cannot be done.
+    /// The server rejected the request.
     #[error("{}", .0.message)]
     Refused(Failure),
     /// The deadline passed (ETIMEDOUT).
     #[error("{what}: no answer within {} s: {who}", .within.as_secs_f64())]
     TimedOut {
-        /// What was to be done, and to which object.
+        /// The operation and its object.
         what: String,
-        /// The deadline.
+        /// The time limit.
         within: Duration,
-        /// Who did not answer, and why where that is known.
+        /// The servers that did not respond, with the cause if known.
         who: String,
     },
-    /// The session with the NameNode ended, and its leases with it (EIO).
+    /// The session expired, and its leases and locks are lost (EIO).
     #[error(
-        "{what}: the session with the NameNode has ended and its leases with it: it was not renewed for too long; open the file again"
+        "{what}: the session with the NameNode has ended, so its leases and locks are lost; open the file again"
     )]
     SessionLost {
-        /// What was to be done, and to which object.
+        /// The operation and its object.
         what: String,
     },
-    /// Bytes could not be read or written (EIO, or what the DataNodes agreed on, such as ENOSPC).
+    /// An I/O error: EIO, or a more specific cause such as ENOSPC.
     #[error("{what}: {why}")]
     Data {
         /// The POSIX error number.
         errno: i32,
-        /// What was to be done, and to which object.
+        /// The operation and its object.
         what: String,
-        /// Why it failed, and what to do.
+        /// The cause and any remedy.
         why: String,
     },
-    /// The call itself makes no sense (EINVAL, EFBIG, EBADF).
+    /// The call is invalid (EINVAL, EFBIG, EBADF).
     #[error("{what}: {why}")]
     Invalid {
         /// The POSIX error number.
         errno: i32,
-        /// What was to be done, and to which object.
+        /// The operation and its object.
         what: String,
-        /// What is wrong with it.
+        /// The cause.
         why: &'static str,
     },
-    /// The other side does not speak as agreed (EPROTO).
-    #[error(
-        "{what}: {who} answered with {got}, which is no answer to it; are both of the same version?"
-    )]
+    /// A server sent a reply of the wrong type (EPROTO).
+    #[error("{what}: unexpected {got} reply from {who}; check that it runs a compatible release")]
     Protocol {
-        /// What was to be done, and to which object.
+        /// The operation and its object.
         what: String,
-        /// Who answered.
+        /// The server.
         who: String,
-        /// What came.
+        /// The type of the reply.
         got: String,
     },
 }

@@ -1,4 +1,4 @@
-//! A NameNode and DataNodes for tests, in a simulated world: small, strict, and told when to fail.
+//! A simulated cluster for tests, with protocol checks and fault injection.
 
 mod datanode;
 mod namenode;
@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub const NAMENODE: &str = "nn:7000";
-/// The others, when there are three.
+/// The other NameNodes of a cluster of three.
 pub const OTHERS: [&str; 2] = ["nn2:7000", "nn3:7000"];
-/// Another name of the second.
+/// A second address of the second NameNode.
 pub const ALIAS: &str = "nn2:7001";
 
 /// One replica.
@@ -80,7 +80,7 @@ pub struct State {
     pub sessions: BTreeMap<SessionId, Session>,
     pub nonces: BTreeMap<u64, SessionId>,
     pub expired: BTreeSet<SessionId>,
-    /// Files that sessions are called back for, and were not told of yet.
+    /// Recalls that have not been delivered.
     pub recalls: Vec<(SessionId, Ino)>,
     /// Commands that were run, in order.
     pub log: Vec<Op>,
@@ -90,19 +90,19 @@ pub struct State {
     pub cut_after: Option<u64>,
     /// Answers nothing.
     pub mute: bool,
-    /// The NameNode that leads, by its host; empty: none does.
+    /// The leader's host, or empty if there is no leader.
     pub leader: String,
     /// Counts the leaders.
     pub ballot: u64,
-    /// Removed files whose space is on its way back.
+    /// Deleted files whose space is being reclaimed.
     pub returning: u64,
-    /// What the others say of who leads.
+    /// The address to which followers redirect.
     pub hint: Option<String>,
-    /// NameNodes, by their host, that take connections and messages and say nothing, as a stopped process does.
+    /// Hosts of NameNodes that accept connections but never reply, like a stopped process.
     pub stopped: BTreeSet<String>,
-    /// NameNodes that refuse everybody.
+    /// NameNodes that refuse every handshake.
     pub refusing: BTreeMap<String, Failure>,
-    /// The connection that answers to a session's commands leave by: the one that greeted last, by NameNode.
+    /// The newest connection of each session to each NameNode, which receives the replies.
     pub conns: BTreeMap<(String, SessionId), u64>,
     pub next_conn: u64,
     /// Open connections to all DataNodes, and the most there have been.
@@ -110,7 +110,7 @@ pub struct State {
     pub peak_connections: usize,
     /// How long a DataNode takes for each request.
     pub datanode_delay: std::time::Duration,
-    /// Hellos that came, by NameNode.
+    /// The number of handshakes per NameNode.
     pub hellos: BTreeMap<String, u64>,
     /// Messages of a query's rows, for tests of queries.
     pub rows: Vec<FromNameNode>,
@@ -118,7 +118,7 @@ pub struct State {
     pub next_id: u64,
     pub block_size: u64,
     pub replication: usize,
-    /// What a strict server found wrong with its clients.
+    /// Protocol violations by clients.
     pub wrong: Vec<String>,
 }
 
@@ -127,7 +127,7 @@ pub struct State {
 pub struct Fake {
     pub world: World,
     state: Arc<Mutex<State>>,
-    /// Who leads has changed.
+    /// Signals a new leader or a recall.
     changed: Arc<watch::Sender<u64>>,
 }
 
@@ -151,7 +151,7 @@ impl Fake {
         }
     }
 
-    /// Tells sessions what they are called back for.
+    /// Delivers pending recalls.
     fn tell_recalls(&self) {
         if !self.state().recalls.is_empty() {
             self.changed.change(|_| true);
@@ -164,7 +164,7 @@ impl Fake {
         all.map(str::to_owned).collect()
     }
 
-    /// Another NameNode leads from now on, and all know; empty: none does, and nobody knows more.
+    /// Makes `host` the leader. An empty string leaves the cluster without one.
     pub fn elect(&self, host: &str) {
         let ballot = {
             let mut state = self.state();

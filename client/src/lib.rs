@@ -1,18 +1,16 @@
-//! The boomfs client library: sessions with the NameNode, failover, retry, reading and writing of
-//! files.
+//! The boomfs client library.
 //!
-//! A [`Client`] is one session. Namespace operations are its methods; a file is read through a
-//! [`FileReader`] and written through a [`FileWriter`]. A call fails when the cluster does not answer
-//! within the deadline of its [`Config`]; queueing behind the client's other files and waiting out a
-//! shortage of descriptors or memory do not count. Every [`Error`] carries a POSIX errno and says
-//! what failed, for which object and why.
+//! A [`Client`] is one session with the leader NameNode, which it finds by itself and follows across failovers.
+//! Namespace operations are its methods. Files are read through a [`FileReader`] and written through a [`FileWriter`].
+//! Every [`Error`] carries a POSIX errno.
 //!
-//! **Invariant:** a command is numbered when it is first sent and stays with the client until it
-//! is answered; after a reconnect it is sent again under the same number, so a retry is answered
-//! and never run twice.
+//! A call fails if the cluster does not respond within [`Config::deadline`]. Time spent queued behind the client's
+//! other files, or waiting for descriptors or memory, does not count.
 //!
-//! **Invariant:** of several NameNodes a client uses the one that leads, and finds it by itself: it
-//! asks all of them at once, and follows what they say of one another.
+//! The layers are, from bottom to top: `session`, `metadata`, `blocks`, `files` and `client`. Each defines its state in
+//! `layer.rs` and imports only from the layers below it.
+//!
+//! **Invariant:** a command keeps its sequence number when it is resent, so it never runs twice.
 
 mod blocks;
 mod client;

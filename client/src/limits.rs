@@ -2,128 +2,125 @@
 
 use std::time::Duration;
 
-/// How long one call may take when the [`Config`](crate::Config) does not say otherwise.
+/// Default time limit of one call.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a TCP connection may take to stand.
+/// Timeout for establishing a connection.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
-/// How long a NameNode may take to answer `Hello`.
+/// Timeout for a NameNode's handshake reply.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
-/// How long one batch of messages may take to leave.
+/// A NameNode connection is dropped if it accepts no data for this long.
 pub const SEND_DEADLINE: Duration = Duration::from_secs(10);
-/// How often the session is renewed; its leases last 10 s.
+/// The NameNode expires a session after 10 s without a renewal.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(3);
-/// A NameNode that owes an answer and says nothing for this long is asked for a sign of life.
+/// The leader is pinged after this much silence while a reply is pending.
 pub const PING_AFTER: Duration = Duration::from_millis(100);
-/// After this silence the other NameNodes are asked whether one of them leads; the connection stays until one does.
+/// After this much silence the client also looks for another leader.
 pub const SUSPECT_AFTER: Duration = Duration::from_millis(200);
-/// How often it is looked, while the others are asked, whether the silence is over.
+/// How often the client checks whether a suspected leader has responded.
 pub const SUSPECT_POLL: Duration = Duration::from_millis(50);
-/// A NameNode that owes an answer and says nothing for this long is given up.
+/// After this much silence the connection is dropped.
 pub const SILENCE_LIMIT: Duration = Duration::from_secs(8);
-/// A NameNode of another cluster is warned of again after so long.
+/// Minimum interval between warnings about a NameNode of another cluster.
 pub const WARN_INTERVAL: Duration = Duration::from_secs(60);
-/// A connection that lasted this long is replaced without a pause when it ends.
+/// If a connection lasted this long, the client reconnects without backoff.
 pub const STABLE_CONNECTION: Duration = Duration::from_secs(1);
-/// NameNodes that the client was told of, beside those of its configuration.
+/// Maximum number of NameNode addresses learned from redirects.
 pub const LEARNED: usize = 16;
-/// Bytes of such an address.
+/// Maximum length of a learned address, in bytes.
 pub const ADDRESS: usize = 300;
-/// Commands that are queued, on their way, or answered but not yet acknowledged to the NameNode.
+/// Commands that are queued, in flight, or answered ahead of an earlier command.
 pub const COMMANDS_IN_FLIGHT: usize = 1024;
-/// Questions and queries that wait for an answer.
+/// Read requests and queries in progress.
 pub const READS_IN_FLIGHT: usize = 1024;
-/// Bytes of messages that go into one write to the socket.
+/// Bytes per write to the NameNode's socket.
 pub const BATCH_BYTES: usize = 256 << 10;
 /// Bytes of one query's pages that may be in transit or unread.
 pub const QUERY_WINDOW: u64 = 2 << 20;
 /// How often a query that collects its whole result is repeated after a lost connection.
 pub const QUERY_RETRIES: usize = 8;
-/// With more open inodes than this, a renewal is too expensive to send ahead of its time.
+/// With more open inodes than this, renewals are too expensive to send early.
 pub const CHEAP_RENEWAL: usize = 1024;
-/// Open inodes that one message of a renewal names.
+/// Open inodes per renewal message.
 pub const RENEW_INODES: usize = 65_536;
 
-/// First wait of a retry; it doubles, or grows by an eighth while a new leader is looked for.
+/// Initial retry delay.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
-/// Longest wait between two tries.
+/// Maximum retry delay.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// First wait of a command that needs what another session has and was called back for. The next ones double.
+/// Initial retry delay of a request that waits for a recall from another session.
 pub const CONFLICT_BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// Longest wait of such a command.
+/// Maximum retry delay of such a request.
 pub const CONFLICT_BACKOFF_MAX: Duration = Duration::from_millis(100);
-/// Beyond the time after which whoever wants a file asks again, it is left to others for so long: what the question and
-/// its answer take.
+/// Round-trip allowance for another client's retry before a recalled lease may be reacquired.
 pub const RECALL_GRACE: Duration = Duration::from_millis(10);
-/// Commands that were answered already and that nobody waits for are held back so long, to leave together.
+/// How long commands without a waiting caller are delayed to form a batch.
 pub const BATCH_DELAY: Duration = Duration::from_millis(20);
-/// So many are not held any longer.
+/// A batch of this many commands is sent at once.
 pub const BATCH_COMMANDS: usize = 256;
-/// What is lent to this session is answered here for so long after a renewal left that was confirmed. The NameNode ends a
-/// session that it has not heard for 10 s.
+/// Delegations are used for this long after a confirmed renewal was sent. Must be below the 10 s session timeout.
 pub const DELEGATION_VALID: Duration = Duration::from_secs(6);
-/// How long nothing new is borrowed when others wanted to look at it.
+/// How long after a recall no new delegations are requested.
 pub const DELEGATION_PAUSE: Duration = Duration::from_secs(1);
-/// Inodes in lent directories that are remembered; beyond these, all directories become ordinary ones.
+/// The delegation cache is evicted when it holds this many inodes.
 pub const DELEGATED_INODES: usize = 200_000;
-/// Inode numbers that are taken at a time.
+/// Inode numbers reserved at a time.
 pub const INODE_BATCH: u32 = 65_536;
-/// Bytes of a page of the kernel, as most processors have them.
+/// The usual kernel page size, in bytes.
 pub const PAGE: u64 = 4096;
-/// Closed files of lent directories whose last page is remembered.
+/// Closed files whose last page is cached.
 pub const TAILS: usize = 16_384;
-/// With more writers than this, they do not keep their last page.
+/// With more writers than this, their last pages are not cached.
 pub const OPEN_TAILS: usize = 4096;
-/// Files of lent directories that may be closed behind their `close`.
+/// Maximum number of concurrent background closes.
 pub const CLOSING: usize = 128;
-/// Larger ones are brought to their replicas first, bytes.
+/// Maximum size of a file that is closed in the background.
 pub const CLOSING_BYTES: u64 = 1 << 20;
-/// Nobody waits for their bytes: a NameNode or a DataNode that is away for so long is waited for.
+/// The deadline of a background close. It is long because no caller is waiting.
 pub const BACKGROUND_DEADLINE: Duration = Duration::from_secs(120);
-/// Who unlocks waits for what was written to any file, but no longer than this.
+/// How long an unlock waits for the client's dirty files to be flushed.
 pub const UNLOCK_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Who wants to look at what is lent waits for their bytes, but no longer than this.
+/// How long a delegation recall waits for background closes, and then for the NameNode.
 pub const RECALL_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long it is trusted that DataNodes have room for all of them.
+/// How long a successful free-space check for background closes remains valid.
 pub const FREE_SPACE_TTL: Duration = Duration::from_secs(1);
-/// How long is waited for the answer whether they have.
+/// Timeout of that check.
 pub const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(200);
-/// When one of these failed, the next ones are waited for so long, so that their programs are told.
+/// After a background close fails, closes are synchronous for this long, so that applications see the errors.
 pub const CLOSING_PAUSE: Duration = Duration::from_secs(10);
-/// When the programs of a client have locked more parts of a file, all of it is locked for others.
+/// With more locked ranges than this, other clients see the whole file as locked.
 pub const LOCKS: usize = 512;
-/// When others wait for locks of a file, programs of this client that have none leave them alone for so long.
+/// How long new local lock owners yield to other clients that are waiting.
 pub const LOCK_TURN: Duration = Duration::from_millis(50);
-/// How often it is looked whether a program that waits for a lock still wants it.
+/// How often a blocked lock request checks for cancellation.
 pub const LOCK_CANCEL_POLL: Duration = Duration::from_millis(100);
-/// Who waits for a lock is told when to ask again; without a word he does after so long.
+/// How often a blocked lock request is retried if no notification arrives.
 pub const LOCK_RETRY: Duration = Duration::from_secs(1);
-/// The locks of a file are not kept here for so long after others asked for them.
+/// How long after contention no lock delegation is requested for a file.
 pub const LOCK_CONTENTION_TTL: Duration = Duration::from_secs(10);
-/// Those of a file in which nothing is locked are given back after so long.
+/// An unused lock delegation is returned after this long.
 pub const LOCKS_IDLE: Duration = Duration::from_secs(10);
-/// The longest name, bytes.
+/// Maximum length of a name, in bytes.
 pub const NAME: usize = 255;
-/// The longest target of a symbolic link, bytes.
+/// Maximum length of a symlink target, in bytes.
 pub const TARGET: usize = 4095;
 
-/// How long a turn at writing a file is kept for the rest of a write that comes in parts, before whoever writes is asked
-/// whether it still comes.
+/// How often the client checks whether a multipart append will continue.
 pub const APPEND_POLL: Duration = Duration::from_secs(1);
 
-/// So often he is asked.
+/// After this many checks, the append no longer pins the lease.
 pub const APPEND_POLLS: u32 = 5;
 
-/// Small blocks that leave with one message at most.
+/// Maximum number of blocks per bundle.
 pub const BUNDLE: usize = 128;
-/// Messages with small blocks that are under way to the same DataNodes at the same time.
+/// Bundles in flight to the same set of DataNodes.
 pub const BUNDLES: usize = 2;
 
 /// The largest size of each connection budget, and of the idle pool.
 pub const MAX_CONNECTIONS: usize = 64;
 /// The smallest size of each connection budget.
 pub const MIN_CONNECTIONS: usize = 2;
-/// `RLIMIT_NOFILE` divided by this is the size of each connection budget. There are six such shares, and a pipeline costs
-/// nine descriptors when its three DataNodes run in the client's process.
+/// `RLIMIT_NOFILE` divided by this is the size of each connection budget. There are six such shares, and a pipeline
+/// costs nine descriptors when its three DataNodes run in the client's process.
 pub const DESCRIPTORS_PER_CONNECTION: u64 = 80;
 /// How long a packet waits for descriptors or memory when it cannot be written without them.
 pub const SHORTAGE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -139,66 +136,61 @@ pub const RECLAIM_INTERVAL: Duration = Duration::from_millis(200);
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a DataNode may take to open a pipeline, or to write and sync a packet.
 pub const PIPELINE_DEADLINE: Duration = Duration::from_secs(15);
-/// How long a writer waits for room when none is on its way back.
+/// How long a write waits for free space when none is being reclaimed.
 pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a DataNode may take to answer one read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a DataNode that failed is asked last.
+/// How long a failed DataNode is tried last for reads.
 pub const DEMOTION: Duration = Duration::from_secs(10);
-/// How long one that did not answer in time is left out of what is written, if there are others: as long as
-/// [`CALL_DEADLINE`], so that no such call waits for it twice.
+/// How long a DataNode that timed out is excluded from writes. Equals [`CALL_DEADLINE`], so no call waits for it twice.
 pub const EXCLUSION: Duration = Duration::from_secs(30);
 
-/// Blocks of a file: the NameNode adds no more.
+/// The NameNode's limit on blocks per file.
 pub const FILE_BLOCKS: u64 = 262_144;
-/// The largest file offset: what a signed 64-bit `off_t` holds.
+/// The largest offset that fits `off_t`.
 pub const FILE_SIZE: u64 = i64::MAX as u64;
-/// Bytes of one packet of a pipeline.
+/// Maximum size of a pipeline packet, in bytes.
 pub const PACKET: u64 = boomfs_wire::MAX_READ;
-/// Bytes a writer holds at most that have not reached their replicas. From half of it on, it sends parts that are not
-/// full packets, too.
+/// Maximum buffered bytes per writer. Above half of this, partial packets are sent too.
 pub const DIRTY_BYTES: usize = 8 << 20;
-/// Unacknowledged bytes of all writers of a client. Once half are in use, each writer is limited to an equal share, but
-/// no less than `DIRTY_LEAST`.
+/// Unacknowledged bytes of all writers. Once half are in use, each writer gets an equal share.
 pub const DIRTY_TOTAL: usize = 256 << 20;
-/// See [`DIRTY_IN_ALL`].
+/// The smallest such share.
 pub const DIRTY_MIN: usize = 256 << 10;
-/// What a piece of dirty bytes costs beside its bytes.
+/// Memory overhead of one buffered extent, in bytes.
 pub const PIECE_OVERHEAD: usize = 96;
-/// After this time the NameNode is told when a file was written last, if that is all that is new after an `fdatasync`.
+/// How long `fdatasync` defers a commit that changes only the mtime.
 pub const MTIME_DELAY: Duration = Duration::from_millis(100);
-/// Dirty bytes are sent after this time even when nobody flushes.
+/// Dirty data is written back at this age.
 pub const DIRTY_AGE: Duration = Duration::from_secs(5);
-/// Pipelines that one writer keeps open, the least where there are many writers, and about all that there are then. To open
-/// one again takes two commands.
+/// Maximum number of open pipelines per writer. Reopening one costs two commands.
 pub const PIPELINES: usize = 16;
-/// See [`PIPELINES`].
+/// The smallest share of [`PIPELINES_TOTAL`] that a writer gets.
 pub const PIPELINES_MIN: usize = 4;
-/// See [`PIPELINES`].
+/// Open pipelines, divided equally among all writers.
 pub const PIPELINES_TOTAL: usize = 64;
-/// A pipeline that was not used for this long is closed, before its DataNodes grow tired of it.
+/// An idle pipeline is closed after this long, before its DataNodes time out.
 pub const PIPELINE_IDLE: Duration = Duration::from_secs(10);
-/// How often a client looks after its writers.
+/// Interval of write-back scheduling and cache expiry.
 pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
-/// A DataNode has what it acknowledged on its disk after this time (5 s, and a margin): then it is asked.
+/// When a closed file is checked to be on disk. DataNodes sync by themselves within 5 s.
 pub const UNSYNCED_AGE: Duration = Duration::from_secs(7);
-/// When it is asked again if it was not so, or did not answer.
+/// When a failed check is repeated.
 pub const UNSYNCED_AGAIN: Duration = Duration::from_secs(30);
-/// Closed files whose last bytes may not be on disk yet that the client remembers; the next ones are synced when they
-/// are closed.
+/// Maximum number of closed files tracked as unsynced. Further files are synced on close.
 pub const UNSYNCED_FILES: usize = 65_536;
 
-/// How long the places of blocks are trusted before the NameNode is asked again.
+/// How long block locations are cached.
 pub const LAYOUT_AGE: Duration = Duration::from_secs(3);
-/// Blocks that one question for places covers at least.
+/// Minimum number of blocks per location request.
 pub const LAYOUT_BLOCKS: u64 = 16;
-/// Bytes of one step of readahead.
+/// Size of a readahead window, in bytes.
 pub const WINDOW: u64 = 1 << 20;
-/// Steps of readahead that are on their way at most.
+/// Readahead windows in flight per reader.
 pub const WINDOWS_AHEAD: u64 = 4;
 /// Bytes of readahead of all readers of a client.
 pub const READAHEAD_BYTES: usize = 128 << 20;
-/// Steps of readahead that a reader keeps.
+/// Readahead windows cached per reader.
 pub const WINDOWS_KEPT: usize = 8;
-/// Rounds over all replicas, each with fresh places, before bytes that all replicas answered wrongly are given up.
+/// A read fails after this many rounds in which every replica returned an error or corrupt data.
 pub const READ_ROUNDS: u32 = 3;

@@ -8,7 +8,7 @@ pub fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// When a call has to be over.
+/// The time by which a call must finish.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     at_ns: u64,
@@ -16,7 +16,6 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// `span` from now.
     pub fn after(io: &Io, span: Duration) -> Deadline {
         Deadline {
             at_ns: io.mono_ns().saturating_add(nanos(span)),
@@ -24,7 +23,7 @@ impl Deadline {
         }
     }
 
-    /// What is left; `None` when it has passed.
+    /// The remaining time, or `None` if the deadline has passed.
     pub fn left(&self, io: &Io) -> Option<Duration> {
         match self.at_ns.saturating_sub(io.mono_ns()) {
             0 => None,
@@ -42,23 +41,23 @@ impl Deadline {
         output
     }
 
-    /// The whole span, for messages.
+    /// The original time limit.
     pub fn span(&self) -> Duration {
         self.span
     }
 }
 
-/// Waits that grow, with jitter so that clients that lost the same server do not come back in step.
+/// Exponential backoff, with jitter so that clients do not retry in step.
 #[derive(Debug)]
 pub struct Backoff {
     next: Duration,
-    /// A wait grows by one part of this many.
+    /// Each delay grows by `1 / part`.
     part: u32,
     max: Duration,
 }
 
 impl Backoff {
-    /// Starts with the shortest wait, and doubles.
+    /// Doubling delays.
     pub fn new() -> Backoff {
         Backoff {
             next: BACKOFF_MIN,
@@ -67,7 +66,7 @@ impl Backoff {
         }
     }
 
-    /// Waits of a command that needs what another session is bringing: that is a matter of milliseconds.
+    /// Short delays for a request that waits for a recall, which usually takes milliseconds.
     pub fn for_conflict() -> Backoff {
         Backoff {
             next: CONFLICT_BACKOFF_MIN,
@@ -76,8 +75,7 @@ impl Backoff {
         }
     }
 
-    /// Starts with the shortest wait, and grows by an eighth: a wait is about an eighth of the time that has passed
-    /// since the first, so that what comes back after half a second is noticed some tens of milliseconds later.
+    /// Delays of about an eighth of the elapsed time, so that a new leader is noticed quickly.
     pub fn slow() -> Backoff {
         Backoff {
             part: 8,
@@ -85,7 +83,7 @@ impl Backoff {
         }
     }
 
-    /// The next wait: between half and the whole of a span that grows up to its limit.
+    /// The next delay, between half and all of the current interval.
     pub fn next(&mut self, io: &Io) -> Duration {
         let span = self.next;
         self.next = (span + span / self.part).min(self.max);
@@ -94,13 +92,12 @@ impl Backoff {
         Duration::from_nanos(half_ns.saturating_add(jitter_ns))
     }
 
-    /// Sleeps for the next wait.
     pub async fn wait(&mut self, io: &Io) {
         let span = self.next(io);
         io.sleep(span).await;
     }
 
-    /// Sleeps for the next wait, or answers false at once when the deadline would pass.
+    /// Sleeps for the next delay. Returns false at once if the deadline would pass.
     pub async fn wait_within(&mut self, io: &Io, deadline: Deadline) -> bool {
         let span = self.next(io);
         match deadline.left(io) {

@@ -2,19 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Counts since the client began.
+/// Counters since the client connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
-    /// Questions to NameNodes.
+    /// Read requests and queries to NameNodes.
     pub questions: u64,
     /// Commands to NameNodes.
     pub commands: u64,
-    /// Commands that are not decided yet.
+    /// Commands that are queued or awaiting their reply.
     pub undecided: u64,
     /// Requests to DataNodes.
     pub requests: u64,
-    /// Bytes of files that went to DataNodes; each passes them on to the other replicas.
+    /// File bytes sent to DataNodes, not counting replication between them.
     pub written_bytes: u64,
-    /// Bytes of files that came from DataNodes.
+    /// File bytes received from DataNodes.
     pub read_bytes: u64,
 }

@@ -14,8 +14,8 @@
 //! All integers are little-endian. The CRC does not cover the body: file data carries checksums
 //! of its own, which stay with it from the client's memory to the disk.
 //!
-//! Lengths come from a stranger: they are checked against the limits before anything is
-//! allocated, and buffers grow only with the bytes that arrive.
+//! Lengths are untrusted: they are checked against the limits before any allocation, and buffers grow only as data
+//! arrives.
 
 use crate::messages::{FromDataNode, FromNameNode, ToDataNode, ToNameNode};
 use bincode::Options;
@@ -28,13 +28,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// The version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION: u16 = 8;
 
-/// The longest header, bytes.
+/// Maximum header length in bytes.
 pub const MAX_HEADER: usize = 16 << 20;
 
-/// The longest body, bytes.
+/// Maximum body length in bytes.
 pub const MAX_BODY: usize = 4 << 20;
 
-/// Length of the fixed part of a frame, bytes.
+/// Length in bytes of the fixed prefix of a frame.
 pub const PREFIX: usize = 20;
 
 /// First four bytes of a frame.
@@ -43,22 +43,24 @@ const MAGIC: u32 = u32::from_le_bytes(*b"BOMF");
 /// How many bytes the CRC covers before the header.
 const CRC_AT: usize = 16;
 
-/// What a buffer starts with while its bytes are still to arrive.
+/// Initial capacity of a receive buffer.
 const FIRST_READ: usize = 64 << 10;
 
 /// Why a frame could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes are no frame.
-    #[error("not a boomfs frame: it starts with {got:#010x}; does the other side speak boomfs?")]
+    /// The data does not start with the magic number.
+    #[error(
+        "not a boomfs frame: it starts with {got:#010x}; the data is corrupt or the peer is not boomfs"
+    )]
     BadMagic {
         /// The first four bytes, as a little-endian number.
         got: u32,
     },
-    /// Another version of the protocol or of a record's format.
+    /// An unsupported protocol or record version.
     #[error(
-        "frame of kind {kind:#06x} has version {got}, this build knows 1 to {max}; \
-         are both sides of the same release?"
+        "frame of kind {kind:#06x} has version {got}, but this build supports 1 to {max}; \
+         use a compatible release"
     )]
     UnknownVersion {
         /// The frame's kind.
@@ -68,15 +70,15 @@ pub enum FrameError {
         /// The newest version known.
         max: u16,
     },
-    /// A frame of a kind that does not belong here.
+    /// The frame is of the wrong kind.
     #[error("frame of kind {got:#06x} where {expected:#06x} was expected")]
     UnexpectedKind {
-        /// What was expected.
+        /// The expected kind.
         expected: u16,
-        /// What came.
+        /// The actual kind.
         got: u16,
     },
-    /// The header's bytes changed on the way or on disk.
+    /// The header was corrupted in transit or on disk.
     #[error("frame of kind {kind:#06x} is corrupt: CRC-32C is {got:#010x}, should be {want:#010x}")]
     Checksum {
         /// The frame's kind.
@@ -91,35 +93,35 @@ pub enum FrameError {
     TooLong {
         /// `header` or `body`.
         part: &'static str,
-        /// Its length, bytes.
+        /// The length in bytes.
         len: u64,
-        /// The limit, bytes.
+        /// The limit in bytes.
         max: usize,
     },
-    /// The bytes end inside of a frame.
+    /// The data ends in the middle of a frame.
     #[error("frame ends early: {got} of {want} bytes of its {part}")]
     Truncated {
         /// `prefix`, `header` or `body`.
         part: &'static str,
-        /// Bytes that are there, of this part.
+        /// The bytes of that part that are present.
         got: usize,
-        /// Bytes that should be.
+        /// The expected length of that part.
         want: usize,
     },
-    /// Bytes behind the end of a record, or a body where none belongs.
+    /// A record has trailing data or a body.
     #[error("record of kind {kind:#06x} is followed by {extra} bytes that do not belong to it")]
     Trailing {
         /// The record's kind.
         kind: u16,
-        /// How many bytes.
+        /// The number of extra bytes.
         extra: usize,
     },
-    /// The header is no value of the expected type, though its CRC is right.
+    /// The header has a valid CRC but does not decode as the expected type.
     #[error("frame of kind {kind:#06x} does not decode: {why}")]
     Decode {
         /// The frame's kind.
         kind: u16,
-        /// What the decoder says.
+        /// The decoder's error.
         why: String,
     },
     /// The value cannot be encoded.
@@ -127,7 +129,7 @@ pub enum FrameError {
     Encode {
         /// The frame's kind.
         kind: u16,
-        /// What the encoder says.
+        /// The encoder's error.
         why: String,
     },
     /// The connection failed.
@@ -167,14 +169,14 @@ impl Message for FromDataNode {
     const KIND: u16 = 4;
 }
 
-/// A frame as it came, checked but not decoded.
+/// A received frame, verified but not decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Which message.
+    /// The message type.
     pub kind: u16,
     /// Version of the protocol.
     pub version: u16,
-    /// The header's bincode bytes; their CRC is right.
+    /// The verified header, encoded with bincode.
     pub header: Bytes,
     /// The raw body.
     pub body: Bytes,
@@ -213,8 +215,7 @@ impl Prefix {
         self.header_len + self.body_len
     }
 
-    /// Reads the fixed part. The version comes before the lengths, for another version may have
-    /// other limits and should be named as what it is.
+    /// Parses the prefix. The version is checked before the lengths, because another version may have other limits.
     fn parse(bytes: &[u8; PREFIX], max_version: u16) -> Result<Prefix, FrameError> {
         let [
             m0,
@@ -331,7 +332,7 @@ fn encode<T: Serialize>(
     frame.extend_from_slice(&MAGIC.to_le_bytes());
     frame.extend_from_slice(&kind.to_le_bytes());
     frame.extend_from_slice(&version.to_le_bytes());
-    // Both are within limits far below u32's.
+    // The limits keep both lengths far below `u32::MAX`.
     frame.extend_from_slice(&(header_len as u32).to_le_bytes());
     frame.extend_from_slice(&(body_len as u32).to_le_bytes());
     let crc_of_prefix = crc32c::crc32c(&frame);
@@ -347,8 +348,8 @@ fn encode<T: Serialize>(
     Ok(frame)
 }
 
-/// The frame of a message up to its body, to put several messages into one write.
-/// `body_len` bytes of body have to follow.
+/// Encodes a message without its body, so that several can be batched into one write. The caller must send `body_len`
+/// bytes of body after it.
 ///
 /// # Errors
 /// [`FrameError::TooLong`] and [`FrameError::Encode`].
@@ -363,8 +364,8 @@ pub fn encode_message<M: Serialize + Message>(
 /// Does not flush.
 ///
 /// # Errors
-/// [`FrameError::TooLong`] and [`FrameError::Encode`], before anything is written;
-/// [`FrameError::Io`], after which the connection is of no further use.
+/// [`FrameError::TooLong`] and [`FrameError::Encode`], before anything is written; [`FrameError::Io`], which leaves the
+/// connection unusable.
 pub async fn write_message<M, W>(writer: &mut W, message: &M, body: &[u8]) -> Result<(), FrameError>
 where
     M: Serialize + Message,
@@ -378,13 +379,11 @@ where
     Ok(())
 }
 
-/// Reads the next message and its body (mostly empty); `None` at a clean end of the stream.
-/// Not safe to cancel: a connection whose read was dropped half-way is of no further use.
-/// Reads in small pieces: hand it a buffered reader.
+/// Reads the next message and its body; `None` at a clean end of the stream. Canceling the call leaves the connection
+/// unusable. The reader should be buffered, because reads are small.
 ///
 /// # Errors
-/// Every [`FrameError`] but [`FrameError::Encode`] and [`FrameError::Trailing`]. After any of
-/// them the connection is of no further use.
+/// Any [`FrameError`] except `Encode` and `Trailing`. Every error leaves the connection unusable.
 pub async fn read_message<M, R>(reader: &mut R) -> Result<Option<(M, Bytes)>, FrameError>
 where
     M: DeserializeOwned + Message,
@@ -396,7 +395,7 @@ where
     }
 }
 
-/// The rest of a message of which [`read_prefix`] has read the beginning, and its body.
+/// Reads the rest of a message and its body, after [`read_prefix`].
 ///
 /// # Errors
 /// As [`read_message`].
@@ -418,8 +417,7 @@ where
     Ok((frame.decode()?, frame.body))
 }
 
-/// Reads the next frame, of whatever kind; `None` at a clean end of the stream.
-/// What [`read_message`] says of cancelling and buffering holds here too.
+/// Like [`read_message`], but accepts a frame of any kind.
 ///
 /// # Errors
 /// As [`read_message`], but nothing is decoded.
@@ -430,7 +428,8 @@ pub async fn read_frame<R: AsyncRead + Unpin>(reader: &mut R) -> Result<Option<F
     }
 }
 
-/// Reads how the next frame begins; `None` at a clean end of the stream. For who has to see to room for the rest first.
+/// Reads only the next frame's prefix, so that the caller can reserve memory for the rest. `None` at a clean end of the
+/// stream.
 ///
 /// # Errors
 /// As [`read_frame`].
@@ -470,7 +469,7 @@ async fn read_rest<R: AsyncRead + Unpin>(
     })
 }
 
-/// Reads exactly `want` bytes; the buffer at most doubles what has arrived.
+/// Reads exactly `want` bytes. The buffer grows to at most twice the data received.
 async fn read_part<R: AsyncRead + Unpin>(
     reader: &mut R,
     part: &'static str,
@@ -496,8 +495,7 @@ async fn read_part<R: AsyncRead + Unpin>(
     Ok(bytes.freeze())
 }
 
-/// A record for the disk in the same envelope. Kinds of records are 0x100 and above, versions
-/// start at 1.
+/// Encodes an on-disk record as a frame. Record kinds start at 0x100, and versions at 1.
 ///
 /// # Errors
 /// [`FrameError::TooLong`] and [`FrameError::Encode`].
@@ -509,8 +507,8 @@ pub fn encode_record<T: Serialize>(
     encode(kind, version, value, 0)
 }
 
-/// The value of a record that fills `bytes` exactly. Versions from 1 to `max_version` decode. One that
-/// is newer is named so only if its CRC is right: a version may rot as all else.
+/// Decodes a record that fills `bytes` exactly and has a version from 1 to `max_version`. A newer version is reported
+/// only if the CRC is valid, since the version field may itself be corrupt.
 ///
 /// # Errors
 /// Every [`FrameError`] but `Encode` and `Io`.
@@ -549,12 +547,11 @@ pub fn decode_record<T: DeserializeOwned>(
     decode_header(kind, header)
 }
 
-/// Length of the record that `bytes` starts with, as its prefix says; its CRC is not checked yet,
-/// so the length may lie within the limits. For records that follow one another in a file.
+/// The length of the first record in `bytes`, according to its prefix. The length is within the limits but not yet
+/// verified by the CRC.
 ///
 /// # Errors
-/// [`FrameError::Truncated`] when the prefix is not all there, `BadMagic`, `UnknownVersion`
-/// (over `max_version`), `TooLong`.
+/// [`FrameError::Truncated`] for an incomplete prefix, `BadMagic`, `UnknownVersion` or `TooLong`.
 pub fn record_len(max_version: u16, bytes: &[u8]) -> Result<usize, FrameError> {
     let Some(prefix) = bytes.first_chunk::<PREFIX>() else {
         return Err(FrameError::Truncated {

@@ -33,7 +33,7 @@ id!(
     BlockId
 );
 id!(
-    /// A generation stamp: which pipeline wrote a replica. Grows per block.
+    /// A generation stamp. It increases with each new pipeline on a block and so identifies stale replicas.
     Generation
 );
 id!(
@@ -45,7 +45,7 @@ id!(
     NodeId
 );
 id!(
-    /// The cluster that a store or a data folder belongs to; chosen at random when it is made.
+    /// A cluster ID, chosen at random at bootstrap and recorded in each data directory.
     ClusterId
 );
 

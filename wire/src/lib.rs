@@ -1,7 +1,7 @@
-//! What travels between the parts of boomfs: identifiers, messages, frames.
+//! The boomfs wire protocol: identifiers, messages, frames and error numbers.
 //!
-//! Every frame carries its kind, the protocol version and a CRC-32C (see [`frame`]); the
-//! bytes of files travel raw behind the frame that describes them.
+//! Every frame carries its kind, the protocol version and a CRC-32C (see [`frame`]). File data follows the frame's
+//! header unencoded.
 
 pub mod blob;
 pub mod errno;

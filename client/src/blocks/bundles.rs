@@ -18,15 +18,15 @@ use tokio::sync::oneshot;
 #[derive(Default)]
 pub struct Bundles(Mutex<HashMap<Vec<NodeId>, Lane>>);
 
-/// What is on its way to the same DataNodes.
+/// The queue for one set of DataNodes.
 #[derive(Default)]
 struct Lane {
     waiting: VecDeque<Waiting>,
-    /// Messages that are under way.
+    /// Running sender tasks.
     in_flight: usize,
 }
 
-/// A block that has not left, and who waits for it.
+/// A queued block.
 struct Waiting {
     new: NewBlock,
     bytes: Bytes,
@@ -38,7 +38,7 @@ struct Waiting {
 }
 
 impl Bundles {
-    /// What the next message to these DataNodes takes along; nothing: the lane has one sender less.
+    /// Dequeues the next bundle. If it is empty, the calling sender task must exit.
     fn next(&self, lane: &[NodeId]) -> Vec<Waiting> {
         let mut lanes = self.0.lock();
         let mut next = Vec::new();
@@ -63,8 +63,8 @@ impl Bundles {
         next
     }
 
-    /// Makes a block with all its bytes, at most [`MAX_READ`], on the DataNodes where it is to be. `sync`: on their disks.
-    /// Returns the members that failed. Time in the queue postpones `deadline`.
+    /// Stores a complete new block of at most [`MAX_READ`] bytes, on disk if `sync` is set. Returns the members that
+    /// failed. Time in the queue postpones `deadline`.
     pub async fn store(
         self: &Arc<Self>,
         pool: &Arc<Pool>,
@@ -104,7 +104,7 @@ impl Bundles {
         if starts {
             let (bundles, pool) = (Arc::clone(self), Arc::clone(pool));
             tokio::spawn(async move {
-                // Others may have got their blocks at the same time.
+                // Lets blocks that were allocated in the same batch join the bundle.
                 tokio::task::yield_now().await;
                 loop {
                     let _permit = pool.budgets.requests.take(1).await;
@@ -136,11 +136,11 @@ impl Bundles {
     }
 }
 
-/// Sends blocks to the first of their DataNodes that works, which passes them on.
+/// Sends a bundle to the first working DataNode, which forwards it to the others.
 async fn send(pool: &Pool, bundle: Vec<Waiting>) {
     let nodes = bundle.first().map(|one| one.nodes.clone());
     let mut nodes = nodes.unwrap_or_default();
-    // Who did not answer a moment ago is left out: else each message of a lane would wait for it anew.
+    // Without this, every bundle would wait for the same unresponsive DataNode.
     let silent = pool.excluded_among(&nodes);
     nodes.retain(|node| !silent.contains(&node.node));
     let excluded = silent.iter().map(|node| (*node, NodeError::excluded()));
@@ -187,9 +187,8 @@ async fn send(pool: &Pool, bundle: Vec<Waiting>) {
         if one.nodes.iter().all(|node| has_failed(&failed, node)) {
             pool.readmit(&silent);
         }
-        // Before the next message is taken, which is to leave them out.
+        // Must be recorded before the next bundle is sent.
         pool.note_timeouts(&failed);
-        // Who does not wait any more has given up.
         let _ = one.reply.send(failed);
     }
 }

@@ -16,19 +16,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
 
-/// Why a DataNode did not do what it was asked.
+/// Why a request to a DataNode failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// It cannot be reached, or the connection broke; the connection is of no further use.
+    /// The DataNode is unreachable or the connection broke.
     #[error("{0}")]
     Broken(String),
-    /// It did not answer in time; the connection is of no further use.
+    /// The request timed out, which leaves the connection unusable.
     #[error("{0}")]
     TimedOut(String),
-    /// It answered that it cannot.
+    /// The DataNode returned an error.
     #[error("{}", .0.message)]
     Failed(Failure),
-    /// What it sent is wrong.
+    /// The reply is invalid.
     #[error("{0}")]
     Corrupt(String),
     /// This process lacks descriptors or memory. It says nothing about the DataNode.
@@ -63,23 +63,21 @@ impl NodeError {
         }
     }
 
-    /// The grant that it was shown has expired: who locates the block again gets another one.
+    /// The block access token has expired. Locating the block again yields a new one.
     pub fn is_expiry(&self) -> bool {
         matches!(self, NodeError::Failed(failure) if failure.errno == GRANT_EXPIRED)
     }
 
-    /// It was not asked, for it did not answer a moment ago. That is no new silence: it is asked again when its time is
-    /// over.
+    /// The DataNode was skipped. This is not a timeout, so it does not prolong the exclusion.
     pub fn excluded() -> NodeError {
-        NodeError::Broken("it did not answer a moment ago".to_owned())
+        NodeError::Broken("skipped after a recent timeout".to_owned())
     }
 
-    /// No answer came.
     pub fn is_unanswered(&self) -> bool {
         matches!(self, NodeError::Broken(_) | NodeError::TimedOut(_))
     }
 
-    /// Somebody waited for this DataNode in vain: this client, or the member before it in a pipeline.
+    /// The client or the preceding pipeline member timed out on this DataNode.
     pub fn is_timeout(&self) -> bool {
         match self {
             NodeError::TimedOut(_) => true,
@@ -89,7 +87,7 @@ impl NodeError {
     }
 }
 
-/// Members that are out, and why.
+/// The members that failed, with their errors.
 pub type Failed = Vec<(NodeId, NodeError)>;
 
 pub fn has_failed(failed: &Failed, member: &NodeAddr) -> bool {
@@ -110,7 +108,7 @@ pub struct Counters {
     pub read_bytes: AtomicU64,
 }
 
-/// One connection. It goes back to the pool only when every answer on it was read.
+/// A connection may return to the pool only after all its replies were read.
 pub struct DataConn {
     pub io: Io,
     pub addr: String,
@@ -178,7 +176,7 @@ impl DataConn {
                 self.traffic.read_bytes.fetch_add(len, Ordering::Relaxed);
                 Ok((answer, body))
             }
-            None => Err(NodeError::Broken(why(&"it closed the connection"))),
+            None => Err(NodeError::Broken(why(&"connection closed by peer"))),
         }
     }
 }

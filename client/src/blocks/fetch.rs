@@ -36,32 +36,30 @@ pub trait LocalBlocks: Sync {
     fn update_tokens(&self, locations: &Locations);
 }
 
-/// What the writer of a file knows better than the NameNode.
+/// A snapshot of a writer's file length and blocks.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
-    /// Length of the file, bytes.
     pub size: u64,
-    /// Block size of the file, bytes.
     pub block_size: u64,
-    /// `blocks` holds all that there are.
+    /// `blocks` lists every block of the file.
     pub complete: bool,
-    /// Blocks that it wrote to, by offset.
+    /// The writer's blocks, by file offset.
     pub blocks: BTreeMap<u64, LocatedBlock>,
 }
 
-/// Why the replicas of a block gave no bytes.
+/// Why no replica of a block could be read.
 struct NoReplica {
     reasons: Vec<String>,
-    /// All answered, so that asking them again is of little use.
+    /// Every replica responded, so a retry is unlikely to help.
     all_answered: bool,
-    /// The deadline passed before all were asked.
+    /// The deadline passed before all replicas were tried.
     cut_short: bool,
-    /// What lets this client read there has expired.
+    /// The block access token has expired.
     expired: bool,
 }
 
 impl Fetch<'_> {
-    /// The bytes of a range as far as the file goes; holes are zeros. `writer`: that of this file, if it has one here.
+    /// Reads a range, up to the end of the file. Holes read as zeros.
     pub async fn range(mut self, range: Range<u64>) -> Result<Bytes, Error> {
         let (io, layout) = (&self.meta.io, self.layout);
         let what = Subject::ino("read", layout.ino);
@@ -78,13 +76,13 @@ impl Fetch<'_> {
             let is_lost =
                 |(from, len): &&(u64, u64)| *from < end && range.start < from.saturating_add(*len);
             if let Some((from, len)) = locations.lost.iter().find(is_lost) {
-                // It may have been taken off the list since these places were asked for.
+                // The loss record may have been removed since the locations were cached.
                 if !std::mem::replace(&mut asked_again, true) {
                     layout.expire();
                     continue;
                 }
                 let why =
-                    format!("{len} bytes from {from} on were lost in a crash; see `boomfs lost`");
+                    format!("{len} bytes at offset {from} were lost in a crash; see `boomfs lost`");
                 return Err(Error::data(errno::EIO, what, why));
             }
             let permit = self.pool.budgets.reads.admit(io, &mut self.deadline).await;
@@ -99,13 +97,13 @@ impl Fetch<'_> {
                 self.renew_tokens(&range).await?;
             }
             wrong_rounds += u32::from(failed.all_answered);
-            // The last round may end at the deadline; the one before says more then.
+            // A round that the deadline interrupted has less useful errors than the previous one.
             if !failed.cut_short || why.is_empty() {
                 why = failed.reasons.join("; ");
             }
             if failed.all_answered && wrong_rounds >= limits::READ_ROUNDS {
                 let why = format!(
-                    "no replica has right bytes: {why}; see `boomfs status` for what is missing"
+                    "no replica has valid data: {why}; see `boomfs status` for missing blocks"
                 );
                 return Err(Error::data(errno::EIO, what, why));
             }
@@ -115,7 +113,7 @@ impl Fetch<'_> {
         }
     }
 
-    /// What the NameNode knows, under what the writer knows.
+    /// Locates a range. The writer's blocks take precedence over the NameNode's.
     pub async fn locations(&self, range: &Range<u64>) -> Result<Arc<Locations>, Error> {
         let Some(writer) = self.writer else {
             return self.layout.locations(self.meta, range.clone()).await;
@@ -193,7 +191,7 @@ impl Fetch<'_> {
         Ok(gathered.freeze())
     }
 
-    /// Bytes of one block from the first replica that has them.
+    /// Reads from the first replica that returns valid data.
     async fn any_replica(
         &self,
         block: &LocatedBlock,
@@ -223,7 +221,7 @@ impl Fetch<'_> {
             match read_replica(self.pool, node, block, want, within).await {
                 Ok((bytes, _)) if bytes.len() as u64 == len => return Ok(bytes),
                 Ok((bytes, length)) => failed.reasons.push(format!(
-                    "DataNode {} at {} has only {} of {len} bytes at {offset} of block {}, its replica is {length} long",
+                    "DataNode {} at {} returned {} of {len} bytes at offset {offset} of block {} (length {length})",
                     node.node,
                     node.addr,
                     bytes.len(),
@@ -242,7 +240,7 @@ impl Fetch<'_> {
         Err(failed)
     }
 
-    /// This host first, then in an order of the reader's own; who failed a moment ago comes last.
+    /// Orders replicas: local ones first, recently failed ones last, otherwise shuffled per reader.
     pub fn nearest_first<'n>(&self, nodes: &'n [NodeAddr]) -> Vec<&'n NodeAddr> {
         let mut nodes: Vec<&NodeAddr> = nodes.iter().collect();
         nodes.sort_by_key(|node| {
@@ -263,8 +261,8 @@ fn is_loopback(addr: &str) -> bool {
     addr.starts_with("127.") || addr.starts_with("localhost:") || addr.starts_with("[::1]")
 }
 
-/// Bytes of a block from one replica, verified, and the length of that replica. Fewer bytes than wanted when the
-/// replica ends before.
+/// Reads and verifies a range of one replica. Returns the data, which is short if the replica is, and the replica's
+/// length.
 pub async fn read_replica(
     pool: &Pool,
     node: &NodeAddr,
@@ -296,8 +294,8 @@ pub async fn read_replica(
             Ok((bytes, length))
         }
         Err(why) => {
-            tracing::warn!(node = %node.node, block = %block, "bad bytes from a replica: {why}");
-            // Its own check decides; without an answer the connection is not used again.
+            tracing::warn!(node = %node.node, block = %block, "replica returned corrupt data: {why}");
+            // Asks the DataNode to verify the replica. No reply is read, so the connection is not reused.
             let grant = at.grant.clone();
             let suspect = ToDataNode::Suspect { block, grant };
             let _ = conn.send(&suspect, &[], limits::READ_DEADLINE).await;
@@ -307,7 +305,7 @@ pub async fn read_replica(
     }
 }
 
-/// Checks the chunks and gives the wanted part of them.
+/// Verifies the checksums and returns the requested bytes.
 fn verified(
     start: u64,
     checksums: &[u32],
@@ -317,11 +315,13 @@ fn verified(
 ) -> Result<Bytes, String> {
     let chunk = CHUNK as u64;
     if !start.is_multiple_of(chunk) || start > offset {
-        return Err(format!("its chunks start at {start}, asked was {offset}"));
+        return Err(format!(
+            "the reply starts at offset {start}, but the request at {offset}"
+        ));
     }
     if body.chunks(CHUNK).len() != checksums.len() {
         return Err(format!(
-            "{} bytes came with {} checksums",
+            "{} bytes arrived with {} checksums",
             body.len(),
             checksums.len()
         ));
@@ -329,7 +329,7 @@ fn verified(
     for (at, (bytes, sum)) in body.chunks(CHUNK).zip(checksums).enumerate() {
         if crc32c::crc32c(bytes) != *sum {
             return Err(format!(
-                "the chunk at {} does not match its checksum",
+                "the chunk at offset {} does not match its checksum",
                 start + at as u64 * chunk
             ));
         }
@@ -367,15 +367,15 @@ mod tests {
         let mut sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
         assert_eq!(
             verified(4096, &sums, &body, 0, 1),
-            Err("its chunks start at 4096, asked was 0".to_owned())
+            Err("the reply starts at offset 4096, but the request at 0".to_owned())
         );
         sums[1] ^= 1;
-        let why = "the chunk at 4096 does not match its checksum".to_owned();
+        let why = "the chunk at offset 4096 does not match its checksum".to_owned();
         assert_eq!(verified(0, &sums, &body, 0, 1), Err(why));
         sums.pop();
         assert_eq!(
             verified(0, &sums, &body, 0, 1),
-            Err("5000 bytes came with 1 checksums".to_owned())
+            Err("5000 bytes arrived with 1 checksums".to_owned())
         );
     }
 }

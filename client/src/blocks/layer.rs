@@ -35,7 +35,7 @@ impl Blocks {
         }
     }
 
-    /// The places of a file, shared by all who read it.
+    /// Finds or creates a file's location cache.
     pub fn layout(&self, ino: Ino) -> Arc<Layout> {
         let mut layouts = self.layouts.lock();
         if let Some(layout) = layouts.get(&ino).and_then(Weak::upgrade) {
@@ -46,13 +46,13 @@ impl Blocks {
         layout
     }
 
-    /// The length of a file changed by other means than its writer.
+    /// Records a truncation that bypassed the writer.
     pub fn resized(&self, ino: Ino, size: u64) {
         self.closed.lock().resized(ino, size);
         self.changed(ino);
     }
 
-    /// A file changed by other means than its writer.
+    /// Invalidates a file's cached locations and readahead.
     pub fn changed(&self, ino: Ino) {
         if let Some(layout) = self.layouts.lock().get(&ino).and_then(Weak::upgrade) {
             layout.forget();

@@ -11,28 +11,27 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The places of a range of a file.
+/// The block locations of a range of a file.
 #[derive(Clone, Debug, Default)]
 pub struct Locations {
-    /// Length of the file, bytes.
+    /// The file's length.
     pub size: u64,
-    /// Block size of the file, bytes.
     pub block_size: u64,
     /// The blocks by offset; holes are absent.
     pub blocks: BTreeMap<u64, LocatedBlock>,
-    /// Bytes that were lost in a crash, offset and length.
+    /// Offset and length of each range that was lost in a crash.
     pub lost: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
 struct CachedRange {
-    /// Which bytes of the file `places` covers.
+    /// The byte range that `locations` covers.
     range: Range<u64>,
     asked_ns: u64,
     locations: Arc<Locations>,
 }
 
-/// The places of one file.
+/// The location cache of one file.
 #[derive(Debug)]
 pub struct Layout {
     pub ino: Ino,
@@ -55,14 +54,14 @@ impl Layout {
         self.state.lock().0
     }
 
-    /// Forgets everything, for the file changed or a place turned out to be wrong.
+    /// Invalidates locations and readahead.
     pub fn forget(&self) {
         let mut state = self.state.lock();
         state.0 += 1;
         state.1 = CachedRange::default();
     }
 
-    /// Forgets everything unless the previous attributes showed the same contents version.
+    /// Invalidates the cache unless the contents version is unchanged.
     pub fn observe(&self, contents: u64) {
         let mut seen = self.contents.lock();
         if seen.replace(contents) != Some(contents) {
@@ -70,12 +69,12 @@ impl Layout {
         }
     }
 
-    /// Forgets where blocks are, but not that what was read is right.
+    /// Invalidates locations but keeps readahead.
     pub fn expire(&self) {
         self.state.lock().1 = CachedRange::default();
     }
 
-    /// The places of a range, from memory when they are fresh and the range lies inside the file as it was known.
+    /// Locates a range. Uses the cache if it is fresh and the range is within the cached file length.
     pub async fn locations(
         &self,
         meta: &Metadata,
@@ -121,7 +120,7 @@ impl Layout {
             other => return Err(unexpected(Subject::ino("locate blocks", self.ino), &other)),
         };
         let mut state = self.state.lock();
-        // An answer that was on its way while the file changed is good for its asker only.
+        // A reply that raced with a change must not be cached.
         if state.0 == version {
             state.1 = CachedRange {
                 range: asked,
@@ -132,7 +131,7 @@ impl Layout {
         Ok(locations)
     }
 
-    /// What to ask for: whole blocks, and some more behind for a sequential reader.
+    /// Widens a request to whole blocks and extends it for sequential readers.
     fn window(&self, range: Range<u64>) -> Range<u64> {
         let block_size = self.state.lock().1.locations.block_size.max(limits::WINDOW);
         let start = range.start - range.start % block_size;
@@ -143,17 +142,17 @@ impl Layout {
     }
 }
 
-/// Where a read of `len` bytes ends at most; EINVAL for an offset that no file can have.
+/// The end offset of a read, or EINVAL if it starts beyond the maximum file size.
 pub fn read_end(ino: Ino, offset: u64, len: usize) -> Result<u64, Error> {
     if offset > limits::FILE_SIZE {
         let what = format!("read of inode {ino}");
-        let why = "the offset is beyond the largest file size, 2^63 - 1 bytes";
+        let why = "the offset exceeds the maximum file size of 2^63 - 1 bytes";
         return Err(Error::invalid(errno::EINVAL, what, why));
     }
     Ok(offset.saturating_add(len as u64).min(limits::FILE_SIZE))
 }
 
-/// Stops with EFBIG where a write goes beyond the last block that a file can have. Gives where the write ends.
+/// The end offset of a write, or EFBIG if it exceeds the maximum number of blocks.
 pub fn check_written(
     verb: &'static str,
     ino: Ino,
@@ -164,19 +163,19 @@ pub fn check_written(
     let end = check_range(verb, ino, offset, len as u64)?;
     if end > block_size.saturating_mul(limits::FILE_BLOCKS) {
         let what = format!("{verb} of inode {ino}");
-        let why = "a file has at most 262,144 blocks: larger ones make a larger file";
+        let why = "the file would exceed 262,144 blocks; use a larger block size";
         return Err(Error::invalid(errno::EFBIG, what, why));
     }
     Ok(end)
 }
 
-/// Stops with EFBIG where a range leaves what a file can be.
+/// The end offset of a range, or EFBIG if it exceeds the maximum file size.
 pub fn check_range(verb: &'static str, ino: Ino, offset: u64, len: u64) -> Result<u64, Error> {
     match offset.checked_add(len) {
         Some(end) if end <= limits::FILE_SIZE => Ok(end),
         _ => {
             let what = format!("{verb} of inode {ino}");
-            let why = "the offset is beyond the largest file size, 2^63 - 1 bytes";
+            let why = "the offset exceeds the maximum file size of 2^63 - 1 bytes";
             Err(Error::invalid(errno::EFBIG, what, why))
         }
     }

@@ -9,33 +9,32 @@ use boomfs_wire::{
 };
 use bytes::Bytes;
 
-/// What to open.
+/// The parameters of a new pipeline.
 #[derive(Clone, Debug)]
 pub struct Opening {
     pub block: BlockId,
     pub generation: Generation,
-    /// The generation and length that a replica of before must have; `None`: a new block.
+    /// The generation and length that existing replicas must have; `None` for a new block.
     pub existing: Option<(Generation, u64)>,
     pub block_size: u64,
-    /// What lets this client write it.
     pub grant: Option<Grant>,
 }
 
 /// An open pipeline. Dropping it without [`Pipeline::close`] breaks its connection.
 pub struct Pipeline {
     conn: DataConn,
-    /// Where its block starts in the file.
+    /// The block's offset in the file.
     pub block_start: u64,
-    /// Who takes part, the one that is connected first.
+    /// In pipeline order.
     pub members: Vec<NodeAddr>,
 }
 
-/// What to do with one packet.
+/// The options of one packet.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PacketFlags {
-    /// Have it on every disk before it is acknowledged.
+    /// Sync on every member before acknowledging.
     pub sync: bool,
-    /// Close the pipeline behind it, in the same breath.
+    /// Close the pipeline in the same round trip.
     pub close: bool,
 }
 
@@ -56,7 +55,7 @@ fn refusals(failed: Vec<(NodeId, Failure)>) -> Failed {
 }
 
 impl Pipeline {
-    /// Opens a pipeline through the first of `targets` that works, with all others that do; and says who does not.
+    /// Opens a pipeline through all working `targets`, and reports those that failed.
     pub async fn open(
         pool: &Pool,
         opening: &Opening,
@@ -103,8 +102,8 @@ impl Pipeline {
         (None, errors)
     }
 
-    /// Sends bytes for offsets of the block and waits until every member has them. On failure says who is out: the
-    /// pipeline is of no further use then.
+    /// Writes extents at block offsets and waits until every member acknowledges. After an error the pipeline is
+    /// unusable.
     pub async fn packet(
         &mut self,
         packet: &[(u64, Bytes)],
@@ -137,7 +136,7 @@ impl Pipeline {
         self.await_ack(deadline).await
     }
 
-    /// Has every member copy the first bytes of another block that it has.
+    /// Has every member copy a prefix of another block from its own disk.
     pub async fn copy(
         &mut self,
         original: &LocatedBlock,
@@ -165,7 +164,7 @@ impl Pipeline {
         self.await_ack(deadline).await
     }
 
-    /// The connection of a pipeline that was closed in order.
+    /// Recovers the connection after a clean close.
     pub fn into_conn(self) -> DataConn {
         self.conn
     }
@@ -197,7 +196,7 @@ impl Pipeline {
     }
 }
 
-/// The checksum of each piece; a piece ends where a chunk of the block ends.
+/// Checksums data at a block offset, split at the block's chunk boundaries.
 pub fn checksums(offset: u64, bytes: &[u8]) -> Vec<u32> {
     let chunk = CHUNK as u64;
     let to_boundary = usize::try_from((chunk - offset % chunk) % chunk).unwrap_or(0);

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub struct Pool {
     pub io: Io,
     pub cluster: ClusterId,
-    /// Callers hold a place in one of these while they use a connection.
+    /// Callers hold a permit from one of these while they use a connection.
     pub budgets: Budgets,
     /// When a packet was last acknowledged, or held back to wait out a shortage.
     progress_ns: AtomicU64,
@@ -25,9 +25,9 @@ pub struct Pool {
 
     /// Idle connections with the time of their last use, oldest first.
     idle: Mutex<VecDeque<(u64, DataConn)>>,
-    /// Until when a DataNode is asked last.
+    /// DataNodes that reads try last, with the expiry time.
     demoted: Mutex<HashMap<String, u64>>,
-    /// Until when one that did not answer is left out of what is written.
+    /// DataNodes that are excluded from writes, with the expiry time.
     silent: Mutex<BTreeMap<NodeId, u64>>,
     pub traffic: Arc<Counters>,
 }
@@ -53,7 +53,8 @@ impl Pool {
             .fetch_max(self.io.mono_ns(), Ordering::Relaxed);
     }
 
-    /// Awaits something that is queued behind other writes. `None` if no write of this client makes progress for `span`.
+    /// Awaits something that is queued behind other writes. `None` if no write of this client makes progress for
+    /// `span`.
     pub async fn unless_stalled<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
         tokio::pin!(future);
         let mut left = span;
@@ -87,8 +88,8 @@ impl Pool {
         self.io.mono_ns() < self.short_until_ns.load(Ordering::Relaxed)
     }
 
-    /// Sends a request and takes its answer, over an idle connection or a new one. A connection that turns out to be
-    /// dead after it idled is replaced once; who is silent is not waited for twice.
+    /// Sends a request and reads its reply. If a pooled connection turns out to be broken, retries once on a new one. A
+    /// timeout is not retried.
     pub async fn call(
         &self,
         addr: &str,
@@ -141,12 +142,12 @@ impl Pool {
     fn take_idle(&self, addr: &str) -> Option<DataConn> {
         self.expire_idle();
         let mut idle = self.idle.lock();
-        // The one used last is the least likely to be dead.
+        // The most recently used connection is the most likely to work.
         let at = idle.iter().rposition(|(_, conn)| conn.addr == addr)?;
         idle.remove(at).map(|(_, conn)| conn)
     }
 
-    /// Keeps a connection whose answers were all read.
+    /// Pools a connection whose replies were all read.
     pub fn put_back(&self, conn: DataConn) {
         let now_ns = self.io.mono_ns();
         let mut idle = self.idle.lock();
@@ -156,7 +157,7 @@ impl Pool {
         idle.push_back((now_ns, conn));
     }
 
-    /// Asks a DataNode last for a while.
+    /// Makes reads try a DataNode last for a while.
     pub fn demote(&self, addr: &str) {
         let now_ns = self.io.mono_ns();
         let mut demoted = self.demoted.lock();
@@ -164,7 +165,7 @@ impl Pool {
         demoted.insert(addr.to_owned(), now_ns + nanos(limits::DEMOTION));
     }
 
-    /// Whether a DataNode failed a moment ago.
+    /// Whether a DataNode failed recently.
     pub fn is_demoted(&self, addr: &str) -> bool {
         let demoted = self.demoted.lock();
         demoted
@@ -172,9 +173,8 @@ impl Pool {
             .is_some_and(|until_ns| *until_ns > self.io.mono_ns())
     }
 
-    /// Leaves a DataNode that did not answer out of what is written for a while: else each of its blocks would wait for
-    /// it anew. One that fails at once holds up nobody, and may be back soon. Only the first counts: there may have
-    /// been no time left to ask those behind it.
+    /// Excludes a DataNode that timed out, so that later blocks do not wait for it. Fast failures delay nothing and are
+    /// ignored. Only the first timeout counts, since it may have used up the time of the members after it.
     pub fn note_timeouts(&self, failed: &[(NodeId, NodeError)]) {
         let first = failed.iter().find(|(_, error)| error.is_timeout());
         if let Some((node, _)) = first {
@@ -182,7 +182,7 @@ impl Pool {
         }
     }
 
-    /// Leaves a DataNode out of writes for a while.
+    /// Excludes a DataNode from writes for a while.
     pub fn exclude(&self, node: NodeId) {
         let now_ns = self.io.mono_ns();
         let mut silent = self.silent.lock();
@@ -190,13 +190,13 @@ impl Pool {
         silent.insert(node, now_ns + nanos(limits::EXCLUSION));
     }
 
-    /// Leaves these out no longer: the others failed.
+    /// Ends the exclusion of these DataNodes, because all alternatives failed.
     pub fn readmit(&self, nodes: &[NodeId]) {
         let mut silent = self.silent.lock();
         silent.retain(|node, _| !nodes.contains(node));
     }
 
-    /// Who is left out.
+    /// The DataNodes that are excluded from writes.
     pub fn silent(&self) -> Vec<NodeId> {
         let now_ns = self.io.mono_ns();
         let silent = self.silent.lock();
@@ -204,7 +204,7 @@ impl Pool {
         still.map(|(node, _)| *node).collect()
     }
 
-    /// Who of a block's members is left out: nobody, if there are no others.
+    /// The excluded members of a block. Empty if no member would remain.
     pub fn excluded_among(&self, members: &[NodeAddr]) -> Vec<NodeId> {
         let mut silent = self.silent();
         silent.retain(|out| members.iter().any(|member| member.node == *out));

@@ -6,21 +6,21 @@ use crate::error::Error;
 use crate::limits;
 use boomfs_wire::{FromDataNode, LocatedBlock, Seek, ToDataNode};
 
-/// The part of a file that is looked at with one question to the NameNode, bytes.
+/// Bytes located per request to the NameNode.
 const WINDOW: u64 = 64 << 30;
 
-/// A part of a file with data in it.
+/// An allocated range of a file.
 struct Extent {
     start: u64,
     end: u64,
-    /// `None`: what was here is lost. Who copies the file must not pass over it as if it were a hole.
+    /// `None` for lost data, which a copying program must not skip as a hole.
     block: Option<LocatedBlock>,
 }
 
-/// What lets this client read a block has expired: it is to be asked for anew.
+/// A block access token has expired.
 struct Expired;
 
-/// What is in a file, in ascending order.
+/// The file's extents, sorted by offset.
 fn extents(locations: &Locations) -> Vec<Extent> {
     let blocks = locations.blocks.iter().map(|(start, block)| Extent {
         start: *start,
@@ -44,7 +44,7 @@ impl Fetch<'_> {
             let range = from..from.saturating_add(WINDOW).min(limits::FILE_SIZE);
             let locations = self.locations(&range).await?;
             if from >= locations.size {
-                // Data runs to the end, and the end is a hole.
+                // The end of the file counts as a hole.
                 let at_end = what == Seek::Hole && offset < locations.size;
                 return Ok(at_end.then_some(locations.size));
             }
@@ -64,7 +64,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// Looks in a part of a file. Answers its end when there is nothing. `renewed`: nothing can have expired.
+    /// Searches `from..until` and returns `until` if nothing is found. With `renewed`, token expiry is not reported
+    /// again.
     async fn seek_in_extents(
         &self,
         what: Seek,
@@ -100,7 +101,7 @@ impl Fetch<'_> {
         }
     }
 
-    /// Asks the DataNodes that have a block. `None`: none of them says, and it counts as data.
+    /// Asks the block's DataNodes. `None` if none responds; the block then counts as data.
     async fn seek_in_block(
         &self,
         block: &LocatedBlock,
@@ -130,7 +131,11 @@ impl Fetch<'_> {
                 Ok(_) => {}
                 Err(error) if error.is_expiry() && !renewed => return Err(Expired),
                 Err(error) => {
-                    tracing::debug!("holes of block {} on {}: {error}", block.block, node.node);
+                    tracing::debug!(
+                        "seek in block {} on DataNode {}: {error}",
+                        block.block,
+                        node.node
+                    );
                 }
             }
         }
@@ -138,15 +143,14 @@ impl Fetch<'_> {
     }
 }
 
-/// What is next in a part of a file.
 enum Next<'a> {
-    /// Here it is, or there is nothing before the end.
+    /// The result, or the end of the range if there is none.
     Found(u64),
-    /// It may be inside of this extent.
+    /// The result may be inside this extent.
     Inside(&'a Extent),
 }
 
-/// Looks from `at` to `until`.
+/// Searches `at..until` using only the extent list.
 fn next(what: Seek, at: u64, until: u64, extents: &[Extent]) -> Next<'_> {
     let mut ahead = extents.iter().filter(|extent| {
         let end = extent.end.min(until);
@@ -164,7 +168,7 @@ fn next(what: Seek, at: u64, until: u64, extents: &[Extent]) -> Next<'_> {
 mod tests {
     use super::*;
 
-    /// Where something is, or the start of the extent that it may be in.
+    /// The result, or as an error the start of the extent to search.
     fn look(what: Seek, at: u64, extents: &[(u64, u64)]) -> Result<u64, u64> {
         let extent = |&(start, length)| Extent {
             start,

@@ -13,24 +13,23 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// What the replicas of a block say of it.
+/// The result of syncing one block.
 #[derive(Debug, Default)]
 pub struct SyncStatus {
-    /// So many have it on disk.
+    /// The number of synced replicas.
     pub on_disk: usize,
-    /// Who has not, or does not answer, and why.
+    /// The replicas that failed or did not respond.
     pub failed: Vec<(NodeId, NodeError)>,
 }
 
 impl SyncStatus {
-    /// Every replica has it on disk.
+    /// Whether every replica is on disk.
     pub fn is_synced(&self) -> bool {
         self.on_disk > 0 && self.failed.is_empty()
     }
 }
 
-/// Has the replicas of these blocks bring them to their disks, and tells for each block who has. One message a
-/// DataNode, whatever the number of blocks, up to a limit.
+/// Syncs all replicas of these blocks, with batched requests to each DataNode.
 pub async fn sync_blocks<'a>(
     pool: &Arc<Pool>,
     blocks: impl Iterator<Item = &'a LocatedBlock>,
@@ -69,10 +68,10 @@ pub async fn sync_blocks<'a>(
         });
     }
     while let Some(done) = asked.join_next().await {
-        // A task that ended otherwise leaves its blocks without a word for them: they count as not on disk.
+        // The replicas of a failed task do not count as synced.
         let Ok((node, answers)) = done else { continue };
         for (part, failed) in answers {
-            // Who does not answer in time is not taken for silent: a slow disk may have much to write.
+            // A sync timeout does not exclude the DataNode, since its disk may only be busy.
             for replica in part {
                 let status = status.entry(replica.block).or_default();
                 match &failed {
@@ -88,7 +87,7 @@ pub async fn sync_blocks<'a>(
     status
 }
 
-/// The blocks that one DataNode has not on disk.
+/// Syncs replicas on one DataNode and returns those that failed.
 async fn sync_replicas(
     pool: &Pool,
     addr: &str,
@@ -112,8 +111,7 @@ async fn sync_replicas(
 }
 
 impl Blocks {
-    /// Asks for closed files whose DataNodes have had time to bring them to their disks whether they did, and forgets
-    /// those. Where one DataNode has them, the NameNode has the others repaired.
+    /// Stops tracking the blocks that are on disk on at least one DataNode. The NameNode repairs the other replicas.
     pub async fn forget_synced(self: Arc<Self>, due: Vec<(Ino, Unsynced)>) {
         let blocks = due.iter().flat_map(|(_, blocks)| blocks.values());
         let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;
@@ -131,17 +129,16 @@ impl Blocks {
             self.closed.lock().forget(ino, &blocks);
             for at in self.forget_removed(ino, missing).await.values() {
                 let failed = status.get(&at.block).map(|status| &status.failed);
-                tracing::warn!(%ino, block = %at.block, ?failed, "no replica has the last bytes of a closed file on disk");
+                tracing::warn!(%ino, block = %at.block, ?failed, "no replica of a closed file is confirmed on disk");
             }
         }
     }
 
-    /// Forgets those of these blocks that their file no longer has, for it was removed, cut or replaced meanwhile.
-    /// Answers the others.
+    /// Stops tracking the blocks that no longer belong to the file, and returns the rest.
     async fn forget_removed(&self, ino: Ino, mut blocks: Unsynced) -> Unsynced {
         let mut removed = Unsynced::new();
         for (start, at) in &blocks {
-            // Asked anew, not remembered: what is known may be of before.
+            // Bypasses the location cache, which may be stale.
             let locations = Layout::new(ino)
                 .locations(&self.meta, *start..*start + 1)
                 .await;
@@ -161,14 +158,14 @@ impl Blocks {
         blocks
     }
 
-    /// Brings what a writer of before left in memory to the disk of every replica; false: one of these cannot.
+    /// Syncs the data that earlier writers left unsynced. Returns false if a replica failed.
     pub async fn sync_closed_file(&self, ino: Ino) -> bool {
         let left = self.closed.lock().get(ino).cloned();
         let left = left.map(|blocks| (ino, blocks)).into_iter().collect();
         self.sync_closed(left).await.is_empty()
     }
 
-    /// Brings the last bytes of closed files to the disk of every replica. Answers those files where one of these cannot.
+    /// Syncs closed files and returns those for which a replica failed.
     pub async fn sync_closed(&self, files: Vec<(Ino, Unsynced)>) -> Vec<Ino> {
         let blocks = files.iter().flat_map(|(_, blocks)| blocks.values());
         let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;

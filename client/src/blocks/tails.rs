@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// What a file has in its last page.
+/// A file's last partial page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
     start: u64,
@@ -15,7 +15,7 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// Bytes have reached their replicas; the file is `size` long with them.
+    /// Records an acknowledged write, after which the file's length is `size`.
     pub fn wrote(&mut self, offset: u64, bytes: &[u8], size: u64) {
         let end = offset + bytes.len() as u64;
         let page = size - size % limits::PAGE;
@@ -30,7 +30,7 @@ impl Tail {
         }
     }
 
-    /// A range, if all of it is here.
+    /// Reads a range if it is fully cached.
     pub fn read(&self, range: &Range<u64>) -> Option<Bytes> {
         let at = |offset: u64| usize::try_from(offset.checked_sub(self.start)?).ok();
         let (from, to) = (at(range.start)?, at(range.end)?);
@@ -38,12 +38,12 @@ impl Tail {
     }
 }
 
-/// Those of closed files, with their [`Attr::contents`]. When there are too many, the oldest files go first.
+/// The tails of closed files, with their [`Attr::contents`]. The oldest inodes are evicted first.
 #[derive(Default)]
 pub struct Tails(BTreeMap<Ino, (u64, Tail)>);
 
 impl Tails {
-    /// A file was closed.
+    /// Caches the tail of a closed file.
     pub fn keep(&mut self, ino: Ino, contents: u64, tail: Tail) {
         if tail.bytes.is_empty() {
             self.0.remove(&ino);
@@ -55,7 +55,7 @@ impl Tails {
         }
     }
 
-    /// A range of a file that is like this now, if all of it is here.
+    /// Reads a range if it is fully cached and the file is unchanged.
     pub fn read(&self, attr: &Attr, range: &Range<u64>) -> Option<Bytes> {
         let (contents, tail) = self.0.get(&attr.ino)?;
         if *contents == attr.contents {
@@ -70,7 +70,7 @@ impl Tails {
 mod tests {
     use super::*;
 
-    /// What a file of these writes is, and what is kept of it.
+    /// The contents and the cached tail after these writes.
     fn written(writes: &[(u64, usize)]) -> (Vec<u8>, Tail) {
         let (mut file, mut tail) = (Vec::new(), Tail::default());
         for (nth, (offset, len)) in writes.iter().enumerate() {
@@ -90,7 +90,7 @@ mod tests {
             (&[(0, 5000)], Some(4096)),
             (&[(0, 100), (100, 9000)], Some(8192)),
             (&[(0, 9000), (0, 4096)], Some(8192)),
-            // The last page came in parts, or was written over, or there is none.
+            // The last page was written in parts, overwritten, or is full.
             (&[(0, 100), (100, 100)], None),
             (&[(0, 9000), (8000, 500)], None),
             (&[(0, 100), (5000, 100)], None),

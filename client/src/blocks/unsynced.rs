@@ -4,10 +4,10 @@ use crate::limits;
 use boomfs_wire::{Ino, LocatedBlock};
 use std::collections::BTreeMap;
 
-/// Blocks of one file by where they start, as the one who wrote them last knows them.
+/// A file's unsynced blocks by offset, as last written.
 pub type Unsynced = BTreeMap<u64, LocatedBlock>;
 
-/// Closed files with such blocks.
+/// Closed files with unsynced blocks.
 #[derive(Debug, Default)]
 pub struct ClosedFiles {
     files: BTreeMap<Ino, Closed>,
@@ -16,34 +16,32 @@ pub struct ClosedFiles {
 #[derive(Debug)]
 struct Closed {
     blocks: Unsynced,
-    /// When their DataNodes are asked, monotonic ns.
+    /// Monotonic time of the next check.
     due_ns: u64,
 }
 
 impl ClosedFiles {
-    /// No more can be remembered: the bytes of what is closed now have to be on disk.
+    /// Whether further files must be synced on close.
     pub fn is_full(&self) -> bool {
         self.files.len() >= limits::UNSYNCED_FILES
     }
 
-    /// No file has any.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// Notes what a writer left, to be asked for later.
+    /// Tracks the unsynced blocks of a finished writer.
     pub fn insert(&mut self, ino: Ino, blocks: Unsynced, due_ns: u64) {
         if !blocks.is_empty() {
             self.files.insert(ino, Closed { blocks, due_ns });
         }
     }
 
-    /// What is known of a file.
     pub fn get(&self, ino: Ino) -> Option<&Unsynced> {
         self.files.get(&ino).map(|closed| &closed.blocks)
     }
 
-    /// The same, for who takes care of it from now on.
+    /// Hands a file's blocks over to a new writer.
     pub fn take(&mut self, ino: Ino) -> Unsynced {
         self.files
             .remove(&ino)
@@ -51,7 +49,7 @@ impl ClosedFiles {
             .unwrap_or_default()
     }
 
-    /// The file was cut.
+    /// Records a truncation.
     pub fn resized(&mut self, ino: Ino, size: u64) {
         if let Some(closed) = self.files.get_mut(&ino) {
             cut(&mut closed.blocks, size);
@@ -61,7 +59,6 @@ impl ClosedFiles {
         }
     }
 
-    /// All that is known.
     pub fn all(&self) -> Vec<(Ino, Unsynced)> {
         self.files
             .iter()
@@ -69,7 +66,7 @@ impl ClosedFiles {
             .collect()
     }
 
-    /// The blocks of files whose time has come; they are due again later.
+    /// Returns the files that are due for a check, and reschedules them for `again_ns`.
     pub fn due(&mut self, now_ns: u64, again_ns: u64) -> Vec<(Ino, Unsynced)> {
         let due = self
             .files
@@ -82,7 +79,7 @@ impl ClosedFiles {
         .collect()
     }
 
-    /// These blocks of a file are on disk; what was written since is not among them.
+    /// Stops tracking synced blocks, unless they were written again since.
     pub fn forget(&mut self, ino: Ino, synced: &Unsynced) {
         if let Some(closed) = self.files.get_mut(&ino) {
             closed
@@ -95,7 +92,7 @@ impl ClosedFiles {
     }
 }
 
-/// A file was cut to a length: so are its blocks.
+/// Truncates a block list to a file length.
 pub fn cut(blocks: &mut Unsynced, size: u64) {
     blocks.retain(|start, at| {
         at.length = at.length.min(size.saturating_sub(*start));

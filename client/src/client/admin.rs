@@ -13,10 +13,10 @@ use boomfs_wire::{
 use std::time::Duration;
 
 impl Client {
-    /// Has the DataNode at an address read all its replicas now; [`Client::status`] says how far it is and what it found.
+    /// Starts a scrub of all replicas on a DataNode. [`Client::status`] shows progress and results.
     ///
     /// # Errors
-    /// EIO when it cannot be reached, EINVAL when it was started so that it reads nothing by itself.
+    /// EIO if the DataNode is unreachable; EINVAL if it has scrubbing disabled.
     pub async fn scrub(&self, addr: &str) -> Result<(), Error> {
         let what = format!("scrub of the DataNode at {addr}");
         let message = ToDataNode::Scrub {
@@ -38,10 +38,7 @@ impl Client {
         }
     }
 
-    /// DataNodes and health.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// The cluster's nodes and health.
     pub async fn status(&self) -> Result<Status, Error> {
         match self.read(&Caller::CHECKED, ReadOp::Status).await? {
             Answer::Status(status) => Ok(status),
@@ -49,10 +46,7 @@ impl Client {
         }
     }
 
-    /// Who the NameNode is that this client is connected to.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// The identity of the connected NameNode.
     pub async fn identify(&self) -> Result<Identity, Error> {
         match self.read(&Caller::CHECKED, ReadOp::Identify).await? {
             Answer::Identity(identity) => Ok(identity),
@@ -60,11 +54,8 @@ impl Client {
         }
     }
 
-    /// Admits the NameNode that listens at an address and has this nonce ([`Client::identify`] of it tells); gives its
-    /// id. `replaces`: the one whose place it takes, or 0.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0; as [`Client::command`].
+    /// Adds the NameNode at `addr` and returns its ID. `nonce` comes from [`Client::identify`] on that NameNode.
+    /// `replaces` is the member to replace, or 0.
     pub async fn add_namenode(
         &self,
         caller: &Caller,
@@ -83,21 +74,16 @@ impl Client {
         }
     }
 
-    /// Takes a NameNode's vote away.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0; as [`Client::command`].
+    /// Removes a NameNode from the voting members.
     pub async fn remove_namenode(&self, caller: &Caller, node: NodeId) -> Result<(), Error> {
         let op = Op::RemoveNameNode { node };
         expect_done("remove NameNode", &self.command(caller, op).await?)
     }
 
-    /// Takes a DataNode that will not come back out of the cluster; `force`: also if it may have the last replica of a
-    /// block.
+    /// Removes a dead DataNode permanently. With `force`, does so even if it may hold the last replica of a block.
     ///
     /// # Errors
-    /// EPERM for anyone but uid 0, EBUSY while it is live, EAGAIN while others have not reported, ENOTEMPTY if blocks
-    /// have no live replica; as [`Client::command`].
+    /// EBUSY if it is live, EAGAIN until the other DataNodes have reported, ENOTEMPTY if blocks have no live replica.
     pub async fn remove_datanode(
         &self,
         caller: &Caller,
@@ -108,20 +94,14 @@ impl Client {
         expect_done("remove DataNode", &self.command(caller, op).await?)
     }
 
-    /// Asks the leader to hand over to another NameNode; returns when it begins to.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0; as [`Client::command`].
+    /// Starts a leadership transfer to another NameNode, without waiting for it to finish.
     pub async fn transfer(&self, caller: &Caller, node: NodeId) -> Result<(), Error> {
         let op = Op::Transfer { node };
         expect_done("transfer leadership", &self.command(caller, op).await?)
     }
 
-    /// Says how much a directory may hold with all that is below it: inodes, itself included, and bytes of files. 0: any
-    /// number. Counting a million files that are there takes the NameNodes 4 s, in which they do nothing else.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0, ENOTDIR; as [`Client::command`].
+    /// Limits the inodes (including `dir`) and file bytes of a directory tree; 0 means unlimited. Counting an existing
+    /// tree blocks the NameNodes for about 4 s per million files. Fails with ENOTDIR if `dir` is not a directory.
     pub async fn set_quota(
         &self,
         caller: &Caller,
@@ -133,20 +113,14 @@ impl Client {
         expect_done("set quota", &self.command(caller, op).await?)
     }
 
-    /// Makes a certificate worth nothing, by its number.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0; as [`Client::command`].
+    /// Revokes a certificate by its ID.
     pub async fn revoke(&self, caller: &Caller, number: u64) -> Result<(), Error> {
         let op = Op::Revoke { number };
         expect_done("revoke a certificate", &self.command(caller, op).await?)
     }
 
-    /// Lets somebody into the cluster who will come with this token, once and before it is too old. `limits`: what its
-    /// certificate will be good for, where that is less than everything.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0, EINVAL for a part that there is not; as [`Client::command`].
+    /// Registers a single-use join token for the role `part`, which expires after `life`. `limits` restricts the
+    /// resulting certificate. Fails with EINVAL for an unknown role.
     pub async fn make_token(
         &self,
         caller: &Caller,
@@ -161,13 +135,11 @@ impl Client {
             life_ns: u64::try_from(life.as_nanos()).unwrap_or(u64::MAX),
             limits,
         };
-        expect_done("make a token", &self.command(caller, op).await?)
+        expect_done("create join token", &self.command(caller, op).await?)
     }
 
-    /// Takes a loss of bytes off the list. Where other bytes of the file follow them, the lost ones are a hole from then on.
-    ///
-    /// # Errors
-    /// EPERM for anyone but uid 0, ENOENT for a number that is not on the list; as [`Client::command`].
+    /// Removes a data loss record. If file data follows the lost range, the range becomes a hole. Fails with ENOENT for
+    /// an unknown record.
     pub async fn forget_loss(&self, caller: &Caller, loss: u64) -> Result<(), Error> {
         let op = Op::ForgetLoss { loss };
         expect_done("forget loss", &self.command(caller, op).await?)

@@ -12,10 +12,7 @@ use boomfs_wire::{Answer, At, Attr, Caller, Ino, Name, Op, ReadOp, Xattr};
 use std::sync::Arc;
 
 impl Client {
-    /// Attributes of a place. A file that this client writes has the size and mtime its writer knows.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// Resolves a path to attributes. Size and mtime include this client's uncommitted writes.
     pub async fn lookup(&self, caller: &Caller, at: &At, follow: bool) -> Result<Attr, Error> {
         let op = ReadOp::Lookup {
             at: at.clone(),
@@ -28,25 +25,19 @@ impl Client {
         };
         let (fresh, mut attr) = ask().await?;
         if !fresh {
-            // What a writer knew better is with the NameNode since its lease went back: perhaps behind this answer.
+            // A recall finished a writer meanwhile, and the reply may predate its final commit.
             (_, attr) = ask().await?;
         }
         Ok(self.patched(attr))
     }
 
-    /// Attributes of an inode; as [`Client::lookup`] of an empty path.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// Like [`Client::lookup`], by inode number.
     pub async fn getattr(&self, caller: &Caller, ino: Ino) -> Result<Attr, Error> {
         self.lookup(caller, &at_inode(ino), false).await
     }
 
-    /// Changes attributes. When this client writes the file, its bytes are flushed first, so that a time that is set
-    /// here stays.
-    ///
-    /// # Errors
-    /// As [`Client::command`], and what [`FileWriter::flush`] gives.
+    /// Changes attributes. The change is ordered after this client's earlier writes, so they do not overwrite an mtime
+    /// set here. Fails if those writes failed.
     pub async fn setattr(&self, caller: &Caller, at: &At, set: SetAttr) -> Result<Attr, Error> {
         if let Some(size) = set.size {
             check_range("truncate", at.base, size, 0)?;
@@ -66,7 +57,7 @@ impl Client {
         Ok(self.patched(attr))
     }
 
-    /// Attributes of a file that this client may be writing.
+    /// Sets attributes through the file's writer, if it has one.
     async fn set_in_slot(
         &self,
         caller: &Caller,
@@ -91,7 +82,7 @@ impl Client {
             if set.size.is_none() {
                 return self.set_without_writer(caller, at, &set).await;
             }
-            // No write of this client begins before the length is changed: its writer would not know of that.
+            // A writer that started during the truncation would have the old length.
             let _guard = slot.lock_lease(&self.meta.io, deadline).await?;
             if slot.current().is_none_or(|writer| !writer.has_lease()) {
                 return self.set_without_writer(caller, at, &set).await;
@@ -113,11 +104,8 @@ impl Client {
         Ok(attr)
     }
 
-    /// Sets an extended attribute or an access list; `None` takes it away. `there`: whether it must be there already
-    /// (ENODATA), or must not (EEXIST).
-    ///
-    /// # Errors
-    /// As [`Client::command`].
+    /// Sets an extended attribute or ACL, or removes it if `value` is `None`. With `there`, the attribute must already
+    /// exist (true, else ENODATA) or must not exist (false, else EEXIST).
     pub async fn set_xattr(
         &self,
         caller: &Caller,
@@ -136,10 +124,7 @@ impl Client {
         Ok(self.patched(attr))
     }
 
-    /// All extended attributes and access lists of an inode, by name.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// All extended attributes and ACLs of an inode, by name.
     pub async fn xattrs(&self, caller: &Caller, ino: Ino) -> Result<Vec<(Name, Xattr)>, Error> {
         if self
             .meta
@@ -161,8 +146,7 @@ impl Client {
         attr
     }
 
-    /// Lays what this client's writer of a file knows better than the NameNode over its attributes. Gives the turn that
-    /// this client has at writing it, if it has one.
+    /// Applies this client's uncommitted size and mtime to `attr`. Returns the same as [`Client::turn`].
     pub fn lay_over(&self, attr: &mut Attr) -> Option<Turn> {
         let writer = self.files.table.lease_holder(attr.ino)?;
         writer.state().lay_over(attr);

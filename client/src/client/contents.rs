@@ -10,54 +10,50 @@ use crate::files::tasks::flush_many;
 use boomfs_wire::{Caller, Ino, Seek};
 
 impl Client {
-    /// Another client may have changed a file: where its bytes are is asked anew.
+    /// Drops a file's cached block locations and readahead. Call this if another client may have changed the file.
     pub fn forget_places(&self, ino: Ino) {
         self.blocks.changed(ino);
     }
 
-    /// Opens a file for reading. No message; permissions are the caller's business. Where its bytes are it shares with those
-    /// that this client has open already: see [`Client::forget_places`].
-    ///
-    /// # Errors
-    /// None now; reading gives them.
+    /// Opens a file for reading. Sends no request and never fails; the caller must check permissions. Readers of a file
+    /// share cached block locations; see [`Client::forget_places`].
     pub async fn open_read(&self, ino: Ino) -> Result<FileReader, Error> {
         Ok(FileReader::new(&self.files, ino))
     }
 
-    /// Opens a file for writing: takes its lease, or one that [`Client::create`] took, or shares this client's writer when
-    /// there is one. A client that has the lease is called back for it, and this one waits until it has brought what it
-    /// wrote.
+    /// Opens a file for writing and acquires its lease, unless this client holds it already. If another client holds
+    /// the lease, waits for it to be recalled.
     ///
     /// # Errors
-    /// EBUSY when another session holds the lease and keeps it; as [`Client::command`].
+    /// EBUSY if the other client does not release the lease within the deadline.
     pub async fn open_write(&self, caller: &Caller, ino: Ino) -> Result<FileWriter, Error> {
         FileWriter::open(&self.files, caller, ino).await
     }
 
-    /// The turn that this client has at writing a file, if it has one.
+    /// The current lease period, if this client holds the file's write lease.
     pub fn turn(&self, ino: Ino) -> Option<Turn> {
         Some(self.files.table.lease_holder(ino)?.turn())
     }
 
-    /// The writer of a file, if this client is writing it; it is no open of its own.
+    /// A handle to this client's writer of a file, if there is one. It does not count as an open.
     pub fn writer(&self, ino: Ino) -> Option<FileWriter> {
         Some(FileWriter::of(&self.files, self.files.table.writer(ino)?))
     }
 
-    /// Brings the bytes of a file that this client wrote, also through a writer that is closed by now, to the disk of
-    /// every replica. Nothing to do, no message.
+    /// Syncs the data that this client wrote to a file, even through closed handles, to the disk of every replica.
+    /// Sends no request if there is none.
     ///
     /// # Errors
-    /// As [`FileWriter::fsync`] and [`Client::open_write`]. If something that was written was lost, it fails until nobody
-    /// has the file open, or until those that wrote it are closed and somebody opens it for writing.
+    /// As [`FileWriter::fsync`] and [`Client::open_write`]. After data was lost, the error persists until the file is
+    /// no longer open, or until its writers are closed and it is opened for writing again.
     pub async fn sync_file(&self, caller: &Caller, ino: Ino) -> Result<(), Error> {
         let slot = self.files.table.slot(ino);
-        // What had arrived before its session ended can be synced without it.
+        // Data that was acknowledged before the session expired can be synced without the lease.
         slot.forget_lost();
         if let Some(writer) = self.writer(ino) {
             return writer.fsync().await;
         }
-        // Bytes that were lost are not among those that are left.
+        // Syncing the surviving data must not hide a loss.
         slot.check()?;
         if self.blocks.sync_closed_file(ino).await {
             return Ok(());
@@ -67,10 +63,7 @@ impl Client {
         synced.and(writer.close().await)
     }
 
-    /// Flushes and syncs all writers (syncfs).
-    ///
-    /// # Errors
-    /// The first failure.
+    /// Flushes and syncs all files, like `syncfs`. Returns the first error.
     pub async fn sync_all(&self) -> Result<(), Error> {
         let writers = self.files.table.writers().into_iter();
         let handles = writers.map(|w| FileWriter::of(&self.files, w)).collect();
@@ -82,21 +75,18 @@ impl Client {
         result
     }
 
-    /// Counts an open of an inode, so that it survives losing its last name.
+    /// Records an open of an inode, which keeps it alive after its last link is removed.
     pub fn note_open(&self, ino: Ino) {
         self.meta.session.state().renewals.note_open(ino);
     }
 
-    /// Takes back one [`Client::note_open`].
+    /// Reverses one [`Client::note_open`].
     pub fn note_close(&self, ino: Ino) {
         self.meta.note_close(ino);
     }
 
-    /// Looks from a byte of a file on for the next data or the next hole. `None`: there are no more. A part without a block
-    /// is a hole, and so is each chunk of a block in which all bytes are zeros.
-    ///
-    /// # Errors
-    /// As [`Client::read`], and what a writer of this client has to say that must bring its bytes first.
+    /// Finds the next data or hole at or after `offset`, if any. Unallocated ranges and all-zero chunks are holes.
+    /// Flushes this client's writes first, and fails if the flush does.
     pub async fn seek(&self, ino: Ino, what: Seek, offset: u64) -> Result<Option<u64>, Error> {
         let writer = self.files.table.lease_holder(ino);
         if writer.is_some()

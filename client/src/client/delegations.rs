@@ -6,25 +6,22 @@ use crate::files::closing::Closing;
 use boomfs_wire::Ino;
 
 impl Client {
-    /// Has directories lent to this client that it makes from now on: it answers by itself what is done in them, and the
-    /// NameNode decides it a moment later, in order. [`Client::settle`] waits for that. Others see it all the same, for who
-    /// looks there has this client called back first.
+    /// Requests a delegation for each directory that this client creates from now on. Operations in such a directory
+    /// complete locally and are committed shortly afterwards, in order; see [`Client::settle`]. Access by another
+    /// client recalls the delegation first, so it sees all changes.
     pub fn borrow_directories(&self) {
         self.meta.enable_delegations();
     }
 
-    /// Waits until the NameNode has decided everything that this client has answered by itself.
+    /// Waits until all locally completed operations are committed.
     ///
     /// # Errors
-    /// EIO, once, when some of it did not come to be, for the session ended; ETIMEDOUT.
+    /// EIO, reported once, if any of them was lost or rejected; ETIMEDOUT.
     pub async fn settle(&self) -> Result<(), Error> {
         self.meta.settle().await
     }
 
-    /// The same, once the bytes have left of all files that were closed until now.
-    ///
-    /// # Errors
-    /// As [`Client::settle`].
+    /// Like [`Client::settle`], but first waits for the background closes in progress.
     pub async fn settle_closed(&self) -> Result<(), Error> {
         self.files.closings.wait().await;
         self.settle().await
@@ -40,13 +37,13 @@ impl Client {
         self.files.closings.pause_until(u64::MAX);
     }
 
-    /// How often the NameNode has decided otherwise than this client had answered. Anything but 0 is a defect.
+    /// The number of locally completed operations for which the NameNode's result differed. Nonzero indicates a bug.
     pub fn broken_promises(&self) -> u64 {
         self.meta.mispredictions()
     }
 
-    /// Whether a file that this client writes may be closed before its bytes have left: a small one that nobody else can
-    /// reach. Whoever wants to look there waits until what this gives is dropped. Waits while too many are under way.
+    /// Returns a guard if the file may be closed in the background: it must be small and in a delegated directory.
+    /// Recalls wait until the guard is dropped. This call waits while too many closes are in progress.
     pub async fn close_behind(&self, ino: Ino) -> Option<Closing> {
         self.files.closings.start(&self.files.table, ino).await
     }

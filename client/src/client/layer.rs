@@ -13,6 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// One session with the NameNode. Clones share it.
+///
+/// # Errors
+/// Methods that send requests can fail like [`Client::command`] or [`Client::read`]; their documentation lists only
+/// additional errors. Commands that administer the cluster require UID 0 and otherwise fail with EPERM.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) meta: Arc<Metadata>,
@@ -24,15 +28,12 @@ impl Client {
     /// Opens a new session.
     ///
     /// # Errors
-    /// ETIMEDOUT naming who could not be reached; a refusal as the NameNode gave it.
+    /// ETIMEDOUT if no leader is reachable, or the NameNode's reason for refusing the connection.
     pub async fn connect(io: Io, config: Config) -> Result<Client, Error> {
         Client::start(io, config, false).await
     }
 
-    /// Connects without a session: questions, queries and status only.
-    ///
-    /// # Errors
-    /// As [`Client::connect`].
+    /// Like [`Client::connect`], but without a session. An observer can only read and query.
     pub async fn observer(io: Io, config: Config) -> Result<Client, Error> {
         Client::start(io, config, true).await
     }
@@ -54,30 +55,27 @@ impl Client {
         })
     }
 
-    /// The session; 0 for an observer. After a session is lost, the one that followed it.
+    /// The current session ID, which changes if the session expires. 0 for an observer.
     pub fn session(&self) -> SessionId {
         self.meta.session.id()
     }
 
-    /// The cluster.
+    /// The cluster ID.
     pub fn cluster(&self) -> ClusterId {
         self.meta.session.cluster()
     }
 
-    /// Default block size of the cluster, bytes.
+    /// The cluster's default block size in bytes.
     pub fn block_size(&self) -> u64 {
         self.meta.session.state().block_size
     }
 
-    /// Default replication of the cluster.
+    /// The cluster's default replication factor.
     pub fn replication(&self) -> u32 {
         self.meta.session.state().replication
     }
 
-    /// Flushes and closes all writers, and ends the session.
-    ///
-    /// # Errors
-    /// The first failure of a writer or of the NameNode; the client is closed all the same.
+    /// Flushes and closes all writers and ends the session. Returns the first error, but closes the client regardless.
     pub async fn close(&self) -> Result<(), Error> {
         let mut result = flush_many(self.files.table.writers(), force_close).await;
         if self.session() != SessionId(0) {
@@ -90,30 +88,30 @@ impl Client {
     async fn end_session(&self) -> Result<(), Error> {
         self.meta.session.closing();
         match self.command(&Caller::CHECKED, Op::CloseSession).await {
-            // The answer is gone if a leader ended it and died: to the next one the session is unknown.
+            // If the leader ended the session and then failed, its successor reports the session as unknown.
             Ok(_) | Err(Error::SessionLost { .. }) => Ok(()),
             Err(why) => Err(why),
         }
     }
 
-    /// Runs a command: exactly once, also over reconnects and restarts of the NameNode. When it fails with
-    /// ETIMEDOUT or because the session was lost, it may or may not have been run.
+    /// Runs a command exactly once, even across reconnects and NameNode restarts.
     ///
     /// # Errors
-    /// What the NameNode answered, ETIMEDOUT, or the loss of the session.
+    /// The NameNode's error, ETIMEDOUT or [`Error::SessionLost`]. After the last two, the command may or may not have
+    /// run.
     pub async fn command(&self, caller: &Caller, op: Op) -> Result<Answer, Error> {
         self.meta.command(caller, op, None).await
     }
 
-    /// Asks a question.
+    /// Sends a read request.
     ///
     /// # Errors
-    /// What the NameNode answered, or ETIMEDOUT.
+    /// The NameNode's error, or ETIMEDOUT.
     pub async fn read(&self, caller: &Caller, op: ReadOp) -> Result<Answer, Error> {
         self.meta.read(caller, op).await
     }
 
-    /// What it exchanged with others so far.
+    /// The client's request and byte counters.
     pub fn traffic(&self) -> Traffic {
         let data = &self.blocks.pool.traffic;
         Traffic {

@@ -9,16 +9,16 @@ use boomfs_wire::{FileLock, Ino};
 use std::pin::pin;
 
 impl Client {
-    /// How to know whether a process has mapped a file to write to it: then it is locked as a whole for other clients.
+    /// Sets the function that detects writable mappings. Other clients see a locked and mapped file as locked in full.
     pub fn see_mappings(&self, is_mapped: IsMapped) {
-        // The first one stays.
+        // Only the first call has an effect.
         let _ = self.files.locks.is_mapped.set(is_mapped);
     }
 
-    /// Locks a part of a file. `waits`: until it is there, or until this says that nobody wants it any more.
+    /// Locks a byte range. With `waits`, blocks until the lock is granted or the function returns false.
     ///
     /// # Errors
-    /// As [`Client::command`]; EIO when locks of it were lost with the session, until their owners have given them up.
+    /// EIO if locks on the file were lost with the session, until their owners have unlocked them.
     pub async fn lock(
         &self,
         ino: Ino,
@@ -43,11 +43,8 @@ impl Client {
             .await
     }
 
-    /// Locks a range on behalf of an open file, which the caller identifies by `handle`; see [`Client::unlock_handle`].
-    /// Waits for conflicting locks until `cancel` completes.
-    ///
-    /// # Errors
-    /// As [`Client::lock`].
+    /// Like [`Client::lock`], on behalf of an open file that the caller identifies by `handle`; see
+    /// [`Client::unlock_handle`]. Waits for conflicting locks until `cancel` completes.
     pub async fn lock_handle(
         &self,
         ino: Ino,
@@ -64,9 +61,6 @@ impl Client {
     }
 
     /// Like [`Client::lock_handle`], but does not wait for conflicting locks.
-    ///
-    /// # Errors
-    /// As [`Client::lock`].
     pub async fn try_lock_handle(
         &self,
         ino: Ino,

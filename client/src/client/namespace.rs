@@ -4,22 +4,22 @@ use crate::client::layer::Client;
 use crate::error::{Error, expect_attr, expect_done, unexpected};
 use boomfs_wire::{Answer, At, Attr, Caller, Entry, Ino, Kind, Mode, Name, Op, ReadOp, StatFs};
 
-/// What [`Client::create`] makes.
+/// The options of [`Client::create`].
 #[derive(Clone, Debug)]
 pub struct CreateFile {
-    /// What to make: a file, pipe, socket or device node.
+    /// A regular file, FIFO, socket or device node.
     pub kind: Kind,
     /// Permission bits.
     pub mode: Mode,
     /// Device number.
     pub rdev: u64,
-    /// An existing name is an error.
+    /// Fail with EEXIST if the name exists.
     pub exclusive: bool,
-    /// Take the write lease with it; [`Client::open_write`] adopts it.
+    /// Also acquire the write lease, for use by [`Client::open_write`].
     pub lease: bool,
     /// Block size in bytes, or 0 for the cluster's default.
     pub block_size: u64,
-    /// Wanted replicas, or 0 for the cluster's default.
+    /// Replication factor, or 0 for the cluster's default.
     pub replication: u32,
 }
 
@@ -39,10 +39,7 @@ impl CreateFile {
 }
 
 impl Client {
-    /// Makes a directory.
-    ///
-    /// # Errors
-    /// As [`Client::command`].
+    /// Creates a directory.
     pub async fn mkdir(
         &self,
         caller: &Caller,
@@ -58,10 +55,7 @@ impl Client {
         expect_attr("mkdir", self.command(caller, op).await?)
     }
 
-    /// Makes a file, pipe, socket or device node.
-    ///
-    /// # Errors
-    /// As [`Client::command`].
+    /// Creates a regular file, FIFO, socket or device node.
     pub async fn create(&self, caller: &Caller, at: &At, file: CreateFile) -> Result<Attr, Error> {
         let op = Op::Create {
             at: at.clone(),
@@ -79,20 +73,14 @@ impl Client {
         Ok(self.patched(attr))
     }
 
-    /// Makes a file without a name, and takes its write lease; [`Client::open_write`] adopts it. It goes when nobody has it
-    /// open, unless [`Client::link`] gives it a name.
-    ///
-    /// # Errors
-    /// As [`Client::command`].
+    /// Creates an unnamed file (`O_TMPFILE`) and acquires its write lease for [`Client::open_write`]. The file is
+    /// deleted after its last close unless [`Client::link`] gives it a name.
     pub async fn tmpfile(&self, caller: &Caller, dir: Ino, mode: Mode) -> Result<Attr, Error> {
         let op = Op::TmpFile { dir, mode };
-        expect_attr("make a nameless file", self.command(caller, op).await?)
+        expect_attr("create unnamed file", self.command(caller, op).await?)
     }
 
-    /// Makes a symbolic link.
-    ///
-    /// # Errors
-    /// As [`Client::command`].
+    /// Creates a symbolic link.
     pub async fn symlink(&self, caller: &Caller, at: &At, target: &[u8]) -> Result<Attr, Error> {
         let op = Op::Symlink {
             at: at.clone(),
@@ -102,10 +90,7 @@ impl Client {
         expect_attr("symlink", self.command(caller, op).await?)
     }
 
-    /// Gives an inode another name.
-    ///
-    /// # Errors
-    /// As [`Client::command`], and what [`FileWriter::flush`] gives.
+    /// Creates a hard link. May flush the file first, and fails if the flush does.
     pub async fn link(&self, caller: &Caller, ino: Ino, at: &At) -> Result<Attr, Error> {
         self.flush_closed(ino, at.base).await?;
         let op = Op::Link {
@@ -116,10 +101,7 @@ impl Client {
         Ok(self.patched(attr))
     }
 
-    /// Removes a name that is no directory; answers the inode as it is now (`nlink` 0 when that was the last name).
-    ///
-    /// # Errors
-    /// As [`Client::command`].
+    /// Removes a non-directory entry. Returns the inode's new attributes; `nlink` is 0 if that was its last link.
     pub async fn unlink(&self, caller: &Caller, at: &At) -> Result<Attr, Error> {
         let op = Op::Unlink { at: at.clone() };
         let attr = expect_attr("unlink", self.command(caller, op).await?)?;
@@ -127,18 +109,13 @@ impl Client {
     }
 
     /// Removes an empty directory.
-    ///
-    /// # Errors
-    /// As [`Client::command`].
     pub async fn rmdir(&self, caller: &Caller, at: &At) -> Result<(), Error> {
         let op = Op::Rmdir { at: at.clone() };
         expect_done("rmdir", &self.command(caller, op).await?)
     }
 
-    /// A page of a directory after a cookie (0: the start): its parent, the names, and whether no more follow.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// Lists up to `limit` entries after a cookie (0 for the start). Returns the parent directory, the entries, and
+    /// whether the listing is complete.
     pub async fn readdir(
         &self,
         caller: &Caller,
@@ -164,9 +141,6 @@ impl Client {
     }
 
     /// The cookie at which a listing that starts now can stop: entries from there on are created later.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
     pub async fn next_cookie(&self, caller: &Caller, ino: Ino) -> Result<u64, Error> {
         match self.read(caller, ReadOp::NextCookie { ino }).await? {
             Answer::Cookie(cookie) => Ok(cookie),
@@ -174,10 +148,7 @@ impl Client {
         }
     }
 
-    /// A symlink's target.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// Reads the target of a symbolic link.
     pub async fn readlink(&self, caller: &Caller, ino: Ino) -> Result<Name, Error> {
         match self.read(caller, ReadOp::ReadLink { ino }).await? {
             Answer::Target(target) => Ok(target),
@@ -185,10 +156,7 @@ impl Client {
         }
     }
 
-    /// Space and counts.
-    ///
-    /// # Errors
-    /// As [`Client::read`].
+    /// The cluster's capacity, free space and object counts.
     pub async fn statfs(&self) -> Result<StatFs, Error> {
         self.meta.statfs(&Caller::CHECKED).await
     }

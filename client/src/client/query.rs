@@ -12,23 +12,22 @@ use std::collections::HashMap;
 pub struct Rows {
     /// Names of the columns.
     pub columns: Vec<String>,
-    /// One JSON array a row.
+    /// One JSON array per row.
     pub rows: Vec<String>,
-    /// The run of the rules after which this held.
+    /// The run of the rules that the result reflects.
     pub run: u64,
 }
 
 /// A change of a watched query's rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// Rows that came, one JSON array each.
+    /// Added rows, one JSON array each.
     pub added: Vec<String>,
-    /// Rows that went.
+    /// Removed rows.
     pub removed: Vec<String>,
-    /// The run of the rules after which this holds.
+    /// The run of the rules that the change reflects.
     pub run: u64,
-    /// True for the first change, and for the first after a reconnect: forget all rows of before, `added` is where it
-    /// starts again.
+    /// Set on the first change and after a reconnect: `added` is the full result and replaces all earlier rows.
     pub restarted: bool,
     /// Names of the columns.
     pub columns: Vec<String>,
@@ -87,17 +86,14 @@ impl Client {
         }
         if all.rows.len() as u64 > limit {
             let message = format!(
-                "the answer has more than {limit} rows: narrow the query, or raise its limit"
+                "the result has more than {limit} rows; narrow the query or raise its limit"
             );
             return Err(Error::Refused(errno::failure(errno::EINVAL, message)));
         }
         Ok(all)
     }
 
-    /// Subscribes to a query. The first [`Change`] holds all rows.
-    ///
-    /// # Errors
-    /// As [`Client::open_query`].
+    /// Subscribes to a query. The first [`Change`] holds all rows. Fails like [`Client::open_query`].
     pub async fn watch(&self, text: &str) -> Result<Watch, Error> {
         let request = QueryRequest {
             mode: QueryMode::Watch,
@@ -146,7 +142,7 @@ impl Watch {
         }
     }
 
-    /// Why the query ended, when it did not end by itself.
+    /// The error that ended the subscription, if any.
     pub fn failure(&self) -> Option<&Error> {
         self.failure.as_ref()
     }

@@ -6,11 +6,8 @@ use crate::files::tasks::flush_before;
 use boomfs_wire::{At, Attr, Caller, Ino, Kind, Op};
 
 impl Client {
-    /// Moves a name; answers what was moved. `no_replace`: EEXIST where the new name exists; `exchange`: swap both.
-    /// Bytes of the moved file that this client wrote a moment ago are brought to disk first when it replaces a name.
-    ///
-    /// # Errors
-    /// As [`Client::command`], and what [`FileWriter::flush`](crate::FileWriter::flush) gives.
+    /// Renames an entry and returns its attributes. With `no_replace`, an existing target is EEXIST; with `exchange`,
+    /// the entries are swapped. A file that replaces another is synced first, and the rename fails if the sync does.
     pub async fn rename(
         &self,
         caller: &Caller,
@@ -64,7 +61,7 @@ impl Client {
     ) -> Result<(), Error> {
         let replaces = !self.files.is_quiet() && !no_replace;
         let leaves = self.leaves_delegation(from.base, to.base);
-        // Whatever is wrong with either name is for the rename to say.
+        // The rename itself reports lookup errors.
         if (replaces || leaves)
             && let Ok(moved) = self.lookup(caller, from, false).await
         {
@@ -84,7 +81,7 @@ impl Client {
         Ok(())
     }
 
-    /// Who replaces a file expects either the old or the new contents after a crash.
+    /// Applications that replace a file expect either the old or the new contents after a crash.
     async fn sync_before_rename(
         &self,
         caller: &Caller,
@@ -100,19 +97,19 @@ impl Client {
         self.sync_file(caller, ino).await
     }
 
-    /// Whether what is moved so leaves the lent directories. A file may have been closed there before its bytes had left.
+    /// Whether a rename moves an entry out of the delegated directories, where a background close may be pending.
     fn leaves_delegation(&self, from: Ino, to: Ino) -> bool {
         self.meta.is_delegated(from) && !self.meta.is_delegated(to)
     }
 
-    /// Brings the bytes of a file that is about to get a name in this directory, for it may have been closed before they
-    /// had left. Where the directory is lent they can wait: nobody else reads there yet.
+    /// Flushes a file before it gets a name in `dir`, because its background close may be pending. This is unnecessary
+    /// if `dir` is delegated, since other clients cannot read there without a recall.
     pub(super) async fn flush_closed(&self, ino: Ino, dir: Ino) -> Result<(), Error> {
         if !self.files.closings.in_progress() || self.meta.is_delegated(dir) {
             return Ok(());
         }
         match self.files.table.writer(ino) {
-            // Somebody may have opened it again, and write without pause.
+            // The file may have been reopened and be written continuously.
             Some(writer) => flush_before(writer).await,
             None => Ok(()),
         }

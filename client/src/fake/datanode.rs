@@ -15,7 +15,7 @@ struct Open {
     generation: Generation,
     block_size: u64,
     members: Vec<NodeId>,
-    /// It came with all its bytes. If somebody is missing, nobody takes these for written.
+    /// The block was stored whole. If a member failed, the data does not count as written.
     is_new: bool,
 }
 
@@ -239,7 +239,7 @@ impl State {
             ToDataNode::Scrub { .. } => FromDataNode::Scrubs,
             ToDataNode::CountHoles { .. } => FromDataNode::Holes { bytes: 0 },
             ToDataNode::Seek { what, offset, .. } => FromDataNode::Found {
-                // Nothing but data, as far as anybody knows.
+                // The fake does not track holes.
                 offset: match what {
                     Seek::Data => offset,
                     Seek::Hole => u64::MAX,
@@ -253,7 +253,7 @@ impl State {
         Reply::Message(answer, vec![])
     }
 
-    /// Who has a new block not; `None`: the node itself died.
+    /// Returns the members that failed to store a block, or `None` if this DataNode died.
     fn store(
         &mut self,
         head: NodeId,
@@ -335,7 +335,7 @@ impl State {
         }
     }
 
-    /// Who failed; `None`: the node itself died.
+    /// Returns the members that failed, or `None` if this DataNode died.
     fn packet(
         &mut self,
         head: NodeId,
@@ -382,7 +382,7 @@ impl State {
                 out.push((*member, failed(errno::ENOSPC, "its disk is full")));
                 continue;
             }
-            // Who dies here has written half of the packet.
+            // A member that dies here has written half of the packet.
             let mut body = &body[..];
             match &mut node.dies_at_packet {
                 Some(0) => {

@@ -17,7 +17,7 @@ fn failure(errno: i32, message: &str) -> Failure {
 }
 
 impl Fake {
-    /// Starts one of the NameNodes; all have one state, as if what one decides the others had at once.
+    /// Starts a NameNode. All of them share one state, as if replication were instant.
     pub async fn start_namenode(&self, addr: &str) {
         let host = addr.split(':').next().unwrap().to_owned();
         let listener = self.world.node(&host).listen(addr).await.unwrap();
@@ -50,7 +50,7 @@ struct Conn {
     host: String,
     number: u64,
     session: SessionId,
-    /// An observer that may be served by any.
+    /// An observer that accepts stale reads.
     any: bool,
 }
 
@@ -68,7 +68,7 @@ impl Conn {
                     _ => break,
                 },
             };
-            // A stopped process says nothing, and takes messages as long as there is room for them.
+            // A stopped process receives messages but does not reply.
             if self.fake.state().stopped.contains(&self.host) {
                 continue;
             }
@@ -97,7 +97,7 @@ impl Conn {
         }
     }
 
-    /// What to answer; `None`: cut the connection. No message: who leads has changed.
+    /// Returns the replies, or `None` to disconnect. Called without a message after an election or recall.
     fn handle(&mut self, message: Option<ToNameNode>) -> Option<Vec<FromNameNode>> {
         let mut state = self.fake.state();
         if let Some(ToNameNode::Hello { peer, .. }) = &message {
@@ -143,7 +143,7 @@ impl Conn {
 }
 
 impl Fake {
-    /// What to answer; `None`: cut the connection.
+    /// Returns the replies, or `None` to disconnect.
     fn handle(&self, session: &mut SessionId, message: ToNameNode) -> Option<Vec<FromNameNode>> {
         let now_ns = self.world.node("nn").now_ns();
         let mut state = self.state();
@@ -334,7 +334,7 @@ impl State {
         Ok(file)
     }
 
-    /// Nobody else holds the lease; or he is called back for it.
+    /// Fails with EAGAIN and starts a recall if another session holds the lease.
     fn is_free(
         &mut self,
         session: SessionId,
@@ -415,7 +415,7 @@ impl State {
                 self.names.insert(new, ino);
                 Ok(Answer::Attr(self.attr(ino)))
             }
-            // Nobody else locks anything here.
+            // The fake grants every lock.
             Op::SetLocks { ino, .. } => Ok(Answer::Locks {
                 taken: true,
                 kept: false,

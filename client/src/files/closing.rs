@@ -24,21 +24,21 @@ pub struct Closings {
 struct Progress {
     last: u64,
     in_flight: BTreeSet<u64>,
-    /// Nothing is closed behind until then, monotonic clock, ns.
+    /// Closes are synchronous until this monotonic time.
     pause_until_ns: u64,
-    /// Until then the DataNodes surely have room for all that is under way, monotonic clock, ns.
+    /// The last free-space check is valid until this monotonic time.
     has_space_until_ns: u64,
 }
 
-/// Whether one more may be closed behind its `close`.
+/// Whether a background close may start.
 enum Begun {
     Yes(u64),
     No,
-    /// Too many are under way.
+    /// Too many are in progress.
     Later,
 }
 
-/// A file that is being closed behind its `close`, until this is dropped.
+/// A background close, which is in progress until this guard is dropped.
 pub struct Closing {
     closings: Arc<Closings>,
     ino: Ino,
@@ -46,12 +46,14 @@ pub struct Closing {
 }
 
 impl Closing {
-    /// Bytes of it were lost, and its program does not know: the next ones are to hear of such things, and whoever syncs
-    /// next hears of this one.
+    /// Records that the close lost data. The next sync reports the error, and closes are synchronous for a while.
     pub fn failed(&self) {
         let until_ns = self.closings.meta.io.mono_ns() + nanos(limits::CLOSING_PAUSE);
         self.closings.pause_until(until_ns);
-        let why = format!("bytes of inode {} were lost after it was closed", self.ino);
+        let why = format!(
+            "data written to inode {} was lost after the file was closed",
+            self.ino
+        );
         self.closings.meta.defer_error(&why);
     }
 }
@@ -96,7 +98,7 @@ impl Closings {
         !self.state.lock().in_flight.is_empty()
     }
 
-    /// Waits until those have ended that are under way now.
+    /// Waits for the closes that are in progress now.
     pub async fn wait(&self) {
         let last = self.state.lock().last;
         loop {
@@ -131,7 +133,7 @@ impl Closings {
                         ino,
                         number,
                     };
-                    // Whoever returns what is lent waits for this one from here on, or has returned it already.
+                    // Any later recall waits for this close, but one may have started already.
                     self.meta.cached_attr(ino)?;
                     writer.close_in_background();
                     return Some(closing);
@@ -142,7 +144,7 @@ impl Closings {
         }
     }
 
-    /// Whether the DataNodes have room for all that may be closed behind its `close`. Asked once in a while.
+    /// Whether the DataNodes have space for the maximum number of background closes.
     async fn has_space(&self) -> bool {
         let now_ns = self.meta.io.mono_ns();
         if now_ns < self.state.lock().has_space_until_ns {
@@ -158,7 +160,7 @@ impl Closings {
         else {
             return false;
         };
-        // No DataNode begins a block that it could not hold whole.
+        // A DataNode accepts a new block only if it has space for a full one.
         let in_flight = limits::CLOSING_BYTES * limits::CLOSING as u64;
         let needed = in_flight.saturating_add(space.block_size.saturating_mul(2));
         let has_space = space.free / u64::from(space.replication.max(1)) >= needed;
@@ -168,21 +170,21 @@ impl Closings {
         has_space
     }
 
-    /// Waits until the files closed and the operations completed so far are committed. Later work does not prolong the wait.
+    /// Waits until the files closed and the operations completed so far are committed. Later work does not prolong the
+    /// wait.
     pub async fn flush(&self) {
         self.wait().await;
         let _ = self.meta.wait_committed().await;
     }
 
-    /// Returns everything that is lent to this client, for somebody looks at this directory: first what was closed is brought
-    /// to its replicas, then all that was done is decided.
+    /// Handles a recall of `dir`: waits for background closes, then returns all delegations.
     pub async fn return_delegations(&self, dir: Ino) {
         let _guard = self.returning.lock().await;
         if !self.meta.is_delegated(dir) {
             return;
         }
         let _pause = self.meta.pause_delegations();
-        // Whoever keeps others waiting for longer loses the session, and all that is under way with it.
+        // A longer delay would cost the session, and with it all uncommitted work.
         let _ = self
             .meta
             .io
@@ -195,8 +197,8 @@ impl Closings {
             .command_within(&caller, Op::ReturnLoans, None, deadline)
             .await
         {
-            tracing::debug!("lent directories were not returned: {error}");
-            // A NameNode whose disk is full refuses what is not promised to somebody.
+            tracing::debug!("cannot return directory delegations: {error}");
+            // A NameNode that is low on disk space rejects commands that were not completed under a delegation.
             let is_refused = matches!(error, Error::Refused(_));
             if !is_refused || !pause.wait_within(&self.meta.io, deadline).await {
                 break;

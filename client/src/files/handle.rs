@@ -16,13 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::OwnedRwLockWriteGuard;
 
-/// Writes one file under its write lease. All opens of an inode in one client share one writer;
-/// clones of a `FileWriter` are one open. The lease is given back when the last open is closed, or when another client
-/// wants to write; whoever writes next takes it again. An open that is dropped without [`close`](FileWriter::close) is
-/// closed in the background, and its failure only logged.
+/// An open file for writing. Clones are the same open, and all opens of an inode in one client share one buffer.
 ///
-/// A failure to bring bytes to their replicas is kept: every later write, sync and close fails with it, also of new
-/// opens, until all are closed. So is the loss of the session while it had the lease, but then new opens begin anew.
+/// The write lease is released on the last close or when another client recalls it; the next write reacquires it. A
+/// handle that is dropped without [`close`](FileWriter::close) is closed in the background, and errors are only logged.
+///
+/// # Errors
+/// Write errors are sticky: every later write, sync and close fails, even through new opens, until all opens are
+/// closed. Losing the session while holding the lease is sticky too, but does not affect new opens. Methods that change
+/// the file can also fail like [`write_at`](FileWriter::write_at).
 #[derive(Clone)]
 pub struct FileWriter {
     pub(super) open: Arc<OpenWriter>,
@@ -34,16 +36,16 @@ pub(super) struct OpenWriter {
     pub(super) caller: Caller,
     pub(super) slot: Arc<Slot>,
     pub(super) opens: Arc<Opens>,
-    /// It counts as an open that is not closed yet.
+    /// This handle counts as an open and has not been closed.
     counted: AtomicBool,
-    /// The turn that is kept for the rest of a write.
+    /// Set between the parts of a multipart append.
     pinned: Mutex<Option<PinnedLease>>,
 }
 
-/// Whether the rest of a write may still come.
+/// Tells whether another part of a multipart append may follow.
 pub type StillComes = Box<dyn Fn() -> bool + Send>;
 
-/// A turn that is kept.
+/// A lease that cannot be recalled until a multipart append ends.
 struct PinnedLease {
     turn: (Arc<Writer>, Gate),
     since_ns: u64,
@@ -89,12 +91,12 @@ impl FileWriter {
         FileWriter::new(files, writer.ino, &writer.caller, slot, opens)
     }
 
-    /// The turn that is kept for the rest of a write, if there is one; it is not kept any longer.
+    /// Takes the pinned writer, if any.
     pub(super) fn unpin_lease(&self) -> Option<(Arc<Writer>, Gate)> {
         self.open.pinned.lock().take().map(|pinned| pinned.turn)
     }
 
-    /// Keeps a turn for the rest of a write, for a while. A program may be held up between two parts by a busy machine.
+    /// Pins the lease for a limited time. A busy machine may delay the application between two parts.
     pub(super) fn pin_lease(&self, writer: Arc<Writer>, gate: Gate, comes: StillComes) {
         let io = self.open.files.meta.io.clone();
         let since_ns = io.mono_ns();
@@ -110,7 +112,7 @@ impl FileWriter {
                 let Some(open) = open.upgrade() else { return };
                 let comes = asked < limits::APPEND_POLLS && comes();
                 let mut pinned = open.pinned.lock();
-                // Another part may have come, and more be expected since.
+                // A later part may have pinned the lease again.
                 let is_same = |pinned: &mut PinnedLease| pinned.since_ns == since_ns;
                 if !pinned.as_mut().is_some_and(is_same) {
                     return;
@@ -129,7 +131,7 @@ impl FileWriter {
         self.open.slot.turn(&self.open.opens).await
     }
 
-    /// The writer that has the lease, which is taken if this client does not have it.
+    /// The current writer and its gate. Acquires the lease if necessary.
     pub(super) async fn acquire(&self) -> Result<(Arc<Writer>, Gate), Error> {
         let open = &self.open;
         let files = &open.files;
@@ -151,11 +153,11 @@ impl FileWriter {
             if open.opens.is_open() {
                 return Ok((writer, gate));
             }
-            // It was closed meanwhile: nobody else would give the lease back.
+            // The file was closed meanwhile, so no close will release this lease.
             drop(gate);
             open.slot.end(&writer).await?;
             let what = Subject::ino("write", open.ino);
-            return Err(Error::invalid(errno::EBADF, what, "it has been closed"));
+            return Err(Error::invalid(errno::EBADF, what, "the file is closed"));
         }
     }
 
@@ -173,10 +175,8 @@ impl FileWriter {
         }
     }
 
-    /// Ends this open (all its clones): flushes, and gives the lease back when it was the last. A second call does nothing.
-    ///
-    /// # Errors
-    /// The kept failure; the open is ended all the same.
+    /// Flushes and closes this open and all its clones, even on error. The last close releases the lease. Repeated
+    /// calls do nothing.
     pub fn close(&self) -> Boxed<'static, Result<(), Error>> {
         if !self.open.counted.swap(false, Ordering::AcqRel) {
             return Box::pin(async { Ok(()) });
@@ -197,7 +197,7 @@ async fn close(handle: FileWriter) -> Result<(), Error> {
     } else if own_writer().is_some() {
         let _guard = slot.lease_lock.lock().await;
         match own_writer() {
-            // Somebody opened the file in this moment.
+            // The file was reopened meanwhile.
             Some(writer) if opens.is_open() => writer.flush().await,
             Some(writer) => slot.end(&writer).await,
             None => opens.check(),
@@ -216,7 +216,7 @@ impl Drop for OpenWriter {
         let handle = FileWriter::new(&self.files, self.ino, &self.caller, slot, opens);
         let ino = self.ino;
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
-            tracing::warn!(%ino, "a writer was dropped outside of the runtime: its lease runs out with the session");
+            tracing::warn!(%ino, "writer dropped outside the runtime; its lease expires with the session");
             return;
         };
         runtime.spawn(async move {

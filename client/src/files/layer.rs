@@ -56,19 +56,19 @@ impl Files {
         self.recalled.load(Ordering::Acquire)
     }
 
-    /// Brings what was written to a file, and gives its lease back although it is open. When it is just being taken or given
-    /// back there is nothing to do: whoever wants it asks again.
+    /// Handles the recall of a delegation or write lease. A lease that is still being acquired is left alone, because
+    /// the other client retries.
     async fn release(&self, ino: Ino) {
         if self.meta.is_delegated(ino) {
             return self.closings.return_delegations(ino).await;
         }
         let slot = self.table.slot(ino);
         if let Some(writer) = slot.current() {
-            // Who holds the door now has the lease or gives it back, and waits for no other client.
+            // While a writer exists, the holder of this lock is not waiting for another client.
             let _guard = slot.lease_lock.lock().await;
             let same = slot.current().filter(|now| Arc::ptr_eq(now, &writer));
             if let Some(writer) = same {
-                // The failure is kept for those that have the file open.
+                // An error stays with the file's opens.
                 let _ = slot.end(&writer).await;
                 self.recalled.fetch_add(1, Ordering::Release);
             }
@@ -78,7 +78,7 @@ impl Files {
     }
 }
 
-/// Looks after the writers of a client until it is gone.
+/// Runs periodic write-back and cleanup until the client is dropped.
 async fn maintain(files: Weak<Files>, io: Io) {
     loop {
         io.sleep(limits::MAINTENANCE_INTERVAL).await;
@@ -99,7 +99,7 @@ async fn maintain(files: Weak<Files>, io: Io) {
     }
 }
 
-/// Gives back what others want to write, until the client is gone.
+/// Handles recalls until the client is dropped.
 async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io) {
     while let Some(recall) = next_recall(&session, &io).await {
         let Some(files) = files.upgrade() else { return };

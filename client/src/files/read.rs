@@ -27,7 +27,7 @@ struct Reader {
     files: Arc<Files>,
     ino: Ino,
     layout: Arc<Layout>,
-    /// It keeps the failure of who wrote the file, for those that only have it open.
+    /// Keeps a writer's error available for `fsync` on this reader.
     _slot: Arc<Slot>,
     /// Orders the replicas for this reader.
     seed: u64,
@@ -37,7 +37,7 @@ struct Reader {
 /// The bytes of a window and their part of the readahead budget. Empty after a failure, `None` while in flight.
 type Fetched = Option<Arc<(Bytes, Permit)>>;
 
-/// A step of readahead, on its way or there.
+/// One readahead window, in flight or complete.
 struct Window {
     asked_ns: u64,
     fetched: watch::Receiver<Fetched>,
@@ -45,12 +45,12 @@ struct Window {
 
 #[derive(Default)]
 struct Readahead {
-    /// Of the layout when the windows were asked for.
+    /// The layout version that the windows belong to.
     version: u64,
     windows: BTreeMap<u64, Window>,
-    /// Where a sequential reader comes next.
+    /// The expected offset of the next sequential read.
     next: u64,
-    /// How many reads followed one another.
+    /// The number of consecutive sequential reads.
     run: u64,
     /// A task is running [`expire_windows`].
     is_watched: bool,
@@ -96,17 +96,16 @@ impl FileReader {
         }
     }
 
-    /// The file.
+    /// The file's inode number.
     pub fn ino(&self) -> Ino {
         self.reader.ino
     }
 
-    /// Reads at most `len` bytes from `offset`; fewer only at the end of the file. Holes, and the file behind a
-    /// block's end, are zeros.
+    /// Reads `len` bytes at `offset`, or fewer at the end of the file. Holes read as zeros.
     ///
     /// # Errors
-    /// EIO when no replica has right bytes, ETIMEDOUT when those that may have them do not answer within the
-    /// deadline, ENOENT or ESTALE when the file is gone, EINVAL beyond the largest file size.
+    /// EIO if no replica has valid data, ETIMEDOUT if the replicas do not respond, ENOENT or ESTALE if the file was
+    /// deleted, EINVAL beyond the maximum file size.
     pub fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, Result<Bytes, Error>> {
         Box::pin(self.read_range(offset, len))
     }
@@ -129,8 +128,7 @@ impl FileReader {
 }
 
 impl Reader {
-    /// What this client knows by itself of a file that nobody else can reach: where it ends, and the last bytes that it
-    /// wrote.
+    /// Serves a read of a delegated file from its cached length and last page.
     fn read_cached(&self, range: Range<u64>) -> Option<Bytes> {
         let attr = self.files.meta.cached_attr(self.ino)?;
         let range = range.start..range.end.min(attr.size);
@@ -152,7 +150,7 @@ impl Reader {
         fetch.range(range).await
     }
 
-    /// Takes note of a read. Those of one sequential reader may overtake each other by some steps.
+    /// Records a read. Sequential reads may arrive out of order by up to one window.
     fn is_sequential(&self, offset: u64, end: u64) -> bool {
         let version = self.layout.version();
         let now_ns = self.files.meta.io.mono_ns();
@@ -174,18 +172,18 @@ impl Reader {
         ahead.run >= 2
     }
 
-    /// Reads through windows, and asks for those that come next.
+    /// Reads from the readahead windows and starts fetching the next ones.
     async fn through_windows(self: &Arc<Reader>, range: Range<u64>) -> Result<Bytes, Error> {
         let first = range.start - range.start % limits::WINDOW;
         let mut windows = Vec::new();
         {
             let mut ahead = self.ahead.lock();
-            // The span ahead grows with the run, so that a short one costs little.
+            // Readahead grows with the run, so short runs waste little.
             let steps = match self.files.blocks.pool.budgets.readahead.is_half_used() {
                 true => 0,
                 false => (ahead.run / 2).clamp(1, limits::WINDOWS_AHEAD),
             };
-            // One consumed window stays, for reads that were overtaken.
+            // One consumed window stays, for reads that arrive out of order.
             ahead
                 .windows
                 .retain(|start, _| start.saturating_add(limits::WINDOW) >= first);

@@ -18,23 +18,23 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedRwLockReadGuard;
 
-/// Keeps a turn from ending.
+/// Keeps a writer from finishing.
 pub type Gate = OwnedRwLockReadGuard<()>;
 
 /// A writer and the slot that it occupies.
 pub type Occupied = (Arc<Slot>, Arc<Writer>);
 
-/// Where the writer of one file is found.
+/// The writer and the opens of one file.
 #[derive(Default)]
 pub struct Slot {
-    /// Held while the lease is taken or given back: the two do not overlap.
+    /// Serializes acquiring and releasing the lease.
     pub lease_lock: tokio::sync::Mutex<()>,
     current: Mutex<Option<Arc<Writer>>>,
     opens: Mutex<Arc<Opens>>,
 }
 
 impl Slot {
-    /// One more open.
+    /// Adds an open.
     pub fn open(&self) -> Arc<Opens> {
         self.forget_lost();
         let mut opens = self.opens.lock();
@@ -45,9 +45,9 @@ impl Slot {
         Arc::clone(&opens)
     }
 
-    /// One open less; true when it was the last.
+    /// Removes an open and returns whether it was the last.
     pub fn close(&self, of: &Opens) -> bool {
-        // Nobody joins these opens in between.
+        // Keeps new opens from joining the group meanwhile.
         let _opens = self.opens.lock();
         let mut state = of.0.lock();
         state.count = state.count.saturating_sub(1);
@@ -56,13 +56,12 @@ impl Slot {
         last
     }
 
-    /// The failure of those that wrote the file last, if something that they wrote was lost. It stays for others that
-    /// have the file open, until somebody opens it for writing anew.
+    /// Fails if the last writers lost data. Readers see the error until the file is opened for writing again.
     pub fn check(&self) -> Result<(), Error> {
         self.opens.lock().check_lost()
     }
 
-    /// The writer, if there is one.
+    /// The current writer.
     pub fn current(&self) -> Option<Arc<Writer>> {
         self.current.lock().clone()
     }
@@ -73,7 +72,7 @@ impl Slot {
         }
     }
 
-    /// Takes a writer out of its slot, unless another took its place.
+    /// Removes a writer unless it was already replaced.
     fn leave(&self, writer: &Arc<Writer>) {
         let mut current = self.current.lock();
         if current
@@ -93,13 +92,14 @@ impl Slot {
         let left = deadline.left(io).unwrap_or_default();
         let lease_lock = io.timeout(left, self.lease_lock.lock()).await;
         lease_lock.map_err(|_| Error::TimedOut {
-            what: "take the write lease of a file".to_owned(),
+            what: "acquire write lease".to_owned(),
             within: deadline.span(),
-            who: "others of this client wait for it, too".to_owned(),
+            who: "another operation of this client is still acquiring or releasing the lease"
+                .to_owned(),
         })
     }
 
-    /// Takes a writer away whose session has ended.
+    /// Removes the writer if its session expired.
     pub fn forget_lost(&self) {
         if let Some(writer) = self.current()
             && !writer.has_lease()
@@ -110,7 +110,7 @@ impl Slot {
         }
     }
 
-    /// Ends a turn. The caller holds the door.
+    /// Finishes and removes a writer. The caller must hold `lease_lock`.
     pub fn end<'a>(&'a self, writer: &'a Arc<Writer>) -> Boxed<'a, Result<(), Error>> {
         Box::pin(async move {
             let result = writer.finish().await;
@@ -127,7 +127,7 @@ impl Slot {
         })
     }
 
-    /// The writer that has the lease, if this client has it.
+    /// The current writer and its gate, if the client holds the lease.
     pub(super) async fn turn(&self, opens: &Opens) -> Result<Option<(Arc<Writer>, Gate)>, Error> {
         self.forget_lost();
         opens.check()?;
@@ -140,7 +140,7 @@ impl Slot {
         let gate = gate.ok_or_else(|| Error::TimedOut {
             what: Subject::ino("write", writer.ino).to_string(),
             within: deadline,
-            who: "the DataNodes do not take what was written before".to_owned(),
+            who: "the DataNodes have not accepted earlier writes".to_owned(),
         })?;
         if writer.has_ended() {
             opens.check()?;
@@ -170,7 +170,7 @@ impl FileTable {
         FileTable { pool, slots }
     }
 
-    /// The slot of a file, made when it is missing.
+    /// Finds or creates a file's slot.
     pub fn slot(&self, ino: Ino) -> Arc<Slot> {
         let mut slots = self.slots.lock();
         let slot = slots.entry(ino).or_default();
@@ -187,15 +187,14 @@ impl FileTable {
         Some((slot, writer))
     }
 
-    /// The writer of a file that knows it better than the NameNode: its session stands.
+    /// The file's writer, if its lease is still valid.
     pub fn lease_holder(&self, ino: Ino) -> Option<Arc<Writer>> {
         let (_, writer) = self.writer(ino)?;
         Some(writer).filter(|writer| writer.has_lease())
     }
 
-    /// All writers.
     pub fn writers(&self) -> Vec<Occupied> {
-        // Those who only read have slots, too, and there may be many.
+        // Avoids scanning the slots of readers, which may be many.
         if self.pool.budgets.writers() == 0 {
             return Vec::new();
         }

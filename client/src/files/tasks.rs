@@ -9,7 +9,7 @@ use boomfs_io::Boxed;
 use boomfs_wire::{Ino, errno};
 use std::collections::VecDeque;
 
-/// Runs something to its end even when the caller stops waiting: bytes on their way must not be lost half-way.
+/// Runs `work` in its own task, so that canceling the caller cannot lose data in flight.
 pub fn run_detached<T: Send + 'static>(
     what: &'static str,
     ino: Ino,
@@ -19,7 +19,7 @@ pub fn run_detached<T: Send + 'static>(
     Box::pin(async move {
         task.await.unwrap_or_else(|e| {
             let what = Subject::ino(what, ino).to_string();
-            let why = format!("its task ended: {e}");
+            let why = format!("background task failed: {e}");
             Err(Error::data(errno::EIO, what, why))
         })
     })

@@ -17,23 +17,23 @@ use std::ops::Range;
 use std::sync::Arc;
 
 impl FileWriter {
-    /// The file.
+    /// The file's inode number.
     pub fn ino(&self) -> Ino {
         self.open.ino
     }
 
-    /// The turn that this client has at writing the file, or the last one that these opens had.
+    /// The current lease period, or the last one of this open.
     pub fn last_turn(&self) -> Turn {
         let now = self.open.slot.current();
         now.map_or_else(|| self.open.opens.last_turn(), |writer| writer.turn())
     }
 
-    /// Writes at an offset. Returns when the bytes are in the writer's bounded buffer; they leave in packets, with
-    /// [`flush`](FileWriter::flush) or by write-back after 5 s. While another client writes the file, it waits.
+    /// Writes at an offset and returns once the data is buffered. Data is sent when a packet is full, on
+    /// [`flush`](FileWriter::flush), or after 5 s. Waits while another client holds the lease.
     ///
     /// # Errors
-    /// EFBIG beyond the last block that a file can have; the kept failure (EIO, ENOSPC, ..); ETIMEDOUT when the buffer
-    /// stays full; EBUSY when another client does not give the lease back.
+    /// EFBIG beyond the maximum number of blocks; a sticky error such as EIO or ENOSPC; ETIMEDOUT if the buffer stays
+    /// full; EBUSY if another client does not release the lease.
     pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<Wrote, Error> {
         let (writer, _gate) = self.acquire().await?;
         check_written("write", writer.ino, writer.block_size, offset, data.len())?;
@@ -41,20 +41,15 @@ impl FileWriter {
         Ok(writer.wrote(offset))
     }
 
-    /// Writes at the end that the file has under the lease.
-    ///
-    /// # Errors
-    /// As [`write_at`](FileWriter::write_at).
+    /// Appends at the end of the file, as determined under the lease.
     pub async fn append(&self, data: Bytes) -> Result<Wrote, Error> {
         self.append_part(data, false, None).await
     }
 
-    /// The same of a part. `sync`: the file is on disk then, as by [`fsync`](FileWriter::fsync). `rest`: what is
-    /// appended next through this open may belong to it, so no other client has its turn in between. After each second
-    /// it is asked whether that may still come, and after 5 s it does not.
+    /// Appends one part of a larger write, followed by [`fsync`](FileWriter::fsync) if `sync` is set.
     ///
-    /// # Errors
-    /// As [`write_at`](FileWriter::write_at).
+    /// With `rest`, the lease stays pinned until the next operation on this open, so no other client can append between
+    /// the parts. The function is polled every second; the pin ends when it returns false, or after 5 s.
     pub async fn append_part(
         &self,
         data: Bytes,
@@ -70,7 +65,7 @@ impl FileWriter {
             let mut state = writer.state();
             let (ino, block_size) = (writer.ino, writer.block_size);
             let end = check_written("append", ino, block_size, state.size, data.len())?;
-            // Nobody else gets this place, also while the bytes wait for room.
+            // Reserves the range, since the write may have to wait for buffer space.
             std::mem::replace(&mut state.size, end)
         };
         let put = writer.put(offset, &data, || self.reclaim()).await;
@@ -80,7 +75,7 @@ impl FileWriter {
                 .cancel_append(offset..offset + data.len() as u64)
         })?;
         if sync {
-            // Not later: a sync by itself ends a turn that is kept.
+            // A separate fsync call would unpin the lease.
             let syncing = Arc::clone(&writer);
             let synced = async move { syncing.flush_with(Flush::ToDisk).await };
             run_detached("fsync", self.ino(), synced).await?;
@@ -148,19 +143,13 @@ impl FileWriter {
         })
     }
 
-    /// As [`flush`](FileWriter::flush), and the bytes are on the disk of every replica.
-    ///
-    /// # Errors
-    /// The kept failure.
+    /// Like [`flush`](FileWriter::flush), and syncs the data to the disk of every replica.
     pub fn fsync(&self) -> Boxed<'static, Result<(), Error>> {
         self.sync(Flush::ToDisk)
     }
 
-    /// As [`fsync`](FileWriter::fsync), but when only the time of the last write is new, that follows a moment later: with
-    /// it, others learn that they have to read the file anew.
-    ///
-    /// # Errors
-    /// The kept failure.
+    /// Like [`fsync`](FileWriter::fsync), but a commit that changes only the mtime is briefly deferred. Other clients
+    /// invalidate their caches only after that commit.
     pub fn fdatasync(&self) -> Boxed<'static, Result<(), Error>> {
         self.sync(Flush::DataToDisk)
     }
@@ -168,7 +157,7 @@ impl FileWriter {
     fn sync(&self, how: Flush) -> Boxed<'static, Result<(), Error>> {
         self.detach("fsync", |this| async move {
             let turn = match this.turn().await? {
-                // What was brought when another client wanted to write may be in memory alone.
+                // Data that a recall flushed may not be on disk yet.
                 None if !this.open.files.blocks.sync_closed_file(this.ino()).await => {
                     Some(this.acquire().await?)
                 }
@@ -181,10 +170,7 @@ impl FileWriter {
         })
     }
 
-    /// Reads, seeing own writes that are not yet sent; as [`FileReader::read_at`].
-    ///
-    /// # Errors
-    /// As [`FileReader::read_at`].
+    /// Like [`FileReader::read_at`], which sees buffered writes.
     pub async fn read_at(&self, offset: u64, len: usize) -> Result<Bytes, Error> {
         let reader = FileReader::new(&self.open.files, self.ino());
         reader.read_at(offset, len).await

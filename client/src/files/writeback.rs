@@ -54,7 +54,7 @@ impl Writeback {
         let now_ns = self.pool.io.mono_ns();
         let is_old = |since_ns: u64| now_ns.saturating_sub(since_ns) >= nanos(limits::DIRTY_AGE);
         due.sort_by_key(|(backlog, _)| backlog.since_ns);
-        // Under lasting memory pressure small files must still leave, so the oldest few keep their place.
+        // Small files must not starve under lasting memory pressure, so the oldest few keep their position.
         let max_workers = self.pool.budgets.transfers.capacity() * 3 / 4;
         let old = due.partition_point(|(backlog, _)| is_old(backlog.since_ns));
         if self.is_low_on_memory() {

@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// What a command was answered before it was decided.
+/// The result that was reported for a command before it was committed.
 pub struct Prediction {
     pub answer: Answer,
     pub ticket: u64,
-    /// The inodes that it changes.
+    /// The inodes that the command changes.
     pub changes: Vec<Ino>,
 }
 
 impl Prediction {
-    /// The NameNode has decided the same. Times may differ, if a clock ran wrong, and how much the blocks of a large file
-    /// hold is known behind its commit.
+    /// Compares with the NameNode's result. Times may differ after a clock error, and the allocated size of a large
+    /// file is known only after its commit.
     pub fn matches(&self, answer: &Answer) -> bool {
         match (&self.answer, answer) {
             (Answer::Attr(predicted), Answer::Attr(actual)) => {
@@ -180,7 +180,7 @@ impl Hooks for Cache {
 }
 
 impl Cache {
-    /// A command that was answered is decided.
+    /// Checks a prediction against the NameNode's result.
     fn verify(&mut self, prediction: &Prediction, op: &Op, result: &Result<Answer, Failure>) {
         self.delegations
             .decided(prediction.ticket, &prediction.changes);
@@ -191,13 +191,16 @@ impl Cache {
                 self.mispredictions += 1;
                 let predicted = &prediction.answer;
                 tracing::error!(
-                    "{subject}: was answered with {predicted:?} and decided as {answer:?}"
+                    "{subject}: completed locally as {predicted:?} but committed as {answer:?}"
                 );
                 self.delegations.evict_all();
             }
             Err(failure) => {
                 self.mispredictions += 1;
-                tracing::error!("{subject}: was answered, and failed: {}", failure.message);
+                tracing::error!(
+                    "{subject}: completed locally but rejected by the NameNode: {}",
+                    failure.message
+                );
                 self.defer_error(&format!("{subject}: {}", failure.message));
                 self.delegations.evict_all();
             }
@@ -210,8 +213,8 @@ impl Cache {
 }
 
 impl State<Cache> {
-    /// Answers a command, if it is about what is lent to this session; then it is in line, if the NameNode needs to know.
-    /// The caller holds a place in the window, which is used if the second value says so.
+    /// Completes a command under a delegation and queues it if necessary. The caller must hold a window permit; the
+    /// second result says whether it was consumed.
     pub fn apply_locally(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> (Local, bool) {
         if !self.renewals.is_alive(mono_ns) {
             return (Local::Remote, false);
@@ -231,7 +234,7 @@ impl State<Cache> {
             if let Op::Create { lease: true, .. } = &op
                 && attr.kind == Kind::File
             {
-                // Nobody gave one back before: the file is new.
+                // The file is new, so no earlier release can void the lease.
                 self.hooks.leases.granted(attr, u64::MAX);
             }
         }
@@ -251,7 +254,7 @@ impl State<Cache> {
         (Local::Answered(Ok(answer)), true)
     }
 
-    /// Something is written to a file: has the command that makes it bring its first block along. False: that has left.
+    /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.
     pub fn want_first_block(&mut self, ino: Ino) -> bool {
         if self.hooks.delegations.attr(ino).is_none() {
             return false;
@@ -272,8 +275,7 @@ impl State<Cache> {
 }
 
 impl Command<Tag> {
-    /// Makes one command of this one and the next, if both set attributes of the same inode: then nobody sees what was
-    /// between them. The next one was answered at this time.
+    /// Merges `next` into this command if both set attributes of the same inode. `answer` and `at_ns` belong to `next`.
     fn merge(&mut self, caller: &Caller, next: &Op, answer: &Answer, at_ns: i64) -> bool {
         let (Some(prediction), Some(before_ns)) = (&mut self.tag.prediction, self.at_ns) else {
             return false;
@@ -305,7 +307,7 @@ impl Command<Tag> {
         if at != next_at || self.caller != *caller {
             return false;
         }
-        // A change of owner may have taken bits off since the mode was set.
+        // A change of owner may have cleared mode bits.
         *mode = mode.or(*next_mode).map(|_| attr.mode);
         *uid = next_uid.or(*uid);
         *gid = next_gid.or(*gid);

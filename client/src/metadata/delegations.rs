@@ -11,23 +11,23 @@ use boomfs_wire::{Answer, At, Attr, Ino, Kind, Name, Op, ReadOp, SetTime};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
-/// A directory that is lent.
+/// The entries of a cached directory.
 #[derive(Debug, Default)]
 pub struct Dir {
     pub names: HashMap<Name, (Ino, Kind)>,
-    /// Where it is, if the directory above is an ordinary one.
+    /// Parent and name, if the parent is not cached.
     pub top: Option<(Ino, Name)>,
 }
 
-/// An inode that only this session can reach: all its names are in lent directories, or it is one whose name is above.
+/// A cached directory, or a file with all its links in cached directories.
 #[derive(Debug)]
 pub struct CachedInode {
     pub attr: Attr,
-    /// The directory of each of its names.
+    /// The parent of each link.
     pub dirs: Vec<Ino>,
 }
 
-/// The cluster's time, as far as this client knows: never ahead of the NameNode that leads, if no clock runs wrong.
+/// An estimate of cluster time that is never ahead of the leader, provided that clocks run at the same rate.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     observed_ns: i64,
@@ -36,13 +36,13 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// A command was decided at this time, and its answer came now.
+    /// Synchronizes with the timestamp of a reply that just arrived.
     fn observe(&mut self, stamp_ns: i64, mono_ns: u64) {
         (self.observed_ns, self.observed_mono_ns) = (stamp_ns, mono_ns);
         self.last_ns = self.last_ns.max(stamp_ns);
     }
 
-    /// A time behind all that were given before.
+    /// A timestamp later than all earlier ones.
     pub fn next(&mut self, mono_ns: u64) -> i64 {
         let since = i64::try_from(mono_ns.saturating_sub(self.observed_mono_ns)).unwrap_or(0);
         let now_ns = self.observed_ns.saturating_add(since);
@@ -53,30 +53,30 @@ impl Clock {
 
 #[derive(Debug, Default)]
 pub struct Delegations {
-    /// This client wants directories to be lent to it.
+    /// Request delegations for new directories.
     pub(super) enabled: bool,
-    /// Not before this moment, monotonic clock, ns: others look at what it makes.
+    /// After a recall, no delegations are requested until this monotonic time.
     pause_until_ns: u64,
     pub(super) dirs: HashMap<Ino, Dir>,
     pub(super) inodes: HashMap<Ino, CachedInode>,
-    /// Lent directories whose names are in ordinary ones.
+    /// Cached directories whose parents are not cached, by parent and name.
     tops: HashMap<(Ino, Name), Ino>,
-    /// What the NameNode has as lent to this session.
+    /// The delegations that the session holds, cached or not.
     pub(super) held: HashSet<Ino>,
-    /// How often everything was returned.
+    /// How often all delegations were returned.
     pub(super) returns: u64,
-    /// Numbers for new inodes.
+    /// Reserved inode numbers.
     pub(super) free_inodes: Range<u64>,
     pub(super) clock: Clock,
     pub(super) first_blocks: FirstBlocks,
-    /// Defaults of the cluster.
+    /// The cluster's defaults for new inodes.
     pub(super) block_size: u64,
     pub(super) replication: u32,
-    /// Counts the commands that were answered here.
+    /// Each locally completed command gets the next ticket.
     tickets: u64,
-    /// Those that are not decided yet.
+    /// The tickets of uncommitted commands.
     undecided: BTreeSet<u64>,
-    /// The last one that changes an inode, as long as it is not decided.
+    /// For each inode, the last uncommitted ticket that changes it.
     changing: HashMap<Ino, u64>,
 }
 
@@ -85,8 +85,8 @@ impl Delegations {
         self.free_inodes = first.0..first.0.saturating_add(count);
     }
 
-    /// Lays what is known over an answer of the NameNode, which may be older. Gives the command that it lacks: of an inode
-    /// that has just become an ordinary one; 0: none.
+    /// Replaces attributes in a reply with newer cached ones. If the inode was just evicted, returns the ticket that
+    /// the reply may lack; otherwise 0.
     pub fn overlay(&self, answer: &mut Answer) -> u64 {
         let newer = |attr: &mut Attr| {
             if let Some(known) = self.inodes.get(&attr.ino) {
@@ -108,21 +108,20 @@ impl Delegations {
         Some(&self.inodes.get(&ino)?.attr)
     }
 
-    /// The NameNode has this directory as lent to this session.
+    /// Whether the session holds a delegation for the directory, cached or not.
     pub fn is_delegated(&self, dir: Ino) -> bool {
         self.held.contains(&dir)
     }
 
-    /// The NameNode has made a directory and lent it to this session. `returns`: as it was when the command was put in
-    /// line; what was returned since was returned with the rest.
+    /// Records the delegation of a new directory. `returns` is the count when the `Mkdir` was queued; a later return
+    /// covers this delegation too.
     pub fn begin(&mut self, attr: &Attr, place: (Ino, Name), returns: u64, mono_ns: u64) {
         self.clock.observe(attr.ctime_ns, mono_ns);
         if returns != self.returns {
             return;
         }
         self.held.insert(attr.ino);
-        // What is made in it may begin with an access list: that is for the NameNode to decide. And what others wait for is
-        // about to be returned.
+        // Only the NameNode applies default ACLs. During a pause the delegation is about to be returned.
         if attr.extended || self.is_paused(mono_ns) {
             return;
         }
@@ -137,7 +136,8 @@ impl Delegations {
         self.inodes.insert(attr.ino, CachedInode { attr, dirs });
     }
 
-    /// A command is put in line that the NameNode is to decide. Gives its time, where that is foreseen here.
+    /// Updates or evicts the cache for a command that the NameNode will run. Returns the command's timestamp if its
+    /// effect was predicted.
     pub fn observe(&mut self, op: &mut Op, mono_ns: u64) -> Option<i64> {
         self.first_blocks.invalidate(op);
         match op {
@@ -182,12 +182,12 @@ impl Delegations {
             | Op::Unlink { at }
             | Op::Rmdir { at }
             | Op::RemoveTree { at } => self.evict_entry(at),
-            // Rights may depend on it from now on.
+            // The attribute may be an ACL, which affects permissions.
             Op::SetXattr { ino, .. } => match self.dirs.contains_key(ino) {
                 true => self.evict(*ino),
                 false => self.evict_parents(*ino),
             },
-            // What is left of its blocks, only the NameNode knows.
+            // Only the NameNode knows the resulting allocation.
             Op::Punch { ino, .. } => self.evict_parents(*ino),
             Op::Link { ino, at } => {
                 self.evict_parents(*ino);
@@ -222,7 +222,7 @@ impl Delegations {
         None
     }
 
-    /// The NameNode changes what has this name, and the directory that has it.
+    /// Evicts an entry and its parent directory.
     fn evict_entry(&mut self, at: &At) {
         match at.path.as_slice() {
             [] => self.evict(at.base),
@@ -233,12 +233,12 @@ impl Delegations {
                     self.evict(*dir);
                 }
             }
-            // Where that leads, only the NameNode knows.
+            // Only the NameNode can resolve a longer path.
             _ => self.evict_all(),
         }
     }
 
-    /// A directory is an ordinary one from now on; those in it are still lent.
+    /// Evicts a directory and its files. Its subdirectories stay cached.
     pub fn evict(&mut self, dir: Ino) {
         let Some(Dir { names, top }) = self.dirs.remove(&dir) else {
             return;
@@ -258,37 +258,36 @@ impl Delegations {
         }
     }
 
-    /// Whatever has a name of this file is an ordinary directory from now on.
+    /// Evicts a file and every directory that links to it.
     fn evict_parents(&mut self, ino: Ino) {
         if let Some(known) = self.inodes.remove(&ino) {
             known.dirs.into_iter().for_each(|dir| self.evict(dir));
         }
     }
 
-    /// All directories are ordinary ones from now on.
     pub fn evict_all(&mut self) {
         self.dirs.clear();
         self.inodes.clear();
         self.tops.clear();
     }
 
-    /// Others have looked at what was lent to this session a moment ago, or wait for it.
+    /// Whether a recall is in progress or ended recently.
     pub fn is_paused(&self, mono_ns: u64) -> bool {
         mono_ns < self.pause_until_ns
     }
 
-    /// Others look at what is lent to this session: it borrows nothing until that is returned, and for a while after.
+    /// Starts a recall: evicts the cache and stops requesting delegations.
     pub fn pause(&mut self) {
         self.evict_all();
         self.pause_until_ns = u64::MAX;
     }
 
-    /// What others look at was returned.
+    /// Ends a recall. Delegations resume after a delay.
     pub fn end_pause(&mut self, mono_ns: u64) {
         self.pause_until_ns = mono_ns.saturating_add(nanos(limits::DELEGATION_PAUSE));
     }
 
-    /// The session ended, and with it everything that was lent.
+    /// Drops the state of an expired session.
     pub fn lose(&mut self) {
         self.evict_all();
         self.held.clear();
@@ -299,7 +298,7 @@ impl Delegations {
         self.undecided.clear();
     }
 
-    /// A command was answered here, and is in line.
+    /// Registers a locally completed command.
     pub fn issue_ticket(&mut self, changes: &[Ino]) -> u64 {
         self.tickets += 1;
         self.undecided.insert(self.tickets);
@@ -309,7 +308,7 @@ impl Delegations {
         self.tickets
     }
 
-    /// It was decided.
+    /// Retires a ticket.
     pub fn decided(&mut self, ticket: u64, changes: &[Ino]) {
         self.undecided.remove(&ticket);
         for ino in changes {
@@ -319,17 +318,17 @@ impl Delegations {
         }
     }
 
-    /// So many commands were answered here and are not decided.
+    /// The number of uncommitted tickets.
     pub fn undecided(&self) -> usize {
         self.undecided.len()
     }
 
-    /// The last command that was answered here.
+    /// The most recent ticket.
     pub fn last(&self) -> u64 {
         self.tickets
     }
 
-    /// All commands up to this one are decided.
+    /// Whether all tickets up to this one are committed.
     pub fn is_committed(&self, upto: u64) -> bool {
         self.undecided.first().is_none_or(|first| *first > upto)
     }
@@ -350,7 +349,7 @@ impl Delegations {
         ticket.copied().unwrap_or(0)
     }
 
-    /// A file gets another length, by a command that somebody waits for. False: what comes of it is not foreseen.
+    /// Applies a truncation to the cache. Returns false if its effect cannot be predicted.
     fn predict_truncate(&mut self, op: &Op, mono_ns: u64) -> bool {
         let Op::SetAttr {
             at,
@@ -368,7 +367,7 @@ impl Delegations {
             return false;
         };
         let attr = &mut known.attr;
-        // What is cut off a file of several blocks depends on where its holes are, and who may keep set-id bits on him.
+        // With several blocks the result depends on the holes; with setuid or setgid, on the caller.
         let has_set_id = attr.mode & (SET_UID | SET_GID) != 0;
         if attr.kind != Kind::File || has_set_id || *size > 0 && attr.size > attr.block_size {
             return false;
@@ -381,8 +380,8 @@ impl Delegations {
         true
     }
 
-    /// The length of a file is committed, and that of blocks that were written. It counts as changed when it was last
-    /// written, which is what programs have been told since.
+    /// Applies a commit to the cache and returns its timestamp. That is the time of the last write, which applications
+    /// have already seen as the ctime.
     fn predict_commit(
         &mut self,
         ino: Ino,
@@ -400,7 +399,7 @@ impl Delegations {
         attr.size = size;
         attr.allocated = match written {
             Some(length) if size <= attr.block_size => length,
-            // How much of the other blocks are holes, the answer will say.
+            // An upper bound, until the reply accounts for holes.
             Some(_) => attr.allocated.max(size),
             None => attr.allocated,
         };
@@ -410,7 +409,7 @@ impl Delegations {
         Some(at_ns)
     }
 
-    /// The NameNode has counted what the blocks of a file hold.
+    /// Adopts the allocated size from the reply to a commit.
     pub fn allocated(&mut self, answer: &Attr) {
         if let Some(known) = self.inodes.get_mut(&answer.ino) {
             known.attr.allocated = answer.allocated;

@@ -6,15 +6,12 @@ use tokio::sync::oneshot;
 
 #[derive(Debug)]
 pub enum First {
-    /// It was asked for.
     Requested,
-    /// Somebody waits for it.
     Awaited(oneshot::Sender<LocatedBlock>),
-    /// Nobody has taken it yet.
     Allocated(LocatedBlock),
 }
 
-/// Whether a command may drop an empty block of a file, or lets others do so.
+/// Whether a command may free an empty block of the file, or lets another client do so.
 pub fn may_drop_block(op: &Op, file: Ino) -> bool {
     match op {
         Op::SetAttr {
@@ -32,7 +29,7 @@ pub fn may_drop_block(op: &Op, file: Ino) -> bool {
 pub struct FirstBlocks(pub HashMap<Ino, First>);
 
 impl FirstBlocks {
-    /// A command is put in line behind which a new file may have its first block no more: who needs one asks for it.
+    /// Forgets the blocks that a command may free.
     pub(super) fn invalidate(&mut self, op: &Op) {
         let ino = match op {
             // A path may name any file.
@@ -48,7 +45,7 @@ impl FirstBlocks {
         }
     }
 
-    /// The first block of a new file, when it has come. `None`: none comes, or somebody has taken it.
+    /// Returns a receiver for a file's first block, unless none was requested or it was already taken.
     pub fn take(&mut self, ino: Ino) -> Option<oneshot::Receiver<LocatedBlock>> {
         let (sender, receiver) = oneshot::channel();
         match self.0.remove(&ino)? {
@@ -60,7 +57,7 @@ impl FirstBlocks {
         Some(receiver)
     }
 
-    /// Gives the first block of a new file to who waits for it. The rest is an answer as any other.
+    /// Extracts the block from the reply to a `Create` and returns the rest.
     pub(super) fn deliver(
         &mut self,
         op: &Op,
@@ -72,7 +69,7 @@ impl FirstBlocks {
         else {
             return result;
         };
-        // Without a block this is dropped: who waits asks for one.
+        // If the reply has no block, dropping the sender makes the waiter allocate one.
         let first = self.0.remove(ino);
         let Ok(Answer::Made(attr, block)) = result else {
             return result;
@@ -80,7 +77,7 @@ impl FirstBlocks {
         match first {
             Some(First::Awaited(waits)) => drop(waits.send(block)),
             Some(_) => drop(self.0.insert(*ino, First::Allocated(block))),
-            // The file was closed without it.
+            // The file was closed without using the block.
             None => {}
         }
         Ok(Answer::Attr(attr))

@@ -45,10 +45,10 @@ impl Drop for Pause<'_> {
     }
 }
 
-/// What was called back did not come in time.
+/// The error for a recall that did not finish within the deadline.
 fn still_busy(subject: &Subject, deadline: Deadline, busy: &Failure) -> Error {
     let within = deadline.span().as_secs_f64();
-    let why = format!("after {within} s still: {}", busy.message);
+    let why = format!("still busy after {within} s: {}", busy.message);
     Error::data(errno::EBUSY, subject, why)
 }
 
@@ -81,8 +81,7 @@ impl Metadata {
         Box::pin(self.command_within(caller, op, epoch, self.deadline()))
     }
 
-    /// The same within a deadline. One that needs what another session has is asked again until that one has given it
-    /// back: it was called back for it.
+    /// Runs a command, retrying while the NameNode recalls a conflicting lease or delegation.
     pub async fn command_within(
         &self,
         caller: &Caller,
@@ -110,8 +109,8 @@ impl Metadata {
         }
     }
 
-    /// Asks a question; the answer is as new as what this client has answered by itself. If it is about what another
-    /// client has, that one is called back, and it is asked again.
+    /// Runs a read request. The result reflects all locally completed commands. Retries while the NameNode recalls a
+    /// delegation from another client.
     pub fn read<'a>(&'a self, caller: &'a Caller, op: ReadOp) -> Boxed<'a, Result<Answer, Error>> {
         Box::pin(self.read_within(caller, op, self.deadline()))
     }
@@ -173,7 +172,7 @@ impl Metadata {
         }
     }
 
-    /// Directories that this client makes are lent to it from now on, if it speaks for everybody.
+    /// Requests delegations for new directories, unless the client's certificate is restricted.
     pub fn enable_delegations(&self) {
         let roles = [part::ADMIN, part::MOUNT];
         let is_unrestricted = |badge: &Badge| roles.contains(&badge.part.as_str());
@@ -185,19 +184,18 @@ impl Metadata {
         self.session.work.notify_one();
     }
 
-    /// Others look at what is lent to this client: it decides nothing there by itself any more, nor has it more lent to it
-    /// until a while after what this gives is dropped.
+    /// Evicts the cache and requests no delegations until shortly after the returned guard is dropped.
     pub fn pause_delegations(&self) -> impl Drop {
         self.state().hooks.delegations.pause();
         Pause(self)
     }
 
-    /// The NameNode has this directory as lent to this client.
+    /// Whether the session holds a delegation for the directory, cached or not.
     pub fn is_delegated(&self, dir: Ino) -> bool {
         self.state().hooks.delegations.is_delegated(dir)
     }
 
-    /// The attributes of an inode that this client alone can reach, and answers for.
+    /// The attributes of an inode that is cached under a valid delegation.
     pub fn cached_attr(&self, ino: Ino) -> Option<Attr> {
         let state = self.state();
         let is_alive = state.renewals.is_alive(self.io.mono_ns());
@@ -209,28 +207,27 @@ impl Metadata {
             .cloned()
     }
 
-    /// The NameNode surely has not ended this session.
+    /// Whether the session cannot have expired yet.
     pub fn is_session_alive(&self) -> bool {
         self.state().renewals.is_alive(self.io.mono_ns())
     }
 
-    /// Something that a program was told is done did not come to be: [`Link::settle`] tells it once.
+    /// Records the failure of an operation that was reported as successful. [`Metadata::settle`] returns it once.
     pub fn defer_error(&self, why: &str) {
         self.state().hooks.defer_error(why);
     }
 
-    /// How often the NameNode has decided otherwise than this client had answered.
+    /// How often the NameNode's result differed from the local one.
     pub fn mispredictions(&self) -> u64 {
         self.state().hooks.mispredictions
     }
 
-    /// A new file is written to. The command that makes it brings its first block along; false: that has left.
+    /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.
     pub fn want_first_block(&self, ino: Ino) -> bool {
         self.state().want_first_block(ino)
     }
 
-    /// The first block of a new file, if it comes with the file. `hurry`: have that leave at once. `None`: the block has to
-    /// be asked for.
+    /// Waits for the block that `Create` allocates. After `None`, the caller must allocate one.
     pub async fn first_block(
         &self,
         ino: Ino,
@@ -244,8 +241,7 @@ impl Metadata {
         self.session.within(deadline, block).await?.ok()
     }
 
-    /// Answers a command that is about what is lent to this client, and puts it in line. `None`: the NameNode is to decide
-    /// first.
+    /// Completes a command under a delegation and queues it. `None` if the NameNode must run it first.
     async fn apply_locally(
         &self,
         caller: &Caller,
@@ -278,7 +274,7 @@ impl Metadata {
                 (local, was_empty, is_used)
             };
             if is_used {
-                // Given back when the answer is acknowledged.
+                // Returned through `State::take_freed`.
                 permit.forget();
                 if is_first {
                     self.session.work.notify_one();
@@ -296,7 +292,7 @@ impl Metadata {
         }
     }
 
-    /// Takes numbers for new inodes, if somebody else has not done so meanwhile.
+    /// Reserves inode numbers, unless another task just did.
     async fn reserve_inodes(&self, deadline: Deadline) -> Result<(), Error> {
         let _guard = self.reserving.lock().await;
         let epoch = {
@@ -323,36 +319,29 @@ impl Metadata {
                 Ok(())
             }
             Ok(other) => Err(unexpected("reserve inodes", &other)),
-            // What was lent is no more: the next round asks the NameNode.
+            // The delegations are gone, so the retry goes to the NameNode.
             Err(Error::SessionLost { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Waits until everything that was answered here until now is decided.
-    ///
-    /// # Errors
-    /// EIO, once, if something did not come to be that was answered; ETIMEDOUT.
+    /// Like [`Metadata::wait_committed`], but also reports a deferred error once, as EIO.
     pub async fn settle(&self) -> Result<(), Error> {
         self.wait_committed().await?;
         match self.state().hooks.deferred_error.take() {
             None => Ok(()),
-            Some(why) => Err(Error::data(
-                errno::EIO,
-                "bring names and attributes to the NameNode",
-                why,
-            )),
+            Some(why) => Err(Error::data(errno::EIO, "commit delegated operations", why)),
         }
     }
 
-    /// Waits until all operations completed under a delegation so far are decided.
+    /// Waits until all operations completed under a delegation so far are committed.
     pub async fn wait_committed(&self) -> Result<(), Error> {
         let deadline = self.deadline();
         let last = self.state().hooks.delegations.last();
         self.wait_for_ticket(last, deadline).await
     }
 
-    /// Waits until a command that was answered here is decided, and all before it.
+    /// Waits until all locally completed commands up to `ticket` are committed.
     async fn wait_for_ticket(&self, ticket: u64, deadline: Deadline) -> Result<(), Error> {
         let committed = Arc::clone(&self.state().hooks.committed);
         loop {
@@ -362,7 +351,9 @@ impl Metadata {
             }
             self.session.send_now();
             if self.session.within(deadline, decided).await.is_none() {
-                return Err(self.session.timed_out("decide what was done", deadline));
+                return Err(self
+                    .session
+                    .timed_out("commit delegated operations", deadline));
             }
         }
     }

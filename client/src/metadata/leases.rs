@@ -8,25 +8,24 @@ use crate::retry::nanos;
 use boomfs_wire::{Attr, Ino};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Leases {
-    /// With the file as it is under the lease; `None`: it may have been given back, for nobody heard whether it was.
+    /// Leases without a writer, with the file's attributes. `None` if a release got no reply.
     spare: HashMap<Ino, Option<Attr>>,
-    /// Returns that were answered before a command ahead of them, by their numbers.
+    /// Releases whose replies overtook those of earlier commands, by sequence number.
     returned: BTreeMap<u64, Ino>,
-    /// Files that others want and nobody here has looked at yet.
+    /// Recalls that have not been started.
     recalled: BTreeSet<Ino>,
-    /// Files that are being brought, and since when, ns.
+    /// Recalls in progress, with their start times.
     returning: BTreeMap<Ino, u64>,
-    /// Files whose locks are being given back.
+    /// Files whose lock delegation is being returned.
     unlocking: BTreeSet<Ino>,
-    /// Files that others are to have first, and until when, ns.
+    /// Recalled leases must not be reacquired before these times.
     yield_until_ns: HashMap<Ino, u64>,
 }
 
 impl Leases {
-    /// The NameNode gave a lease, by the command of this number: perhaps one that a writer here has already.
+    /// Records a lease granted by command `seq`. A writer may already hold it.
     pub fn granted(&mut self, attr: &Attr, seq: u64) {
         let mut later = self.returned.range(seq..);
         if !later.any(|(_, ino)| *ino == attr.ino) {
@@ -34,22 +33,21 @@ impl Leases {
         }
     }
 
-    /// A lease was given back by the command of this number: whatever gave it before is void. All answers up to `acked`
-    /// have come.
+    /// Records a release by command `seq`, which voids earlier grants. All replies up to `acked` have arrived.
     pub fn returned(&mut self, ino: Ino, seq: u64, acked: u64) {
         self.spare.remove(&ino);
         self.returned.insert(seq, ino);
         self.returned = self.returned.split_off(&(acked + 1));
     }
 
-    /// The NameNode told of a file. Under the lease that is how it stays until a writer takes it.
+    /// Updates the attributes stored with a spare lease.
     pub fn refresh(&mut self, attr: &Attr) {
         if let Some(Some(known)) = self.spare.get_mut(&attr.ino) {
             known.clone_from(attr);
         }
     }
 
-    /// Nobody knows whether a lease was given back.
+    /// Records a release whose outcome is unknown.
     pub fn mark_in_doubt(&mut self, ino: Ino) {
         self.spare.insert(ino, None);
     }
@@ -59,34 +57,34 @@ impl Leases {
         self.spare.remove(&ino).flatten()
     }
 
-    /// Takes a lease that no writer has, to give it back.
+    /// Takes a spare lease in order to release it.
     pub fn take_spare(&mut self, ino: Ino) -> bool {
         self.spare.remove(&ino).is_some()
     }
 
-    /// The session ended, and all that it had.
+    /// Drops the state of an expired session.
     pub fn lose(&mut self) {
         self.spare.clear();
         self.returned.clear();
         self.recalled.clear();
     }
 
-    /// Somebody else wants a file.
+    /// Queues a recall unless it is in progress.
     pub fn recall(&mut self, ino: Ino) {
         if !self.returning.contains_key(&ino) {
             self.recalled.insert(ino);
         }
     }
 
-    /// The next file that is wanted; [`Leases::brought`] is to follow.
+    /// Starts the next recall. [`Leases::finish_recall`] must follow.
     pub fn start_recall(&mut self, now_ns: u64) -> Option<Ino> {
         let ino = self.recalled.pop_first()?;
         self.returning.insert(ino, now_ns);
         Some(ino)
     }
 
-    /// What was wanted of a file is done. Whoever asked for it asks again after about as long as it waited until now:
-    /// until then nobody here takes the file again.
+    /// Ends a recall. The other client's backoff is about as long as the recall took, so the lease is not reacquired
+    /// before its next retry.
     pub fn finish_recall(&mut self, ino: Ino, now_ns: u64) {
         let since_ns = self.returning.remove(&ino).unwrap_or(now_ns);
         let waited_ns = now_ns.saturating_sub(since_ns);
@@ -98,7 +96,7 @@ impl Leases {
             .insert(ino, now_ns.saturating_add(pause_ns));
     }
 
-    /// How long others are to have a file first, ns.
+    /// The time until the lease may be reacquired.
     pub fn yield_for_ns(&mut self, ino: Ino, now_ns: u64) -> u64 {
         let left_ns = self
             .yield_until_ns
@@ -110,7 +108,7 @@ impl Leases {
         left_ns
     }
 
-    /// Notes that the locks of a file are being given back, or, if that is not under way any more, forgets it.
+    /// Marks the start or end of a lock recall.
     pub fn set_returning_locks(&mut self, ino: Ino, in_progress: bool) {
         if in_progress {
             self.unlocking.insert(ino);
@@ -119,7 +117,7 @@ impl Leases {
         }
     }
 
-    /// Files whose bytes are being brought, or whose locks are being given back; forgets what is of no use any more.
+    /// The inodes with a recall in progress. Also prunes expired yield times.
     pub fn returning(&mut self, now_ns: u64) -> Vec<Ino> {
         self.yield_until_ns.retain(|_, until_ns| *until_ns > now_ns);
         let locks = self.unlocking.iter();
@@ -140,7 +138,7 @@ mod tests {
         let ms = 1_000_000;
         leases.recall(INO);
         assert_eq!(leases.start_recall(0), Some(INO));
-        // Called again while it is on its way.
+        // A repeated recall is ignored while the first is in progress.
         leases.recall(INO);
         assert_eq!(leases.start_recall(ms), None);
         assert_eq!(leases.returning(ms), [INO]);

@@ -6,29 +6,29 @@ use crate::limits;
 use crate::metadata::delegations::{CachedInode, Delegations, Dir, SET_GID, SET_UID, resolve_time};
 use boomfs_wire::{Answer, At, Attr, Caller, Failure, Ino, Kind, Name, Op, errno};
 
-/// What is to be done with a command.
+/// The outcome of trying a command locally.
 pub enum Local {
-    /// This is its answer, and nobody else needs to know.
+    /// The result is final and nothing more needs to be queued.
     Answered(Result<Answer, Failure>),
-    /// This is its answer, and here is the command as it is to be decided, with the inodes that it changes.
+    /// The cache was changed, and `op` must be queued for the NameNode.
     Done {
         answer: Answer,
         op: Op,
         at_ns: i64,
         changes: Vec<Ino>,
     },
-    /// New inodes need numbers first.
+    /// Inode numbers must be reserved first.
     NeedsInodes,
-    /// The NameNode is to decide.
+    /// The NameNode must run the command.
     Remote,
 }
 
 const ALL_BITS: u32 = 0o7777;
 
-/// What an entry adds to a directory's length, bytes.
+/// Bytes that an entry adds to a directory's size.
 const ENTRY: u64 = 32;
 
-/// A name that a directory can have.
+/// Whether the name is valid for a directory entry.
 fn is_name(name: &Name) -> bool {
     let bad = |byte: &u8| matches!(byte, b'/' | 0);
     let dots: [&[u8]; 3] = [b"", b".", b".."];
@@ -48,7 +48,7 @@ fn refused(errno: i32, name: &Name, why: &str) -> Local {
     Local::Answered(Err(failure(errno, name, why)))
 }
 
-/// Who may change the entries of a directory without more ado, whatever else holds: root, and its owner.
+/// Whether the caller certainly may change the directory: root, or the owner with write and search permission.
 fn may_change(caller: &Caller, dir: &Attr) -> bool {
     caller.uid == 0 || (caller.uid == dir.uid && dir.mode & 0o300 == 0o300)
 }
@@ -58,7 +58,7 @@ fn may_search(caller: &Caller, dir: &Attr) -> bool {
     *caller == Caller::CHECKED || may_change(caller, dir) || dir.mode & 0o111 == 0o111
 }
 
-/// What is to be made.
+/// The inode to create.
 struct New<'a> {
     kind: Kind,
     mode: u32,
@@ -82,7 +82,7 @@ fn applied(answer: Answer, op: &Op, at_ns: i64, changes: Vec<Ino>) -> Option<Loc
 }
 
 impl Delegations {
-    /// Whether this command is about what is lent, so that it may be answered here.
+    /// Whether the command is a candidate for local completion.
     pub fn concerns(&self, op: &Op) -> bool {
         let at = match op {
             Op::Mkdir { at, .. }
@@ -100,7 +100,7 @@ impl Delegations {
         at.path.len() == 1 && self.dirs.contains_key(&at.base)
     }
 
-    /// Attributes of a place, where they are known; an error where there is nothing.
+    /// Resolves a name from the cache. `None` if the NameNode must be asked.
     pub fn lookup(&self, caller: &Caller, at: &At, follow: bool) -> Option<Result<Attr, Failure>> {
         let ino = match at.path.as_slice() {
             [] => at.base,
@@ -116,7 +116,7 @@ impl Delegations {
         Some(Ok(self.inodes.get(&ino)?.attr.clone()))
     }
 
-    /// Does a command here, if this is a plain case.
+    /// Applies a command to the cache if its result is certain.
     pub fn apply(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> Local {
         if self.inodes.len() >= limits::DELEGATED_INODES {
             self.evict_all();
@@ -188,7 +188,7 @@ impl Delegations {
         self.dirs.get(&at.base)?.names.get(name).copied()
     }
 
-    /// The name, and the directory's attributes, if this caller may change it.
+    /// The name and the parent's attributes, if the parent is cached and the caller may change it.
     fn writable_parent<'a>(&self, caller: &Caller, at: &'a At) -> Option<(&'a Name, &Attr)> {
         let [name] = at.path.as_slice() else {
             return None;
@@ -198,7 +198,7 @@ impl Delegations {
         (is_delegated && is_name(name) && may_change(caller, dir)).then_some((name, dir))
     }
 
-    /// The same quota counts in both directories, if any does: they are lent, and below the same ordinary one.
+    /// Cached directories below the same uncached ancestor have the same quota root.
     fn share_quota_root(&self, one: Ino, other: Ino) -> bool {
         let below = |mut dir: Ino| {
             while self.dirs.contains_key(&dir) {
@@ -209,7 +209,7 @@ impl Delegations {
         one == other || below(one).is_some_and(|dir| below(other) == Some(dir))
     }
 
-    /// An entry came to a directory (+1), or went (-1), or took the place of another (0).
+    /// Updates a directory's size, link count and times after adding (+1) or removing (-1) an entry.
     fn update_parent(&mut self, dir: Ino, kind: Kind, by: i64, at_ns: i64) {
         if let Some(known) = self.inodes.get_mut(&dir) {
             let attr = &mut known.attr;
@@ -308,7 +308,7 @@ impl Delegations {
         })
     }
 
-    /// A name goes that is no directory's. Gives the file as it is then.
+    /// Removes an entry and returns the inode's new attributes.
     fn remove_entry(&mut self, at: &At, at_ns: i64) -> Option<Attr> {
         let [name] = at.path.as_slice() else {
             return None;
@@ -352,7 +352,11 @@ impl Delegations {
         let CachedInode { attr, dirs } = self.inodes.get(&ino)?;
         let kind = attr.kind;
         if kind == Kind::Dir {
-            return Some(refused(errno::EPERM, name, ": a directory has one name"));
+            return Some(refused(
+                errno::EPERM,
+                name,
+                ": cannot create a hard link to a directory",
+            ));
         }
         // The NameNode applies fs.protected_hardlinks to another user's file.
         let may_link = [0, attr.uid].contains(&caller.uid) || caller.is_authorized();
@@ -404,7 +408,7 @@ impl Delegations {
         let (new_name, _) = self.writable_parent(caller, to)?;
         let (ino, kind) = match self.entry(from) {
             None => return Some(refused(errno::ENOENT, old_name, ": no such entry")),
-            // The shape of the tree is not lent.
+            // Only the NameNode moves directories.
             Some((_, Kind::Dir)) => return None,
             Some(entry) => entry,
         };
@@ -478,7 +482,7 @@ impl Delegations {
         attr.gid = gid.unwrap_or(attr.gid);
         let is_dir = attr.kind == Kind::Dir;
         attr.mode = match mode {
-            // Who is not of the group cannot set its bit.
+            // Only members of the group may set the setgid bit.
             Some(mode) if is_dir || root || in_group(caller, attr.gid) => mode & ALL_BITS,
             Some(mode) => mode & ALL_BITS & !SET_GID,
             None if !is_dir && changes_owner => attr.mode & !SET_UID,

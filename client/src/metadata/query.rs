@@ -36,19 +36,18 @@ impl Metadata {
 }
 
 impl QueryStream {
-    /// The next page, or `None` after the last. Cancelling this call loses no page.
+    /// The next page, or `None` after the last. Canceling this call loses no page.
     ///
     /// A subscription waits without a deadline and resumes on the next leader.
     ///
     /// # Errors
     /// EINVAL for an invalid query or an exceeded budget. For queries other than subscriptions, ECONNRESET if the
-    /// connection was lost after a page was read, and ETIMEDOUT if no NameNode reports progress within the client's
-    /// deadline.
+    /// connection was lost after a page was read, and ETIMEDOUT if no NameNode reports progress within the deadline.
     pub async fn next(&mut self) -> Result<Option<QueryPage>, Error> {
         let session = &self.request.session;
         loop {
             let next = session.state().streams.read(self.request.req);
-            // There may be credit to send, or a silence to time.
+            // The driver may have to send credit or start its liveness timer.
             session.work.notify_one();
             match next.ok_or_else(|| session.closed("query"))? {
                 Next::Page(page) => return Ok(Some(page)),

@@ -10,19 +10,18 @@ use boomfs_wire::{Attr, Caller, Ino, Op};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a NameNode tells of what others do.
+/// A callback from the NameNode.
 pub enum Recall {
-    /// Somebody else wants to write the file, or looks into the directory. [`Link::brought`] is to follow.
+    /// Another client needs this write lease or delegation. [`Metadata::finish_recall`] must follow.
     Inode(Ino),
-    /// Others want to lock the file, or have changed their locks of it.
+    /// Another client wants to lock the file, or has changed its locks.
     Locks { ino: Ino, are_wanted: bool },
-    /// A query waits for delegated work. [`Link::flushed`] must follow.
+    /// A query waits for delegated operations. [`Metadata::flushed`] must follow.
     Flush,
 }
 
 impl Metadata {
-    /// Takes the write lease of a file, or one that this session has and no writer uses. Gives the file as it is under
-    /// the lease, and the session that holds it.
+    /// Acquires a write lease or takes a spare one. Returns the file's attributes and the session's epoch.
     pub async fn take_lease(&self, ino: Ino, deadline: Deadline) -> Result<(Attr, u64), Error> {
         loop {
             let (epoch, yield_ns) = {
@@ -38,15 +37,15 @@ impl Metadata {
                 continue;
             }
             let op = Op::AcquireLease { ino };
-            // Whoever has opened the file may write it, whatever has become of its mode since.
+            // Permissions were checked at open, and later mode changes do not apply.
             let caller = Caller::CHECKED;
             match self
                 .command_within(&caller, op, Some(epoch), deadline)
                 .await
             {
-                // It is with the leases now, if nobody has been called back for it in this moment.
+                // The next iteration takes the lease, unless it was recalled meanwhile.
                 Ok(_) => {}
-                // The next session asks anew.
+                // Retries in the next session.
                 Err(Error::SessionLost { .. }) if deadline.left(&self.io).is_some() => {}
                 Err(error) => return Err(error),
             }
@@ -69,14 +68,14 @@ impl Metadata {
         }
     }
 
-    /// Acknowledges [`Called::Flush`].
+    /// Acknowledges [`Recall::Flush`].
     pub fn flushed(&self) {
         self.state().hooks.flushes.finish();
         self.session.work.notify_one();
         self.state().hooks.recalled.notify_one();
     }
 
-    /// Gives back a lease that no writer of this client has, if there is one.
+    /// Releases a lease that no writer holds, if there is one.
     pub async fn release_spare_lease(&self, ino: Ino) {
         let epoch = {
             let mut state = self.state();
@@ -89,7 +88,7 @@ impl Metadata {
             .await;
     }
 
-    /// The locks of a file are being given back, or that has ended. While it is under way, renewals say so.
+    /// Marks the start or end of a lock recall. Renewals report recalls in progress.
     pub fn set_returning_locks(&self, ino: Ino, in_progress: bool) {
         self.state()
             .hooks
@@ -97,7 +96,7 @@ impl Metadata {
             .set_returning_locks(ino, in_progress);
     }
 
-    /// What was called back has been given back, or is not here.
+    /// Acknowledges [`Recall::Inode`].
     pub fn finish_recall(&self, ino: Ino) {
         let now_ns = self.io.mono_ns();
         self.state().hooks.leases.finish_recall(ino, now_ns);

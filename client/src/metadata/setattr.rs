@@ -2,7 +2,7 @@
 
 use boomfs_wire::{At, Op, SetTime};
 
-/// What [`Client::setattr`] changes; `None` leaves it.
+/// The attributes to change. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetAttr {
     /// New mode bits.
@@ -11,7 +11,7 @@ pub struct SetAttr {
     pub uid: Option<u32>,
     /// New group.
     pub gid: Option<u32>,
-    /// New length, bytes.
+    /// New length in bytes.
     pub size: Option<u64>,
     /// New access time.
     pub atime: Option<SetTime>,
@@ -20,7 +20,7 @@ pub struct SetAttr {
 }
 
 impl SetAttr {
-    /// Only a new length, bytes.
+    /// Changes only the length, in bytes.
     pub fn size(size: u64) -> SetAttr {
         SetAttr {
             size: Some(size),
@@ -28,7 +28,6 @@ impl SetAttr {
         }
     }
 
-    /// The command that does it.
     pub(crate) fn op(&self, at: At) -> Op {
         Op::SetAttr {
             at,

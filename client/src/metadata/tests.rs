@@ -21,7 +21,7 @@ fn command(state: &mut State, ino: u64) -> oneshot::Receiver<Outcome> {
     enqueue(state, Op::AcquireLease { ino: Ino(ino) })
 }
 
-/// Sends what waits and gives the (seq, ack, inode) of the commands.
+/// Drains the queue and returns (seq, ack, inode) for each command.
 fn sent(state: &mut State) -> Vec<(u64, u64, u64)> {
     let mut bytes = Vec::new();
     state.fill(&mut bytes, usize::MAX, 0);
@@ -79,7 +79,7 @@ fn unanswered_commands_leave_again_in_order_under_their_numbers() {
     let _late = command(&mut state, 4);
     state.welcome(SessionId(5));
     assert_eq!(sent(&mut state), [(1, 0, 1), (3, 0, 3), (4, 0, 4)]);
-    // The answer of before the reconnect may still come twice.
+    // A reply may arrive twice after a reconnect.
     state.receive(done(1), 0);
     assert_eq!(state.receive(done(1), 0), Effect::None);
     assert_eq!(state.take_freed(), 2);
@@ -132,7 +132,7 @@ fn an_answer_is_owed_until_it_comes() {
     assert!(!state.awaits_reply());
 }
 
-/// Puts a command in line that somebody waits for.
+/// Queues a command with a waiting caller.
 fn enqueue(state: &mut State, op: Op) -> oneshot::Receiver<Outcome> {
     state.submit(Command::new(&Caller::default(), op, None), false, 0)
 }
@@ -166,7 +166,7 @@ fn attr(ino: u64, kind: Kind) -> Attr {
     }
 }
 
-/// A session that has made directory 70; `returns`: and returned all that is lent before the answer came.
+/// A session that created directory 70. With `returns`, it returned its delegations before the reply arrived.
 fn delegated(returns: bool) -> State {
     let mut state = State::new(1);
     state.welcome(SessionId(5));
@@ -204,13 +204,13 @@ fn delegations_are_tracked_across_session_loss_and_cancellation() {
         ino: Ino(0),
         lend: false,
     };
-    // It waits for a connection, and the session ends meanwhile: the next one does not know the directory.
+    // The session expires while the command is queued.
     let _answer = enqueue(&mut state, mkdir);
     let delegates = |next: &Command<Tag>| matches!(next.op, Op::Mkdir { lend: true, .. });
     assert!(state.queue.iter().all(delegates));
     state.lose_session(77);
     assert!(state.queue.len() == 1 && !state.queue.iter().any(delegates));
-    // What is returned leaves although nobody waits for it any more.
+    // A return is sent even if its caller was canceled.
     drop(enqueue(&mut state, Op::ReturnLoans));
     sent(&mut state);
     assert_eq!(state.sent.len(), 2);
@@ -231,7 +231,7 @@ fn new_file(name: &str) -> Op {
     }
 }
 
-/// The same, and it may answer by itself.
+/// A session that can complete operations in directory 70 locally.
 fn answering() -> State {
     let mut state = delegated(false);
     state.renewals.note_renewal(0);
@@ -276,11 +276,11 @@ fn attributes_that_are_set_one_after_the_other_are_one_command() {
         panic!("a create and one more")
     };
     let then = SetTime::At(1_010);
-    // The new owner took the set-id bit off.
+    // The change of owner cleared the setuid bit.
     assert_eq!(joined.op, set(Some(0o711), Some(7), Some(then)));
     assert_eq!(joined.at_ns, Some(last.ctime_ns));
     assert_eq!((last.mode, last.uid, last.mtime_ns), (0o711, 7, 1_010));
-    // Another file's are another command.
+    // An intervening command prevents the merge.
     apply(&mut state, &new_file("g"), 40);
     assert!(apply(&mut state, &set(Some(0o600), None, None), 50).1);
 }
@@ -318,7 +318,7 @@ fn what_was_answered_is_sent_again_until_the_namenode_takes_it() {
     let mut state = delegated(false);
     let create = new_file("f");
     let caller = Caller::default();
-    // Without a renewal that was confirmed nobody knows whether the directory is still lent.
+    // A delegation is not used before a renewal is confirmed.
     assert!(matches!(
         state.apply_locally(&caller, &create, 0),
         (Local::Remote, false)

@@ -15,7 +15,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// All NameNodes that may lead: those of the configuration, then those that were named.
+    /// The configured addresses, followed by the learned ones.
     pub fn candidates(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
         for addr in self.configured.iter().chain(&self.learned) {
@@ -26,7 +26,7 @@ impl Addresses {
         all
     }
 
-    /// Remembers a NameNode that another one named. False: it is no address.
+    /// Records the target of a redirect. Returns false if the address is invalid.
     pub fn learn(&mut self, addr: &str) -> bool {
         let port = addr.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
         if addr.len() > limits::ADDRESS || !matches!(port, Some(Ok(1..))) {
@@ -45,15 +45,15 @@ impl Addresses {
         true
     }
 
-    /// Remembers what went wrong with a NameNode.
+    /// Records the last error from a NameNode.
     pub fn note_error(&mut self, addr: &str, why: &str) {
-        // One that was forgotten meanwhile leaves nothing behind.
+        // The address may have been evicted meanwhile.
         if self.candidates().iter().any(|known| known == addr) {
             self.errors.insert(addr.to_owned(), why.to_owned());
         }
     }
 
-    /// Who the NameNodes are and what is wrong with them, for an error message.
+    /// Describes the state of each NameNode, for an error message.
     pub fn describe(&self) -> String {
         let all = self.candidates();
         let said = |addr: &String| self.errors.get(addr).map(|why| format!("; {addr}: {why}"));

@@ -11,20 +11,20 @@ use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// What a newcomer is given.
+/// The credentials issued to a joining node or client.
 #[derive(Debug)]
 pub struct Admission {
-    /// Its certificate, with its key.
+    /// The certificate and its private key.
     pub credentials: Credentials,
-    /// For a NameNode: the authority with its key (PEM).
+    /// For a NameNode, the CA certificate and its private key, as PEM.
     pub authority: Option<String>,
 }
 
-/// Asks the NameNode that leads for a certificate that says this. With a token, `io` believes the authority that the token
-/// names; without one, it has keys that may let others in.
+/// Requests a certificate for the principal `badge` from the leader. With a join token, `io` must trust the CA that the
+/// token names. Without one, `io` must hold credentials that may request certificates.
 ///
 /// # Errors
-/// EACCES: the token is not good; ETIMEDOUT: nobody answers within the deadline.
+/// EACCES if the token is invalid; ETIMEDOUT if no leader responds within the deadline.
 pub async fn ask_admission(
     io: &Io,
     namenodes: &[String],
@@ -32,7 +32,7 @@ pub async fn ask_admission(
     token: &[u8],
     deadline: Duration,
 ) -> Result<Admission, Error> {
-    let what = format!("certificate for a {}", badge.part);
+    let what = format!("request a certificate for role {}", badge.part);
     let failed = |why: std::io::Error| Error::data(errno::EIO, &what, why);
     let secret = Secret::new(io).map_err(failed)?;
     let hello = ToNameNode::Hello {
@@ -63,10 +63,10 @@ pub async fn ask_admission(
                 }
                 Ok(FromNameNode::Refused { failure }) => return Err(Error::Refused(failure)),
                 Ok(FromNameNode::NotLeader { leader }) => {
-                    reasons.push(format!("{addr} does not lead"));
+                    reasons.push(format!("{addr} is not the leader"));
                     next.extend(leader.filter(|leader| !next.contains(leader)));
                 }
-                Ok(_) => reasons.push(format!("{addr} answered with something else")),
+                Ok(_) => reasons.push(format!("{addr} sent an unexpected reply")),
                 Err(why) => {
                     untrusted += usize::from(why.kind() == ErrorKind::PermissionDenied);
                     reasons.push(why.to_string());
@@ -85,7 +85,7 @@ pub async fn ask_admission(
     }
 }
 
-/// Connects, says hello, and gives the first answer. An error is why there is none.
+/// Sends `hello` on a new connection and returns the first reply.
 async fn say_hello(
     io: &Io,
     addr: &str,

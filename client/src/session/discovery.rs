@@ -16,16 +16,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// The connection that stands while others are asked.
+/// The unresponsive leader to which the client is still connected.
 #[derive(Clone, Debug)]
 pub struct CurrentLeader {
-    /// This one is not asked.
+    /// Not probed.
     pub addr: String,
-    /// Only a leader of a higher ballot is of interest.
+    /// Only a leader with a higher ballot replaces it.
     pub ballot: u64,
 }
 
-/// What a NameNode said last.
+/// A NameNode's last reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Last {
     NotYet,
@@ -36,14 +36,14 @@ enum Last {
 
 struct Candidate {
     backoff: Backoff,
-    /// Ends its wait.
+    /// Ends the backoff early.
     wake: Arc<Notify>,
-    /// When its last try ended.
+    /// When the last attempt ended.
     ended_ns: u64,
     last: Last,
 }
 
-/// The session's hello to one NameNode.
+/// The session's handshake in flight.
 struct Attaching {
     addr: String,
     ballot: u64,
@@ -51,37 +51,37 @@ struct Attaching {
     task: AbortHandle,
 }
 
-/// Which hello a try says.
+/// The purpose of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    /// The one that only asks who leads.
+    /// Find the leader, as an observer.
     Probe,
-    /// The link's own.
+    /// Attach without a probe.
     Attach,
-    /// The link's own, to one that said that it leads; its number among these.
+    /// Attach after a successful probe, with the number of this attempt.
     AttachToLeader(u64),
 }
 
-/// A try that ended.
+/// A finished attempt.
 struct Tried {
     addr: String,
     purpose: Purpose,
     reply: Handshake,
 }
 
-/// See the module. Dropping it ends all tries.
+/// A search for the leader. Dropping it cancels all attempts.
 pub struct Discovery<H: Hooks> {
     session: Arc<Session<H>>,
     tries: JoinSet<Tried>,
     candidates: BTreeMap<String, Candidate>,
     attaching: Option<Attaching>,
-    /// Counts the session's hellos to leaders.
+    /// Numbers the `AttachToLeader` attempts.
     attached: u64,
     current_leader: Option<CurrentLeader>,
 }
 
 impl<H: Hooks> Discovery<H> {
-    /// Starts to ask all NameNodes that are known; with `above`, all others.
+    /// Starts polling all known NameNodes except `current_leader`.
     pub fn start(session: &Arc<Session<H>>, current_leader: Option<CurrentLeader>) -> Self {
         let mut discovery = Discovery {
             session: Arc::clone(session),
@@ -92,7 +92,7 @@ impl<H: Hooks> Discovery<H> {
             current_leader,
         };
         let all = session.state().addresses.candidates();
-        // The first try of each depends on how many there are.
+        // The purpose of each handshake depends on the number of candidates.
         for addr in &all {
             discovery.admit(addr);
         }
@@ -122,7 +122,7 @@ impl<H: Hooks> Discovery<H> {
         true
     }
 
-    /// Asks one again after a wait.
+    /// Schedules a handshake after a delay.
     fn retry(&mut self, addr: &str, wait: Duration) {
         let only_one = self.candidates.len() == 1 && self.current_leader.is_none();
         let purpose = if self.session.observer || only_one {
@@ -149,7 +149,7 @@ impl<H: Hooks> Discovery<H> {
                 &session.io,
                 &addr,
                 || session.hello(purpose != Purpose::Probe),
-                || session.note_error(&addr, "it took the connection and says nothing"),
+                || session.note_error(&addr, "connected, but no handshake reply yet"),
             )
             .await;
             Tried {
@@ -160,10 +160,7 @@ impl<H: Hooks> Discovery<H> {
         }))
     }
 
-    /// Waits for the connection that is to be used. Safe to cancel.
-    ///
-    /// # Errors
-    /// The leader does not know the session any more.
+    /// Waits for a connection to the leader. Safe to cancel. Fails if the session has expired.
     pub async fn found(&mut self) -> Result<Connection, Failure> {
         loop {
             match self.tries.join_next().await {
@@ -172,7 +169,7 @@ impl<H: Hooks> Discovery<H> {
                         return end;
                     }
                 }
-                // It was given up for another.
+                // Aborted in favor of a newer leader.
                 Some(Err(_)) => {}
                 None => std::future::pending().await,
             }
@@ -187,7 +184,7 @@ impl<H: Hooks> Discovery<H> {
         } = tried;
         if let Purpose::AttachToLeader(number) = purpose {
             if self.attaching.as_ref().map(|e| e.number) != Some(number) {
-                // Given up for another, and asked again since.
+                // Superseded by a later attempt.
                 return None;
             }
             self.attaching = None;
@@ -202,7 +199,7 @@ impl<H: Hooks> Discovery<H> {
         };
         let (last, why) = match reply {
             Handshake::Welcome(connection) if self.is_superseded(&connection) => {
-                let why = "it says that it leads, but so does another";
+                let why = "claims to be the leader, but has been superseded";
                 (Last::NotLeader, why.to_owned())
             }
             Handshake::Welcome(connection) if attached => return Some(Ok(*connection)),
@@ -224,8 +221,8 @@ impl<H: Hooks> Discovery<H> {
             }
             Handshake::NotLeader(leader) => {
                 let why = match &leader {
-                    Some(leader) => format!("it does not lead, it says that {leader} does"),
-                    None => "it does not lead and knows of no leader".to_owned(),
+                    Some(leader) => format!("not the leader; redirected to {leader}"),
+                    None => "not the leader, and knows of no leader".to_owned(),
                 };
                 if let Some(leader) = leader {
                     self.follow(&leader);
@@ -248,7 +245,7 @@ impl<H: Hooks> Discovery<H> {
         None
     }
 
-    /// A leader of this ballot is of no interest: one that is as high stands, or is being entered.
+    /// Whether the client is connected or attaching to a leader with at least this ballot.
     fn is_superseded(&self, connection: &Connection) -> bool {
         let any = self.session.observer && self.session.config.stale;
         let current = self
@@ -261,7 +258,7 @@ impl<H: Hooks> Discovery<H> {
             .is_some_and(|ballot| connection.ballot <= ballot)
     }
 
-    /// Brings the session to a NameNode that says that it leads.
+    /// Attaches the session to a NameNode that accepted a probe.
     fn attach(&mut self, asked: &Connection) {
         if let Some(given_up) = self.attaching.take() {
             given_up.task.abort();
@@ -279,13 +276,13 @@ impl<H: Hooks> Discovery<H> {
         });
     }
 
-    /// Asks the one that was named as leader, at once if it was not asked just now.
+    /// Follows a redirect at once, unless that NameNode was just tried.
     fn follow(&mut self, leader: &str) {
         if !self.session.state().addresses.learn(leader) {
             return;
         }
         if self.admit(leader) {
-            // The set of those that are asked stays bounded: the oldest that was learned is forgotten.
+            // Learning an address may have evicted the oldest one.
             let known = self.session.state().addresses.candidates();
             self.candidates
                 .retain(|addr, _| known.iter().any(|known| known == addr));
@@ -298,21 +295,23 @@ impl<H: Hooks> Discovery<H> {
         }
     }
 
-    /// What to say to who is just connecting, when nobody is left who might welcome: at least one refuses for good, and
-    /// the others refuse too or do not lead.
+    /// The error to report if one NameNode refuses permanently and all others refuse too or are followers.
     fn permanent_refusal(&self) -> Option<Failure> {
         let mut errno = None;
         let mut reply = Vec::new();
         for (addr, candidate) in &self.candidates {
             match &candidate.last {
-                // One that is not ready says so with EAGAIN or EBUSY.
+                // These errors are transient.
                 Last::Refused(failure)
                     if !matches!(failure.errno, errno::EAGAIN | errno::EBUSY | errno::ESTALE) =>
                 {
                     errno = errno.or(Some(failure.errno));
-                    reply.push(format!("NameNode {addr} refuses: {}", failure.message));
+                    reply.push(format!(
+                        "NameNode {addr} refused the connection: {}",
+                        failure.message
+                    ));
                 }
-                Last::NotLeader => reply.push(format!("NameNode {addr} does not lead")),
+                Last::NotLeader => reply.push(format!("NameNode {addr} is not the leader")),
                 _ => return None,
             }
         }
@@ -329,7 +328,7 @@ impl<H: Hooks> Discovery<H> {
 }
 
 impl<H: Hooks> Session<H> {
-    /// The first message of a connection; `enter`: to use it, otherwise only to ask who leads.
+    /// The handshake message, which either attaches the session or only probes for the leader.
     fn hello(&self, attach: bool) -> ToNameNode {
         let state = self.state();
         let peer = if self.observer || !attach {
@@ -350,19 +349,18 @@ impl<H: Hooks> Session<H> {
         }
     }
 
-    /// What to say of a NameNode of another cluster.
     fn cluster_mismatch(&self, connection: &Connection) -> Option<Failure> {
         let known = self.state().cluster?;
         (known != connection.cluster).then(|| Failure {
             errno: OTHER_CLUSTER,
             message: format!(
-                "NameNode {} belongs to cluster {}, this client to {known}",
+                "NameNode {} belongs to cluster {}, but this client belongs to cluster {known}",
                 connection.addr, connection.cluster
             ),
         })
     }
 
-    /// Says where a NameNode of another cluster is: at once, and again after a while.
+    /// Logs a rate-limited warning.
     fn warn_of_other_cluster(&self, addr: &str, why: &str) {
         let now_ns = self.io.mono_ns();
         let mut state = self.state();
@@ -373,11 +371,11 @@ impl<H: Hooks> Session<H> {
         if due {
             state.addresses.warned_ns = Some(now_ns);
             drop(state);
-            tracing::warn!("NameNode {addr}: {why}; waiting for the right one");
+            tracing::warn!("NameNode {addr}: {why}; waiting for a NameNode of this cluster");
         }
     }
 
-    /// Nobody is going to welcome who is just connecting.
+    /// Fails the initial connection. Has no effect later.
     fn refuse(&self, failure: Failure) {
         self.phase.change(|phase| {
             let first = *phase == Phase::Connecting;

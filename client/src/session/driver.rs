@@ -29,13 +29,13 @@ enum End {
     Stopped,
     Broken(String),
     Refused(Failure),
-    /// It does not lead any more; who does, as far as it knows.
+    /// The NameNode is no longer the leader, and may name its successor.
     NotLeader(Option<String>),
-    /// Another one leads, and here is the connection to it.
+    /// The client has connected to a newer leader.
     Moved(Box<Connection>),
 }
 
-/// Ends a task when the connection it serves ends.
+/// Aborts a task on drop.
 struct Abort(tokio::task::JoinHandle<()>);
 
 impl Drop for Abort {
@@ -45,13 +45,17 @@ impl Drop for Abort {
 }
 
 impl<H: Hooks> Session<H> {
-    /// Starts the link and waits until it stands.
+    /// Starts the session and waits for its first connection.
     pub async fn start(io: Io, config: Config, observer: bool) -> Result<Arc<Self>, Error> {
         let deadline = Deadline::after(&io, config.deadline);
         let session = Arc::new(Self::new(io, config, observer));
         if session.config.namenodes.is_empty() {
             let what = format!("connect \"{}\"", session.config.name);
-            return Err(Error::invalid(errno::EINVAL, what, "no NameNode is named"));
+            return Err(Error::invalid(
+                errno::EINVAL,
+                what,
+                "at least one NameNode address must be configured",
+            ));
         }
         tokio::spawn(Arc::clone(&session).run());
         let mut phase = session.phase.subscribe();
@@ -109,7 +113,7 @@ impl<H: Hooks> Session<H> {
         }
     }
 
-    /// Takes what the `Welcome` of the connection said that is used from now on.
+    /// Makes a connection the current one.
     fn accept(&self, connection: &Connection) {
         let mut state = self.state();
         state.cluster = Some(connection.cluster);
@@ -133,7 +137,7 @@ impl<H: Hooks> Session<H> {
         self.window.add_permits(state.take_freed());
     }
 
-    /// Takes note of a connection's end; `None` when the link is to end, and the next connection if there is one.
+    /// Records the end of a connection. Returns `None` to stop, or else the next connection if there already is one.
     fn ended_with(&self, addr: &str, end: End) -> Option<Option<Connection>> {
         self.state().addresses.connected = None;
         let mut next = None;
@@ -141,7 +145,7 @@ impl<H: Hooks> Session<H> {
             End::Stopped => return None,
             End::Broken(why) => why,
             End::Moved(connection) => {
-                let why = format!("it was silent, and {} leads", connection.addr);
+                let why = format!("unresponsive; {} is now the leader", connection.addr);
                 next = Some(*connection);
                 why
             }
@@ -149,7 +153,7 @@ impl<H: Hooks> Session<H> {
                 if let Some(leader) = leader {
                     self.state().addresses.learn(&leader);
                 }
-                "it does not lead any more".to_owned()
+                "no longer the leader".to_owned()
             }
             End::Refused(failure) => {
                 let is_out = failure.errno == errno::EACCES;
@@ -168,7 +172,7 @@ impl<H: Hooks> Session<H> {
         Some(next)
     }
 
-    /// Sends what waits until the connection ends.
+    /// Sends requests, renewals and pings until the connection ends.
     async fn serve(self: &Arc<Self>, connection: Connection) -> End {
         let Connection {
             addr,
@@ -197,7 +201,7 @@ impl<H: Hooks> Session<H> {
                 let mut batch = Vec::new();
                 let requested = {
                     let mut state = self.state();
-                    // Before the first renewal, or the NameNode concludes that this client cannot flush.
+                    // Must precede the first renewal, or the NameNode concludes that this client cannot flush.
                     if let Some(message) = state.hooks.next_message() {
                         append_frame(&mut batch, &message);
                     }
@@ -218,7 +222,7 @@ impl<H: Hooks> Session<H> {
                 unsent = Bytes::from(batch);
                 unsent_ns = now_ns;
             } else if now_ns.saturating_sub(unsent_ns) >= nanos(limits::SEND_DEADLINE) {
-                return End::Broken("sending took too long".to_owned());
+                return End::Broken("send timed out".to_owned());
             }
             let (awaiting, held_ns) = {
                 let state = self.state();
@@ -238,7 +242,7 @@ impl<H: Hooks> Session<H> {
                 }
                 Liveness::GiveUp => {
                     let limit = limits::SILENCE_LIMIT.as_secs();
-                    return End::Broken(format!("it said nothing for {limit} s"));
+                    return End::Broken(format!("no response for {limit} s"));
                 }
             };
             let renewal = if self.observer || unsent.has_remaining() {
@@ -252,7 +256,7 @@ impl<H: Hooks> Session<H> {
                 biased;
                 end = &mut ended => return end.unwrap_or(End::Stopped),
                 sent = writer.write_buf(&mut unsent), if unsent.has_remaining() => match sent {
-                    Ok(0) => return End::Broken("sending failed: it takes nothing more".to_owned()),
+                    Ok(0) => return End::Broken("sending failed: connection closed by peer".to_owned()),
                     Ok(_) => unsent_ns = self.io.mono_ns(),
                     Err(e) => return End::Broken(format!("sending failed: {e}")),
                 },
@@ -276,7 +280,7 @@ impl<H: Hooks> Session<H> {
         }
     }
 
-    /// Asks for a sign of life.
+    /// Appends a request whose reply shows that the NameNode is alive.
     fn ping(&self, batch: &mut Vec<u8>) {
         let op = if self.observer {
             ReadOp::Identify
@@ -286,7 +290,7 @@ impl<H: Hooks> Session<H> {
             // Like a renewal, and unlike `Identify`, this is answered only if the rules are running.
             ReadOp::StatFs
         };
-        // Nobody waits for the answer: questions are numbered from 1.
+        // Request IDs start at 1, so the reply is ignored.
         let request = ToNameNode::Read {
             req: 0,
             caller: Caller::default(),
@@ -295,7 +299,7 @@ impl<H: Hooks> Session<H> {
         append_frame(batch, &request);
     }
 
-    /// Takes messages until the connection ends, or another has taken its place.
+    /// Receives messages until the connection ends or is replaced.
     async fn listen(
         self: Arc<Self>,
         mut reader: BufReader<ReadHalf>,
@@ -305,7 +309,7 @@ impl<H: Hooks> Session<H> {
         loop {
             let message = match read_message::<FromNameNode, _>(&mut reader).await {
                 Ok(Some((message, _))) => message,
-                Ok(None) => return End::Broken("it closed the connection".to_owned()),
+                Ok(None) => return End::Broken("connection closed by peer".to_owned()),
                 Err(e) => return End::Broken(e.to_string()),
             };
             heard.store(self.io.mono_ns(), Ordering::Relaxed);
@@ -327,7 +331,7 @@ impl<H: Hooks> Session<H> {
                     self.work.notify_one();
                 }
                 Effect::LogFull => {
-                    return End::Broken("it has no room for what was done here".to_owned());
+                    return End::Broken("no log space to commit delegated operations".to_owned());
                 }
                 Effect::Refused(failure) => return End::Refused(failure),
                 Effect::NotLeader(leader) => return End::NotLeader(leader),

@@ -9,7 +9,7 @@ use boomfs_wire::{
 use std::io::ErrorKind;
 use tokio::io::{AsyncWriteExt, BufReader};
 
-/// A connection that stands, and what its `Welcome` said.
+/// An established connection and the contents of its `Welcome`.
 #[derive(Debug)]
 pub struct Connection {
     pub addr: String,
@@ -22,18 +22,18 @@ pub struct Connection {
     pub replication: u32,
 }
 
-/// How a NameNode took a hello.
+/// The outcome of a handshake.
 #[derive(Debug)]
 pub enum Handshake {
     Welcome(Box<Connection>),
-    /// It does not lead; the one that does, as far as it knows.
+    /// With the leader's address, if known.
     NotLeader(Option<String>),
     Refused(Failure),
-    /// Nothing that counts, and why.
+    /// No valid reply, with the cause.
     Unreachable(String),
 }
 
-/// Connects and says hello. `connected` is called in between.
+/// Connects, calls `connected`, then performs the handshake.
 pub async fn handshake(
     io: &Io,
     addr: &str,
@@ -43,7 +43,7 @@ pub async fn handshake(
     let connecting = io.connect(addr, part::NAMENODE, limits::CONNECT_DEADLINE);
     let stream = match connecting.await {
         Ok(stream) => stream,
-        // It may be the wrong one that listens there for now.
+        // A NameNode of another cluster may be using the address temporarily.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
             return Handshake::Refused(errno::failure(OTHER_CLUSTER, e.to_string()));
         }
@@ -83,9 +83,9 @@ pub async fn handshake(
         Ok(Some(FromNameNode::Refused { failure })) => Handshake::Refused(failure),
         Ok(Some(FromNameNode::NotLeader { leader })) => Handshake::NotLeader(leader),
         Ok(Some(_)) => Handshake::Unreachable(
-            "it did not answer Hello with Welcome; is it a NameNode of this version?".to_owned(),
+            "unexpected handshake reply; check the NameNode's address and version".to_owned(),
         ),
-        Ok(None) => Handshake::Unreachable("it closed the connection at Hello".to_owned()),
+        Ok(None) => Handshake::Unreachable("connection closed during the handshake".to_owned()),
         Err(e) => Handshake::Unreachable(e.to_string()),
     }
 }

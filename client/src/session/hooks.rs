@@ -5,14 +5,12 @@ use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Op, ToNameNode};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
-/// How a command ended.
+/// How a request ended.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The NameNode answered.
     Answered(Result<Answer, Failure>),
-    /// Its session ended first.
     SessionLost,
-    /// It cannot be encoded.
+    /// The request cannot be encoded.
     Unsendable(String),
 }
 
@@ -44,7 +42,7 @@ impl<T: Default> Command<T> {
         }
     }
 
-    /// The message under this number, for a client that has all answers up to `ack`.
+    /// Encodes the command. `ack` acknowledges all replies up to that sequence number.
     pub fn frame(&self, seq: u64, ack: u64) -> Result<Vec<u8>, FrameError> {
         let command = ToNameNode::Command {
             seq,

@@ -14,7 +14,7 @@ use boomfs_wire::{Answer, Caller, ClusterId, Failure, Op, ReadOp, SessionId, err
 use std::sync::{Arc, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Whether there has been a connection.
+/// Whether the cluster has accepted this client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Connecting,
@@ -38,14 +38,14 @@ pub struct Session<H: Hooks> {
     pub stop: watch::Sender<bool>,
 }
 
-/// A command that is on its way.
+/// A request whose reply has not been awaited yet.
 pub struct Pending {
     subject: Subject,
     answer: oneshot::Receiver<Outcome>,
     deadline: Deadline,
 }
 
-/// A question that somebody waits for; dropping it takes it back.
+/// A read request or query in progress. Dropping it cancels the request.
 pub struct Request<H: Hooks> {
     pub session: Arc<Session<H>>,
     pub req: u64,
@@ -85,12 +85,12 @@ impl<H: Hooks> Session<H> {
         self.state.lock()
     }
 
-    /// The end of the session is being asked for.
+    /// Marks the end of the session as expected, so that it is not logged as a loss.
     pub fn closing(&self) {
         self.state().closing = true;
     }
 
-    /// Ends the link. Calls that wait fail.
+    /// Disconnects and fails all waiting calls.
     pub fn stop(&self) {
         self.stop.set(true);
         self.state().close();
@@ -98,12 +98,12 @@ impl<H: Hooks> Session<H> {
         self.reads.close();
     }
 
-    /// The session; 0 while there is none.
+    /// The session ID, or 0 if there is no session.
     pub fn id(&self) -> SessionId {
         self.state().session
     }
 
-    /// Counts the sessions: leases belong to one of them.
+    /// Identifies the current session. Leases and locks are valid only in the epoch in which they were acquired.
     pub fn epoch(&self) -> u64 {
         self.state().epoch
     }
@@ -112,7 +112,7 @@ impl<H: Hooks> Session<H> {
         self.state().cluster.unwrap_or_default()
     }
 
-    /// Has everything sent that waits in line.
+    /// Ends the batching delay of all queued commands.
     pub fn send_now(&self) {
         self.state().send_now();
         self.work.notify_one();
@@ -132,7 +132,7 @@ impl<H: Hooks> Session<H> {
         Error::invalid(errno::ENOTCONN, what, "the client is closed")
     }
 
-    /// Puts a command in line, behind all that were put there before, and does not wait for its answer.
+    /// Queues a command without waiting for its reply.
     pub async fn submit(
         &self,
         caller: &Caller,
@@ -144,7 +144,7 @@ impl<H: Hooks> Session<H> {
             .await
     }
 
-    /// The same. `patient`: it may wait a moment for others, to leave with them.
+    /// Like [`Session::submit`]. With `may_delay`, the command can wait briefly to form a batch.
     pub async fn submit_batched(
         &self,
         caller: &Caller,
@@ -155,14 +155,14 @@ impl<H: Hooks> Session<H> {
     ) -> Result<Pending, Error> {
         let subject = Subject::of(&op);
         if self.observer {
-            let why = "an observer has no session and runs no commands";
+            let why = "the client is connected as a read-only observer";
             return Err(Error::invalid(errno::EPERM, subject, why));
         }
         self.check_refused()?;
         match self.within(deadline, self.window.acquire()).await {
             None => return Err(self.timed_out(subject, deadline)),
             Some(Err(_)) => return Err(self.closed(subject)),
-            // Given back when the answer is acknowledged.
+            // Returned through `State::take_freed`.
             Some(Ok(permit)) => permit.forget(),
         }
         let command = Command::new(caller, op, epoch);
@@ -248,7 +248,7 @@ impl<H: Hooks> Session<H> {
         self.id() != SessionId(0)
     }
 
-    /// Fails for who was thrown out: nobody will answer.
+    /// Fails if the cluster has refused this client, for example after a revocation.
     fn check_refused(&self) -> Result<(), Error> {
         match self.phase.get() {
             Phase::Refused(failure) => Err(Error::Refused(failure)),

@@ -3,23 +3,22 @@
 use crate::limits;
 use crate::retry::nanos;
 
-/// What to do about the silence.
+/// The action that the leader's silence calls for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// Nothing, for this many nanoseconds.
+    /// Check again after this many nanoseconds.
     Fine(u64),
-    /// Ask for a sign of life, now.
+    /// Send a ping.
     Ping,
-    /// Ask the others whether one of them leads.
+    /// Look for another leader.
     Suspect,
-    /// End the connection.
+    /// Drop the connection.
     GiveUp,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Silence {
-    /// Since when something is owed.
+    /// Since when a reply has been pending.
     awaiting_since_ns: Option<u64>,
     /// The start of the last silence in which a ping was sent.
     pinged_ns: Option<u64>,
@@ -27,11 +26,11 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Looks at the silence at `now_ns`, when something was last heard at `heard_ns`.
+    /// `heard_ns` is the time of the last message from the leader.
     pub fn look(&mut self, awaiting: bool, now_ns: u64, heard_ns: u64) -> Liveness {
         if !awaiting {
             *self = Silence::default();
-            // Once something is asked, it is looked again.
+            // A new request triggers an earlier check.
             return Liveness::Fine(nanos(limits::SILENCE_LIMIT));
         }
         let awaiting_since_ns = *self.awaiting_since_ns.get_or_insert(now_ns);
@@ -53,7 +52,7 @@ impl Silence {
         Liveness::Suspect
     }
 
-    /// Whether a sign of life is to be asked for with what is sent next; true once.
+    /// Returns true once for each ping that must be sent.
     pub fn take_ping(&mut self) -> bool {
         std::mem::take(&mut self.ping_due)
     }
@@ -65,7 +64,7 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// On a fast network the answer arrives sooner than the timer is late, so no look falls into a short silence.
+    /// On a fast network, the reply to a ping arrives before the next check.
     #[test]
     fn an_answered_ping_is_followed_by_another() {
         let mut silence = Silence::default();
@@ -85,7 +84,7 @@ mod tests {
         assert!(silence.take_ping() && !silence.take_ping());
         assert_eq!(silence.look(true, 1_100 * MS, 0), Liveness::Fine(100 * MS));
         assert_eq!(silence.look(true, 1_200 * MS, 0), Liveness::Suspect);
-        // Something is heard, but not all that is owed.
+        // A message arrives while other replies are still pending.
         assert_eq!(
             silence.look(true, 1_600 * MS, 1_590 * MS),
             Liveness::Fine(90 * MS)

@@ -35,7 +35,7 @@ impl Renewals {
         self.in_flight = true;
     }
 
-    /// What is lent to this session is surely lent still: the NameNode ends no session that it has heard so lately.
+    /// Whether a recent confirmed renewal guarantees that the session has not expired.
     pub fn is_alive(&self, mono_ns: u64) -> bool {
         let age = |at_ns: u64| mono_ns.saturating_sub(at_ns) < nanos(limits::DELEGATION_VALID);
         self.confirmed_ns.is_some_and(age)
@@ -54,7 +54,7 @@ impl Renewals {
         self.opened.contains_key(&ino)
     }
 
-    /// The NameNode takes it for open, and it is not any more.
+    /// Whether the NameNode still considers a closed inode open.
     pub fn closed_since_renewal(&self, ino: Ino) -> bool {
         self.listed.contains(&ino) && !self.opened.contains_key(&ino)
     }
@@ -69,7 +69,7 @@ impl Renewals {
         self.opened.entry(ino).or_default().count += 1;
     }
 
-    /// Takes back an open. True: the file has no name any more, and the NameNode is to know that nobody has it open.
+    /// Records a close. Returns true if an early renewal should let the NameNode reclaim the unlinked file.
     pub fn note_close(&mut self, ino: Ino) -> bool {
         let Some(opened) = self.opened.get_mut(&ino) else {
             return false;
@@ -89,8 +89,8 @@ impl Renewals {
         self.opened.len() <= limits::CHEAP_RENEWAL
     }
 
-    /// A renewal, in messages of at most `each` inodes. All open ones are in it, not only those that are known to have no
-    /// name: another client, or a rename over them, may have taken their last one.
+    /// Builds a renewal, split into messages of at most `each` inodes. It lists all open inodes, because any of them
+    /// may have been unlinked without this client's knowledge.
     pub fn renewal(&mut self, each: usize) -> Vec<ToNameNode> {
         let mut inodes: Vec<Ino> = self.opened.keys().copied().collect();
         inodes.sort_unstable();

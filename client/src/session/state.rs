@@ -23,18 +23,16 @@ struct PendingRead {
     reply: oneshot::Sender<Outcome>,
 }
 
-/// What a message from the NameNode means for the connection.
+/// The action that a received message requires of the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Go on.
     None,
-    /// Ask at once whether the session still stands.
+    /// Renew the session now.
     Renew,
-    /// The NameNode cannot take a command that was answered already: it has to be sent again.
+    /// A command that was reported as successful was not logged. Reconnect and resend it.
     LogFull,
-    /// The connection is refused.
     Refused(Failure),
-    /// This NameNode does not lead any more; another one may.
+    /// With the new leader's address, if known.
     NotLeader(Option<String>),
 }
 
@@ -118,7 +116,7 @@ impl<H: Hooks> State<H> {
         self.queue.push_back(command);
     }
 
-    /// Queues a question and gives its number.
+    /// Queues a read request and returns its ID.
     pub fn ask(
         &mut self,
         caller: Caller,
@@ -133,7 +131,7 @@ impl<H: Hooks> State<H> {
         Ok(req)
     }
 
-    /// Queues a query and gives its number.
+    /// Queues a query and returns its ID.
     pub fn query(&mut self, request: QueryRequest) -> Result<u64, FrameError> {
         let req = self.next_req;
         // A request that does not fit a frame must fail here, where the caller is told.
@@ -148,13 +146,12 @@ impl<H: Hooks> State<H> {
         Ok(req)
     }
 
-    /// Nobody waits for this question any more. True when there is something to tell the NameNode.
+    /// Cancels a read request or query. Returns whether a message must be sent.
     pub fn forget(&mut self, req: u64) -> bool {
         self.reads.remove(&req);
         self.streams.cancel(req)
     }
 
-    /// What was asked and commanded so far.
     pub fn traffic(&self) -> Traffic {
         Traffic {
             questions: self.next_req - 1,
@@ -164,12 +161,12 @@ impl<H: Hooks> State<H> {
         }
     }
 
-    /// Places in the window that became free since the last call.
+    /// The number of window permits freed since the last call.
     pub fn take_freed(&mut self) -> usize {
         std::mem::take(&mut self.freed)
     }
 
-    /// For how long nothing of the queue leaves, ns: commands that nobody waits for go together.
+    /// The remaining batching delay of the queue.
     pub fn delay_ns(&self, mono_ns: u64) -> u64 {
         let until_ns = match self.delayed_since_ns {
             Some(since_ns)
@@ -182,12 +179,12 @@ impl<H: Hooks> State<H> {
         until_ns.saturating_sub(mono_ns)
     }
 
-    /// Somebody waits for what is in the queue.
+    /// Ends the batching delay.
     pub fn send_now(&mut self) {
         self.delayed_since_ns = None;
     }
 
-    /// Appends messages that wait to leave, until there are none or `limit` bytes.
+    /// Appends pending messages until none remain or `out` reaches `limit` bytes.
     pub fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
         let held = self.delay_ns(mono_ns) > 0;
         while out.len() < limit {
@@ -209,7 +206,7 @@ impl<H: Hooks> State<H> {
         }
     }
 
-    /// Numbers a command and appends it.
+    /// Assigns a sequence number to a command and appends it.
     fn send(&mut self, next: Command<H::Tag>, out: &mut Vec<u8>) {
         if !next.must_send && next.reply.as_ref().is_some_and(|reply| reply.is_closed()) {
             self.freed += 1;
@@ -241,7 +238,7 @@ impl<H: Hooks> State<H> {
         }
     }
 
-    /// Whether the NameNode has to say something.
+    /// Whether any reply is pending.
     pub fn awaits_reply(&self) -> bool {
         self.renewals.in_flight
             || !self.sent.is_empty()
@@ -249,7 +246,7 @@ impl<H: Hooks> State<H> {
             || self.streams.are_waiting()
     }
 
-    /// A connection stands: takes what `Welcome` said. Everything unanswered is sent again.
+    /// Starts a new connection, on which all unanswered requests are resent.
     pub fn welcome(&mut self, session: SessionId) {
         self.connection += 1;
         self.renewals.reconnect();
@@ -265,7 +262,7 @@ impl<H: Hooks> State<H> {
         self.hooks.connected(self.block_size, self.replication);
     }
 
-    /// The session ended: what was sent under it has no answer, what was not goes to the next one.
+    /// Fails the sent commands of an expired session. Unsent commands move to the next session.
     pub fn lose_session(&mut self, nonce: u64) {
         let outstanding = self.next_seq - 1 - self.acked;
         self.freed += usize::try_from(outstanding).unwrap_or(usize::MAX);
@@ -288,7 +285,7 @@ impl<H: Hooks> State<H> {
         self.epoch += 1;
     }
 
-    /// The client is closed: nobody is answered any more.
+    /// Drops all requests, which fails their callers.
     pub fn close(&mut self) {
         self.queue.clear();
         self.sent.clear();
@@ -297,7 +294,6 @@ impl<H: Hooks> State<H> {
         self.hooks.closed();
     }
 
-    /// Takes a message.
     pub fn receive(&mut self, message: FromNameNode, mono_ns: u64) -> Effect {
         match message {
             FromNameNode::Answered { seq, result } => return self.answered(seq, result, mono_ns),
@@ -359,8 +355,8 @@ impl<H: Hooks> State<H> {
         if renew { Effect::Renew } else { Effect::None }
     }
 
-    /// The NameNode did not take a command that somebody was told is done, for it has no room in its log, or misses one
-    /// before it, which it did not take either.
+    /// Whether a full log, or the resulting sequence gap, rejected a command at or after one that was reported as
+    /// successful.
     fn must_resend(&self, seq: u64, result: &Result<Answer, Failure>) -> bool {
         let Err(failure) = result else { return false };
         let is_reported = |sent: &Command<H::Tag>| sent.reply.is_none();

@@ -7,7 +7,7 @@ use boomfs_wire::{Generation, NodeId};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Tries something with a new file that is open for writing, on so many DataNodes and with blocks of so many bytes.
+/// Runs a test on a new open file, with the given number of DataNodes and block size.
 fn writing(
     seed: u64,
     nodes: u64,
@@ -24,7 +24,7 @@ fn writing(
     nothing_wrong(&fake);
 }
 
-/// A flush that goes on by itself.
+/// Starts a flush in the background.
 fn flushing(writer: &FileWriter) -> JoinHandle<Result<(), Error>> {
     let writer = writer.clone();
     tokio::spawn(async move { writer.flush().await })
@@ -82,7 +82,7 @@ fn small_file_takes_three_commands() {
 #[test]
 fn the_lease_goes_back_even_if_the_last_commit_is_refused() {
     writing(13, 3, 1 << 20, async |fake, _, writer| {
-        // A block that is full leaves by itself.
+        // A full block is sent without a flush.
         writer.write_at(0, pattern(1, 1 << 20)).await.unwrap();
         fake.until("the block is written", |state| {
             let mut replicas = state.nodes.values().map(|node| node.replicas.values());
@@ -177,7 +177,7 @@ fn writer_without_any_member_fails_and_names_them() {
         let text = error.to_string();
         assert!(
             text.starts_with(
-                "write of inode 101, block at 0: no replica took the bytes within 30 s: "
+                "write of inode 101, block at offset 0: no DataNode accepted the data within 30 s: "
             ),
             "{text}"
         );
@@ -187,7 +187,7 @@ fn writer_without_any_member_fails_and_names_them() {
         );
         assert_eq!(writer.write_at(0, pattern(1, 1)).await.unwrap_err(), error);
         assert_eq!(writer.close().await.unwrap_err(), error);
-        // What was acknowledged before is committed, and the lease is back.
+        // Acknowledged data is committed, and the lease is released.
         let state = fake.state();
         assert_eq!(
             (
@@ -213,7 +213,7 @@ fn full_disks_are_no_space_soon() {
         writer.flush().await.unwrap();
         let other = create_open(client, "b").await;
         fill(fake, true);
-        // In a block that has room, and in a new one.
+        // Writes to a partly filled block and to a new one.
         for (writer, offset) in [(&writer, 5000), (&other, 0)] {
             writer.write_at(offset, pattern(2, 100)).await.unwrap();
             let started = io.mono_ns();
@@ -223,7 +223,7 @@ fn full_disks_are_no_space_soon() {
             assert!(io.mono_ns() - started < 2_000_000_000);
             assert_eq!(writer.close().await.unwrap_err(), error);
         }
-        // What was acknowledged is committed, and nobody who has it was left out.
+        // Acknowledged data is committed, and no replica was dropped.
         let state = fake.state();
         let file = &state.files[&writer.ino()];
         assert_eq!((file.size, file.blocks[&0].members.len()), (5000, 3));
@@ -309,8 +309,8 @@ fn members_that_come_back_are_used_again() {
     });
 }
 
-/// Power is cut at both members of a block; the writer goes on when they are back. The one that is spared has all on
-/// disk, and comes back ten seconds later than the other.
+/// Both members of a block lose power, and the writer continues after they restart. The spared member has all data on
+/// disk and restarts ten seconds later than the other.
 fn after_a_power_cut(
     seed: u64,
     spared: Option<NodeId>,
@@ -350,9 +350,9 @@ fn writer_whose_members_all_lost_bytes_waits_for_nobody() {
         assert_eq!(error.errno(), errno::EIO);
         assert_eq!(
             error.to_string(),
-            "write of inode 101, block at 0: no replica has all bytes any more: \
-             DataNode 1 lost bytes that it had acknowledged: it has 0 of 100; \
-             DataNode 2 lost bytes that it had acknowledged: it has 0 of 100"
+            "write of inode 101, block at offset 0: no complete replica remains: \
+             DataNode 1 lost bytes that it had acknowledged: its replica has 0 of 100 bytes; \
+             DataNode 2 lost bytes that it had acknowledged: its replica has 0 of 100 bytes"
         );
     });
 }
@@ -439,7 +439,7 @@ fn reader_takes_another_replica_when_a_chunk_is_rotten() {
         for node in [1, 2] {
             fake.state().nodes.get_mut(&NodeId(node)).unwrap().rotten = true;
         }
-        // Which replica comes first is chance; over many readers each does.
+        // Replica order is random, so with many readers each replica is tried first.
         for _ in 0..20 {
             let reader = client.open_read(writer.ino()).await.unwrap();
             assert!(reader.read_at(1000, 2_000_000).await.unwrap() == bytes.slice(1000..2_001_000));
@@ -447,7 +447,7 @@ fn reader_takes_another_replica_when_a_chunk_is_rotten() {
         }
         let suspected = |node| fake.state().nodes[&NodeId(node)].suspected.len();
         assert!(suspected(1) > 0 && suspected(2) > 0 && suspected(3) == 0);
-        // With no right replica left, the reader says so.
+        // Without a valid replica, the read fails.
         fake.state().nodes.get_mut(&NodeId(3)).unwrap().rotten = true;
         let error = client
             .open_read(writer.ino())
@@ -654,7 +654,7 @@ fn fsync_of_old_bytes_asks_the_replicas() {
         let io = fake.world.node("client");
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.flush().await.unwrap();
-        // The pipeline is closed by now, and the DataNodes had time to bring all to their disks; one of them did not.
+        // The pipeline is closed and the DataNodes have had time to sync, but one of them did not.
         io.sleep(Duration::from_secs(20)).await;
         lose_power(fake, &[2]);
         writer.fsync().await.unwrap();
@@ -689,7 +689,7 @@ fn fsync_of_a_file_that_was_closed_long_ago_asks_the_replicas() {
 fn fsync_that_lost_nothing_is_tried_again_when_the_replicas_are_back() {
     writing(20, 3, 1 << 20, async |fake, client, writer| {
         let ino = writer.ino();
-        // As a descriptor does that has not written.
+        // Like an fsync through a descriptor that has not written.
         let reader = client.open_read(ino).await.unwrap();
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.close().await.unwrap();
@@ -715,7 +715,7 @@ fn who_was_silent_is_asked_again_when_the_others_fail() {
         let ino = writer.ino();
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.close().await.unwrap();
-        // Its calls are over before it would ask the silent one again by itself.
+        // The deadline is shorter than the exclusion of the unresponsive DataNode.
         let config = Config {
             deadline: Duration::from_secs(20),
             ..Config::new(vec![NAMENODE.to_owned()], "test")

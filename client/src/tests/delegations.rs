@@ -1,10 +1,10 @@
-//! Directories that are lent to a client.
+//! Directory delegations.
 
 use super::*;
 use crate::{Closing, FileLock, Locker, Locking};
 use std::time::Duration;
 
-/// A file in a new directory, which is lent to the client: its `close` has returned, and its bytes have not left.
+/// A file in a delegated directory whose `close` has returned but whose data is unsent.
 async fn closed_behind(client: &Client) -> (At, FileWriter, Closing) {
     let dir = client.mkdir(&root(), &named("dir"), 0o755).await.unwrap();
     let place = At {
@@ -22,8 +22,7 @@ async fn closed_behind(client: &Client) -> (At, FileWriter, Closing) {
     (place, writer, closing)
 }
 
-/// S11, S31. When a `close` has returned, whoever opens the file reads what was written, also under a name that it got
-/// outside of the lent directory.
+/// S11, S31. After `close` returns, any reader sees the data, even through a name outside the delegated directory.
 #[test]
 fn a_closed_file_that_leaves_a_lent_directory_has_its_bytes() {
     let fake = Fake::new(51, 3, 4096);
@@ -77,7 +76,7 @@ fn settling_waits_for_files_that_were_closed() {
     nothing_wrong(&fake);
 }
 
-/// S25. Whoever looks into the lent directory waits for its files, so who unlocks another file does not.
+/// S25. An unlock need not wait for background closes, because a recall does.
 #[test]
 fn a_lock_is_let_go_while_closed_files_are_on_their_way() {
     let fake = Fake::new(52, 3, 4096);
@@ -100,7 +99,7 @@ fn a_lock_is_let_go_while_closed_files_are_on_their_way() {
             let nodes = state.nodes.values_mut();
             nodes.for_each(|node| node.dead = is_away);
         };
-        // Bytes that were to leave now would be lost.
+        // Any data sent now would be lost.
         away(true);
         client.unlock(locked, by.owner, 0, 9).await;
         away(false);

@@ -1,4 +1,4 @@
-//! Several NameNodes: finding the one that leads, and finding the next one.
+//! Leader discovery and failover.
 
 use super::*;
 use crate::fake::{ALIAS, NAMENODE, OTHERS};
@@ -39,7 +39,7 @@ fn followers_name_the_leader_also_where_the_client_was_not_told_of_it() {
         let client = Client::connect(io, config(&[NAMENODE])).await.unwrap();
         create(&client, "a").await;
         assert_eq!(fake.state().sessions.len(), 1);
-        // It was learned for good: the one of the configuration is not needed any more.
+        // The client remembers the address and no longer needs the configured NameNode.
         fake.world.crash("nn");
         fake.elect("nn2");
         create(&client, "b").await;
@@ -151,7 +151,7 @@ fn a_leader_that_is_stopped_is_left_within_half_a_second_once_another_leads() {
         start_three(&fake).await;
         let client = fake.client_of_three().await;
         create(&client, "a").await;
-        // Idle for a while: silence is counted from the question on.
+        // Idle time does not count: silence is measured from the request.
         let io = fake.world.node("client");
         io.sleep(Duration::from_secs(20)).await;
         fake.state().stopped.insert("nn".to_owned());
@@ -257,9 +257,9 @@ fn what_each_namenode_said_is_named_when_the_deadline_passes() {
         assert_eq!(
             error.to_string(),
             "connect: no answer within 4 s: no NameNode can be reached; \
-             nn:7000: it does not lead and knows of no leader; \
-             nn2:7000: it took the connection and says nothing; \
-             nn3:7000: cannot connect to nn3:7000: nobody listens there"
+             nn:7000: not the leader, and knows of no leader; \
+             nn2:7000: connected, but no handshake reply yet; \
+             nn3:7000: cannot connect to nn3:7000: connection refused"
         );
         // Under a standing connection, too.
         fake.elect("nn");
@@ -296,9 +296,9 @@ fn refusals_of_all_end_the_wait_and_are_named() {
         let io = fake.world.node("client");
         let three = Config::new(Fake::namenodes(), "test");
         let error = Client::connect(io, three).await.err().unwrap();
-        let text = "NameNode nn2:7000 refuses: it has 4096 connections; \
-                    NameNode nn3:7000 refuses: it is of another make; \
-                    NameNode nn:7000 does not lead";
+        let text = "NameNode nn2:7000 refused the connection: it has 4096 connections; \
+                    NameNode nn3:7000 refused the connection: it is of another make; \
+                    NameNode nn:7000 is not the leader";
         assert_eq!(error, Error::Refused(refuse(24, text)));
         assert!(fake.world.elapsed() - start < Duration::from_secs(1));
     });
@@ -337,7 +337,7 @@ fn stale_observers_are_served_by_any_and_others_by_the_leader() {
         assert_eq!(fake.state().hellos.get("nn2"), None);
         let identity = stale.identify().await.unwrap();
         assert_eq!((identity.node, identity.leads), (NodeId(7), false));
-        // It stays where it is, whoever leads.
+        // The observer keeps its connection when the leader changes.
         fake.elect("nn3");
         stale.identify().await.unwrap();
         assert_eq!(fake.state().hellos["nn"], 1);

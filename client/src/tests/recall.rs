@@ -72,7 +72,7 @@ fn writers_that_do_not_pause_leave_one_another_their_turns() {
     });
 }
 
-/// S25. Who gets a lock reads what others wrote before, in that file and in others that its process has open.
+/// S25. A new lock holder sees earlier writes, both in the locked file and in other open files.
 #[test]
 fn what_was_written_to_other_files_is_there_when_a_lock_is_let_go() {
     sharing(38, async |_, [one, _], [first, second]| {
@@ -103,12 +103,12 @@ fn what_could_not_be_brought_is_told_to_those_that_have_the_file_open() {
         }
         // In a block that is not there yet.
         first.write_at(8192, pattern(3, 10)).await.unwrap();
-        // It is tried first, and then others may write.
+        // The holder attempts the flush before it releases the lease.
         assert_eq!(append(&second, 4).await, 100);
         let error: Error = first.write_at(0, pattern(5, 1)).await.unwrap_err();
         assert_eq!(error.errno(), errno::ENOSPC, "{error}");
         assert_eq!(first.fsync().await.unwrap_err(), error);
-        // Also to who has not written to it.
+        // Opens that did not write see the error too.
         let synced = one.sync_file(&root(), first.ino()).await;
         assert_eq!(synced.unwrap_err(), error);
         assert_eq!(first.close().await.unwrap_err(), error);
@@ -164,13 +164,13 @@ fn parts_stay_together(sync: bool) {
         assert_eq!(part(Some(|| true)).await.unwrap().offset, 100);
         let waiting = second.clone();
         let other = tokio::spawn(async move { append(&waiting, 2).await });
-        // It has asked for its turn by now.
+        // The other client has requested the lease by now.
         io.sleep(Duration::from_millis(300)).await;
         assert_eq!(part(Some(|| true)).await.unwrap().offset, 200);
         // The machine is busy.
         io.sleep(Duration::from_millis(3_500)).await;
         assert_eq!(part(Some(|| false)).await.unwrap().offset, 300);
-        // No more comes: the other one does not wait for ever.
+        // No further part follows, and the other client does not wait forever.
         assert_eq!(other.await.unwrap(), 400);
         assert_eq!(part(None).await.unwrap().offset, 500);
         first.close().await.unwrap();
@@ -182,7 +182,7 @@ fn parts_stay_together(sync: bool) {
 fn a_lease_that_was_given_twice_goes_back_once() {
     sharing(36, async |_, [one, _], [first, second]| {
         assert_eq!(append(&first, 2).await, 100);
-        // As two programs do that both found no such name a moment ago.
+        // Like two programs that both just found the name missing.
         assert_eq!(create(one, "log").await.ino, first.ino());
         assert_eq!(append(&second, 3).await, 200);
         assert_eq!(append(&first, 4).await, 300);

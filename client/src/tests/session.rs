@@ -149,7 +149,7 @@ fn lost_bytes_are_told_to_who_did_not_write_them_until_the_file_is_written_anew(
             let synced = client.sync_file(&root(), ino).await;
             assert_eq!(synced.unwrap_err(), error);
         }
-        // Also when those that wrote have gone.
+        // The error persists after the writers are closed.
         assert_eq!(writer.close().await.unwrap_err(), error);
         drop(writer);
         let synced = client.sync_file(&root(), ino).await;
@@ -179,7 +179,7 @@ fn a_lost_session_loses_nothing_that_had_arrived() {
             .await;
         client.sync_file(&root(), writer.ino()).await.unwrap();
         assert!(fake.all_on_disk(writer.ino()));
-        // Who wrote has to open the file again.
+        // The writer must reopen the file.
         let closed = writer.close().await;
         assert!(
             matches!(closed, Err(Error::SessionLost { .. })),
@@ -205,7 +205,7 @@ fn session_whose_end_was_not_answered_has_ended() {
             .node("client")
             .sleep(limits::SILENCE_LIMIT * 2)
             .await;
-        // It was ended by a NameNode that died before it could say so.
+        // A NameNode ended the session and died before it replied.
         fake.state().expired.insert(session);
         fake.state().mute = false;
         closing.await.unwrap().unwrap();

@@ -23,18 +23,18 @@ const WHOLE: FileLock = FileLock {
     exclusive: true,
 };
 
-/// What became of a wish for a lock.
+/// The result of a lock request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Locking {
-    /// It is there. The file as it is now, if others may have written it since this client last locked it.
+    /// The lock was granted. Carries fresh attributes if another client may have written since this one last locked.
     Taken(Option<Attr>),
-    /// Somebody has one that is in the way.
+    /// A conflicting lock exists.
     Barred,
-    /// Who waited for it does not want it any more.
+    /// The request was canceled while waiting.
     GivenUp,
 }
 
-/// Whether a process has mapped a file to write to it.
+/// Tells whether the process with a given PID has a writable mapping of an inode.
 pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 
 pub struct Locks {
@@ -61,7 +61,7 @@ impl Locks {
         self.files.lock().get(&ino).cloned()
     }
 
-    /// What others are to find locked.
+    /// The locks to publish to other clients.
     fn claim(&self, ino: Ino, table: &Table) -> Vec<FileLock> {
         let is_mapped = |pid| self.is_mapped.get().is_some_and(|is| is(pid, ino));
         if table.pids().into_iter().any(is_mapped) {
@@ -74,14 +74,14 @@ impl Locks {
         }
     }
 
-    /// Others have changed theirs: whoever waits asks again.
+    /// Wakes local waiters after another client changed its locks.
     pub fn changed_elsewhere(&self, ino: Ino) {
         if let Some(file) = self.known(ino) {
             file.freed.notify_waiters();
         }
     }
 
-    /// Cancellation takes effect only between attempts, so a cancelled call never holds the lock.
+    /// Cancellation takes effect only between attempts, so a canceled call never holds the lock.
     pub async fn acquire(
         &self,
         ino: Ino,
@@ -156,7 +156,7 @@ impl Locks {
         Ok(Locking::Taken(published))
     }
 
-    /// The locks of a file, if the session still has them.
+    /// Locks a file's state. Fails if its locks were lost with the session.
     async fn state<'a>(
         &self,
         file: &'a LockedFile,
@@ -185,13 +185,14 @@ impl Locks {
         state.delegated && !state.in_doubt && self.meta.is_session_alive()
     }
 
-    /// The NameNode has this session with just these locks.
+    /// Whether the NameNode is known to record exactly these locks.
     fn is_published(&self, state: &LockState, locks: &[FileLock]) -> bool {
         let is_sure = !state.in_doubt && self.meta.is_session_alive();
         is_sure && !locks.is_empty() && state.published == locks
     }
 
-    /// Tells the NameNode what this client has locked in a file. Gives whether it may, what others have, and the file.
+    /// Sends this client's locks to the NameNode. Returns whether they were granted, the other clients' locks and the
+    /// file's attributes.
     async fn publish(
         &self,
         state: &mut LockState,
@@ -264,7 +265,7 @@ impl Locks {
         ino: Ino,
     ) {
         file.update_holders(&state);
-        // Locks that were lost are nobody's.
+        // Locks of an expired session are already released.
         let is_current = state.epoch == self.meta.session.epoch();
         let now = self.claim(ino, &state.table);
         if is_current && !state.delegated && (state.in_doubt || now != state.published) {
@@ -275,16 +276,16 @@ impl Locks {
         file.freed.notify_waiters();
     }
 
-    /// Whoever has the lock next sees what was written to other files, too.
+    /// Flushes every file, because a lock may protect data in other files.
     async fn flush_all(&self) {
         let mut flushing = self.table.writers();
         // Background closes can be skipped: other clients reach those files only after a recall, which waits for them.
         flushing.retain(|(_, writer)| {
             writer.state().has_unsent() && !writer.is_closing_in_background()
         });
-        // A failure is kept for the opens of its file.
+        // Errors stay with each file and are reported to its writers.
         let flushed = flush_many(flushing, flush_before);
-        // A file that has nothing to do with the lock may be large, and DataNodes slow.
+        // A large unrelated file must not delay the unlock indefinitely.
         let _ = self
             .meta
             .io
@@ -295,8 +296,8 @@ impl Locks {
     async fn flush_and_publish(&self, state: &mut LockState, ino: Ino, locks: Vec<FileLock>) {
         self.flush_all().await;
         if let Err(error) = self.publish(state, ino, locks, false, false).await {
-            // It is told again (`tend`).
-            tracing::debug!(%ino, "the NameNode was not told what is unlocked: {error}");
+            // `maintain` retries.
+            tracing::debug!(%ino, "cannot report an unlock to the NameNode: {error}");
         }
     }
 
@@ -336,8 +337,7 @@ impl Locks {
         Err(Error::SessionLost { what })
     }
 
-    /// Somebody else wants to lock a file: from now on the NameNode decides, and the programs of this client leave others a
-    /// turn.
+    /// Returns a file's lock delegation because another client wants a lock.
     pub async fn recall(&self, ino: Ino) {
         let Some(file) = self.known(ino) else {
             return;
@@ -346,7 +346,7 @@ impl Locks {
         let since_ns = file.state.lock().await.since_ns;
         let age = Duration::from_nanos(self.meta.io.mono_ns().saturating_sub(since_ns));
         if age < limits::LOCK_TURN {
-            // A program that has just begun may be about to map the file.
+            // A process that has just locked the file may be about to map it.
             self.meta.io.sleep(limits::LOCK_TURN - age).await;
         }
         self.return_delegation(ino, &file).await;
@@ -360,12 +360,12 @@ impl Locks {
         }
     }
 
-    /// Gives back what is not used any more, tells again what the NameNode may not have heard, and forgets the rest.
+    /// Returns idle lock delegations, repeats unconfirmed updates and drops unused state.
     pub async fn maintain(self: Arc<Self>) {
         let files: Vec<_> = {
             let mut files = self.files.lock();
             files.retain(|_, file| {
-                // Nobody else can get hold of it meanwhile.
+                // No new reference can appear while the map is locked.
                 Arc::strong_count(file) > 1 || file.state.try_lock().is_ok_and(|s| !s.is_unused())
             });
             let all = files.iter();

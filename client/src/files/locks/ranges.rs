@@ -3,21 +3,21 @@
 use boomfs_wire::FileLock;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A program, or an open file: what `fcntl` and `flock` have locks belong to.
+/// The owner of a lock: a process for `fcntl`, an open file for `flock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Locker {
-    /// Tells it from others of the same client.
+    /// An ID that is unique within the client.
     pub owner: u64,
-    /// Its process, for people.
+    /// The process ID.
     pub pid: u32,
 }
 
-/// A lock and whose it is.
+/// A lock and its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Whose it is.
+    /// The owner.
     pub by: Locker,
-    /// What is locked.
+    /// The range and mode.
     pub lock: FileLock,
 }
 
@@ -29,49 +29,44 @@ fn touch(a: &FileLock, b: &FileLock) -> bool {
     a.first <= b.last.saturating_add(1) && b.first <= a.last.saturating_add(1)
 }
 
-/// Whether two locks of different owners cannot be held at the same time.
+/// Whether two locks of different owners conflict.
 pub fn exclude(a: &FileLock, b: &FileLock) -> bool {
     overlap(a, b) && (a.exclusive || b.exclusive)
 }
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table(Vec<Held>);
 
 impl Table {
-    /// Nothing is locked.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether it has locked anything.
     pub fn has(&self, owner: u64) -> bool {
         self.0.iter().any(|held| held.by.owner == owner)
     }
 
-    /// Who has locked anything.
     pub fn owners(&self) -> BTreeSet<u64> {
         self.0.iter().map(|held| held.by.owner).collect()
     }
 
-    /// Their processes.
     pub fn pids(&self) -> BTreeSet<u32> {
         self.0.iter().map(|held| held.by.pid).collect()
     }
 
-    /// A lock of somebody else that is in the way of this one.
+    /// Finds a conflicting lock of another owner.
     pub fn conflict(&self, owner: u64, lock: &FileLock) -> Option<Held> {
         let others = self.0.iter().filter(|held| held.by.owner != owner);
         others.copied().find(|held| exclude(&held.lock, lock))
     }
 
-    /// Whether a lock lets others in where its owner has been alone.
+    /// Whether `lock` turns part of the owner's exclusive lock into a shared one.
     pub fn downgrades(&self, owner: u64, lock: &FileLock) -> bool {
         let mut own = self.0.iter().filter(|held| held.by.owner == owner);
         !lock.exclusive && own.any(|held| exclude(&held.lock, lock))
     }
 
-    /// Takes a lock, in the place of what its owner has there; those of one kind that touch become one.
+    /// Replaces the owner's locks in the range, merging adjacent locks of the same mode.
     pub fn lock(&mut self, by: Locker, lock: FileLock) {
         let mut new = lock;
         self.0.retain(|held| {
@@ -88,7 +83,7 @@ impl Table {
         self.0.push(Held { by, lock: new });
     }
 
-    /// An owner has nothing locked between these bytes any more.
+    /// Releases the owner's locks on `first..=last`.
     pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
         let cut = |held: Held| {
             let FileLock {
@@ -115,7 +110,7 @@ impl Table {
         self.0 = old.into_iter().flat_map(cut).flatten().collect();
     }
 
-    /// What the client as a whole has locked, in order. Shared locks of several owners become one.
+    /// The union of all owners' locks, sorted by offset.
     pub fn summary(&self) -> Vec<FileLock> {
         let mut locks: Vec<FileLock> = self.0.iter().map(|held| held.lock).collect();
         locks.sort_unstable_by_key(|lock| (lock.first, lock.last));
@@ -173,7 +168,7 @@ mod tests {
 
     const BYTES: u64 = 24;
 
-    /// For each owner and byte: locked, and exclusively.
+    /// For each owner and byte, `Some(exclusive)` if it is locked.
     type Model = [[Option<bool>; BYTES as usize]; 3];
 
     fn step() -> impl Strategy<Value = (u64, u64, u64, Option<bool>)> {

@@ -10,18 +10,18 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 pub struct LockedFile {
-    /// Held by who changes locks, also while the NameNode is asked: one change after the other.
+    /// Serializes lock changes, including their requests to the NameNode.
     pub state: tokio::sync::Mutex<LockState>,
     pub holders: Mutex<Holders>,
-    /// Some locks are gone, here or elsewhere.
+    /// Notified when this or another client releases locks.
     pub freed: Notify,
     pub fairness: Mutex<Fairness>,
 }
 
-/// What can be seen of the locks without waiting for who changes them.
+/// A summary that can be read while a lock change is in progress.
 #[derive(Default)]
 pub struct Holders {
-    /// The session that has them.
+    /// The session that holds the locks.
     pub epoch: u64,
     pub owners: BTreeSet<u64>,
     pub handles: BTreeSet<u64>,
@@ -29,34 +29,34 @@ pub struct Holders {
 
 #[derive(Default)]
 pub struct LockState {
-    /// The session that has them.
+    /// The session that holds the locks.
     pub epoch: u64,
     pub table: Table,
     pub origins: Origins,
-    /// The NameNode leaves the locks of this file to this client.
+    /// The NameNode has delegated the file's locks to this client.
     pub delegated: bool,
-    /// The NameNode may have something else than the table says, for an answer did not come.
+    /// A request got no reply, so the NameNode's state is unknown.
     pub in_doubt: bool,
-    /// What it has, if not.
+    /// The locks recorded at the NameNode, unless `in_doubt`.
     pub published: Vec<FileLock>,
-    /// Since when the session has locks of the file.
+    /// When the file last went from unlocked to locked.
     pub since_ns: u64,
     pub used_ns: u64,
 }
 
 impl LockState {
-    /// Neither this client nor the NameNode knows of any lock here.
+    /// Neither the client nor the NameNode has lock state for the file.
     pub fn is_unused(&self) -> bool {
         self.table.is_empty() && !self.delegated && !self.in_doubt
     }
 }
 
-/// Others wait for locks that this client has: its programs leave them a turn. All on the monotonic clock, ns.
+/// Keeps local processes from starving other clients. Times are monotonic.
 #[derive(Default)]
 pub struct Fairness {
-    /// When others asked last.
+    /// When another client last requested a lock.
     pub asked_ns: Option<u64>,
-    /// They did since this client last gave something back.
+    /// Another client has requested a lock since the last unlock.
     pub wanted: bool,
     pub yield_until_ns: u64,
 }
@@ -75,7 +75,6 @@ impl Fairness {
         }
     }
 
-    /// Nobody else has asked for long.
     pub fn is_uncontended(&self, now_ns: u64) -> bool {
         let age = |asked_ns| now_ns.saturating_sub(asked_ns) >= nanos(limits::LOCK_CONTENTION_TTL);
         self.asked_ns.is_none_or(age)

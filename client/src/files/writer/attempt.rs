@@ -21,7 +21,7 @@ pub(super) struct Attempt {
     backoff: Backoff,
     /// DataNodes that must not get a new block.
     pub exclude: Vec<NodeId>,
-    /// What went wrong so far, newest last.
+    /// Error messages so far, newest last.
     pub reasons: Vec<String>,
     /// The errors of the DataNodes that failed.
     pub errnos: BTreeSet<i32>,
@@ -56,7 +56,7 @@ impl Attempt {
         attempt
     }
 
-    /// Waits for a place in the budget of a route. No other place is held meanwhile.
+    /// Waits for a permit for the route, holding no other permit meanwhile.
     pub async fn admit(&mut self, pool: &Pool, route: Route) {
         self.admitted.take_if(|(held, _)| *held != route);
         if self.admitted.is_none() {
@@ -118,8 +118,8 @@ impl Attempt {
         true
     }
 
-    /// Backs off after a shortage and restarts the deadline. The place in the budget is kept, so that other files do not
-    /// add to the load.
+    /// Backs off after a shortage and restarts the deadline. The permit is kept, so that other files do not add to the
+    /// load.
     pub async fn await_resources(&mut self, pool: &Pool) {
         pool.note_progress();
         self.backoff.wait(&pool.io).await;

@@ -38,7 +38,7 @@ impl Writer {
             put.ok_or_else(|| Error::TimedOut {
                 what: Subject::ino("write", self.ino).to_string(),
                 within,
-                who: "the DataNodes do not take the bytes that wait".to_owned(),
+                who: "the write buffer is full and the DataNodes are not accepting data".to_owned(),
             })??;
             offset += part.len() as u64;
         }
@@ -73,7 +73,7 @@ impl Writer {
         if fits {
             state.memory.merge(memory);
             state.insert(offset, part, io.now_ns(), io.mono_ns());
-            // Another descriptor may have been closed behind while this write waited for room.
+            // Another descriptor may have started a background close while this write waited.
             self.in_background.store(false, Ordering::Relaxed);
         }
         let send = state.dirty.has_full() || state.dirty.cost() >= limit / 2 || !fits;
@@ -93,7 +93,7 @@ impl Writer {
         })
     }
 
-    /// Sends the buffer and commits it. A failure is kept for the application.
+    /// Sends and commits the buffer. Errors are sticky, so the application sees them later.
     pub async fn write_back(&self) {
         if self.has_ended() || std::mem::replace(&mut self.state().in_writeback, true) {
             return;
@@ -114,7 +114,7 @@ impl Writer {
             sync: false,
             close: sender.pipelines.is_empty() && cache.is_half_used(),
         };
-        // One packet usually empties the buffer. After it writes wait, or a busy file would keep its worker for ever.
+        // One packet usually empties the buffer. After it writes wait, or a busy file would keep its worker forever.
         self.send_next(&mut sender, how).await?;
         let pause = self.pause();
         self.drain(&mut sender, how).await?;

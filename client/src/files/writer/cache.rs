@@ -31,8 +31,8 @@ impl Writer {
         pool.budgets.cached_pipelines.try_take(1)
     }
 
-    /// Closes a pipeline, which finalizes its replicas. If a member fails, the rest are closed under a new generation. If
-    /// that fails too, the NameNode repairs the block: its bytes were already acknowledged.
+    /// Closes a pipeline, which finalizes its replicas. If a member fails, the rest are closed under a new generation.
+    /// If that fails too, the NameNode repairs the block: its bytes were already acknowledged.
     async fn close_pipeline(&self, sender: &mut Sender, cached: Cached) {
         let pool = &self.pool;
         let mut pipeline = cached.pipeline;

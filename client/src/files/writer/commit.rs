@@ -19,14 +19,13 @@ impl Writer {
         self.answer(pending.await?).await
     }
 
-    /// The answer to a command of a writer. ESTALE, of a session or of a file that is gone, is EIO to those that have
-    /// the file open.
+    /// Awaits a reply. ESTALE, from an expired session or a deleted file, becomes EIO.
     async fn answer(&self, pending: Pending) -> Result<Answer, Error> {
         match self.meta.session.answer(pending).await {
             Err(Error::Refused(failure)) if failure.errno == errno::ESTALE => {
                 let what = format!("write of inode {}", self.ino);
                 let why = format!(
-                    "its file or the session is gone: {}; open the file again",
+                    "the file was deleted or the session expired: {}; open the file again",
                     failure.message
                 );
                 Err(Error::data(errno::EIO, what, why))
@@ -35,8 +34,7 @@ impl Writer {
         }
     }
 
-    /// Puts the commit of lengths and mtime in line, when there is something to commit. `release`: the lease goes back
-    /// with it.
+    /// Queues a commit if anything changed. With `release`, the commit also releases the lease.
     pub(super) async fn submit_commit(
         &self,
         release: bool,
@@ -72,7 +70,7 @@ impl Writer {
         Ok(Some((commit, pending)))
     }
 
-    /// Waits for a commit; a failure is kept.
+    /// Waits for a commit. An error is sticky.
     pub(super) async fn committed(
         &self,
         submitted: Option<(ToCommit, Pending)>,
@@ -102,8 +100,8 @@ impl Writer {
         blocks.any(|block| block.committed_length == 0 && block.at.length > 0)
     }
 
-    /// Adds the blocks whose holes may have changed to a commit, and returns the holes of all its blocks. The caller
-    /// holds the core, so no block changes meanwhile.
+    /// Adds the blocks whose holes may have changed to a commit, and returns the holes of all its blocks, so that they
+    /// are not charged as data. The caller must hold the sender lock.
     async fn count_holes(&self, commit: &mut ToCommit) -> Vec<(BlockId, u64)> {
         let mut named: BTreeSet<BlockId> = commit.blocks.iter().map(|(id, ..)| *id).collect();
         let changed: Vec<u64> = {

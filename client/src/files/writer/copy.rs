@@ -7,17 +7,17 @@ use crate::files::writer::state::Block;
 use boomfs_wire::{Ino, LocatedBlock, Op};
 use std::sync::Arc;
 
-/// What one call copies at most, bytes, if that is more than a block: whoever waits can be interrupted in between.
+/// One call copies at most this much, or one block if that is larger, so that the caller can be interrupted.
 const MAX_COPY_BYTES: u64 = 256 << 20;
 
-/// What is to be copied.
+/// The source range of a copy.
 #[derive(Clone, Copy, Debug)]
 pub struct Original {
-    /// The file.
+    /// The source file.
     pub ino: Ino,
-    /// Where in it, bytes.
+    /// The offset in bytes.
     pub offset: u64,
-    /// How many bytes.
+    /// The length in bytes.
     pub length: u64,
 }
 
@@ -41,7 +41,7 @@ impl Writer {
         while from.offset + copied < end {
             let at = from.offset + copied;
             let part = size.min(end - at);
-            // The rest of a block may only be left out where the file ends.
+            // A partial block can be copied only at the end of the source.
             let is_all = part == size || at + part == source.size;
             if !is_all || target.blocks.contains_key(&(to + copied)) {
                 break;
@@ -61,7 +61,7 @@ impl Writer {
         Ok(copied)
     }
 
-    /// False: it cannot be copied there, and is to be written.
+    /// Returns false if the caller must copy the block by reading and writing it.
     async fn copy_block(&self, original: &LocatedBlock, part: u64, to: u64) -> Result<bool, Error> {
         let length = original.length.min(part);
         if length == 0 {
@@ -76,7 +76,7 @@ impl Writer {
         };
         let mut at = match self.block_command(op, deadline).await {
             Ok(at) if at.length == 0 => at,
-            // Nobody has it, or has room: whoever writes it finds out what to do.
+            // No DataNode has both the source and free space. The ordinary write path handles that.
             Ok(_) | Err(Error::Refused(_)) => return Ok(false),
             Err(error) => return Err(error),
         };
@@ -92,7 +92,7 @@ impl Writer {
             failed => failed,
         };
         if let Err(failed) = copied {
-            tracing::info!(ino = %self.ino, to, ?failed, "a block is not copied by its DataNodes");
+            tracing::info!(ino = %self.ino, to, ?failed, "server-side block copy failed");
             return Ok(false);
         }
         pool.put_back(pipeline.into_conn());

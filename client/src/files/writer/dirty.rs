@@ -1,26 +1,25 @@
-//! Bytes that were written and have not left yet. No I/O.
+//! The write buffer of one file. No I/O.
 //!
-//! The file is divided into cells: each block from its start into parts of at most
-//! [`PACKET`](crate::limits::PACKET) bytes. No piece crosses a cell, so each becomes one packet on one block.
+//! Each block is divided into cells of at most [`PACKET`] bytes. No buffered piece crosses a cell boundary, so each
+//! fits one packet for one block.
 
 use crate::limits::{PACKET, PIECE_OVERHEAD};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Dirty {
     block_size: u64,
     /// Pieces by offset; they do not overlap.
     pieces: BTreeMap<u64, Vec<u8>>,
-    /// Last pieces of cells that are written up to their end: they will not grow any more.
+    /// The offsets of pieces that reach the end of their cell and so cannot grow.
     full: BTreeSet<u64>,
     cost: usize,
 }
 
 impl Dirty {
-    /// `block_size`: of the file, bytes; not 0.
+    /// An empty buffer for a file with this block size.
     pub fn new(block_size: u64) -> Dirty {
         Dirty {
             block_size: block_size.max(1),
@@ -30,33 +29,30 @@ impl Dirty {
         }
     }
 
-    /// Nothing waits.
     pub fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
-    /// Where the last piece ends; 0 if there is none.
+    /// The end offset of the last piece, or 0.
     pub fn end(&self) -> u64 {
         let last = self.pieces.last_key_value();
         last.map_or(0, |(start, piece)| start + piece.len() as u64)
     }
 
-    /// What the pieces cost in memory, bytes.
+    /// Memory use in bytes.
     pub fn cost(&self) -> usize {
         self.cost
     }
 
-    /// Whether [`Dirty::take_full`] has something to give.
+    /// Whether [`Dirty::take_full`] would return data.
     pub fn has_full(&self) -> bool {
         !self.full.is_empty()
     }
 
-    /// Where the block with this offset starts.
     pub fn block_start(&self, offset: u64) -> u64 {
         offset - offset % self.block_size
     }
 
-    /// Where the cell with this offset ends.
     fn cell_end(&self, offset: u64) -> u64 {
         let block = self.block_start(offset);
         let in_block = offset - block;
@@ -64,7 +60,7 @@ impl Dirty {
         block.saturating_add(end)
     }
 
-    /// Takes bytes; they replace what was there.
+    /// Buffers data, replacing any that it overlaps.
     pub fn write(&mut self, mut offset: u64, mut data: &[u8]) {
         while !data.is_empty() {
             let buffer_space =
@@ -80,7 +76,7 @@ impl Dirty {
         let end = offset + data.len() as u64;
         let cell_end = self.cell_end(offset);
         self.trim_behind(offset, end);
-        // Overlaps or touches the piece before, in the same cell: a sequential writer always lands here.
+        // Sequential writes extend the preceding piece of the same cell.
         let joins = |start: u64, piece: &[u8]| {
             start + piece.len() as u64 >= offset && self.cell_end(start) == cell_end
         };
@@ -107,7 +103,7 @@ impl Dirty {
         }
     }
 
-    /// Cuts what `offset..end` covers off the pieces that start inside of it, behind `offset`.
+    /// Removes the overwritten bytes from pieces that start after `offset` and before `end`.
     fn trim_behind(&mut self, offset: u64, end: u64) {
         loop {
             let inside = (Bound::Excluded(offset), Bound::Excluded(end));
@@ -131,10 +127,10 @@ impl Dirty {
         }
     }
 
-    /// Takes the bytes of a cell that is written up to its end, if there is one.
+    /// Removes a run of data that reaches the end of its cell.
     pub fn take_full(&mut self) -> Option<(u64, Bytes)> {
         let last = *self.full.first()?;
-        // Pieces of the cell that touch the last one leave with it.
+        // Includes adjacent earlier pieces of the same cell.
         let mut start = last;
         while let Some((before, piece)) = self.pieces.range(..start).next_back()
             && *before + piece.len() as u64 == start
@@ -145,7 +141,7 @@ impl Dirty {
         self.take_run(start)
     }
 
-    /// Takes the next bytes at or behind `cursor`, or from the front when there are none.
+    /// Removes the next run at or after `cursor`, wrapping around to the start.
     pub fn take_next(&mut self, cursor: u64) -> Option<(u64, Bytes)> {
         let next = self
             .pieces
@@ -156,7 +152,7 @@ impl Dirty {
         self.take_run(start)
     }
 
-    /// Takes the first piece that starts in the range, if it is not longer than this.
+    /// Removes the first piece that starts in the range, unless it is longer than `at_most`.
     pub fn take_piece(&mut self, within: Range<u64>, at_most: usize) -> Option<(u64, Bytes)> {
         let (start, piece) = self.pieces.range(within).next()?;
         let start = *start;
@@ -190,7 +186,7 @@ impl Dirty {
         Some(piece)
     }
 
-    /// Whether bytes of this block wait.
+    /// Whether any data of this block is buffered.
     pub fn has_block(&self, block_start: u64) -> bool {
         self.pieces
             .range(block_start..block_start.saturating_add(self.block_size))
@@ -198,7 +194,7 @@ impl Dirty {
             .is_some()
     }
 
-    /// Drops what lies at or behind `size`.
+    /// Discards data at or beyond `size`.
     pub fn cut(&mut self, size: u64) {
         if let Some((start, piece)) = self.pieces.range_mut(..size).next_back() {
             let keep = usize::try_from(size - *start).unwrap_or(usize::MAX);
@@ -214,7 +210,6 @@ impl Dirty {
         }
     }
 
-    /// Drops everything.
     pub fn clear(&mut self) {
         self.pieces.clear();
         self.full.clear();
@@ -299,7 +294,7 @@ mod tests {
         ]
     }
 
-    /// Bytes as (written, value), the model of a buffer.
+    /// Compares the buffer with a model that has one entry per byte.
     fn check(dirty: &Dirty, model: &[Option<u8>]) {
         let mut got = vec![None; model.len()];
         for (start, piece) in dirty.in_range(0..model.len() as u64) {

@@ -11,17 +11,16 @@ use boomfs_wire::LocatedBlock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// How far bytes are to be brought.
+/// The guarantee of a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flush {
-    /// Into the memory of every replica; length and time are committed.
+    /// The data is in the memory of every replica, and length and mtime are committed.
     ToMemory,
-    /// The same, of what was written before. New bytes wait until that has left, or else a program that writes without
-    /// pause would keep this from ending.
+    /// Like `ToMemory`, but blocks new writes so that a continuous writer cannot prolong the flush.
     Before,
-    /// And onto their disks.
+    /// Like `ToMemory`, and the data is on every replica's disk.
     ToDisk,
-    /// The same, but a time that is all that is new may be committed later.
+    /// Like `ToDisk`, but a commit that changes only the mtime may be deferred.
     DataToDisk,
 }
 
@@ -32,12 +31,12 @@ impl Writer {
 
     pub async fn flush_with(self: &Arc<Writer>, how: Flush) -> Result<(), Error> {
         self.check("flush")?;
-        // Before the core is there: whoever has it may be sending for as long as something is written.
+        // Pauses first, because the current sender keeps the lock for as long as writes arrive.
         let pause = (how == Flush::Before).then(|| self.pause());
         let mut sender = self.sender.lock().await;
         self.check("flush")?;
         self.drain(&mut sender, PacketFlags::default()).await?;
-        // All replicas have the bytes in memory: their disks and the NameNodes' can be at it at the same time.
+        // All replicas have the data in memory, so the commit and the disk sync can overlap.
         let submitted = match how {
             Flush::DataToDisk if self.defer_mtime() => None,
             _ => self.submit_commit(false).await?,
@@ -47,12 +46,12 @@ impl Writer {
             drop(sender);
             return self.committed(submitted).await;
         }
-        // Others see what is committed, however long disks take.
+        // The commit makes the data visible without waiting for slow disks.
         let (synced, committed) = tokio::join!(self.sync(&mut sender), self.committed(submitted));
         synced.and(committed)
     }
 
-    /// Whether the time of the last write is all that is to be committed. Then it is owed, and committed a moment later.
+    /// If only the mtime is uncommitted, schedules its commit and returns true.
     fn defer_mtime(self: &Arc<Writer>) -> bool {
         let mut state = self.state();
         let only_time = state.has_only_time();
@@ -64,12 +63,12 @@ impl Writer {
         only_time
     }
 
-    /// Commits times of writes until none is owed any more.
+    /// Runs until no deferred mtime remains.
     async fn commit_deferred_mtime(self: Arc<Writer>) {
         loop {
             self.io.sleep(limits::MTIME_DELAY).await;
             self.state().mtime_deferred = false;
-            // A failure is kept for the application.
+            // Errors are sticky, so the application sees them later.
             let flushed = self.flush().await;
             let mut state = self.state();
             if flushed.is_err() || !state.mtime_deferred {
@@ -79,7 +78,7 @@ impl Writer {
         }
     }
 
-    /// Has all acknowledged bytes on every member's disk.
+    /// Syncs all acknowledged data to every member's disk.
     pub(super) async fn sync(&self, sender: &mut Sender) -> Result<(), Error> {
         let is_open = |start: &u64| {
             sender
@@ -95,23 +94,21 @@ impl Writer {
         let is_synced =
             |at: &LocatedBlock| status.get(&at.block).is_some_and(SyncStatus::is_synced);
         for (block_start, at) in open.into_iter().chain(closed) {
-            // Where a member has lost something, or is gone, those left get a generation of their own.
-            if !is_synced(&at) {
-                if let Err(error) = self
+            // Syncing through a pipeline drops failed members and moves the others to a new generation.
+            if !is_synced(&at)
+                && let Err(error) = self
                     .send_empty(sender, block_start, PacketFlags::SYNC)
                     .await
-                {
-                    self.state().fail(&error);
-                    return Err(error);
-                }
+            {
+                self.state().fail(&error);
+                return Err(error);
             }
             self.state().unsynced.remove(&block_start);
         }
         Ok(())
     }
 
-    /// The last open was closed, or another client wants to write: finishes all blocks, commits, gives the lease back.
-    /// A failure is kept for those that still have the file open.
+    /// Finalizes all blocks, commits and releases the lease. An error stays with the remaining opens.
     pub async fn finish(&self) -> Result<(), Error> {
         let _gate = self.gate.write().await;
         if self.ended.swap(true, Ordering::AcqRel) {
@@ -128,7 +125,7 @@ impl Writer {
         if self.has_lease() {
             let deadline = self.deadline();
             self.close_pipelines(&mut sender, u64::MAX).await;
-            // What was acknowledged is committed even when other bytes were lost.
+            // Acknowledged data is committed even if other data was lost.
             let last = self.submit_commit(true).await;
             let mut released = matches!(last, Ok(Some(_)));
             let committed = match last {

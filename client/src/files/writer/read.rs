@@ -34,7 +34,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Reads under what is not yet sent.
+    /// Reads from the replicas and overlays buffered data.
     pub async fn read(&self, offset: u64, len: usize, seed: u64) -> Result<Bytes, Error> {
         let range = {
             let end = read_end(self.ino, offset, len)?;
@@ -43,7 +43,7 @@ impl Writer {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        // First what waits, then the replicas: bytes that get there in between are seen either way.
+        // The buffer is read first, so that data which is sent meanwhile is not missed.
         let (waiting, tail) = {
             let state = self.state();
             (state.waiting(&range), state.tail.read(&range))

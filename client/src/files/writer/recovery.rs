@@ -19,16 +19,16 @@ use boomfs_wire::{Answer, Generation, LocatedBlock, NodeAddr, NodeId, Op, errno}
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 
-/// How an attempt to open a pipeline went.
+/// The outcome of an attempt to open a pipeline.
 enum Opened {
     Pipeline(Box<Pipeline>),
-    /// All bytes of the block are with its members.
+    /// The block was stored whole and needs no pipeline.
     Written,
-    /// What was learned makes another way possible now.
+    /// Retry at once.
     TryAgain,
-    /// Nobody works at the moment.
+    /// No DataNode is available; retry after a delay.
     Wait,
-    /// Nobody has room.
+    /// No DataNode has space.
     Full,
 }
 
@@ -57,7 +57,7 @@ impl Writer {
                 return Ok(true);
             }
         }
-        tracing::info!(ino = %self.ino, block_start, ?failed, "members of a pipeline failed");
+        tracing::info!(ino = %self.ino, block_start, ?failed, "pipeline members failed");
         attempt.note(&failed);
         self.pool.note_timeouts(&failed);
         if failed.iter().any(|(_, error)| is_out_of_space(error))
@@ -75,8 +75,8 @@ impl Writer {
         Ok(is_short)
     }
 
-    /// Opens a pipeline. `whole`: the complete contents, should the block be new. `None`: the block was stored with them
-    /// and needs no pipeline.
+    /// Opens a pipeline. `whole`: the complete contents, should the block be new. `None`: the block was stored with
+    /// them and needs no pipeline.
     pub(super) async fn open_pipeline(
         &self,
         block_start: u64,
@@ -109,14 +109,14 @@ impl Writer {
     }
 
     pub(super) fn writing(&self, block_start: u64) -> String {
-        format!("write of inode {}, block at {block_start}", self.ino)
+        format!("write of inode {}, block at offset {block_start}", self.ino)
     }
 
     fn gave_up(&self, block_start: u64, attempt: &Attempt) -> Error {
         let what = self.writing(block_start);
         let reasons = attempt.reasons.join("; ");
         let within = attempt.deadline.span().as_secs_f64();
-        let why = format!("no replica took the bytes within {within} s: {reasons}");
+        let why = format!("no DataNode accepted the data within {within} s: {reasons}");
         Error::data(attempt.errno(), what, why)
     }
 
@@ -132,7 +132,7 @@ impl Writer {
         }
     }
 
-    /// A new block, or the one that is there.
+    /// Allocates a block, or returns the existing one.
     async fn new_block(
         &self,
         block_start: u64,
@@ -161,7 +161,7 @@ impl Writer {
         Ok(block)
     }
 
-    /// Allocates a block and opens its first pipeline, or brings all its bytes at once.
+    /// Allocates a block, then opens its first pipeline or stores it whole.
     async fn open_new(
         &self,
         block_start: u64,
@@ -179,7 +179,7 @@ impl Writer {
                 self.committed(submitted).await?;
                 return Ok(Opened::TryAgain);
             }
-            // Nobody has failed yet: those that did not answer a moment ago are better than none.
+            // No DataNode has failed in this attempt, so the excluded ones are worth trying.
             Err(Error::Refused(failure))
                 if failure.errno == errno::ENOSPC
                     && attempt.errnos.is_empty()
@@ -188,7 +188,7 @@ impl Writer {
                 attempt.exclude.clear();
                 return Ok(Opened::TryAgain);
             }
-            // Those that failed were full, too, if any did.
+            // Any DataNodes that failed were full too.
             Err(Error::Refused(failure))
                 if failure.errno == errno::ENOSPC
                     && (attempt.exclude.is_empty()
@@ -198,7 +198,7 @@ impl Writer {
                 attempt.add_reason(failure.message);
                 return Ok(Opened::Full);
             }
-            // Without the failed ones there are too few: they may be back soon.
+            // Too few DataNodes remain, but the failed ones may recover soon.
             Err(Error::Refused(failure))
                 if !attempt.exclude.is_empty() || failure.errno == errno::EAGAIN =>
             {
@@ -214,7 +214,7 @@ impl Writer {
             if known {
                 return Ok(Opened::TryAgain);
             }
-            attempt.add_reason("no DataNode that has the block is live".to_owned());
+            attempt.add_reason("the block has no live replica".to_owned());
             return Ok(Opened::Wait);
         }
         let (opened, failed) = loop {
@@ -233,12 +233,12 @@ impl Writer {
         attempt.note(&failed);
         let Some((members, opened)) = opened else {
             if failed.iter().all(|(_, error)| error.is_expiry()) {
-                // It came long ago. The NameNode is asked anew, as after any failure.
+                // The retry obtains a new block access token.
                 return Ok(Opened::Wait);
             }
             at.nodes.retain(|node| has_replica(&failed, node));
             if !at.nodes.is_empty() {
-                // Allocated by a writer that died before it committed a length, or who told that they have it was not heard.
+                // Replicas exist already: an earlier writer died before its commit, or an acknowledgment was lost.
                 self.state().blocks.insert(block_start, Block::new(at));
                 return Ok(Opened::TryAgain);
             }
@@ -248,7 +248,7 @@ impl Writer {
         at.nodes
             .retain(|node| members.contains(&node.node) || has_replica(&failed, node));
         self.state().blocks.insert(block_start, Block::new(at));
-        // With members missing, those left get a generation of their own.
+        // If members failed, the others need a new generation.
         Ok(if failed.is_empty() {
             opened
         } else {
@@ -256,7 +256,7 @@ impl Writer {
         })
     }
 
-    /// Brings a new block to where it is to be: its members and what was opened, if there are any, and who failed.
+    /// Creates a new block's replicas. Returns the members and the outcome if any succeeded, and the failures.
     async fn create_replicas(
         &self,
         block_start: u64,
@@ -285,7 +285,7 @@ impl Writer {
         (opened, failed)
     }
 
-    /// Opens a pipeline on a block that is there, under a new generation.
+    /// Opens a pipeline on an existing block under a new generation.
     async fn reopen(
         &self,
         block_start: u64,
@@ -304,7 +304,7 @@ impl Writer {
                 return Ok(Opened::Wait);
             }
             if committed.is_empty() {
-                // Nobody who has it was live: they may have come back.
+                // The block had no live replica, but one may be back.
                 return self.open_new(block_start, None, attempt).await;
             }
             targets = self
@@ -313,7 +313,7 @@ impl Writer {
             if targets.is_empty() {
                 return Ok(Opened::Wait);
             }
-            // If some of these fail now, the others go on.
+            // If some of these fail, the write continues with the others.
             if let Some(block) = self.state().blocks.get_mut(&block_start) {
                 block.at.nodes.clone_from(&targets);
             }
@@ -339,8 +339,7 @@ impl Writer {
             self.pool.readmit(&silent);
         }
         if !failed.is_empty() {
-            // A member whose answer was lost may have adopted the generation: those left get one of their own, so that
-            // it is stale.
+            // A member whose reply was lost may have adopted this generation. Another generation makes it stale.
             let some_work = pipeline.take().is_some();
             let stay = self
                 .members_failed(block_start, &targets, failed, attempt)
@@ -370,8 +369,8 @@ impl Writer {
         Ok(Opened::Pipeline(Box::new(pipeline)))
     }
 
-    /// The members that can be reached again after all had failed, and hold all that they acknowledged: one that lost
-    /// bytes in a crash would refuse. When all have lost some there is nothing to wait for.
+    /// After all members failed, finds those that are reachable and still hold all acknowledged data. Fails if every
+    /// member lost data in a crash.
     async fn intact_members(
         &self,
         block_start: u64,
@@ -387,7 +386,7 @@ impl Writer {
             match read.await {
                 Ok((_, length)) if length >= at.length => intact.push(node.clone()),
                 Ok((_, length)) => lost.push(format!(
-                    "DataNode {} lost bytes that it had acknowledged: it has {length} of {}",
+                    "DataNode {} lost bytes that it had acknowledged: its replica has {length} of {} bytes",
                     node.node, at.length
                 )),
                 Err(error) => failed.push((node.node, error)),
@@ -403,7 +402,7 @@ impl Writer {
         }
         let reasons = lost.join("; ");
         if lost.len() == committed.len() {
-            let why = format!("no replica has all bytes any more: {reasons}");
+            let why = format!("no complete replica remains: {reasons}");
             return Err(Error::data(errno::EIO, self.writing(block_start), why));
         }
         if !lost.is_empty() {
@@ -427,7 +426,7 @@ impl Writer {
     }
 }
 
-/// This node failed for it has a replica of the block already.
+/// Whether the member failed only because it already has a replica.
 fn has_replica(failed: &Failed, node: &NodeAddr) -> bool {
     let mut all = failed.iter();
     all.any(|(out, error)| *out == node.node && is_duplicate(error))

@@ -13,8 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Writer {
-    /// Changes attributes behind all bytes that were written before; `None`: it has no lease any more, and nothing was
-    /// done.
+    /// Changes attributes after all earlier writes. Returns `None` without effect if the writer has finished.
     pub async fn set_attr(&self, caller: &Caller, set: &SetAttr) -> Result<Option<Attr>, Error> {
         let _gate = self.gate.write().await;
         if self.has_ended() {
@@ -23,7 +22,7 @@ impl Writer {
         self.change(caller, set).await.map(Some)
     }
 
-    /// The caller holds the gate for writing.
+    /// Changes attributes. The caller must hold the gate exclusively.
     pub async fn change(&self, caller: &Caller, set: &SetAttr) -> Result<Attr, Error> {
         self.check("set attributes")?;
         if let Some(size) = set.size {
@@ -35,12 +34,12 @@ impl Writer {
         self.check("set attributes")?;
         if set.size.is_some() {
             self.drain(&mut sender, PacketFlags::default()).await?;
-            // An open pipeline would leave the bytes that are cut off on its replicas.
+            // An open pipeline would keep the truncated data on its replicas.
             self.close_pipelines(&mut sender, u64::MAX).await;
             let submitted = self.submit_commit(false).await?;
             self.committed(submitted).await?;
         }
-        // A time that is set stays, also when bytes that were written before are committed behind it.
+        // A later commit of earlier writes must not overwrite an explicit mtime.
         let wrote_ns = match set.mtime {
             Some(_) => self.state().mtime_ns.take(),
             None => None,
@@ -70,7 +69,7 @@ impl Writer {
             return Ok(());
         }
         self.deallocate(&range).await?;
-        // Only what these blocks have is left.
+        // Zeroes the parts of the range that are still allocated.
         let locations = self.layout.locations(&self.meta, range.clone()).await?;
         let parts = locations.blocks.iter().map(|(start, block)| {
             range.start.max(*start)..range.end.min(start.saturating_add(block.length))
@@ -86,12 +85,12 @@ impl Writer {
         Ok(())
     }
 
-    /// The NameNode cuts the range out of the file's blocks, as far as it can.
+    /// Has the NameNode free as much of the range as it can.
     async fn deallocate(&self, range: &Range<u64>) -> Result<(), Error> {
         let mut sender = self.sender.lock().await;
-        self.check("make a hole")?;
+        self.check("punch hole")?;
         self.drain(&mut sender, PacketFlags::default()).await?;
-        // A block that goes is on disk before, so that no sync asks for it afterwards.
+        // Syncs first, so that no later sync refers to a freed block.
         if !self.state().unsynced.is_empty() {
             self.sync(&mut sender).await?;
         }
@@ -104,7 +103,7 @@ impl Writer {
             to: range.end,
         };
         let command = self.meta.command(&self.caller, op, Some(self.epoch));
-        let attr = expect_attr("make a hole", command.await?)?;
+        let attr = expect_attr("punch hole", command.await?)?;
         self.state().punched(range, attr.contents);
         self.has_block.store(attr.allocated > 0, Ordering::Relaxed);
         self.layout.forget();

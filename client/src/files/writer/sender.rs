@@ -10,13 +10,13 @@ use crate::limits;
 use bytes::Bytes;
 
 impl Writer {
-    /// Sends everything that waits. `sync`: have it on disk, too. `close`: close each pipeline with its last packet.
+    /// Sends the whole buffer. The flags apply to the last packet of each block.
     pub(super) async fn drain(&self, sender: &mut Sender, how: PacketFlags) -> Result<(), Error> {
         while self.send_next(sender, how).await? {}
         Ok(())
     }
 
-    /// Sends one packet as [`Shared::drain`] does. False if the buffer was empty.
+    /// Sends one packet as [`Writer::drain`] does. Returns false if the buffer was empty.
     pub(super) async fn send_next(
         &self,
         sender: &mut Sender,
@@ -42,7 +42,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// Sends in the background as long as there are full packets, or too many bytes.
+    /// Sends in the background while there are full packets or the buffer is under pressure.
     pub(super) async fn send_full(&self) {
         loop {
             let mut sender = self.sender.lock().await;
@@ -61,12 +61,12 @@ impl Writer {
                 taken
             };
             let Some(packet) = taken else { return };
-            // The failure is kept in the state; the next round finds nothing to send.
+            // An error is sticky and empties the buffer, which ends the loop.
             let _ = self.send(&mut sender, packet, PacketFlags::default()).await;
         }
     }
 
-    /// Brings one packet to its block, through as many pipelines as it takes. A failure is kept.
+    /// Sends one packet and records the acknowledgment or the error.
     async fn send(
         &self,
         sender: &mut Sender,
@@ -77,7 +77,7 @@ impl Writer {
             return Ok(());
         };
         let (block_start, end) = (self.state().block_start(*last), last + bytes.len() as u64);
-        // A block that is written up to its end will hardly be written again.
+        // A block that was filled to its end is unlikely to be written again.
         let fills = end == block_start + self.block_size;
         let how = PacketFlags {
             close: how.close || fills,
@@ -106,7 +106,7 @@ impl Writer {
         sent
     }
 
-    /// Does something with a block that has bytes already, and writes nothing.
+    /// Sends an empty packet to sync or close an existing block.
     pub(super) async fn send_empty(
         &self,
         sender: &mut Sender,
@@ -119,7 +119,7 @@ impl Writer {
         self.on_block(sender, block_start, &nothing, how).await
     }
 
-    /// Does one packet on a block, with offsets in it, until all members of a pipeline have done it.
+    /// Sends a packet with block-relative offsets, rebuilding the pipeline until all its members acknowledge.
     async fn on_block(
         &self,
         sender: &mut Sender,
@@ -138,7 +138,7 @@ impl Writer {
             close: how.close || slot.is_none(),
             ..how
         };
-        // A small file: its one block is made, written and closed with one message.
+        // A small file's only block is created, written and closed with one message.
         let whole = match packet {
             [(0, bytes)] if how.close && !bytes.is_empty() => Some((bytes.clone(), how.sync)),
             _ => None,

@@ -19,16 +19,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 use tokio::sync::Notify;
 
-/// What a write did, and the file as it was when its bytes were taken.
+/// The result of a write, and the file's state when the data was buffered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wrote {
-    /// Where the bytes are.
+    /// The offset of the data.
     pub offset: u64,
-    /// Length of the file, bytes.
+    /// The file's length in bytes.
     pub size: u64,
-    /// Time of the last write, ns since the epoch.
+    /// The time of the last write, in nanoseconds since the Unix epoch.
     pub mtime_ns: i64,
-    /// Under which lease.
+    /// The lease period of the write.
     pub turn: Turn,
 }
 
@@ -39,16 +39,16 @@ pub struct Cached {
     pub slot: Permit,
 }
 
-/// What only the one who sends may touch.
+/// State that belongs to the task that is sending.
 #[derive(Default)]
 pub struct Sender {
-    /// Open pipelines, the one used last at the end.
+    /// Least recently used first.
     pub(super) pipelines: Vec<Cached>,
-    /// Where the last packet ended: scattered bytes leave in one sweep after the other.
+    /// The end of the last packet. Scattered writes are sent in ascending sweeps.
     pub cursor: u64,
 }
 
-/// The one writer of a file in this client, for as long as it has the lease.
+/// A file's single writer in this client, for the duration of one lease.
 pub struct Writer {
     pub(super) io: Io,
     pub meta: Arc<Metadata>,
@@ -60,26 +60,25 @@ pub struct Writer {
     pub(super) epoch: u64,
     pub block_size: u64,
     pub(super) layout: Arc<Layout>,
-    /// Who hears of its failures when it is gone.
+    /// Receives the error when the writer finishes.
     pub opens: Arc<Opens>,
-    /// [`Attr::contents`] when it began.
+    /// [`Attr::contents`] when the lease was acquired.
     begun: u64,
     pub(super) ended: AtomicBool,
-    /// Something was written.
     pub(super) is_written: AtomicBool,
-    /// Its first block is there, or comes with the file.
+    /// The first block is allocated, or will be by the queued `Create`.
     pub(super) has_block: AtomicBool,
-    /// Nobody waits for its end.
+    /// The file is being closed in the background.
     pub(super) in_background: AtomicBool,
     state: Mutex<WriterState>,
     pub(super) sender: tokio::sync::Mutex<Sender>,
-    /// Held for reading by writes, for writing by a change of the length and by the end: these do not overlap.
+    /// Held shared by writes, and exclusively to change the length or finish the writer.
     pub gate: Arc<tokio::sync::RwLock<()>>,
-    /// Bytes left the buffer.
+    /// Notified when the buffer may accept more data.
     pub(super) buffer_space: Notify,
 }
 
-/// New bytes find no room until this is dropped.
+/// Blocks new writes until dropped.
 pub(super) struct Pause<'a>(&'a Writer);
 
 impl Drop for Pause<'_> {
@@ -90,7 +89,7 @@ impl Drop for Pause<'_> {
 }
 
 impl Writer {
-    /// A writer for a file whose lease is held.
+    /// The caller must hold the file's lease.
     pub fn new(
         blocks: &Arc<Blocks>,
         caller: &Caller,
@@ -98,7 +97,7 @@ impl Writer {
         attr: &Attr,
         epoch: u64,
     ) -> Writer {
-        // What a writer of before left off the disks.
+        // Takes over the blocks that earlier writers left unsynced.
         let unsynced = blocks.closed.lock().take(attr.ino);
         Writer {
             io: blocks.meta.io.clone(),
@@ -136,17 +135,17 @@ impl Writer {
         Deadline::after(&self.io, span)
     }
 
-    /// The session that holds its lease still stands.
+    /// Whether the session that acquired the lease is still current.
     pub fn has_lease(&self) -> bool {
         self.meta.session.epoch() == self.epoch
     }
 
-    /// It gave its lease back, or is doing so.
+    /// Whether the lease is released or being released.
     pub fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Its session ended before it could give its lease back.
+    /// Ends a writer whose session expired.
     pub fn lose(&self) {
         self.ended.store(true, Ordering::Release);
         if let Err(error) = self.check("write") {
@@ -155,7 +154,7 @@ impl Writer {
         self.hand_over();
     }
 
-    /// Leaves to those who come next what they need to know.
+    /// Saves the state that later readers and writers need.
     pub(super) fn hand_over(&self) {
         let (unsynced, tail, contents) = {
             let mut state = self.state();
@@ -178,7 +177,7 @@ impl Writer {
         state.failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Nothing went wrong so far, there is not much of it, and no quota can refuse it a block any more.
+    /// Whether the file is small, has no error, and needs no block that a quota could deny.
     pub fn may_close_in_background(&self) -> bool {
         let has_space =
             self.has_block.load(Ordering::Relaxed) || !self.is_written.load(Ordering::Relaxed);
@@ -187,12 +186,11 @@ impl Writer {
         state.failed.is_none() && is_small && has_space && self.has_lease()
     }
 
-    /// Its program does not wait until the bytes have left.
     pub fn close_in_background(&self) {
         self.in_background.store(true, Ordering::Relaxed);
     }
 
-    /// It was closed before its bytes had left, and nothing was written since.
+    /// Whether the file was closed in the background and not written since.
     pub fn is_closing_in_background(&self) -> bool {
         self.in_background.load(Ordering::Relaxed)
     }

@@ -8,19 +8,16 @@ use crate::limits;
 use crate::retry::nanos;
 use boomfs_wire::{Caller, NodeAddr, StatFs, errno};
 
-/// The DataNode is full.
 pub(super) fn is_out_of_space(error: &NodeError) -> bool {
     matches!(error, NodeError::Failed(failure) if failure.errno == errno::ENOSPC)
 }
 
 impl Writer {
-    /// After some of a block's members, or all, said that they are full. True: all of them keep the block, and it is tried
-    /// again in a moment. False: others have room, so that those that are full can be left out and replaced.
-    ///
-    /// A full cluster cannot replace anybody: with each member left out the bytes that all have would be on one disk less.
+    /// Handles ENOSPC from pipeline members. Returns false if other DataNodes can replace them. Otherwise waits and
+    /// returns true to retry with all members, since dropping one would only reduce redundancy.
     ///
     /// # Errors
-    /// ENOSPC, when that lasts and nothing is on its way back.
+    /// ENOSPC if the condition persists and no space is being reclaimed.
     pub(super) async fn members_are_full(
         &self,
         block_start: u64,
@@ -43,10 +40,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// Nobody has room for a block: waits a moment.
-    ///
-    /// # Errors
-    /// ENOSPC, when that lasts and nothing is on its way back.
+    /// Waits after a failed allocation. Fails with ENOSPC if the condition persists and no space is being reclaimed.
     pub(super) async fn cluster_is_full(
         &self,
         block_start: u64,

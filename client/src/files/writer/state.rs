@@ -12,14 +12,13 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A block this writer knows.
 #[derive(Clone, Debug)]
 pub struct Block {
-    /// Its length here is what the members acknowledged; its nodes are the members that have not failed.
+    /// Has the acknowledged length and the members that have not failed.
     pub at: LocatedBlock,
     /// The members of the committed generation.
     pub committed: Vec<NodeAddr>,
-    /// The length that the NameNode knows.
+    /// The length recorded at the NameNode.
     pub committed_length: u64,
     /// Bytes of holes, as last counted by this writer.
     pub holes: u64,
@@ -28,7 +27,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// A block as the NameNode answered it.
+    /// Wraps a block as reported by the NameNode.
     pub fn new(at: LocatedBlock) -> Block {
         Block {
             committed: at.nodes.clone(),
@@ -40,59 +39,58 @@ impl Block {
     }
 }
 
-/// Bytes that go to one block together, by their offsets in the file.
+/// Extents of one block, by file offset.
 pub type Packet = Vec<(u64, Bytes)>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct WriterState {
     pub dirty: Dirty,
-    /// The packet that is on its way.
+    /// The packet in flight.
     pub sending: Packet,
     /// The part of the dirty budget that covers `dirty` and `sending`.
     pub memory: Permit,
     /// A write-back worker is flushing this file.
     pub in_writeback: bool,
     pub block_size: u64,
-    /// Length of the file with all that was written, bytes.
+    /// The file's length including buffered data.
     pub size: u64,
-    /// Length of the file with what was acknowledged, bytes.
+    /// The file's length including only acknowledged data.
     pub acked_size: u64,
     pub committed_size: u64,
     /// [`Attr::contents`](boomfs_wire::Attr::contents) as of the last commit.
     pub contents: u64,
-    /// Time of the last write that is not committed, if it is to be the file's.
+    /// The mtime to commit, unless an explicit one superseded it.
     pub mtime_ns: Option<i64>,
-    /// There was a write that is not committed.
+    /// There is an uncommitted write.
     pub is_changed: bool,
     /// Time of the last write, committed or not.
     pub wrote_ns: i64,
     pub failed: Option<Error>,
-    /// Bytes that waited were dropped when it failed.
+    /// The failure discarded buffered data.
     pub has_dropped: bool,
     pub blocks: BTreeMap<u64, Block>,
-    /// `blocks` holds all that there are.
+    /// `blocks` lists every block of the file.
     pub complete: bool,
     /// The file may have holes inside its blocks.
     pub is_sparse: bool,
     /// Blocks with acknowledged bytes that may not be on disk.
     pub unsynced: Unsynced,
-    /// Of what was acknowledged.
+    /// The last page of acknowledged data.
     pub tail: Tail,
     pub sender_runs: bool,
-    /// A write waits for room: whatever there is has to leave.
+    /// A write is waiting for buffer space, so partial packets must be sent.
     pub space_wanted: bool,
-    /// So many wait until what was written before has left: new bytes find no room until then.
+    /// The number of flushes that are blocking new writes.
     pub pauses: usize,
-    /// Since when bytes wait.
+    /// When the buffer became dirty.
     pub dirty_since_ns: Option<u64>,
-    /// An `fdatasync` has left the time of a write to be committed.
+    /// An `fdatasync` deferred the commit of the mtime.
     pub mtime_deferred: bool,
-    /// A task does that, until none is owed.
+    /// A task is committing deferred mtimes.
     pub mtime_task_runs: bool,
 }
 
-/// What [`Op::Commit`](boomfs_wire::Op::Commit) is to say.
+/// The arguments of [`Op::Commit`](boomfs_wire::Op::Commit).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToCommit {
     pub size: u64,
@@ -103,7 +101,7 @@ pub struct ToCommit {
 impl WriterState {
     pub fn new(attr: &Attr, mut unsynced: Unsynced) -> WriterState {
         let (block_size, size) = (attr.block_size.max(1), attr.size);
-        // Another client may have cut the file since.
+        // Another client may have truncated the file.
         cut(&mut unsynced, size);
         WriterState {
             dirty: Dirty::new(block_size),
@@ -120,12 +118,11 @@ impl WriterState {
         }
     }
 
-    /// Where the block with this offset starts.
     pub fn block_start(&self, offset: u64) -> u64 {
         self.dirty.block_start(offset)
     }
 
-    /// Takes bytes from the application.
+    /// Buffers a write.
     pub fn insert(&mut self, offset: u64, data: &[u8], now_ns: i64, mono_ns: u64) {
         self.dirty.write(offset, data);
         self.size = self.size.max(offset + data.len() as u64);
@@ -159,7 +156,7 @@ impl WriterState {
         }
     }
 
-    /// Moves the next bytes onto their way.
+    /// Removes the next packet from the buffer and marks it as in flight.
     pub fn take(&mut self, cursor: u64, full_only: bool) -> Option<Packet> {
         let full = self.dirty.take_full();
         let taken = if full.is_some() || full_only {
@@ -175,7 +172,7 @@ impl WriterState {
         Some(taken)
     }
 
-    /// Scattered bytes of a block go together, as many as fit into a packet.
+    /// Fills a packet with further extents of the same block.
     fn with_next_ones(&mut self, first: (u64, Bytes)) -> Packet {
         let block_end = self.block_start(first.0).saturating_add(self.block_size);
         let mut buffer_space = usize::try_from(PACKET).unwrap_or(usize::MAX) - first.1.len();
@@ -192,7 +189,7 @@ impl WriterState {
         packet
     }
 
-    /// All members have the packet that was on its way.
+    /// Records that all members acknowledged the packet in flight.
     pub fn acknowledged(&mut self, synced: bool) {
         for (offset, bytes) in std::mem::take(&mut self.sending) {
             let (start, end) = (self.block_start(offset), offset + bytes.len() as u64);
@@ -212,20 +209,19 @@ impl WriterState {
         self.release_memory();
     }
 
-    /// Members of a block that are out.
+    /// Removes failed members from a block.
     pub fn drop_members(&mut self, block_start: u64, out: impl Fn(&NodeAddr) -> bool) {
         if let Some(block) = self.blocks.get_mut(&block_start) {
             let before = block.at.nodes.len();
             block.at.nodes.retain(|node| !out(node));
-            // Who names nobody we know has nobody to go on with either.
+            // If the failure names no known member, all are suspect.
             if block.at.nodes.len() == before {
                 block.at.nodes.clear();
             }
         }
     }
 
-    /// Keeps the first failure; what waits is dropped, for it cannot be brought anywhere, and readers see what was
-    /// acknowledged.
+    /// Records the first error and discards unacknowledged data, so that readers no longer see it.
     pub fn fail(&mut self, error: &Error) {
         self.failed.get_or_insert_with(|| error.clone());
         self.has_dropped |= !self.dirty.is_empty() || !self.sending.is_empty();
@@ -237,7 +233,7 @@ impl WriterState {
         self.dirty_since_ns = None;
     }
 
-    /// What differs from what the NameNode knows; `None`: nothing.
+    /// The uncommitted changes, if any.
     pub fn to_commit(&self) -> Option<ToCommit> {
         let changed = self
             .blocks
@@ -246,7 +242,7 @@ impl WriterState {
         let blocks: Vec<_> = changed
             .map(|block| (block.at.block, block.at.generation, block.at.length))
             .collect();
-        // Times go with the bytes: those that still wait are committed with theirs.
+        // The mtime is committed together with the data that it describes.
         let has_arrived = self.dirty.is_empty() || !blocks.is_empty();
         let mtime_ns = self.mtime_ns.filter(|_| has_arrived);
         let is_changed = self.is_changed && has_arrived;
@@ -260,23 +256,23 @@ impl WriterState {
         })
     }
 
-    /// Something that was written has not reached its replicas, or the NameNode does not know of it.
+    /// Whether any write is unacknowledged or uncommitted.
     pub fn has_unsent(&self) -> bool {
         !self.dirty.is_empty() || !self.sending.is_empty() || self.to_commit().is_some()
     }
 
-    /// Something that was written is lost when the writer ends as it is now.
+    /// Whether finishing now would leave data lost.
     pub fn has_lost(&self) -> bool {
         self.has_dropped || self.has_unsent()
     }
 
-    /// Whether the time of the last write is all that is to be committed.
+    /// Whether only the mtime is uncommitted.
     pub fn has_only_time(&self) -> bool {
         self.to_commit()
             .is_some_and(|commit| commit.blocks.is_empty() && commit.size == self.committed_size)
     }
 
-    /// The NameNode took a commit.
+    /// Records a successful commit.
     pub fn committed(&mut self, done: &ToCommit, contents: u64) {
         self.committed_size = done.size;
         self.contents = contents;
@@ -291,10 +287,10 @@ impl WriterState {
         }
     }
 
-    /// The NameNode cut or extended the file.
+    /// Records a committed change of length.
     pub fn resized(&mut self, size: u64, contents: u64) {
         let before = self.blocks.keys().filter(|start| **start < size).count();
-        // Whose bytes were cut is asked for again, for its length and perhaps its block changed.
+        // Truncated blocks must be located again, since their length and perhaps their ID changed.
         self.blocks
             .retain(|start, block| start + block.at.length <= size);
         cut(&mut self.unsynced, size);
@@ -307,7 +303,7 @@ impl WriterState {
         self.contents = contents;
     }
 
-    /// Blocks up to here were copied from elsewhere.
+    /// Records a server-side copy that ends at `end`.
     pub fn copied(&mut self, end: u64, now_ns: i64) {
         self.size = self.size.max(end);
         self.acked_size = self.acked_size.max(end);
@@ -316,7 +312,7 @@ impl WriterState {
         self.is_changed = true;
     }
 
-    /// The NameNode made a hole in the file.
+    /// Records a committed hole.
     pub fn punched(&mut self, range: &Range<u64>, contents: u64) {
         let is_outside = |start: u64, length| start + length <= range.start || start >= range.end;
         let before = self.blocks.len();
@@ -328,7 +324,7 @@ impl WriterState {
         self.contents = contents;
     }
 
-    /// Lays length and time of what is not committed over attributes from the NameNode.
+    /// Applies the uncommitted length and mtime to attributes from the NameNode.
     pub fn lay_over(&self, attr: &mut Attr) {
         attr.size = self.size;
         if let Some(mtime_ns) = self.mtime_ns {
@@ -336,8 +332,7 @@ impl WriterState {
             attr.ctime_ns = attr.ctime_ns.max(mtime_ns);
         }
         if self.is_changed {
-            // How much of it is hole is known at commit. Until then it counts as data: programs take
-            // a file of no blocks for one that is empty.
+            // Holes count as data until the commit, because programs treat a file without blocks as empty.
             attr.allocated = attr.allocated.max(attr.size);
         }
     }
@@ -353,7 +348,7 @@ impl WriterState {
         for (start, block) in &self.blocks {
             let mut at = block.at.clone();
             if at.nodes.is_empty() {
-                // All have failed, and may be back.
+                // All members failed, but may have recovered.
                 at.nodes.clone_from(&block.committed);
             }
             if at.nodes.is_empty() {
@@ -365,7 +360,7 @@ impl WriterState {
         written
     }
 
-    /// The bytes of a range that have not reached their replicas, in the order in which they lie over one another.
+    /// The unacknowledged data in a range, oldest first.
     pub fn waiting(&self, range: &Range<u64>) -> Vec<(u64, Bytes)> {
         let sending = self.sending.iter().filter_map(|(start, bytes)| {
             clip(*start, bytes, range).map(|(start, part)| (start, bytes.slice_ref(part)))
@@ -391,7 +386,7 @@ pub fn covers(pieces: &[(u64, Bytes)], range: &Range<u64>) -> bool {
     at >= range.end
 }
 
-/// Lays pieces over the bytes of a range; what `base` is short of is zeros.
+/// Pads `base` with zeros to the length of the range and overlays the pieces.
 pub fn overlay(base: Bytes, pieces: &[(u64, Bytes)], range: &Range<u64>) -> Bytes {
     let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
     if pieces.is_empty() && base.len() == len {
@@ -461,7 +456,7 @@ mod tests {
             state.insert(*offset, &[1; 10], 0, 0);
         }
         let mut taken = Vec::new();
-        // It goes on behind the last one, and comes to those before it at the end.
+        // The sweep continues from the cursor and then wraps around.
         let mut cursor = 5000;
         while let Some(packet) = state.take(cursor, false) {
             let (last, bytes) = packet.last().unwrap();
