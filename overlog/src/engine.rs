@@ -7,6 +7,7 @@ pub mod flows;
 pub mod index;
 pub mod lazy;
 pub mod machine;
+mod offsets;
 pub mod query;
 pub mod recent;
 pub mod slots;

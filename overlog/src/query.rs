@@ -22,6 +22,7 @@ mod planner;
 mod ranking;
 mod rewrite;
 mod runner;
+mod scan;
 mod select;
 mod sources;
 mod statistics;

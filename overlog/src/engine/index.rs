@@ -1,4 +1,4 @@
-//! Reading arrangements outside of dataflows: rows by prefix, in order, as they stand.
+//! Point lookups and ordered range scans on snapshots of arrangements, outside any dataflow.
 
 use crate::engine::recent::{Point, Recent};
 use crate::engine::spine::{Batch, Diff, RowTrace, Tick, hash};
@@ -20,14 +20,14 @@ pub fn batches(trace: &RowTrace<Tick>) -> Batches {
 /// An arrangement as it stood at some moment.
 #[derive(Clone, Default)]
 pub struct Snapshot {
-    /// What is in its trace.
+    /// The batches of its trace.
     pub batches: Batches,
-    /// What is not yet.
+    /// Updates that have not reached the trace yet.
     pub recent: Rc<Recent>,
 }
 
 impl Snapshot {
-    /// The row that there is once at most. The newest change of it decides.
+    /// Looks up a row by a unique key. The newest update of that key wins.
     #[inline]
     pub fn point(&self, point: &Point<'_>) -> Option<(&[u8], &[u8])> {
         let identity = hash(point.prefix.get(..point.identity)?);
@@ -91,6 +91,7 @@ impl Snapshot {
         }
     }
 
+    #[inline]
     fn multiplicity(&self, (batch, key, val): Place) -> Diff {
         match self.batches.get(batch) {
             Some(b) => multiplicity(b, val),
@@ -99,12 +100,13 @@ impl Snapshot {
     }
 }
 
+#[inline]
 fn multiplicity(batch: &Batch<Tick>, val: usize) -> Diff {
     let (low, high) = batch.storage.upds.bounds(val);
     (low..high).map(|i| *batch.storage.upds.get_abs(i).1).sum()
 }
 
-/// What a batch says of a row that there is once at most: nothing, that it went, or what it is.
+/// Looks up a unique key in one batch: `None` if it has no update there, `Some(None)` if it was retracted.
 fn find<'s>(
     batch: &'s Batch<Tick>,
     hash: u64,
@@ -176,13 +178,13 @@ impl Seek {
     }
 }
 
-/// The place of what is in no batch among the parts of a scan.
+/// The batch number that stands for the recent updates.
 const RECENT: usize = usize::MAX;
 
 /// A row: which batch, the place of its key, the place of its value.
 type Place = (usize, usize, usize);
 
-/// One batch's part of a scan. Of what is in no batch, `key` and `key_end` count rows.
+/// One batch's part of a scan. For the recent updates, `key` and `key_end` count rows.
 #[derive(Clone, Copy)]
 struct Part {
     batch: usize,
@@ -198,7 +200,7 @@ impl Part {
     }
 }
 
-/// Merges the rows of an arrangement: in order, each once, those that add up to nothing left out. All its methods are
+/// Merges the rows of an arrangement: sorted, distinct, and without retracted rows. Every method must be
 /// given the same snapshot.
 #[derive(Default)]
 pub struct Cursor {
@@ -324,6 +326,7 @@ impl Cursor {
     }
 
     /// Moves a part to its next row in range; false when there is none.
+    #[inline]
     fn step(&mut self, snapshot: &Snapshot, at: usize) -> bool {
         let Some(part) = self.parts.get_mut(at) else {
             return false;
@@ -343,6 +346,7 @@ impl Cursor {
     }
 
     /// Is this row, which has the prefix, at or below the upper bound?
+    #[inline]
     fn within(&self, snapshot: &Snapshot, place: Place) -> bool {
         self.seek.high.is_none() || within(snapshot.row(place), self.key_columns, &self.seek)
     }
@@ -372,7 +376,7 @@ impl Scan {
         self.cursor.start(&self.snapshot, key_columns);
     }
 
-    /// Lets go of the batches.
+    /// Releases the batches.
     pub fn finish(&mut self) {
         self.cursor.parts.clear();
         self.snapshot = Snapshot::default();

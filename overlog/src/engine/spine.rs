@@ -1,5 +1,7 @@
 //! Arrangements of packed rows: keys and values in byte slabs instead of vectors of objects, and keys with their hashes.
 
+use crate::engine::offsets::OffsetList;
+pub use crate::engine::offsets::Offsets;
 use crate::packed::Row;
 use differential_dataflow::batcher::merge::MergeBatcher;
 use differential_dataflow::batcher::merge::vec::VecMerger;
@@ -8,24 +10,24 @@ use differential_dataflow::trace::implementations::ord_neu::layers::{Upds, UpdsB
 use differential_dataflow::trace::implementations::ord_neu::val_batch::OrdValStorage;
 use differential_dataflow::trace::implementations::ord_neu::{OrdValBatch, OrdValBuilder};
 use differential_dataflow::trace::implementations::spine_fueled::Spine;
-use differential_dataflow::trace::implementations::{BatchContainer, ContainerChunker, OffsetList};
+use differential_dataflow::trace::implementations::{BatchContainer, ContainerChunker};
 use hashbrown::DefaultHashBuilder;
 use std::hash::{BuildHasher, Hasher};
 use std::rc::Rc;
 use std::sync::LazyLock;
 use timely::container::PushInto;
 
-/// Rows in one slab of bytes, with the offset of each row's end. Of keys their places by hash are noted, too: containers
-/// are filled key by key, also while batches are merged bit by bit, so no lookup has to wait for them.
+/// Rows in one slab of bytes, with the offset of each row's end. A slab of keys also has a hash index. It is
+/// built as keys are appended, also during incremental merges, so no lookup waits for it.
 pub struct Slab<const KEYS: bool> {
     bytes: Vec<u8>,
     ends: OffsetList,
     places: Places,
-    /// How the first and the last key begin. Batches are of times, and so mostly of a range of the keys that are counters.
+    /// The leading bytes of the first and last key. A batch covers a time span, so sequential IDs form a narrow range.
     range: (u64, u64),
 }
 
-/// Who chooses names cannot aim at one slot: it is another one in each process.
+/// Seeded per process, so that a client cannot choose colliding names.
 static HASHER: LazyLock<DefaultHashBuilder> = LazyLock::new(DefaultHashBuilder::default);
 
 /// The hash of packed columns, the same for all arrangements.
@@ -46,7 +48,7 @@ fn begin(key: &[u8]) -> u64 {
     u64::from_be_bytes(first)
 }
 
-/// So few keys are searched.
+/// Up to this many keys are searched without a hash index.
 const FEW: usize = 32;
 
 impl Slab<true> {
@@ -81,6 +83,7 @@ impl<const KEYS: bool> Slab<KEYS> {
         self.bytes.len() + 4 * (self.len() + self.places.slots.len())
     }
 
+    #[inline]
     fn bounds(&self, index: usize) -> (usize, usize) {
         let start = if index == 0 {
             0
@@ -173,13 +176,13 @@ impl<const KEYS: bool> PushInto<Row> for Slab<KEYS> {
     }
 }
 
-/// Places by hash, in 5 bytes a key: a slot has a place, counted from 1, and above it as many bits of the hash as there
-/// is room for; what is taken moves on to the next one.
+/// A hash index with linear probing, at 5 bytes per key. The low bits of a slot hold the key's position plus one, and
+/// the remaining bits hold part of its hash.
 #[derive(Default)]
 struct Places {
     slots: Vec<u32>,
     room: usize,
-    /// So many bits of a slot are the place.
+    /// The number of position bits in a slot.
     bits: u32,
 }
 
@@ -246,77 +249,6 @@ impl Places {
                 at + 1
             };
         }
-    }
-}
-
-/// Offsets as they mostly are: 0, 1, 2 and so on where each key has one value, and then the same again and again where
-/// updates are all alike. That takes no room; what follows is listed.
-pub struct Offsets {
-    climbs: usize,
-    stays: usize,
-    rest: OffsetList,
-}
-
-impl BatchContainer for Offsets {
-    type Owned = usize;
-    type ReadItem<'a> = usize;
-
-    fn into_owned(item: usize) -> usize {
-        item
-    }
-
-    #[inline]
-    fn push_ref(&mut self, item: usize) {
-        if self.rest.len() == 0 {
-            if self.stays == 0 && item == self.climbs {
-                self.climbs += 1;
-                return;
-            }
-            if item + 1 == self.climbs {
-                self.stays += 1;
-                return;
-            }
-        }
-        self.rest.push(item);
-    }
-
-    fn push_own(&mut self, item: &usize) {
-        self.push_ref(*item);
-    }
-
-    fn clear(&mut self) {
-        *self = Self::with_capacity(0);
-    }
-
-    fn with_capacity(_size: usize) -> Self {
-        Offsets {
-            climbs: 0,
-            stays: 0,
-            rest: OffsetList::with_capacity(0),
-        }
-    }
-
-    fn merge_capacity(_a: &Self, _b: &Self) -> Self {
-        Self::with_capacity(0)
-    }
-
-    fn reborrow<'b, 'a: 'b>(item: usize) -> usize {
-        item
-    }
-
-    #[inline]
-    fn index(&self, index: usize) -> usize {
-        if index < self.climbs {
-            index
-        } else if index < self.climbs + self.stays {
-            self.climbs - 1
-        } else {
-            self.rest.index(index - self.climbs - self.stays)
-        }
-    }
-
-    fn len(&self) -> usize {
-        self.climbs + self.stays + self.rest.len()
     }
 }
 

@@ -46,6 +46,12 @@ impl Clause {
         })
     }
 
+    /// The plain columns, followed by the arguments of all aggregates.
+    pub fn outputs(&self) -> impl Iterator<Item = &Expr> {
+        self.plain()
+            .chain(self.aggregates().flat_map(|agg| &agg.args))
+    }
+
     pub fn is_grouped(&self) -> bool {
         self.aggregates().next().is_some()
     }

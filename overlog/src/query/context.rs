@@ -11,8 +11,7 @@ use super::statistics::Statistics;
 use super::table::{Arrangement, Table};
 use super::{Page, with_stack};
 use crate::engine::index::Snapshot;
-use crate::engine::slots::Values;
-use crate::eval::eval_into;
+use crate::eval::{Slots, eval_into};
 use crate::functions::Function;
 use crate::ir::{Program, RelId};
 use crate::packed::Row;
@@ -134,12 +133,14 @@ impl Context {
 
     /// Writes the row of a binding, or its contribution to a group. Returns false if the binding is dropped.
     #[inline]
-    pub fn head(&self, clause: &Clause, slots: &Values, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub fn head(
+        &self,
+        clause: &Clause,
+        slots: &impl Slots,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, String> {
         out.clear();
-        for e in clause
-            .plain()
-            .chain(clause.aggregates().flat_map(|agg| &agg.args))
-        {
+        for e in clause.outputs() {
             if let Err(error) = eval_into(e, slots, self.functions(), out) {
                 return self.tolerate(clause, Err(error.0));
             }

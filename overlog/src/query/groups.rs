@@ -5,9 +5,10 @@ use super::collections::{Key, Least, Map, invert};
 use super::context::Context;
 use super::meter::{Meter, Reservation};
 use super::ranking::{Presorted, ranking};
-use super::runner::Runner;
+use super::runner::{Output, Runner};
 use crate::engine::agg::{Acc, int_total};
 use crate::engine::tables::end_of;
+use crate::eval::Slots;
 use crate::functions::MAX_BYTES;
 use crate::ir::{AggOp, Aggregate, Expr, HeadArg};
 use crate::oracle::exact::ExactSum;
@@ -31,6 +32,14 @@ pub(super) fn rank(agg: &Aggregate) -> Option<(usize, bool)> {
         (AggOp::Top | AggOp::Least, Some(Expr::Const(n))) => {
             Some((n.value().as_int()?.max(1) as usize, agg.op == AggOp::Top))
         }
+        _ => None,
+    }
+}
+
+/// The slot of the first expression, if it is a variable.
+fn first_slot<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Option<usize> {
+    match exprs.into_iter().next()? {
+        Expr::Var(var) => Some(var.0 as usize),
         _ => None,
     }
 }
@@ -62,6 +71,10 @@ struct Column {
 pub(super) struct Groups {
     clause: Rc<Clause>,
     key_columns: usize,
+    /// Whether the key and the arguments of each aggregate are at most one variable, so nothing has to be evaluated.
+    borrows_slots: bool,
+    key_slot: Option<usize>,
+    contribution: Vec<u8>,
     columns: Vec<Column>,
     all: Map<Rc<RefCell<Group>>>,
     hashed: HashMap<Key, Rc<RefCell<Group>>>,
@@ -89,6 +102,11 @@ impl Groups {
         Groups {
             clause: Rc::clone(clause),
             key_columns,
+            borrows_slots: key_columns <= 1
+                && clause.aggregates().all(|agg| agg.args.len() <= 1)
+                && clause.outputs().all(|e| matches!(e, Expr::Var(_))),
+            key_slot: first_slot(clause.plain()),
+            contribution: Vec::new(),
             columns: columns.collect(),
             all: Map::new(meter),
             hashed: HashMap::new(),
@@ -117,10 +135,13 @@ impl Groups {
         }))
     }
 
+    #[inline]
     fn group(&mut self, key: &[u8]) -> Rc<RefCell<Group>> {
-        if let Some(group) = self.hashed.get(key) {
-            return Rc::clone(group);
-        }
+        let hashed = self.hashed.get(key).cloned();
+        hashed.unwrap_or_else(|| self.unhashed_group(key))
+    }
+
+    fn unhashed_group(&mut self, key: &[u8]) -> Rc<RefCell<Group>> {
         self.meter.charge(6);
         let Some(group) = self.all.get(key).cloned() else {
             let group = self.empty_group();
@@ -146,29 +167,59 @@ impl Groups {
 
     /// Adds the bindings of a run.
     pub async fn load(&mut self, context: &Context, runner: &mut Runner) -> Result<(), String> {
-        let (clause, mut contribution) = (Rc::clone(&self.clause), Vec::new());
-        let mut presorted = ranking(&clause)
+        let presorted = ranking(&self.clause)
             .and_then(|(key, _, greatest)| Presorted::new(&runner.plan, key, greatest));
+        let Some(mut order) = presorted else {
+            return runner
+                .run_into(context, Output::Groups(self))
+                .await
+                .map(drop);
+        };
         runner
             .run(context, &mut |slots| {
-                if presorted
-                    .as_mut()
-                    .is_some_and(|order| order.is_boundary(slots))
-                    && self.close_ranking(true)
-                {
+                if order.is_boundary(slots) && self.close_ranking(true) {
                     return Ok(false);
                 }
-                if context.head(&clause, slots, &mut contribution)? {
-                    self.add(&contribution, 1);
-                }
-                Ok(true)
+                self.add_binding(context, slots).map(|()| true)
             })
             .await
             .map(drop)
     }
 
+    /// Adds the contribution of a binding. An error leaves the groups unchanged.
+    #[inline]
+    pub fn add_binding(&mut self, context: &Context, slots: &impl Slots) -> Result<(), String> {
+        let value = |slot: Option<usize>| slot.map_or(&[][..], |at| slots.slot(at));
+        if self.borrows_slots {
+            self.accumulate(value(self.key_slot), 1, |column| {
+                value(first_slot(&column.agg.args))
+            });
+            return Ok(());
+        }
+        let mut contribution = std::mem::take(&mut self.contribution);
+        if context.head(&self.clause, slots, &mut contribution)? {
+            self.add(&contribution, 1);
+        }
+        self.contribution = contribution;
+        Ok(())
+    }
+
     pub fn add(&mut self, contribution: &[u8], diff: i64) {
         let (key, mut rest) = contribution.split_at(end_of(contribution, self.key_columns));
+        self.accumulate(key, diff, |column| {
+            let args;
+            (args, rest) = rest.split_at(end_of(rest, column.agg.args.len()));
+            args
+        });
+    }
+
+    #[inline]
+    fn accumulate<'a>(
+        &mut self,
+        key: &[u8],
+        diff: i64,
+        mut args_of: impl FnMut(&Column) -> &'a [u8],
+    ) {
         let group = self.group(key);
         let Group {
             contributions,
@@ -177,8 +228,7 @@ impl Groups {
         } = &mut *group.borrow_mut();
         *contributions += diff;
         for (column, state) in self.columns.iter().zip(states) {
-            let args;
-            (args, rest) = rest.split_at(end_of(rest, column.agg.args.len()));
+            let args = args_of(column);
             match column.agg.op {
                 AggOp::CountAll => {}
                 AggOp::Sum | AggOp::Avg => state.add_number(args, diff, memory),

@@ -16,7 +16,10 @@ use crate::packed;
 use crate::plan::Col;
 use std::rc::Rc;
 
-const SAMPLES: usize = 1_024;
+/// The first band has about `2 * rows / samples` rows. A sample near the square root balances the two costs.
+fn sample_size(rows: usize) -> usize {
+    (3 * rows.isqrt()).clamp(1_024, 16_384)
+}
 
 /// Cheaper plans are not worth the sample.
 const WORTHWHILE: f64 = 10_000.0;
@@ -150,7 +153,7 @@ impl Context {
         {
             return None;
         }
-        let mut values = sample(&table, column, SAMPLES);
+        let mut values = sample(&table, column, sample_size(table.len()));
         self.meter.charge(4 * values.len());
         if greatest {
             values.reverse();

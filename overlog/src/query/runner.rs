@@ -8,6 +8,7 @@ use super::groups::Groups;
 use super::meter::Reservation;
 use super::paths::{PathReader, text};
 use super::planner::{Op, Plan, Step};
+use super::scan::{Consumed, Scan};
 use super::table::{Index, Next, Reader, Table, Version, after};
 use crate::engine::machine::apply;
 use crate::engine::slots::Values;
@@ -20,6 +21,15 @@ use std::rc::Rc;
 /// Receives each binding, and returns whether to continue.
 pub(super) type Sink<'a> = dyn FnMut(&Values) -> Result<bool, String> + 'a;
 
+/// Where the bindings of a run go.
+pub(super) enum Output<'a, 's> {
+    Sink(&'a mut Sink<'s>),
+    Groups(&'a mut Groups),
+}
+
+/// Starting a fused scan pays if it consumes this many rows. Otherwise the next `SCAN_PAUSE` rows are read one by one.
+const SCAN_GAIN: usize = 4;
+const SCAN_PAUSE: isize = 32;
 /// A lookup may read this many rows in vain without counting towards a temporary index.
 const TOLERATED: usize = 8;
 /// The most results of a nested aggregate that are remembered.
@@ -47,6 +57,9 @@ struct Frame {
     reader: Reader,
     /// Rows rejected since the step was entered, or list elements returned.
     count: usize,
+    scan: Option<Box<Scan>>,
+    /// Rises with each row. A fused scan is tried while it is above 1.
+    scan_credit: isize,
     paths: Option<Box<PathReader>>,
     /// A value or a list, and the offset of the list's next element.
     value: Vec<u8>,
@@ -115,6 +128,14 @@ impl Runner {
 
     /// Passes all bindings to `sink`. Returns false if the sink stopped the run.
     pub async fn run(&mut self, context: &Context, sink: &mut Sink<'_>) -> Result<bool, String> {
+        self.run_into(context, Output::Sink(sink)).await
+    }
+
+    pub async fn run_into(
+        &mut self,
+        context: &Context,
+        mut output: Output<'_, '_>,
+    ) -> Result<bool, String> {
         let (plan, meter) = (Rc::clone(&self.plan), &*context.meter);
         self.loops.clear();
         // The step to enter, or `None` to continue the innermost loop.
@@ -127,8 +148,13 @@ impl Runner {
                 return Ok(true);
             };
             let (Some(step), Some(frame)) = (plan.steps.get(at), self.frames.get_mut(at)) else {
-                if !sink(&self.slots)? {
-                    return Ok(false);
+                match &mut output {
+                    Output::Groups(groups) => groups.add_binding(context, &self.slots)?,
+                    Output::Sink(sink) => {
+                        if !sink(&self.slots)? {
+                            return Ok(false);
+                        }
+                    }
                 }
                 meter.charge(1 + take_handled() / 16 + self.slots.mark() / 256);
                 next = None;
@@ -137,7 +163,25 @@ impl Runner {
             let negated = matches!(step.op, Op::Read { negated: true, .. });
             if next.is_none() {
                 meter.charge(1);
-                let found = frame.advance(&step.op, &mut self.slots);
+                self.slots.release(frame.mark);
+                let found = match &step.op {
+                    Op::Read {
+                        access: Access::Lookup(lookup),
+                        ..
+                    } => {
+                        frame.scan_credit += 1;
+                        let next = if frame.scan_credit > 1 && !negated {
+                            frame.scan(context, (&plan, at), lookup, &self.slots, &mut output)
+                        } else {
+                            frame.reader.advance()
+                        };
+                        match next {
+                            Next::Row => frame.bind_row(lookup, &mut self.slots),
+                            other => other,
+                        }
+                    }
+                    op => frame.advance(op, &mut self.slots),
+                };
                 if found == Next::End || (negated && found == Next::Row) {
                     self.loops.pop();
                 }
@@ -405,37 +449,55 @@ impl Frame {
         })
     }
 
-    /// Moves a loop on by one row, and binds the row if it matches.
+    /// Advances the lookup at a step of a plan with a fused scan.
+    fn scan(
+        &mut self,
+        context: &Context,
+        (plan, at): (&Plan, usize),
+        lookup: &Lookup,
+        slots: &Values,
+        output: &mut Output<'_, '_>,
+    ) -> Next {
+        let groups = match output {
+            Output::Groups(groups) => Some(&mut **groups),
+            Output::Sink(_) => None,
+        };
+        let scan = self
+            .scan
+            .get_or_insert_with(|| Box::new(Scan::new(plan, at, &lookup.route.cols)));
+        let mut consumed = Consumed::default();
+        let next = scan.run(context, &mut self.reader, slots, groups, &mut consumed);
+        if consumed.rows < SCAN_GAIN {
+            self.scan_credit = -SCAN_PAUSE;
+        }
+        self.count_mismatches(consumed.mismatched);
+        next
+    }
+
+    /// Binds the reader's current row if it matches.
+    #[inline]
+    fn bind_row(&mut self, lookup: &Lookup, slots: &mut Values) -> Next {
+        let indexed = lookup.indexed.as_ref().filter(|_| self.indexed);
+        let (first, second) = after(self.reader.row(), self.offset);
+        if apply(&indexed.unwrap_or(&lookup.route).cols, first, second, slots) {
+            return Next::Row;
+        }
+        self.count_mismatches(1);
+        Next::Skip
+    }
+
+    fn count_mismatches(&mut self, rows: usize) {
+        if let Some(index) = &self.temporary {
+            self.count += rows;
+            let wasted = rows.min(self.count.saturating_sub(TOLERATED));
+            index.wasted.set(index.wasted.get() + wasted);
+        }
+    }
+
+    /// Moves a loop over paths or a list on by one row, and binds the row if it matches.
     #[inline]
     fn advance(&mut self, op: &Op, slots: &mut Values) -> Next {
-        slots.release(self.mark);
         let matched = match (op, &mut self.paths) {
-            (
-                Op::Read {
-                    access: Access::Lookup(lookup),
-                    ..
-                },
-                _,
-            ) => {
-                let next = self.reader.advance();
-                if next != Next::Row {
-                    return next;
-                }
-                let route = lookup
-                    .indexed
-                    .as_ref()
-                    .filter(|_| self.indexed)
-                    .unwrap_or(&lookup.route);
-                let (first, second) = after(self.reader.row(), self.offset);
-                let matched = apply(&route.cols, first, second, slots);
-                if !matched && let Some(index) = &self.temporary {
-                    self.count += 1;
-                    index
-                        .wasted
-                        .set(index.wasted.get() + usize::from(self.count > TOLERATED));
-                }
-                matched
-            }
             (
                 Op::Read {
                     access: Access::Paths(_, cols),

@@ -367,6 +367,14 @@ impl Reader {
         self.taken = 0;
     }
 
+    /// The cursor and its snapshot, unless the reader is on an index in memory.
+    pub fn arranged(&mut self) -> Option<(&mut Cursor, &Snapshot)> {
+        match &self.source {
+            Source::Arranged(snapshot) => Some((&mut self.cursor, snapshot)),
+            _ => None,
+        }
+    }
+
     #[inline]
     pub fn advance(&mut self) -> Next {
         if let Source::Arranged(snapshot) = &self.source {
