@@ -5,6 +5,7 @@ mod aggregate;
 mod binding;
 mod body;
 mod merge;
+mod operators;
 mod totals;
 
 use crate::engine::spine::{Diff, RowTrace, Tick};

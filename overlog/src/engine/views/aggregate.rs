@@ -1,10 +1,11 @@
 //! Dataflow operators for the aggregates and heads of kept views.
 
 use super::binding::{add, concat, owned, pack_all, project, slot, slots_of, var};
-use super::body::{Bindings, Builder, Failed, distinct, push_updates};
+use super::body::{Bindings, Builder, Failed};
+use super::operators::{self, arrange_keys, distinct, distinct_keys, join};
 use super::{Sink, totals};
 use crate::engine::agg::Acc;
-use crate::engine::spine::{Diff, RowBuilder, RowSpine};
+use crate::engine::spine::Diff;
 use crate::engine::tables::{Rows, arrange_pairs, check_row, columns_of};
 use crate::eval::Slots;
 use crate::functions::EvalError;
@@ -47,24 +48,34 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let mut results = reduced.clone().filter(|(_, value)| has_value(value));
         if let Ok(Some(nothing)) = finish(empty) {
             // A failed group must not be treated as empty.
-            let have = distinct(reduced.map(|(k, _)| k)).map(|k| (k, Row::default()));
-            let pairs = groups.clone().map(|k| (k, Row::default()));
-            let hit = arrange_pairs(pairs).join_core(arrange_pairs(have), |k, _, _| Some(owned(k)));
+            let have = distinct_keys(reduced.map(|(k, _)| k));
+            let hit = join(
+                arrange_keys(groups.clone()),
+                have,
+                Box::new(|k, _, _| Some(owned(k))),
+            );
             let missing = groups.concat(hit.negate());
             results = results.concat(missing.map(move |k| (k, nothing.clone())));
         }
         let mut layout = b.layout;
+        let (paired, results) = (arrange_pairs(paired), arrange_pairs(results));
         let rows = if layout.contains(&slot(result)) {
             let at = layout.clone();
-            arrange_pairs(paired).join_core(arrange_pairs(results), move |_, binding, value| {
-                let slots = slots_of(binding, &at, width);
-                (slots.slot(slot(result)) == value).then(|| owned(binding))
-            })
+            join(
+                paired,
+                results,
+                Box::new(move |_, binding, value| {
+                    let slots = slots_of(binding, &at, width);
+                    (slots.slot(slot(result)) == value).then(|| owned(binding))
+                }),
+            )
         } else {
             add(&mut layout, slot(result));
-            arrange_pairs(paired).join_core(arrange_pairs(results), |_, binding, value| {
-                Some(concat(binding, value))
-            })
+            join(
+                paired,
+                results,
+                Box::new(|_, binding, value| Some(concat(binding, value))),
+            )
         };
         Ok(Bindings { rows, layout })
     }
@@ -191,24 +202,18 @@ fn reduce<'scope, T: Timestamp + Lattice>(
 ) -> VecCollection<'scope, T, (Row, Row), Diff> {
     let errors = Rc::clone(&sink.errors);
     let name = rule.name.clone();
-    arrange_pairs(pairs)
-        .reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
-            "Aggregate",
-            move |_, vals, out| {
-                let mut accs: Vec<Acc> = aggs.iter().map(Acc::new).collect();
-                contribute(&mut accs, &aggs, vals);
-                match finish(accs) {
-                    Ok(Some(row)) => out.push((row, 1)),
-                    Ok(None) => {}
-                    Err(error) => {
-                        errors.borrow_mut().push((name.clone(), error.0));
-                        out.push((Row::default(), 1));
-                    }
-                }
-            },
-            push_updates,
-        )
-        .as_collection(|k, v| (owned(k), owned(v)))
+    operators::reduce(
+        "Aggregate",
+        arrange_pairs(pairs),
+        Box::new(move |vals| {
+            let mut accs: Vec<Acc> = aggs.iter().map(Acc::new).collect();
+            contribute(&mut accs, &aggs, vals);
+            finish(accs).unwrap_or_else(|error| {
+                errors.borrow_mut().push((name.clone(), error.0));
+                Some(Row::default())
+            })
+        }),
+    )
 }
 
 /// The aggregates of the group did not fail.

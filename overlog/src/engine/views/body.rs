@@ -6,8 +6,9 @@ use super::binding::{
     var,
 };
 use super::merge::merge_rows;
+use super::operators::{distinct, distinct_keys, join, reduce_arranged};
 use super::{Sink, rules_of};
-use crate::engine::spine::{Diff, RowArranged, RowBuilder, RowSpine};
+use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{Rows, arrange_by, arrange_pairs, permute, restore_order};
 use crate::functions::Function;
 use crate::ir::{Atom, Lattice as Merge, Program, RelId, RelKind, Rule, Term, VarId};
@@ -72,14 +73,11 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
                 .skip(def.key_columns)
                 .map(|c| relation.columns.get(*c).and_then(|x| x.lattice))
                 .collect();
-            let merged = arrange_by(all, &def)
-                .reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
-                    "Merge",
-                    move |_, vals, out| {
-                        out.push((merge_rows(vals.iter().map(|(v, _)| *v), &merges), 1))
-                    },
-                    push_updates,
-                );
+            let merged = reduce_arranged(
+                "Merge",
+                arrange_by(all, &def),
+                Box::new(move |vals| Some(merge_rows(vals.iter().map(|(v, _)| *v), &merges))),
+            );
             let order = def.order;
             return Ok(merged.as_collection(move |k, v| restore_order(k, v, &order)));
         }
@@ -239,7 +237,11 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let left = arrange_pairs(keyed(b.rows, &b.layout, rule.vars.len(), atom, &def));
         let mut layout = b.layout;
         let fresh = fresh_columns(atom, &def, &mut layout);
-        let rows = left.join_core(right, move |_, binding, val| extend(binding, val, &fresh));
+        let rows = join(
+            left,
+            right,
+            Box::new(move |_, binding, val| extend(binding, val, &fresh)),
+        );
         Ok(Bindings { rows, layout })
     }
 
@@ -262,11 +264,15 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             let keys = self
                 .whole(rule, atom.rel)?
                 .map(move |row| permute(&row, &columns, width).0);
-            let keys = arrange_pairs(distinct(keys).map(|k| (k, Row::default())));
+            let keys = distinct_keys(keys);
             (keys, def)
         };
         let left = keyed(b.rows.clone(), &b.layout, rule.vars.len(), atom, &def);
-        let hit = arrange_pairs(left).join_core(present, |_, binding, _| Some(owned(binding)));
+        let hit = join(
+            arrange_pairs(left),
+            present,
+            Box::new(|_, binding, _| Some(owned(binding))),
+        );
         let rows = b.rows.concat(hit.negate());
         Ok(Bindings {
             rows,
@@ -285,28 +291,4 @@ pub(super) fn rows_of<'scope, T: Timestamp + Lattice>(
     let order = indexes.get(id).order.clone();
     let arranged = import(id)?;
     Some(arranged.as_collection(move |k, v| restore_order(k, v, &order)))
-}
-
-/// Removes duplicate rows.
-pub(super) fn distinct<'scope, T: Timestamp + Lattice>(rows: Rows<'scope, T>) -> Rows<'scope, T> {
-    arrange_pairs(rows.map(|r| (r, Row::default())))
-        .reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
-            "Distinct",
-            |_, vals, out| {
-                if vals.iter().any(|(_, n)| *n > 0) {
-                    out.push((Row::default(), 1));
-                }
-            },
-            push_updates,
-        )
-        .as_collection(|k, _| owned(k))
-}
-
-pub(super) fn push_updates<T: Clone>(
-    buffer: &mut Vec<((Row, Row), T, Diff)>,
-    key: &[u8],
-    updates: &mut Vec<(Row, T, Diff)>,
-) {
-    buffer.clear();
-    buffer.extend(updates.drain(..).map(|(v, t, d)| ((owned(key), v), t, d)));
 }

@@ -1,11 +1,9 @@
 //! Maintains integer counts, sums and means as totals in each group's multiplicity. An update takes constant time, and
 //! the inputs are not stored.
 
-use super::Sink;
-use super::binding::owned;
-use super::body::push_updates;
+use super::{Sink, operators};
 use crate::engine::agg::int_total;
-use crate::engine::spine::{Diff, RowBuilder, RowSpine};
+use crate::engine::spine::Diff;
 use crate::engine::tables::{arrange_pairs, columns_of};
 use crate::functions::EvalError;
 use crate::ir::{AggOp, Aggregate, Arg, BinaryOp, Expr, Program, Rule, Term, Type, UnaryOp, VarId};
@@ -105,24 +103,16 @@ pub(super) fn reduce<'scope, T: Timestamp + Lattice>(
         .as_collection();
     let errors = Rc::clone(&sink.errors);
     let name = rule.name.clone();
-    arrange_pairs(weighed)
-        .reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
-            "Totals",
-            move |_, vals, out| {
-                let Some((_, totals)) = vals.first() else {
-                    return;
-                };
-                match values(&ops, totals) {
-                    Ok(row) => out.push((row, 1)),
-                    Err(error) => {
-                        errors.borrow_mut().push((name.clone(), error.0));
-                        out.push((Row::default(), 1));
-                    }
-                }
-            },
-            push_updates,
-        )
-        .as_collection(|k, v| (owned(k), owned(v)))
+    operators::reduce(
+        "Totals",
+        arrange_pairs(weighed),
+        Box::new(move |vals| {
+            Some(values(&ops, &vals.first()?.1).unwrap_or_else(|error| {
+                errors.borrow_mut().push((name.clone(), error.0));
+                Row::default()
+            }))
+        }),
+    )
 }
 
 fn weigh(ops: &[(AggOp, usize)], args: &[u8], diff: Diff) -> Totals {

@@ -1,0 +1,74 @@
+//! The join and reduce operators of kept views.
+//!
+//! Their logic is boxed. Differential dataflow's operators are generic over a closure, so each call site would otherwise
+//! compile its own copy of them.
+
+use super::binding::owned;
+use crate::engine::spine::{Diff, RowArranged, RowBuilder, RowSpine};
+use crate::engine::tables::{Rows, arrange_pairs};
+use crate::packed::Row;
+use differential_dataflow::VecCollection;
+use differential_dataflow::difference::Semigroup;
+use differential_dataflow::lattice::Lattice;
+use timely::progress::Timestamp;
+
+/// Computes an output row from a key, a left value and a right value.
+type Joiner = Box<dyn Fn(&[u8], &[u8], &[u8]) -> Option<Row>>;
+
+/// Computes the output value of a key from its input values and their multiplicities.
+type Reducer<R> = Box<dyn Fn(&[(&[u8], R)]) -> Option<Row>>;
+
+pub(super) fn join<'scope, T: Timestamp + Lattice>(
+    left: RowArranged<'scope, T>,
+    right: RowArranged<'scope, T>,
+    logic: Joiner,
+) -> Rows<'scope, T> {
+    left.join_core(right, move |key, a, b| logic(key, a, b))
+}
+
+/// Returns pairs of key and output value.
+pub(super) fn reduce<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
+    name: &str,
+    input: RowArranged<'scope, T, R>,
+    logic: Reducer<R>,
+) -> VecCollection<'scope, T, (Row, Row), Diff> {
+    reduce_arranged(name, input, logic).as_collection(|key, val| (owned(key), owned(val)))
+}
+
+pub(super) fn reduce_arranged<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
+    name: &str,
+    input: RowArranged<'scope, T, R>,
+    logic: Reducer<R>,
+) -> RowArranged<'scope, T> {
+    input.reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
+        name,
+        move |_, vals, out| out.extend(logic(vals).map(|row| (row, 1))),
+        push_updates,
+    )
+}
+
+/// Arranges rows as keys without values.
+pub(super) fn arrange_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArranged<'_, T> {
+    arrange_pairs(rows.map(|row| (row, Row::default())))
+}
+
+/// Arranges the distinct rows as keys without values.
+pub(super) fn distinct_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArranged<'_, T> {
+    let exists: Reducer<Diff> =
+        Box::new(|vals| vals.iter().any(|(_, n)| *n > 0).then(Row::default));
+    reduce_arranged("Distinct", arrange_keys(rows), exists)
+}
+
+/// Removes duplicate rows.
+pub(super) fn distinct<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> Rows<'_, T> {
+    distinct_keys(rows).as_collection(|key, _| owned(key))
+}
+
+fn push_updates<T: Clone>(
+    buffer: &mut Vec<((Row, Row), T, Diff)>,
+    key: &[u8],
+    updates: &mut Vec<(Row, T, Diff)>,
+) {
+    buffer.clear();
+    buffer.extend(updates.drain(..).map(|(v, t, d)| ((owned(key), v), t, d)));
+}
