@@ -2,6 +2,9 @@
 //!
 //! Compiled rules behave like the interpreter, but bail out on rare cases: an evaluation error, an exceeded limit or a
 //! float sum. The interpreter then reruns the tick, which is safe because state changes only at the end of a tick.
+//!
+//! Only trivial functions are `#[inline]`. Generated code calls them in thousands of places, and inlining the others
+//! multiplies its compile time.
 
 mod effects;
 mod groups;

@@ -14,7 +14,7 @@ use function::Function;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use types::{Ty, row_type};
+use types::{Ty, row_type, shape_name, shape_type};
 
 /// Generates a Rust module that exports `RULES` for `overlog::node::Planned::compiled`.
 ///
@@ -28,6 +28,7 @@ pub fn rust(program: &Program) -> Result<String, RunError> {
         indexes: &indexes,
         functions: BTreeSet::new(),
         asked: RefCell::default(),
+        shared: RefCell::default(),
     };
     plans.functions = plans.functions_of();
     let mut out = String::from(HEAD);
@@ -93,6 +94,8 @@ struct Plans<'p> {
     /// The on-demand views that can be compiled. `asked` records the variants that rules use.
     functions: BTreeSet<RelId>,
     asked: RefCell<BTreeSet<on_demand::Asked>>,
+    /// The emitted items that several relations may share.
+    shared: RefCell<BTreeSet<String>>,
 }
 
 /// The arguments of all functions that run rules.
@@ -123,20 +126,65 @@ impl<'p> Plans<'p> {
         column.map_or(Ty::ANY, |c| Ty::of(c.ty))
     }
 
-    /// Emits a relation's row type.
+    /// Emits an item unless an identical one exists.
+    fn once(&self, item: String, out: &mut String) {
+        if self.shared.borrow_mut().insert(item.clone()) {
+            out.push_str(&item);
+        }
+    }
+
+    /// Emits a relation's row type. Relations with the same column types share a struct, and so the code generic over it.
     fn row(&self, rel: RelId, out: &mut String) {
         let relation = self.program.relation(rel);
         let columns = (0..relation.columns.len()).map(|c| (c, self.column(rel, c)));
         let declared: String = columns
             .map(|(c, ty)| format!("c{c}: {}, ", ty.rust()))
             .collect();
-        let (row, name) = (row_type(rel, relation), &relation.name);
-        add(
-            out,
-            format_args!(
-                "\n/// {name}\n#[derive(Clone, Copy, PartialEq, Eq, Hash)]\nstruct {row} {{ {declared}}}\n"
-            ),
+        let (row, shape, name) = (
+            row_type(rel, relation),
+            shape_type(relation),
+            &relation.name,
         );
+        self.once(
+            format!(
+                "\n#[derive(Clone, Copy, PartialEq, Eq, Hash)]\nstruct {shape} {{ {declared}}}\n"
+            ),
+            out,
+        );
+        add(out, format_args!("\n/// {name}\ntype {row} = {shape};\n"));
+    }
+
+    /// Emits the functions that convert the rows of an event from and to packed rows.
+    fn conversions(&self, rel: RelId, out: &mut String) {
+        let relation = self.program.relation(rel);
+        let (name, shape) = (shape_name(relation), shape_type(relation));
+        let columns = 0..relation.columns.len();
+        let taken: String = columns
+            .clone()
+            .map(|c| format!("c{c}: {}(&mut p), ", self.column(rel, c).take()))
+            .collect();
+        let packed: String = columns.map(|c| format!("w.pack(r.c{c}); ")).collect();
+        let functions = format!(
+            "
+#[inline(never)]
+fn input_{name}<'t>(to: &mut Rows<'t, {shape}>, rows: &'t std::collections::BTreeSet<Row>, t: &'t Tables<'_>) {{
+    for row in rows {{ let mut p = row.as_bytes(); to.push({name} {{ {taken}}}, t); }}
+}}
+
+#[inline(never)]
+fn observe_{name}<'t>(rows: &Rows<'t, {shape}>, rel: overlog::ir::RelId, out: &mut Effects<'_>) {{
+    for r in rows.all() {{ let mut w = out.row(64); {packed}out.observe(rel, w); }}
+}}
+"
+        );
+        self.once(functions, out);
+    }
+
+    /// The name of the function that extracts the key of an event's hash index.
+    fn key_function(&self, rel: RelId, index: usize) -> String {
+        let columns = self.event_indexes(rel).get(index).into_iter().flatten();
+        let columns: String = columns.map(|c| format!("_{c}")).collect();
+        format!("key_{}{columns}", shape_name(self.program.relation(rel)))
     }
 
     /// Emits the row types of events and their conversions from and to packed rows.
@@ -145,36 +193,33 @@ impl<'p> Plans<'p> {
         for (id, relation) in self.relations().filter(|(_, r)| r.is_event()) {
             let at = id.0;
             let row = row_type(id, relation);
-            let columns = || (0..relation.columns.len()).map(|c| (c, self.column(id, c)));
             self.row(id, out);
+            self.conversions(id, out);
             add(&mut fields, format_args!("    r{at}: Rows<'t, {row}>,\n"));
             for (x, key) in self.event_indexes(id).iter().enumerate() {
+                let values: String = key.iter().map(|c| format!("r.c{c}, ")).collect();
                 let key: String = key
                     .iter()
                     .map(|c| format!("{}, ", self.column(id, *c).rust()))
                     .collect();
+                let (function, shape) = (self.key_function(id, x), shape_type(relation));
+                self.once(
+                    format!("fn {function}<'t>(r: &{shape}) -> ({key}) {{ ({values}) }}\n"),
+                    out,
+                );
                 add(
                     &mut fields,
                     format_args!("    i{at}_{x}: Index<'t, ({key})>,\n"),
                 );
             }
-            let taken: String = columns()
-                .map(|(c, ty)| format!("c{c}: {}(&mut p), ", ty.take()))
-                .collect();
-            let packed: String = columns()
-                .map(|(c, _)| format!("w.pack(r.c{c}); "))
-                .collect();
+            let name = shape_name(relation);
             add(
                 &mut input,
-                format_args!(
-                    "            {at} => for row in rows {{ let mut p = row.as_bytes(); let _ = &mut p; self.r{at}.push(R{at} {{ {taken}}}, t); }},\n"
-                ),
+                format_args!("            {at} => input_{name}(&mut self.r{at}, rows, t),\n"),
             );
             add(
                 &mut observe,
-                format_args!(
-                    "            {at} => for r in self.r{at}.all() {{ let mut w = out.row(64); let _ = (&mut w, r); {packed}out.observe(rel, w); }},\n"
-                ),
+                format_args!("            {at} => observe_{name}(&self.r{at}, rel, out),\n"),
             );
         }
         add(
@@ -189,6 +234,7 @@ struct Events<'t> {{
 
 impl<'t> Events<'t> {{
     /// An event has rows.
+    #[inline(never)]
     fn wake(&mut self, rel: usize) {{
         for (word, stages) in WAKES[rel] {{
             self.agenda[*word] |= stages;
@@ -292,7 +338,7 @@ type Agenda = [u64; {words}];
     /// A call that records the rule if it bails out.
     fn run(plan: &EventRule, function: String, more: &str) -> String {
         let rule = plan.rule.0;
-        format!("p{function}(e, t, out{more}).or_else(|| t.give_up({rule}))?;")
+        format!("if let None = p{function}(e, t, out{more}) {{ return t.give_up({rule}); }}")
     }
 
     /// Semi-naive evaluation: each iteration joins only the previous iteration's new rows, once per recursive atom.

@@ -34,13 +34,11 @@ impl<'e> Effects<'e> {
     }
 
     /// Starts a row or key with a capacity of `room` bytes.
-    #[inline]
     pub fn row(&self, room: usize) -> Writer<'e> {
         Writer::new(self.arena, room)
     }
 
     /// Queues the insertion of a row whose first `key` bytes are its key.
-    #[inline]
     pub fn insert(&mut self, rel: u32, row: Writer<'e>, key: usize) {
         let row = row.end();
         let key = row.get(..key).unwrap_or(row);
@@ -48,19 +46,16 @@ impl<'e> Effects<'e> {
     }
 
     /// Queues the insertion of a row whose key is not a prefix.
-    #[inline]
     pub fn insert_at(&mut self, rel: u32, row: Writer<'e>, key: Writer<'e>) {
         self.changes.insert(RelId(rel), key.end(), row.end());
     }
 
     /// Queues a deletion by key.
-    #[inline]
     pub fn delete(&mut self, rel: u32, key: Writer<'e>) {
         self.changes.delete(RelId(rel), key.end());
     }
 
     /// Queues an update of one column.
-    #[inline]
     pub fn set(
         &mut self,
         rel: u32,
@@ -82,19 +77,16 @@ impl<'e> Effects<'e> {
     }
 
     /// Queues an event for the next tick.
-    #[inline]
     pub fn next(&mut self, rel: u32, row: Writer<'e>) {
         self.passed_on.push((RelId(rel), Action::Next, row.end()));
     }
 
     /// Queues a message.
-    #[inline]
     pub fn send(&mut self, rel: u32, row: Writer<'e>) {
         self.passed_on.push((RelId(rel), Action::Send, row.end()));
     }
 
     /// Counts the rows that a rule produced.
-    #[inline]
     pub fn fired(&mut self, rule: u32, rows: u64) {
         if self.firings.is_some() && rows > 0 {
             self.record_firings(rule, rows);

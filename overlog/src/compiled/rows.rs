@@ -72,7 +72,7 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
     }
 
     /// Adds a row unless it is a duplicate.
-    #[inline]
+    #[inline(never)]
     pub fn push(&mut self, row: T, t: &Tables<'t>) {
         let filled = self.0.get_or_insert_with(|| {
             t.arena.alloc(Filled {
@@ -93,7 +93,7 @@ impl<T: Copy + Eq + Hash> Filled<'_, T> {
         if self.places.is_empty() {
             for (at, row) in (0..).zip(&self.rows) {
                 let hash = hasher.hash_one(row);
-                self.places.insert_unique(hash, (hash, at), |p| p.0);
+                insert_place(&mut self.places, hash, at);
             }
         }
         let (hash, rows) = (hasher.hash_one(row), &self.rows);
@@ -102,7 +102,7 @@ impl<T: Copy + Eq + Hash> Filled<'_, T> {
             return;
         };
         if self.places.find(hash, same).is_none() {
-            self.places.insert_unique(hash, (hash, at), |p| p.0);
+            insert_place(&mut self.places, hash, at);
             self.rows.push(row);
         }
     }
@@ -132,7 +132,7 @@ impl<K> Default for Index<'_, K> {
 
 impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
     /// Indexes the rows added since the last call.
-    #[inline]
+    #[inline(never)]
     pub fn follow<T: Copy + Eq + Hash>(
         &mut self,
         rows: &Rows<'t, T>,
@@ -143,17 +143,20 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
         if known == rows.len() {
             return;
         }
-        let arena = t.arena;
-        let places = self.0.get_or_insert_with(|| {
-            arena.alloc(Places {
-                keys: Vec::with_capacity_in(rows.len(), arena),
-                next: Vec::with_capacity_in(rows.len(), arena),
-                ends: HashTable::new_in(arena),
-            })
-        });
+        let places = self.places(rows.len(), t.arena);
         for row in rows.all().iter().skip(known) {
             places.add(key(row), &t.hasher);
         }
+    }
+
+    fn places(&mut self, capacity: usize, arena: &'t Bump) -> &mut Places<'t, K> {
+        self.0.get_or_insert_with(|| {
+            arena.alloc(Places {
+                keys: Vec::with_capacity_in(capacity, arena),
+                next: Vec::with_capacity_in(capacity, arena),
+                ends: HashTable::new_in(arena),
+            })
+        })
     }
 
     /// The indexes of the rows with a key.
@@ -205,7 +208,7 @@ impl<K: Copy + Eq + Hash> Places<'_, K> {
         match self.ends.find_mut(hash, same) {
             Some((_, _, last)) => Some(std::mem::replace(last, at)),
             None => {
-                self.ends.insert_unique(hash, (hash, at, at), |end| end.0);
+                insert_chain(&mut self.ends, hash, at);
                 None
             }
         }
@@ -221,4 +224,14 @@ impl<K: Copy + Eq + Hash> Places<'_, K> {
             |end: &(u64, u32, u32)| end.0 == hash && self.keys.get(end.1 as usize) == Some(key);
         self.ends.find(hash, same).map_or(NONE, |end| end.1)
     }
+}
+
+// These are not generic, so that the hash tables' rehashing code is compiled once instead of once per row type.
+
+fn insert_place(places: &mut HashTable<(u64, u32), &Bump>, hash: u64, at: u32) {
+    places.insert_unique(hash, (hash, at), |place| place.0);
+}
+
+fn insert_chain(ends: &mut HashTable<(u64, u32, u32), &Bump>, hash: u64, at: u32) {
+    ends.insert_unique(hash, (hash, at, at), |end| end.0);
 }

@@ -102,7 +102,6 @@ impl<'s> Tables<'s> {
     }
 
     /// Looks up a row by a unique key.
-    #[inline]
     pub fn point(&self, index: usize, key: &Key) -> Option<(B<'s>, B<'s>)> {
         self.found.set(self.found.get() + 1);
         self.snapshot(index)?.point(&key.point())
@@ -144,13 +143,12 @@ impl<'s> Tables<'s> {
     }
 
     /// Packs a value.
-    #[inline]
+    #[inline(never)]
     pub fn pack(&self, value: impl Pack) -> B<'_> {
         value.pack(|bytes| -> B<'_> { self.arena.alloc_slice_copy(bytes) })
     }
 
     /// Starts a list with a capacity of `room` bytes.
-    #[inline]
     pub fn list(&self, room: usize) -> Writer<'_> {
         let mut out = Writer::new(self.arena, room);
         out.begin_list();
@@ -184,7 +182,6 @@ pub struct TableRows<'t, 's> {
 impl<'t> Iterator for TableRows<'t, '_> {
     type Item = (B<'t>, B<'t>);
 
-    #[inline]
     fn next(&mut self) -> Option<(B<'t>, B<'t>)> {
         let snapshot = self.snapshot?;
         let found = &self.tables.found;

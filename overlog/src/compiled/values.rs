@@ -10,7 +10,6 @@ use bumpalo::Bump;
 pub type B<'t> = &'t [u8];
 
 /// Decodes an int. Returns `None` for other types.
-#[inline]
 pub fn as_int(value: B<'_>) -> Option<i64> {
     packed::unpack_int(value)
 }
@@ -26,7 +25,6 @@ pub fn as_bool(value: B<'_>) -> Option<bool> {
 }
 
 /// Returns the value if it has the given type.
-#[inline]
 pub fn typed(value: B<'_>, ty: Type) -> Option<B<'_>> {
     (packed::type_of(value) == Some(ty)).then_some(value)
 }
@@ -42,7 +40,6 @@ pub fn boolean(value: bool) -> B<'static> {
 }
 
 /// Whether the value equals an int.
-#[inline]
 pub fn is_int(value: B<'_>, int: i64) -> bool {
     packed::unpack_int(value) == Some(int)
 }
@@ -54,7 +51,6 @@ pub fn is(value: B<'_>, truth: bool) -> bool {
 }
 
 /// Takes the first value.
-#[inline]
 pub fn take<'t>(rest: &mut B<'t>) -> B<'t> {
     let (value, after) = packed::split_first(rest);
     *rest = after;
@@ -62,13 +58,11 @@ pub fn take<'t>(rest: &mut B<'t>) -> B<'t> {
 }
 
 /// Takes the first value, which must be an int.
-#[inline]
 pub fn take_int(rest: &mut B<'_>) -> i64 {
     packed::unpack_int(take(rest)).unwrap_or_default()
 }
 
 /// Takes the first value, which must be a bool.
-#[inline]
 pub fn take_bool(rest: &mut B<'_>) -> bool {
     take(rest) == [packed::TRUE]
 }
@@ -80,7 +74,6 @@ pub fn items(list: B<'_>) -> Option<impl Iterator<Item = B<'_>>> {
 }
 
 /// An element of a list.
-#[inline]
 pub fn nth(list: B<'_>, at: i64) -> Option<B<'_>> {
     items(list)?.nth(usize::try_from(at).ok()?)
 }
@@ -94,7 +87,7 @@ pub struct Parts<'t, const N: usize> {
 }
 
 /// Splits a list. A value of another type has no elements.
-#[inline]
+#[inline(never)]
 pub fn parts<const N: usize>(list: B<'_>) -> Parts<'_, N> {
     let mut first = [&[][..]; N];
     let mut items = packed::list_items(list);
@@ -128,7 +121,6 @@ impl<'t, const N: usize> Parts<'t, N> {
 }
 
 /// The first element of a list.
-#[inline]
 pub fn head(list: B<'_>) -> Option<B<'_>> {
     items(list)?.next()
 }
@@ -156,31 +148,27 @@ pub struct Writer<'t>(bumpalo::collections::Vec<'t, u8>);
 
 impl<'t> Writer<'t> {
     /// Creates a writer with a capacity of `room` bytes.
-    #[inline]
     pub fn new(arena: &'t Bump, room: usize) -> Writer<'t> {
         Writer(bumpalo::collections::Vec::with_capacity_in(room, arena))
     }
 
     /// Appends packed values.
-    #[inline]
     pub fn put(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice_copy(bytes);
     }
 
     /// Appends a value.
-    #[inline]
+    #[inline(never)]
     pub fn pack(&mut self, value: impl Pack) {
         value.pack(|bytes| self.put(bytes));
     }
 
     /// Starts a list.
-    #[inline]
     pub fn begin_list(&mut self) {
         self.0.push(packed::LIST);
     }
 
     /// Ends a list.
-    #[inline]
     pub fn end_list(&mut self) {
         self.0.push(packed::LIST_END);
     }
@@ -294,7 +282,6 @@ impl Key {
         }
     }
 
-    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         let end = self.len + bytes.len();
         if self.long.is_empty()

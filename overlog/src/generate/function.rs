@@ -97,14 +97,9 @@ impl<'g> Function<'g> {
         let (before, after) = self.head(driven.target.as_ref());
         let mut all = String::new();
         for (rel, x) in &self.event_indexes {
-            let key = self.plans.event_indexes(*rel).get(*x);
-            let key: String = key
-                .into_iter()
-                .flatten()
-                .map(|c| format!("r.c{c}, "))
-                .collect();
+            let key = self.plans.key_function(*rel, *x);
             let r = rel.0;
-            all += &format!("    e.i{r}_{x}.follow(&e.r{r}, |r| ({key}), t);\n");
+            all += &format!("    e.i{r}_{x}.follow(&e.r{r}, {key}, t);\n");
         }
         let (loops, rule) = (&self.out, self.plan.rule.0);
         format!(

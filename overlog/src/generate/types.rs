@@ -47,9 +47,31 @@ impl Ty {
 
 /// The name of a relation's row type, with a lifetime if it borrows packed values.
 pub fn row_type(id: RelId, relation: &Relation) -> String {
-    let packed = |ty| matches!(Ty::of(ty), Ty::Packed(_));
-    let lifetime = relation.columns.iter().any(|c| packed(c.ty));
-    format!("R{}{}", id.0, if lifetime { "<'t>" } else { "" })
+    format!("R{}{}", id.0, lifetime(relation))
+}
+
+/// The struct that [`row_type`] is an alias of.
+pub fn shape_type(relation: &Relation) -> String {
+    shape_name(relation) + lifetime(relation)
+}
+
+/// The name of that struct: one letter per column.
+pub fn shape_name(relation: &Relation) -> String {
+    let letters = relation.columns.iter().map(|c| match Ty::of(c.ty) {
+        Ty::Int => 'i',
+        Ty::Bool => 'b',
+        Ty::Packed(_) => 'p',
+    });
+    "Shape".chars().chain(letters).collect()
+}
+
+fn lifetime(relation: &Relation) -> &'static str {
+    let mut types = relation.columns.iter().map(|c| Ty::of(c.ty));
+    if types.any(|ty| matches!(ty, Ty::Packed(_))) {
+        "<'t>"
+    } else {
+        ""
+    }
 }
 
 /// Packed bytes as a Rust literal.
