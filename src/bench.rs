@@ -1,4 +1,4 @@
-//! `boomfs bench`: how fast a folder is for the programs that use it, beside another one.
+//! `boomfs bench`: compares the speed of file operations in two directories.
 
 use crate::output;
 use crate::signals::Signals;
@@ -15,19 +15,19 @@ use std::time::{Duration, Instant};
 /// Arguments of `boomfs bench`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The folder to measure: a mount, or a folder in one
+    /// Directory to benchmark, usually in a boomfs mount
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// The folder that it is compared with
+    /// Directory to compare with, usually on a local disk
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     beside: PathBuf,
-    /// About how long the whole takes
+    /// Approximate total running time
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = crate::cli::seconds)]
     time: Duration,
-    /// How many threads work at the same time, where more than one does
+    /// Number of threads in the parallel tests
     #[arg(long, value_name = "NUMBER", default_value = "8", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
-    /// One JSON object a line
+    /// Print one JSON object per test
     #[arg(long)]
     json: bool,
 }
@@ -36,15 +36,15 @@ pub struct Args {
 const SMALL: usize = 4096;
 /// Bytes of a sequential access.
 const LARGE: usize = 1 << 20;
-/// The large file does not grow beyond this, bytes: it is written over from its start then.
+/// Maximum size of the large file in bytes. Sequential writes wrap around there.
 const LARGEST: u64 = 1 << 30;
 
-/// A folder that is measured. What is made in it goes with this.
+/// A scratch directory, removed on drop.
 struct Folder {
     path: PathBuf,
 }
 
-/// What is measured, in this order: the later ones use what the earlier ones have made.
+/// The workloads, in running order: later ones use the files of earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
     Create,
@@ -60,7 +60,7 @@ enum Work {
     ReadRandom,
 }
 
-/// With one thread and with many.
+/// Run with one thread and with many. The names are stable values in JSON output.
 const SMALL_FILES: [(Work, &str); 6] = [
     (Work::Create, "create a file of 4 KiB"),
     (Work::Stat, "stat a file"),
@@ -69,7 +69,7 @@ const SMALL_FILES: [(Work, &str); 6] = [
     (Work::Rename, "rename a file"),
     (Work::Unlink, "remove a file"),
 ];
-/// With one thread.
+/// Run with one thread.
 const LARGE_FILE: [(Work, &str); 5] = [
     (Work::WriteLarge, "write 1 MiB, in sequence"),
     (Work::ReadLarge, "read 1 MiB, in sequence"),
@@ -78,13 +78,10 @@ const LARGE_FILE: [(Work, &str); 5] = [
     (Work::ReadRandom, "read 4 KiB, anywhere"),
 ];
 
-/// This process is asked to stop: what was made is to go first.
+/// Set by a signal, so that the workers stop and the scratch directories are removed.
 static STOPS: AtomicBool = AtomicBool::new(false);
 
-/// Measures and prints.
-///
-/// # Errors
-/// A folder cannot be written; something that is done in it fails.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut signals = Signals::install()?;
     let mut measuring = tokio::task::spawn_blocking(move || measure(&args));
@@ -104,7 +101,7 @@ fn measure(args: &Args) -> anyhow::Result<()> {
     let lines = 2 * SMALL_FILES.len() + LARGE_FILE.len();
     let span = args.time / u32::try_from(2 * lines).unwrap_or(u32::MAX);
     let mut table = output::table(&[
-        "times a second",
+        "operations per second",
         "threads",
         &args.dir.display().to_string(),
         &args.beside.display().to_string(),
@@ -129,7 +126,7 @@ fn measure(args: &Args) -> anyhow::Result<()> {
             }))?;
         }
         table.add_row([
-            name.to_owned(),
+            name.replace("anywhere", "at a random offset"),
             threads.to_string(),
             format!("{here:.0}"),
             format!("{there:.0}"),
@@ -149,13 +146,13 @@ impl Folder {
         Ok(Folder { path })
     }
 
-    /// What was done before is done with: it is not to be counted now.
+    /// Syncs the directory, so that pending work is not charged to the next workload.
     fn settle(&self) -> anyhow::Result<()> {
         let synced = File::open(&self.path).and_then(|folder| folder.sync_all());
         synced.with_context(|| format!("cannot sync {}", self.path.display()))
     }
 
-    /// Does it again and again for a while; answers how often a second.
+    /// Repeats a workload for `span` and returns operations per second.
     fn measure(&self, work: Work, threads: usize, span: Duration) -> io::Result<f64> {
         let of = |thread: usize| self.path.join(format!("{threads}-{thread}"));
         let file = |thread, n: u64| of(thread).join(format!("file-{n}"));
@@ -211,13 +208,13 @@ impl Folder {
             .open(path)?;
         let length = file.metadata()?.len();
         if matches!(work, Work::ReadLarge | Work::ReadRandom) {
-            // Not from this machine's memory.
+            // Evict the file from the page cache.
             rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
         }
         let block = vec![7; LARGE];
         let at = |n: u64, size: usize| {
             let places = (length / size as u64).max(1);
-            // Steps of an odd length come to every place, and none is near the last one.
+            // A large odd stride scatters consecutive accesses over the file.
             (n * 7_919_777 % places) * size as u64
         };
         let rate = repeat(1, span, |_, n| {
@@ -251,14 +248,14 @@ impl Drop for Folder {
         if let Err(why) = fs::remove_dir_all(&self.path) {
             let _ = writeln!(
                 io::stderr(),
-                "boomfs: {} stays behind: {why}",
+                "boomfs: cannot remove scratch directory {}: {why}",
                 self.path.display()
             );
         }
     }
 }
 
-/// Whether it was there.
+/// Maps success to true and "not found" to false.
 fn there<T>(result: io::Result<T>) -> io::Result<bool> {
     match result {
         Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -266,8 +263,7 @@ fn there<T>(result: io::Result<T>) -> io::Result<bool> {
     }
 }
 
-/// Calls something from several threads, with the thread and how often it was called there, until the time is over or there
-/// is nothing left to do. Answers how often a second.
+/// Calls `work(thread, iteration)` until `span` has passed or it returns false. Returns calls per second.
 fn repeat(
     threads: usize,
     span: Duration,
@@ -289,7 +285,7 @@ fn repeat(
             })
         };
         let all: Vec<_> = (0..threads).map(one).collect();
-        let gone = || Err(io::Error::other("a thread has ended"));
+        let gone = || Err(io::Error::other("a benchmark thread panicked"));
         all.into_iter()
             .map(|thread| thread.join().unwrap_or_else(|_| gone()))
             .collect()
@@ -298,6 +294,6 @@ fn repeat(
     for count in counts {
         sum += count?;
     }
-    #[allow(clippy::cast_precision_loss, reason = "a rate is no exact number")]
+    #[allow(clippy::cast_precision_loss, reason = "rates are approximate")]
     Ok(sum as f64 / begin.elapsed().as_secs_f64())
 }

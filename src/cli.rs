@@ -1,4 +1,4 @@
-//! The arguments, as far as several commands share them.
+//! The top-level command, and the options and value parsers that subcommands share.
 
 use crate::failure::usage;
 use crate::keys::Entry;
@@ -8,96 +8,89 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A distributed filesystem whose metadata is Overlog rules.
+/// A distributed filesystem whose metadata logic is written in Overlog
 #[derive(Debug, Parser)]
 #[command(name = "boomfs", version, propagate_version = true, after_help = EXIT_CODES)]
 pub struct Cli {
-    /// Say more on stderr: -v what happens, -vv details, -vvv everything. BOOMFS_LOG=filter says it exactly
+    /// Log more to stderr: -v info, -vv debug, -vvv trace. A filter in BOOMFS_LOG overrides this
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub verbose: u8,
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-const EXIT_CODES: &str =
-    "Exit codes: 0 done, 1 failed, 2 wrong arguments, 3 the cluster cannot be reached.";
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration, 3 cluster unreachable.";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a whole cluster in this process and mount it
+    /// Run a complete cluster in one process and mount it
     Up(crate::up::Args),
-    /// Run a NameNode
+    /// Run a NameNode, create a cluster, or manage its NameNodes
     Namenode(crate::namenode::Args),
-    /// Run a DataNode
+    /// Run a DataNode, or manage the DataNodes of a cluster
     Datanode(crate::datanode::Args),
-    /// Mount a cluster that runs
+    /// Mount a running cluster
     Mount(crate::mount::Args),
-    /// Unmount, also what a process that is gone left behind
+    /// Unmount a filesystem, even if its mount process has died
     Umount(crate::umount::Args),
-    /// Measure how fast a folder is, beside another one
+    /// Benchmark file operations in a directory against a baseline directory
     Bench(crate::bench::Args),
-    /// Work with files without a mount
+    /// Access files without mounting
     Fs(crate::fs::Args),
     /// Query the metadata in Overlog, or open a query prompt
     Query(crate::query::Args),
     /// Show nodes, capacity and health
     Status(crate::status::Args),
-    /// Let somebody new into the cluster: a token with which it gets its certificate, once
+    /// Create a single-use join token, which a new node or client exchanges for a certificate
     Token(crate::token::Args),
-    /// Make a certificate worth nothing, and cut off who uses it
+    /// Revoke a certificate and close its connections
     Revoke(crate::token::Revoke),
-    /// Show how much directories may hold, or say how much one may
+    /// List or set directory quotas
     Quota(crate::quota::Args),
-    /// Show which bytes of which files a crash of everything took, and take them off that list
+    /// List or acknowledge byte ranges that were lost from all replicas
     Lost(crate::lost::Args),
-    /// Harm a cluster of its own while clients work, and prove that nothing is lost
+    /// Inject faults into a test cluster under load and check for data loss
     Drill(crate::drill::Args),
-    /// Check rule files
+    /// Check Overlog rule files for errors
     Check(crate::check::Args),
-    /// Lay out rule files
+    /// Format Overlog rule files
     Olg(crate::olg::Args),
 }
 
 /// How a command finds its cluster.
 #[derive(Args, Clone, Debug)]
 pub struct Find {
-    /// Data folder of `boomfs up`, whose cluster file says where the NameNode is
+    /// Data directory of the `boomfs up` to connect to. With --namenodes, it only supplies the certificate
     #[arg(long, value_name = "DIR", default_value = "./boomfs-data")]
     pub data: PathBuf,
-    /// NameNodes, host or host:port; --data says only whose certificate counts then
+    /// Comma-separated NameNode addresses, as host or host:port; the default port is 8020
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = namenode)]
     pub namenodes: Vec<String>,
-    /// How long to wait for an answer
+    /// Time to wait for a response from the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
     pub timeout: Duration,
-    /// How to get in.
+    /// Authentication options.
     #[command(flatten)]
     pub entry: Entry,
 }
 
-/// A span in seconds, with a fraction if wanted.
-///
-/// # Errors
-/// No number, or none above zero.
+/// Parses a positive, possibly fractional, number of seconds.
 pub fn seconds(text: &str) -> Result<Duration, String> {
     let number: f64 = text
         .parse()
-        .map_err(|_| "not a number of seconds".to_owned())?;
+        .map_err(|_| "must be a number of seconds, such as 30 or 0.5".to_owned())?;
     match Duration::try_from_secs_f64(number) {
         Ok(span) if !span.is_zero() => Ok(span),
-        _ => Err("must be above zero".into()),
+        _ => Err("must be a finite number greater than zero".into()),
     }
 }
 
-/// Where NameNodes listen unless they are told otherwise.
+/// The default NameNode port.
 const PORT: &str = "8020";
 
-/// Where a NameNode listens: a host or an address, with a port or without.
-///
-/// # Errors
-/// None: whether there is such a place shows when it is looked for.
+/// Adds the default port to a NameNode address. The host is not resolved until it is used.
 pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
     let (host, port) = address::split(text);
     Ok(address::join(host, port.unwrap_or(PORT)))
@@ -112,16 +105,13 @@ pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
     Ok(address::join(host, port.unwrap_or("0")))
 }
 
-/// Checks the address that others are told of a NameNode or DataNode.
-///
-/// # Errors
-/// It stands for all addresses of a machine: to others that is their own.
-pub fn check_told(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
+/// Checks that the advertised address of a node is not a wildcard, and warns if its name resolves to loopback.
+pub fn check_advertised(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
     let told = advertise.unwrap_or(listen);
     let addr = address::split(told).0.parse::<IpAddr>();
     if addr.is_ok_and(|addr| addr.is_unspecified()) {
         return Err(usage(format!(
-            "others cannot reach this machine at {told}: say with --advertise HOST:PORT where they do"
+            "cannot advertise the wildcard address {told}; pass --advertise HOST:PORT with an address that other machines can reach"
         )));
     }
     // Debian maps the machine's own name to 127.0.1.1.
@@ -139,21 +129,15 @@ pub fn check_told(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A name that says something.
-///
-/// # Errors
-/// It is empty, or has characters that do not show.
+/// Parses a host or rack name.
 pub fn name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
-        return Err("must have at least one character, and no space".into());
+        return Err("must be non-empty and contain no whitespace or control characters".into());
     }
     Ok(text.to_owned())
 }
 
-/// A number of bytes with an optional unit: 4096, 64K, 64KiB, 1M, 2GiB.
-///
-/// # Errors
-/// No such number.
+/// Parses a number of bytes with an optional unit: 4096, 64K, 64KiB, 1M, 2GiB.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let digits = text
         .find(|c: char| !c.is_ascii_digit())
@@ -161,7 +145,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_at(digits);
     let number: u64 = number
         .parse()
-        .map_err(|_| "not a number of bytes; for example 4096, 64K or 1MiB".to_owned())?;
+        .map_err(|_| "must be a size, such as 4096, 64K or 1MiB".to_owned())?;
     let shift = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 0,
         "k" | "kb" | "kib" => 10,
@@ -170,19 +154,16 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "t" | "tb" | "tib" => 40,
         _ => {
             return Err(format!(
-                "unknown unit {unit}; K, M, G and T are powers of 1024"
+                "unknown unit {unit}; use a whole number with K, M, G or T (powers of 1024)"
             ));
         }
     };
     number
         .checked_mul(1 << shift)
-        .ok_or_else(|| "too large".into())
+        .ok_or_else(|| "must be less than 16 EiB".into())
 }
 
-/// A block size: a multiple of what one checksum covers, at most 1 GiB.
-///
-/// # Errors
-/// Another number.
+/// Parses a block size: a multiple of the checksum chunk, at most 1 GiB.
 pub fn block_size(text: &str) -> Result<u64, String> {
     let size = bytes(text)?;
     let chunk = boomfs_wire::CHUNK as u64;
@@ -192,17 +173,17 @@ pub fn block_size(text: &str) -> Result<u64, String> {
     Ok(size)
 }
 
-/// How a leader makes sure that it leads, on the command line.
+/// How the leader verifies its leadership before serving a read.
 #[derive(clap::ValueEnum, Clone, Copy, Debug)]
 pub enum Reads {
-    /// By its lease.
+    /// Use the leader lease; the NameNodes' clock rates must agree within 10%
     Lease,
-    /// By asking the others.
+    /// Contact a quorum for each read; adds a round trip
     Confirm,
 }
 
 impl Reads {
-    /// Its name there.
+    /// The value as written on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Reads::Lease => "lease",
@@ -220,10 +201,7 @@ impl From<Reads> for boomfs_namenode::Reads {
     }
 }
 
-/// A size of a segment of the log.
-///
-/// # Errors
-/// No such number; too small for what a run stores, or too large to be kept twice.
+/// Parses a log segment size. A segment must hold the largest entry, and a second one is preallocated.
 pub fn log_segment(text: &str) -> Result<u64, String> {
     match bytes(text)? {
         size @ 65_536..=0x4000_0000 => Ok(size),

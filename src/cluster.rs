@@ -1,15 +1,12 @@
-//! The data folder of `boomfs up`, its cluster file, and how the other commands find a cluster.
+//! The data directory of `boomfs up`, its cluster file, and how other commands connect to a cluster.
 //!
 //! ```text
-//! lock            held while an `up` uses the folder
-//! cluster.json    where the NameNodes and DataNodes listen, the mount, the process
-//! namenode/       data folder of the NameNode
-//! datanode-1/ ..  data folders of the DataNodes
+//! lock            held while `up` runs
+//! cluster.json    node addresses, mount point and process ID
+//! namenode/       data directory of the first NameNode
+//! datanode-1/ ..  data directories of the DataNodes
 //! ```
-#![allow(
-    clippy::disallowed_types,
-    reason = "free ports and NameNodes that answer are looked for on the real machine"
-)]
+#![allow(clippy::disallowed_types, reason = "probes ports on the real machine")]
 
 use crate::cli::Find;
 use crate::failure::Unreachable;
@@ -30,14 +27,14 @@ use std::time::Duration;
 const FILE: &str = "cluster.json";
 /// The newest format of the cluster file.
 const FORMAT: u32 = 1;
-/// Folders of a NameNode's data folder in which the names of everybody's files are.
+/// Subdirectories of a NameNode's data directory that contain users' file names.
 pub const WITH_NAMES: [&str; 3] = ["checkpoints", "local", "log"];
-/// Folders of a DataNode's data folder in which the bytes of everybody's files are.
+/// Subdirectories of a DataNode's data directory that contain users' file data.
 pub const WITH_BYTES: [&str; 4] = ["blocks", "copy", "quarantine", "trash"];
-/// How long a first try to reach a NameNode takes.
+/// Timeout of a connection probe.
 const PROBE: Duration = Duration::from_secs(1);
 
-/// What the cluster file says.
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFile {
     /// Format of this file.
@@ -46,17 +43,17 @@ pub struct ClusterFile {
     pub namenodes: Vec<String>,
     /// `host:port` of each DataNode.
     pub datanodes: Vec<String>,
-    /// Where it is mounted, while it runs.
+    /// The mount point, while `up` runs.
     pub mount: Option<PathBuf>,
-    /// The process, while it runs.
+    /// The process ID, while `up` runs.
     pub pid: Option<u32>,
-    /// It is open to whoever reaches it.
+    /// The cluster runs without authentication or encryption.
     #[serde(default)]
     pub insecure: bool,
 }
 
 impl ClusterFile {
-    /// A file of this format.
+    /// Creates the contents in the current format.
     pub fn new(
         namenodes: Vec<String>,
         datanodes: Vec<String>,
@@ -73,10 +70,7 @@ impl ClusterFile {
         }
     }
 
-    /// Reads the cluster file of a data folder; `None` when there is none.
-    ///
-    /// # Errors
-    /// It cannot be read, is no cluster file, or is of a newer format.
+    /// Reads the cluster file of a data directory, if it has one.
     pub fn read(data: &Path) -> anyhow::Result<Option<ClusterFile>> {
         let path = data.join(FILE);
         let text = match std::fs::read(&path) {
@@ -94,7 +88,7 @@ impl ClusterFile {
             .unwrap_or(0);
         if format > u64::from(FORMAT) {
             bail!(
-                "{} has format {format}, newer than {FORMAT}, the newest this boomfs knows; use a newer boomfs",
+                "{} has format {format}, newer than {FORMAT}, the latest that this release supports; upgrade boomfs",
                 path.display()
             );
         }
@@ -103,10 +97,7 @@ impl ClusterFile {
             .map_err(|why| broken(&path, &why))
     }
 
-    /// Writes it into a data folder, all or nothing.
-    ///
-    /// # Errors
-    /// Those of the operating system.
+    /// Replaces the cluster file of a data directory atomically.
     pub async fn write(&self, io: &Io, data: &Path) -> anyhow::Result<()> {
         let path = data.join(FILE);
         let mut text = serde_json::to_vec_pretty(self)?;
@@ -118,7 +109,7 @@ impl ClusterFile {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Whether the process that wrote it is known to be gone.
+    /// Whether the process that wrote the file is known to have exited.
     fn has_ended(&self) -> bool {
         let Some(pid) = self.pid else { return true };
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
@@ -128,38 +119,35 @@ impl ClusterFile {
 
 fn broken(path: &Path, why: &serde_json::Error) -> anyhow::Error {
     anyhow!(
-        "{} is no cluster file: {why}; remove it if it was damaged: it holds addresses only, and `boomfs up` makes it anew",
+        "{} is not a valid cluster file: {why}; it holds only addresses, so you can delete it and `boomfs up` will recreate it",
         path.display()
     )
 }
 
-/// The data folder of an `up`, locked.
-pub struct DataFolder {
-    /// The folder.
+/// The locked data directory of `boomfs up`.
+pub struct DataDir {
+    /// The canonical path.
     pub path: PathBuf,
-    /// The cluster file of before.
+    /// The cluster file of the previous run.
     pub file: Option<ClusterFile>,
-    /// NameNodes that have a folder in it.
+    /// The number of NameNode subdirectories.
     pub namenodes: usize,
-    /// DataNodes that have a folder in it.
+    /// The number of DataNode subdirectories.
     pub datanodes: usize,
     _lock: LockGuard,
 }
 
-impl DataFolder {
-    /// Makes the folder if it is missing, and takes its lock.
-    ///
-    /// # Errors
-    /// In use by another process; holds something else; what [`ClusterFile::read`] gives.
-    pub async fn open(io: &Io, path: &Path) -> anyhow::Result<DataFolder> {
+impl DataDir {
+    /// Creates the directory if needed and locks it. Fails if it is in use or contains unrelated files.
+    pub async fn open(io: &Io, path: &Path) -> anyhow::Result<DataDir> {
         let shown = path.display();
         refuse_foreign(path)?;
         io.create_dir_all(path)
             .await
-            .with_context(|| format!("cannot make data folder {shown}"))?;
+            .with_context(|| format!("cannot create data directory {shown}"))?;
         let path = path
             .canonicalize()
-            .with_context(|| format!("cannot use data folder {shown}"))?;
+            .with_context(|| format!("cannot access data directory {shown}"))?;
         let lock = match io.lock(&path.join("lock")).await {
             Ok(lock) => lock,
             Err(why) if why.kind() == ErrorKind::WouldBlock => {
@@ -172,11 +160,11 @@ impl DataFolder {
                     |pid| format!("another boomfs up (process {pid})"),
                 );
                 bail!(
-                    "data folder {shown} is in use by {who}; stop that one, or name another folder with --data"
+                    "data directory {shown} is in use by {who}; stop that process or choose another directory with --data"
                 );
             }
             Err(why) => {
-                return Err(why).with_context(|| format!("cannot lock data folder {shown}"));
+                return Err(why).with_context(|| format!("cannot lock data directory {shown}"));
             }
         };
         let file = ClusterFile::read(&path)?;
@@ -185,7 +173,7 @@ impl DataFolder {
             there.count()
         };
         let (namenodes, datanodes) = (count(namenode_name), count(datanode_name));
-        Ok(DataFolder {
+        Ok(DataDir {
             path,
             file,
             namenodes,
@@ -194,13 +182,10 @@ impl DataFolder {
         })
     }
 
-    /// Only a folder in which no part has anything yet gets a new cluster: where others have, the NameNode's is missing.
-    ///
-    /// # Errors
-    /// A part has something.
+    /// Checks that no node has data yet. Otherwise the first NameNode's directory is missing, not new.
     pub fn check_new(&self) -> anyhow::Result<()> {
         let shown = self.path.display();
-        let unreadable = || format!("cannot read data folder {shown}");
+        let unreadable = || format!("cannot read data directory {shown}");
         for part in std::fs::read_dir(&self.path).with_context(unreadable)? {
             let part = part.with_context(unreadable)?;
             let name = part.file_name();
@@ -213,7 +198,7 @@ impl DataFolder {
                     .is_some();
             if used {
                 bail!(
-                    "{shown} has no {first}, but {name} is in use: no new cluster is founded beside it; put {first} back, or mount its disk; to begin anew, name another folder with --data",
+                    "{shown} has no {first} directory, but {name} contains data; restore {first} or mount its disk, or choose another directory with --data to create a new cluster",
                     first = namenode_name(1)
                 );
             }
@@ -221,17 +206,17 @@ impl DataFolder {
         Ok(())
     }
 
-    /// Data folder of a NameNode, counted from 1.
+    /// The data directory of a NameNode, numbered from 1.
     pub fn namenode(&self, number: usize) -> PathBuf {
         self.path.join(namenode_name(number))
     }
 
-    /// Data folder of a DataNode, counted from 1.
+    /// The data directory of a DataNode, numbered from 1.
     pub fn datanode(&self, number: usize) -> PathBuf {
         self.path.join(datanode_name(number))
     }
 
-    /// Where a NameNode, counted from 1, listens: as before if that is still free.
+    /// The listen address of a NameNode, numbered from 1: its previous one if that is free.
     pub fn namenode_address(&self, number: usize) -> String {
         free_or_any(
             self.file
@@ -240,7 +225,7 @@ impl DataFolder {
         )
     }
 
-    /// Where a DataNode, counted from 1, listens: as before if that is still free.
+    /// The listen address of a DataNode, numbered from 1: its previous one if that is free.
     pub fn datanode_address(&self, number: usize) -> String {
         free_or_any(
             self.file
@@ -250,9 +235,9 @@ impl DataFolder {
     }
 }
 
-/// Sees to it that only its owner reads these folders of a data folder, however they were made. The data folder itself
-/// stays as it is: it may be a disk on which others have something, too. One that was never used has nothing of ours.
-pub fn close_to_others(data: &Path, folders: &[&str]) {
+/// Restricts these subdirectories of an initialized data directory to their owner. The data directory itself keeps its
+/// mode, because it may be the root of a shared disk.
+pub fn restrict_to_owner(data: &Path, folders: &[&str]) {
     if !data.join("identity").exists() {
         return;
     }
@@ -261,7 +246,10 @@ pub fn close_to_others(data: &Path, folders: &[&str]) {
         if let Err(why) = closed
             && why.kind() != ErrorKind::NotFound
         {
-            tracing::warn!("others may be able to read {}: {why}", folder.display());
+            tracing::warn!(
+                "cannot set mode 0700 on {}: {why}; other users may be able to read it",
+                folder.display()
+            );
         }
     }
 }
@@ -278,18 +266,19 @@ fn datanode_name(number: usize) -> String {
     format!("datanode-{number}")
 }
 
-/// A folder with other things in it is not ours to use.
+/// Rejects a directory that contains files not created by `boomfs up`.
 fn refuse_foreign(path: &Path) -> anyhow::Result<()> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(why) if why.kind() == ErrorKind::NotFound => return Ok(()),
         Err(why) => {
-            return Err(why).with_context(|| format!("cannot use data folder {}", path.display()));
+            return Err(why)
+                .with_context(|| format!("cannot access data directory {}", path.display()));
         }
     };
     for entry in entries {
         let name = entry
-            .with_context(|| format!("cannot read data folder {}", path.display()))?
+            .with_context(|| format!("cannot read data directory {}", path.display()))?
             .file_name();
         let shown = name.to_string_lossy();
         let ours = [
@@ -307,7 +296,7 @@ fn refuse_foreign(path: &Path) -> anyhow::Result<()> {
             || (shown.starts_with("mount-") && shown.ends_with(".log"));
         if !ours {
             bail!(
-                "{} is no data folder of boomfs up: it holds {shown}; name an empty folder, or one that `boomfs up` made",
+                "{} is not a data directory of `boomfs up`: it holds {shown}; pass --data with an empty directory or one that `boomfs up` created",
                 path.display()
             );
         }
@@ -315,7 +304,7 @@ fn refuse_foreign(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An address of before, if nobody else listens there now.
+/// The previous address if it is still free, otherwise any loopback port.
 fn free_or_any(before: Option<&String>) -> String {
     match before {
         Some(addr) if TcpListener::bind(addr.as_str()).is_ok() => addr.clone(),
@@ -323,10 +312,7 @@ fn free_or_any(before: Option<&String>) -> String {
     }
 }
 
-/// The NameNodes that a command means.
-///
-/// # Errors
-/// No cluster file, or its cluster does not run.
+/// The NameNode addresses from the options or from the cluster file of a running `boomfs up`.
 pub fn find(find: &Find) -> anyhow::Result<Vec<String>> {
     if !find.namenodes.is_empty() {
         return Ok(find.namenodes.clone());
@@ -334,30 +320,30 @@ pub fn find(find: &Find) -> anyhow::Result<Vec<String>> {
     let data = find.data.display();
     let Some(file) = ClusterFile::read(&find.data)? else {
         return Err(Unreachable(format!(
-            "no cluster found: there is no cluster file in {data}; start one with `boomfs up --mount DIR`, or say where it is with --data DIR or --namenodes HOST:PORT"
+            "no cluster found: {data} has no {FILE}; start a cluster with `boomfs up --mount DIR`, or select one with --data DIR, --namenodes HOST:PORT, BOOMFS_NAMENODES or a configuration file"
         ))
         .into());
     };
     if file.has_ended() && !file.namenodes.iter().any(|addr| answers(addr)) {
         return Err(Unreachable(format!(
-            "the cluster of {data} does not run; start it with: boomfs up --mount DIR --data {data}"
+            "the cluster in {data} is not running; start it with: boomfs up --mount DIR --data {data}"
         ))
         .into());
     }
     Ok(file.namenodes)
 }
 
-/// Fails if nobody answers where the NameNodes should be.
-///
-/// # Errors
-/// [`Unreachable`].
+/// Fails with [`Unreachable`] unless a NameNode accepts connections.
 pub fn reach(find: &Find) -> anyhow::Result<()> {
     let all = self::find(find)?;
     if all.iter().any(|addr| answers(addr)) {
         return Ok(());
     }
     let who = all.join(", ");
-    Err(Unreachable(format!("no NameNode answers at {who}; is it running?")).into())
+    Err(Unreachable(format!(
+        "cannot connect to a NameNode at {who}; check the address and that the NameNode is running"
+    ))
+    .into())
 }
 
 fn answers(addr: &str) -> bool {
@@ -367,11 +353,8 @@ fn answers(addr: &str) -> bool {
     addrs.any(|addr| TcpStream::connect_timeout(&addr, PROBE).is_ok())
 }
 
-/// Whether the cluster is said to be open to whoever reaches it.
-///
-/// # Errors
-/// As [`ClusterFile::read`].
-pub fn is_open(find: &Find) -> anyhow::Result<bool> {
+/// Whether the options or the cluster file select insecure mode.
+pub fn is_insecure(find: &Find) -> anyhow::Result<bool> {
     if find.entry.insecure {
         return Ok(true);
     }
@@ -379,21 +362,15 @@ pub fn is_open(find: &Find) -> anyhow::Result<bool> {
     Ok(find.namenodes.is_empty() && file.is_some_and(|file| file.insecure))
 }
 
-/// Connects with a session, for commands that change something or open files.
-///
-/// # Errors
-/// [`Unreachable`], or what the NameNode refused.
+/// Connects with a session, for commands that modify the filesystem.
 pub async fn connect(find: &Find, purpose: &str) -> anyhow::Result<Client> {
-    let io = keys::person(find).await?;
+    let io = keys::client_io(find).await?;
     let client = connect_as(io.clone(), find, purpose, false).await?;
     keys::renew_old(&io, find).await;
     Ok(client)
 }
 
-/// Connects for work with files; `clear_data`: blocks come and go in clear.
-///
-/// # Errors
-/// As [`connect`].
+/// Connects with a session and the credentials in `io`. With `clear_data`, block data is not encrypted.
 pub async fn connect_as(
     io: Io,
     find: &Find,
@@ -408,20 +385,17 @@ pub async fn connect_as(
     Client::connect(io, config).await.map_err(unreachable)
 }
 
-/// Connects without a session, for questions; if they may be `stale`, to any NameNode.
-///
-/// # Errors
-/// As [`connect`].
+/// Connects without a session, for read requests. With `stale`, any NameNode may answer.
 pub async fn observe(find: &Find, purpose: &str, stale: bool) -> anyhow::Result<Client> {
     let config = Config {
         stale,
         ..config(find, purpose)?
     };
     let unreachable = explain(&config);
-    let io = keys::person(find).await?;
+    let io = keys::client_io(find).await?;
     let client = Client::observer(io.clone(), config).await;
     let client = client.map_err(unreachable)?;
-    // Who asks for old answers may do so because no NameNode leads, and only that one gives certificates.
+    // Only the leader issues certificates, and stale reads must work without a leader.
     if !stale {
         keys::renew_old(&io, find).await;
     }
@@ -437,22 +411,24 @@ fn config(find: &Find, purpose: &str) -> anyhow::Result<Config> {
 
 fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
     let who = config.namenodes.join(", ");
-    move |error| match error {
+    move |error| {
+        match error {
         boomfs_client::Error::TimedOut {
             who: why, within, ..
         } => Unreachable(format!(
-            "no NameNode serves at {who} within {} s: {why}; is it running?",
+            "no NameNode at {who} served the request within {} s: {why}; check that a majority of the NameNodes is running",
             within.as_secs_f64()
         ))
         .into(),
         error => error.into(),
     }
+    }
 }
 
-/// What a session is called for people: machine, process, purpose.
+/// The display name of a session: host, process ID and purpose.
 pub fn session_name(purpose: &str) -> String {
     let mut name = format!("{}:{}:{purpose}", host_name(), std::process::id());
-    // NameNodes take no longer ones.
+    // NameNodes reject longer names.
     name.truncate(name.floor_char_boundary(255));
     name
 }
@@ -463,12 +439,9 @@ pub fn host_name() -> String {
     name.trim().to_owned()
 }
 
-/// Who runs this command.
-///
-/// # Errors
-/// The operating system does not say which groups.
+/// The user and groups of this process.
 pub fn caller() -> anyhow::Result<Caller> {
-    let groups = getgroups().context("cannot ask for the groups of this process")?;
+    let groups = getgroups().context("cannot read the groups of this process")?;
     Ok(Caller {
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
@@ -515,7 +488,7 @@ mod tests {
         assert!(text.contains("format 2, newer than 1"), "{text}");
         std::fs::write(&path, "{").unwrap();
         let text = ClusterFile::read(folder.path()).unwrap_err().to_string();
-        assert!(text.contains("is no cluster file"), "{text}");
+        assert!(text.contains("is not a valid cluster file"), "{text}");
     }
 
     #[test]
@@ -523,7 +496,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("thesis.tex"), "x").unwrap();
         let error = runtime()
-            .block_on(DataFolder::open(&Io::real(), folder.path()))
+            .block_on(DataDir::open(&Io::real(), folder.path()))
             .err()
             .unwrap();
         assert!(error.to_string().contains("it holds thesis.tex"), "{error}");
@@ -535,14 +508,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         runtime().block_on(async {
-            let first = DataFolder::open(&Io::real(), &data).await.unwrap();
-            let error = DataFolder::open(&Io::real(), &data).await.err().unwrap();
+            let first = DataDir::open(&Io::real(), &data).await.unwrap();
+            let error = DataDir::open(&Io::real(), &data).await.err().unwrap();
             assert!(
                 error.to_string().contains("is in use by another boomfs up"),
                 "{error}"
             );
             drop(first);
-            DataFolder::open(&Io::real(), &data).await.unwrap();
+            DataDir::open(&Io::real(), &data).await.unwrap();
         });
     }
 

@@ -1,4 +1,4 @@
-//! `boomfs datanode`: one DataNode as a process, and what is done about those of a cluster.
+//! `boomfs datanode`: runs a DataNode, or manages the DataNodes of a cluster.
 
 use crate::cli::Find;
 use crate::keys::Entry;
@@ -15,7 +15,7 @@ use boomfs_wire::part;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long to wait for a NameNode before saying so.
+/// Interval between warnings while the DataNode is unregistered.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Arguments of `boomfs datanode`.
@@ -30,65 +30,64 @@ pub struct Args {
     endpoint: http::Endpoint,
 }
 
-/// One DataNode as a process.
+/// Options for running a DataNode.
 #[derive(clap::Args, Debug)]
 struct Run {
-    /// Data folder; made if it is missing
+    /// Data directory; created if missing
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Where to listen, host:port; port 0 picks a free one. Clients and other DataNodes must reach it by this name
+    /// Address to listen on, as host:port; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = cli::datanode)]
     listen: String,
     /// Address given to peers and clients, host or host:port [default: the host and port of --listen]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
-    /// The machine that it fails with, where that is not the one it runs on: replicas of a block go to several
-    /// [default: the machine's host name]
+    /// Physical host, for spreading the replicas of a block; virtual machines on one server should use the same name
+    /// [default: this machine's host name]
     #[arg(long, value_name = "NAME", value_parser = cli::name)]
     host: Option<String>,
-    /// The rack of that machine: replicas of a block go to several
+    /// Rack of the host, for spreading the replicas of a block
     #[arg(long, value_name = "NAME", default_value = DEFAULT_RACK, value_parser = cli::name)]
     rack: String,
-    /// Most bytes that replicas may take [default: all of the disk]
+    /// Maximum space for replicas, such as 500G [default: the whole disk]
     #[arg(long, value_name = "BYTES", value_parser = cli::bytes)]
     capacity: Option<u64>,
-    /// Most bytes a second that it reads by itself, to find replicas that have rotted; 0: none
+    /// Maximum bytes per second read by background checksum verification; 0 disables it
     #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = cli::bytes)]
     scrub_rate: u64,
-    /// NameNodes, host:port
+    /// Comma-separated addresses of all NameNodes, as host or host:port
     #[arg(long, value_name = "ADDR", value_delimiter = ',', required = true, value_parser = crate::cli::namenode)]
     namenodes: Vec<String>,
-    /// Blocks go in clear to other DataNodes, which need this, too, and to mounts that ask for it: for a network that nobody
-    /// else listens on. Nobody gets them without a grant all the same
+    /// Transfer block data unencrypted to other DataNodes and to mounts that request it. Set it on all DataNodes, and
+    /// only on a trusted network. Block access tokens are still required
     #[arg(long)]
     clear_data: bool,
-    /// For one that has no certificate yet: what `boomfs token datanode` printed where the cluster was founded. In
-    /// BOOMFS_TOKEN nobody else on this machine sees it
+    /// Join token from `boomfs token datanode`, needed at the first start. Set BOOMFS_TOKEN instead to keep it out of
+    /// the process list
     #[arg(long, value_name = "TOKEN")]
     token: Option<Token>,
-    /// The cluster is open to whoever reaches it: no certificates, and nothing is encrypted
+    /// Disable authentication and encryption, for a cluster created with --insecure
     #[arg(long, conflicts_with = "token")]
     insecure: bool,
 }
 
-/// What is done about the DataNodes of a cluster.
+/// Administrative subcommands.
 #[derive(clap::Subcommand, Debug)]
 enum Admin {
-    /// Take a DataNode that will not come back out of the cluster, so that nobody waits for it
+    /// Permanently remove a dead DataNode from the cluster
     Remove {
-        /// Its number, as `boomfs status` shows it
+        /// DataNode ID, as shown by `boomfs status`
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
-        /// Also while it runs, and if it may have the last replica of a block, which is then lost
+        /// Remove the DataNode even if it is live or may hold the last replica of a block; such blocks are lost
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         find: Find,
     },
-    /// Read all replicas now and not within two weeks, to find those that have rotted: they are replaced. `boomfs status`
-    /// shows how far it is
+    /// Verify the checksums of all replicas now and replace corrupt ones; `boomfs status` shows the progress
     Scrub {
-        /// Numbers of DataNodes, as `boomfs status` shows them [default: all that are live]
+        /// DataNode IDs, as shown by `boomfs status` [default: all live DataNodes]
         #[arg(value_name = "NODE")]
         nodes: Vec<u64>,
         #[command(flatten)]
@@ -96,16 +95,13 @@ enum Admin {
     },
 }
 
-/// Runs it until it is asked to stop, or does what is to be done.
-///
-/// # Errors
-/// Why it does not start, or stopped; what the cluster or a DataNode refuses.
+/// Runs a subcommand, or serves until a signal arrives.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(Admin::Remove { node, force, find }), _) => remove(NodeId(node), force, &find).await,
         (Some(Admin::Scrub { nodes, find }), _) => scrub(&nodes, &find).await,
         (None, Some(run)) => serve(run, &args.endpoint).await,
-        (None, None) => Err(crate::failure::usage("--data DIR is missing")),
+        (None, None) => Err(crate::failure::usage("--data DIR is required")),
     }
 }
 
@@ -114,14 +110,19 @@ async fn scrub(nodes: &[u64], find: &Find) -> anyhow::Result<()> {
     let status = client.status().await?;
     for node in nodes {
         let known = status.nodes.iter().find(|known| known.node.0 == *node);
-        let known = known.with_context(|| format!("there is no DataNode {node}"))?;
-        ensure!(known.live, "DataNode {node} does not answer");
+        let known = known.with_context(|| {
+            format!("there is no DataNode {node}; `boomfs status` lists the IDs")
+        })?;
+        ensure!(
+            known.live,
+            "cannot scrub DataNode {node}: it is not responding"
+        );
     }
     let wanted = status.nodes.iter().filter(|node| node.live);
     for node in wanted.filter(|node| nodes.is_empty() || nodes.contains(&node.node.0)) {
         let begun = client.scrub(&node.addr).await;
         begun.with_context(|| format!("DataNode {}", node.node))?;
-        output::line(&format!("DataNode {}: reads all its replicas", node.node))?;
+        output::line(&format!("DataNode {}: scrub started", node.node))?;
     }
     client.close().await?;
     Ok(())
@@ -132,12 +133,12 @@ async fn remove(node: NodeId, force: bool, find: &Find) -> anyhow::Result<()> {
     let removed = members::remove_datanode(&Io::real(), &client, node, force).await;
     let closed = client.close().await;
     removed?;
-    output::line(&format!("DataNode {node} is not of the cluster any more"))?;
+    output::line(&format!("DataNode {node} was removed from the cluster"))?;
     Ok(closed?)
 }
 
 async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
-    cli::check_told(&args.listen, args.advertise.as_deref())?;
+    cli::check_advertised(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let namenodes = args.namenodes.join(", ");
     let config = Config {
@@ -159,9 +160,9 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
         insecure: args.insecure,
     };
     let io = keys::member(&config.data, part::DATANODE, &config.namenodes, &entry).await?;
-    cluster::close_to_others(&config.data, &cluster::WITH_BYTES);
+    cluster::restrict_to_owner(&config.data, &cluster::WITH_BYTES);
     let own = vec![config.data.join(CERTIFICATE)];
-    keys::keep_good(&io, own, config.namenodes.clone());
+    keys::spawn_renewal(&io, own, config.namenodes.clone());
     let data = config.data.clone();
     let node = DataNode::start(io, config).await?;
     let serving = async {
@@ -183,11 +184,11 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     outcome
 }
 
-/// Says when it belongs to a cluster, and who is missing before that. Does not end.
+/// Waits for registration and reports readiness. Never returns.
 async fn welcome(node: &DataNode, namenodes: &str, announcement: &str) -> anyhow::Result<()> {
     while !node.registered(PATIENCE).await {
         note!(
-            "boomfs: DataNode on {}: no NameNode of its cluster has welcomed it yet at {namenodes}; waiting",
+            "boomfs: DataNode on {}: not yet registered with a NameNode at {namenodes}; retrying",
             node.addr()
         );
     }

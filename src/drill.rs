@@ -1,4 +1,4 @@
-//! `boomfs drill`: starts a cluster, harms it while clients work, and proves that nothing was lost.
+//! `boomfs drill`: injects faults into a cluster under load and checks for data loss.
 
 use crate::log::note;
 use crate::signals::Signals;
@@ -17,52 +17,55 @@ use std::time::Duration;
 /// Arguments of `boomfs drill`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What goes wrong: see --list
+    /// Fault to inject; see --list
     #[arg(value_name = "SCENARIO", default_value = "kill-leader", value_parser = scenario)]
     scenario: Scenario,
     /// List the scenarios
     #[arg(long)]
     list: bool,
-    /// How often it goes wrong
+    /// Number of times to inject the fault
     #[arg(long, value_name = "N", default_value_t = 20)]
     rounds: u32,
-    /// Faults at the times that a file names, whatever state the cluster is in: lines of seconds and a scenario
+    /// Inject faults at fixed times, without waiting for recovery. Each line of FILE has a time in seconds and a
+    /// scenario
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scenario", "rounds", "interval"])]
     schedule: Option<PathBuf>,
-    /// Harm a cluster that runs already: a file that names its NameNodes and what ends, starts and cuts them
+    /// Inject faults into an existing cluster. FILE lists its NameNodes and the commands that kill, start and partition
+    /// them (see docs/DRILLS.md)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["namenodes", "datanodes", "namespaces", "disks"])]
     cluster: Option<PathBuf>,
-    /// NameNodes
+    /// Number of NameNodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     namenodes: u16,
-    /// DataNodes; without any, only metadata is worked with
+    /// Number of DataNodes; with 0, clients perform only metadata operations
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(0..=16))]
     datanodes: u16,
-    /// Start each NameNode in a network namespace of its own, so that `random` can cut it off, too (needs root)
+    /// Run each NameNode in its own network namespace, so that the `random` scenario includes partitions (requires
+    /// root)
     #[arg(long)]
     namespaces: bool,
-    /// Give each NameNode a small disk in memory, so that `random` can fill it, too (needs root)
+    /// Give each NameNode a small tmpfs, so that the `random` scenario includes full disks (requires root)
     #[arg(long)]
     disks: bool,
-    /// How a leader makes sure that it leads before it answers a read: see `boomfs namenode --help`
+    /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = cli::Reads::Lease, conflicts_with = "cluster")]
     reads: cli::Reads,
-    /// Clients that work at the same time; one more only reads
+    /// Number of concurrent clients, in addition to one read-only client
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
-    /// One more client works through a mount
+    /// Add a client that uses a FUSE mount
     #[arg(long)]
     mount: bool,
-    /// Empty files that are there before anything goes wrong, and must be there at the end
+    /// Number of empty files to create before the first fault and verify after the last
     #[arg(long, value_name = "N", default_value_t = 0)]
     files: u64,
     /// Pause between two operations of a client
     #[arg(long, value_name = "SECONDS", default_value = "0.005", value_parser = cli::seconds)]
     pause: Duration,
-    /// The longest time between two faults
+    /// Maximum time between two faults
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = cli::seconds)]
     interval: Duration,
-    /// Where the cluster has its data folders: an empty or missing folder [default: a temporary one, removed at the end]
+    /// Empty or new directory for the test cluster's data [default: a temporary directory, removed on success]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Write the report as a web page
@@ -77,10 +80,7 @@ fn scenario(name: &str) -> Result<Scenario, String> {
     Scenario::of(name).ok_or_else(Scenario::names)
 }
 
-/// Runs it.
-///
-/// # Errors
-/// The cluster does not start or recover; something was lost.
+/// Runs the drill. Fails if the cluster does not recover or a check finds a violation.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.list {
         let widest = Scenario::ALL.iter().map(|s| s.name().len()).max();
@@ -105,12 +105,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         }
     };
     std::fs::create_dir_all(&folder)
-        .with_context(|| format!("cannot make {}", folder.display()))?;
+        .with_context(|| format!("cannot create directory {}", folder.display()))?;
     let mut there =
         std::fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
     if there.next().is_some() {
         bail!(
-            "{} is not empty: a drill starts a cluster of its own; name an empty or a missing folder",
+            "{} is not empty; a drill creates its own cluster, so --data must be an empty or new directory",
             folder.display()
         );
     }
@@ -122,14 +122,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         signal
     };
     let outcome = drill(&args, folder.clone(), course, stop).await;
-    // What is in the folders may tell why a drill failed.
+    // The data of a failed drill is kept for diagnosis.
     if temporary && (outcome.is_ok() || stopped.get()) {
         std::fs::remove_dir_all(&folder)
             .with_context(|| format!("cannot remove {}", folder.display()))?;
     } else if std::fs::remove_dir(&folder).is_err() {
-        // An empty one, as after a drill with a cluster file, is gone.
+        // The directory is empty after a drill with --cluster, and has just been removed in that case.
         note!(
-            "boomfs: the data folders of the drill are in {}",
+            "boomfs: the drill's data directories were kept in {}",
             folder.display()
         );
     }
@@ -145,8 +145,8 @@ async fn drill(
     let scenarios = course.scenarios();
     let settings = Settings {
         plan: Plan {
-            binary: std::env::current_exe().context("cannot find this program")?,
-            // Whoever drills a cluster that is there does so with credentials of theirs.
+            binary: std::env::current_exe().context("cannot locate the boomfs executable")?,
+            // An existing cluster is accessed with the user's own certificates.
             config: match &args.cluster {
                 Some(_) => keyring::folder().parent().unwrap_or(&folder).to_owned(),
                 None => folder.join("config"),
@@ -181,7 +181,7 @@ async fn drill(
         None => output::line(&report.text())?,
     }
     if !report.is_clean() {
-        bail!("the drill was not clean");
+        bail!("the drill failed its checks; see the report");
     }
     Ok(())
 }

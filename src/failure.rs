@@ -1,16 +1,16 @@
-//! What failures look like: one line on stderr, and an exit code for scripts.
+//! Error reporting: one line on stderr, and an exit code.
 
 use crate::log::note;
 use std::process::ExitCode;
 
 /// Exit code of a command that failed.
 const FAILED: u8 = 1;
-/// Exit code of a command whose arguments make no sense.
+/// Exit code for invalid arguments or configuration.
 const USAGE: u8 = 2;
 /// Exit code of a command that could not reach its cluster.
 const UNREACHABLE: u8 = 3;
 
-/// The arguments make no sense.
+/// The arguments or the configuration are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Usage(pub String);
@@ -25,17 +25,17 @@ pub struct Unreachable(pub String);
 #[error("{0}")]
 pub struct Diagnostics(pub String);
 
-/// Some of several things failed; each has been reported by [`warn`].
+/// Some operations failed, and [`warn`] has already reported each.
 #[derive(Debug, thiserror::Error)]
-#[error("some of it failed")]
+#[error("one or more operations failed")]
 pub struct Reported;
 
-/// A usage error as an error of a command.
+/// Creates a [`Usage`] error.
 pub fn usage(message: impl Into<String>) -> anyhow::Error {
     Usage(message.into()).into()
 }
 
-/// Reports a failure and says which exit code it has.
+/// Prints an error and returns its exit code.
 pub fn report(error: &anyhow::Error) -> ExitCode {
     if error.downcast_ref::<Reported>().is_none() {
         warn(error);
@@ -43,17 +43,17 @@ pub fn report(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(code(error))
 }
 
-/// Reports a failure and goes on.
+/// Prints an error.
 pub fn warn(error: &anyhow::Error) {
     if let Some(Diagnostics(text)) = error.downcast_ref() {
         let lines: Vec<String> = text.lines().map(crate::output::plain).collect();
         return note!("boomfs: {}", lines.join("\n"));
     }
-    // Whoever reads the last line of stderr gets all of it.
+    // One line, so that a script can take the last line of stderr.
     note!("boomfs: {}", line(error));
 }
 
-/// A failure and its causes in one line, each once: some say themselves what caused them.
+/// Joins an error and its causes into one line, skipping causes that are already quoted.
 pub fn line(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
@@ -81,14 +81,14 @@ fn code(error: &anyhow::Error) -> u8 {
     FAILED
 }
 
-/// Goes through several things: what fails is reported and does not keep the others from being done.
+/// Reports the errors of independent operations and remembers the highest exit code.
 #[derive(Debug, Default)]
 pub struct Tally {
     worst: u8,
 }
 
 impl Tally {
-    /// Takes one outcome; gives its value if it has one.
+    /// Returns the value of a result, or reports its error.
     pub fn take<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         match outcome {
             Ok(value) => Some(value),
@@ -102,10 +102,7 @@ impl Tally {
         }
     }
 
-    /// Whether all went well.
-    ///
-    /// # Errors
-    /// [`Reported`], or [`Unreachable`] where that was the cause.
+    /// Fails with [`Reported`] if any operation failed.
     pub fn end(self) -> anyhow::Result<()> {
         match self.worst {
             0 => Ok(()),
@@ -118,7 +115,7 @@ impl Tally {
     }
 }
 
-/// A panic is a bug; it still gets one line and no backtrace.
+/// Reports panics in one line, without a backtrace.
 pub fn report_panics() {
     std::panic::set_hook(Box::new(|info| {
         let payload = info.payload();

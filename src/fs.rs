@@ -26,7 +26,7 @@ pub use path::RemotePath;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-/// Names that one question for a directory asks for.
+/// Directory entries per read request.
 const PAGE: u32 = 1024;
 
 /// Arguments of `boomfs fs`.
@@ -34,7 +34,7 @@ const PAGE: u32 = 1024;
 pub struct Args {
     #[command(flatten)]
     find: Find,
-    /// For commands that only read: ask any NameNode, also one that does not lead and may not know the latest
+    /// For read-only commands: accept an answer from any NameNode, which may be behind the leader
     #[arg(long)]
     stale: bool,
     #[command(subcommand)]
@@ -51,15 +51,15 @@ enum Command {
     Put(put::Args),
     /// Copy from the cluster to this machine
     Get(get::Args),
-    /// Make directories
+    /// Create directories
     Mkdir(mkdir::Args),
-    /// Remove files and trees
+    /// Remove files and directories
     Rm(rm::Args),
-    /// Move and rename
+    /// Move or rename files and directories
     Mv(mv::Args),
-    /// Show everything about files
+    /// Show file attributes and block locations
     Stat(stat::Args),
-    /// Show what trees take
+    /// Show disk usage
     Du(du::Args),
     /// Change permissions
     Chmod(chmod::Args),
@@ -67,20 +67,17 @@ enum Command {
     Chown(chown::Args),
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// What failed; commands that take several paths go through all of them first.
+/// Runs a subcommand. An error on one path does not stop the remaining paths.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let caller = cluster::caller()?;
     let client = match &args.command {
-        // A question needs no session, and so no entry in the log.
+        // Reads need no session, and therefore no log entry.
         Command::Ls(_) | Command::Cat(_) | Command::Get(_) | Command::Stat(_) | Command::Du(_) => {
             cluster::observe(&args.find, "fs", args.stale).await?
         }
         _ if args.stale => {
             return Err(crate::failure::usage(
-                "--stale is for commands that only read: leave it out",
+                "--stale applies only to the read-only commands ls, cat, get, stat and du",
             ));
         }
         _ => cluster::connect(&args.find, "fs").await?,
@@ -107,7 +104,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// The tree, as the one who runs the command may see it.
+/// A client, and the identity that its requests carry.
 #[derive(Clone)]
 struct Tree {
     client: Client,
@@ -123,7 +120,7 @@ impl Tree {
             .with_context(|| path.to_string())
     }
 
-    /// The same; `None` when there is nothing.
+    /// Attributes of a path, or `None` if it does not exist.
     async fn find(&self, path: &RemotePath, follow: bool) -> anyhow::Result<Option<Attr>> {
         match self.client.lookup(&self.caller, &path.at(), follow).await {
             Ok(attr) => Ok(Some(attr)),
@@ -154,7 +151,7 @@ impl Tree {
     }
 }
 
-/// An inode itself, as a place.
+/// Addresses an inode.
 fn at(ino: Ino) -> At {
     At {
         base: ino,
@@ -162,7 +159,7 @@ fn at(ino: Ino) -> At {
     }
 }
 
-/// A name in a directory, as a place.
+/// Addresses a directory entry.
 fn below(directory: Ino, name: &[u8]) -> At {
     At {
         base: directory,
@@ -170,7 +167,7 @@ fn below(directory: Ino, name: &[u8]) -> At {
     }
 }
 
-/// Permission bits that this process does not give to what it makes.
+/// The umask of this process.
 fn own_umask() -> u32 {
     // It can only be read by setting it; no other thread makes files yet.
     let mask = umask(Mode::empty());

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::Command;
 
 const MOUNT_USAGE: &str =
-    "is called by mount: mount -t boomfs HOST:PORT[,HOST:PORT..] DIR [-o OPTIONS]";
-const UMOUNT_USAGE: &str = "is called by umount: umount [-flr] DIR";
+    "is called by mount(8); usage: mount -t boomfs HOST:PORT[,HOST:PORT..] DIR [-o OPTIONS]";
+const UMOUNT_USAGE: &str = "is called by umount(8); usage: umount [-flr] DIR";
 
 /// On a remount, mount(8) passes the complete new list of flags, starting with `ro` or `rw`, and expresses each of these
 /// by omitting its opposite. It omits `dev` and `suid` too, but those are never enabled implicitly.
@@ -73,7 +73,7 @@ pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     out.extend((0..helper.verbose).map(|_| "-v".into()));
     out.extend(["--".into(), dir.clone()]);
     if let Some(namespace) = &helper.namespace {
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let program = std::env::current_exe().context("cannot locate the boomfs executable")?;
         let enter = match namespace.parse::<u32>() {
             Ok(pid) => format!("--mount=/proc/{pid}/ns/mnt"),
             Err(_) => format!("--mount={namespace}"),

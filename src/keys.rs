@@ -1,4 +1,4 @@
-//! Certificates: who this process is to its cluster, and how somebody new gets one.
+//! Loading, obtaining and renewing the certificates of this process.
 
 use crate::cli::Find;
 use crate::token::{self, Token};
@@ -17,29 +17,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// The credentials of who runs `boomfs up`, in its data folder.
+/// The administrator's credentials in a data directory.
 pub const CLIENT: &str = "client.pem";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Credentials that are not good for so long are renewed: after three months.
+/// Credentials with less remaining validity are renewed, which happens 90 days after issue.
 const FRESH: Duration = LIFE.saturating_sub(DAY.saturating_mul(90));
-/// How long somebody new looks for a NameNode that gives certificates.
+/// Timeout of a certificate request.
 const ADMISSION: Duration = Duration::from_secs(30);
-/// How long a command waits for a new certificate that it does not need yet.
+/// How long a command waits for an early renewal.
 const RENEWAL: Duration = Duration::from_secs(5);
 
-/// How somebody gets into a cluster.
+/// Authentication options.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Entry {
-    /// For who has no certificate of the cluster yet: what `boomfs token` printed where the cluster was founded. In
-    /// BOOMFS_TOKEN nobody else on this machine sees it
+    /// Join token from `boomfs token`, needed once to obtain a certificate. Set BOOMFS_TOKEN instead to keep it out of
+    /// the process list
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<Token>,
-    /// The cluster is open to whoever reaches it: no certificates, and nothing is encrypted
+    /// Disable authentication and encryption, for a cluster created with --insecure
     #[arg(long, conflicts_with = "token")]
     pub insecure: bool,
 }
 
-/// A number for a certificate; that of a NameNode or DataNode is its data folder's, too.
+/// A random certificate ID. A node's ID also identifies its data directory.
 fn number(io: &Io) -> u64 {
     (io.random_u64() >> 1).max(1)
 }
@@ -48,7 +48,7 @@ fn with(io: &Io, all: &[Credentials]) -> anyhow::Result<Io> {
     Ok(io.with_keys(Arc::new(Keys::new(all)?)))
 }
 
-/// Asks for a certificate, with a token or as who has these credentials already.
+/// Requests a certificate, authenticating with a join token or with existing credentials.
 async fn admission(
     io: &Io,
     namenodes: &[String],
@@ -62,64 +62,64 @@ async fn admission(
     };
     let secret = token.map(|token| token.secret).unwrap_or_default();
     let asked = ask_admission(&asker, namenodes, badge, &secret, ADMISSION).await;
-    asked.with_context(|| format!("no certificate for this {}", badge.part))
+    asked.with_context(|| format!("cannot obtain a certificate for role {}", badge.part))
 }
 
-fn is_good(io: &Io, own: &Credentials) -> bool {
+fn is_valid(io: &Io, own: &Credentials) -> bool {
     own.are_good_for(io, Duration::ZERO).unwrap_or(false)
 }
 
-/// Who has several certificates of a cluster uses the one that is good for most, and has not expired.
+/// Sorts valid certificates first, and among them the most privileged.
 fn best_first(io: &Io, all: &mut [Credentials]) {
     let parts = [part::ADMIN, part::MOUNT];
     all.sort_by_cached_key(|own| {
         let place = parts.iter().position(|part| *part == own.badge().part);
-        (!is_good(io, own), place.unwrap_or(parts.len()))
+        (!is_valid(io, own), place.unwrap_or(parts.len()))
     });
 }
 
-/// An administrator's credentials in a data folder. That of a NameNode has the authority, with which they are made.
+/// The administrator's credentials in a data directory. In a NameNode's directory, the CA issues them on demand.
 fn of_folder(data: &Path) -> anyhow::Result<Option<Credentials>> {
     let path = data.join(CLIENT);
     if data.join(AUTHORITY).exists() {
-        // Commands that begin together make one, not several.
+        // The lock keeps concurrent commands from each issuing a certificate.
         let one = File::open(data.join(AUTHORITY)).with_context(|| data.display().to_string())?;
         one.lock()?;
-        return Founder::open(data, false)?.admin(&path);
+        return Issuer::open(data, false)?.admin(&path);
     }
     Ok(keyring::read(&path)?)
 }
 
-/// Connections of who runs a command: with all credentials of this person, and those of a data folder.
-///
-/// # Errors
-/// There are none, or a token is not good.
-pub async fn person(find: &Find) -> anyhow::Result<Io> {
+/// An [`Io`] with the user's certificates and that of `--data`. Redeems a join token if needed.
+pub async fn client_io(find: &Find) -> anyhow::Result<Io> {
     let io = Io::real();
-    if crate::cluster::is_open(find)? {
+    if crate::cluster::is_insecure(find)? {
         return Ok(io);
     }
     let mut all = keyring::read_all(&keyring::folder())?;
     match of_folder(&find.data) {
-        // It comes first: it was asked for.
+        // The certificate of --data takes precedence.
         Ok(own) => drop(all.splice(..0, own)),
         Err(why) if all.is_empty() => return Err(why),
-        Err(why) => tracing::warn!("no certificate of {}: {why:#}", find.data.display()),
+        Err(why) => tracing::warn!(
+            "cannot load the certificate in {}: {why:#}",
+            find.data.display()
+        ),
     }
     best_first(&io, &mut all);
     let token = match &find.entry.token {
         Some(token) => Some(token.clone()),
-        // It may be there to be handed on.
+        // The variable may be meant for another process.
         None => token::given()?.filter(|token| {
-            let mut known = all.iter().filter(|own| is_good(&io, own));
+            let mut known = all.iter().filter(|own| is_valid(&io, own));
             !known.any(|own| token.adds_nothing_to(own))
         }),
     };
     if let Some(token) = &token {
-        // A token is good once, but may stay in /etc/fstab.
+        // A token works once, but may remain in /etc/fstab.
         let known = all
             .iter()
-            .find(|own| token.is_needless_with(own) && is_good(&io, own));
+            .find(|own| token.is_needless_with(own) && is_valid(&io, own));
         let own = match known {
             Some(own) => own.clone(),
             None => enter(&io, find, token).await?,
@@ -129,19 +129,19 @@ pub async fn person(find: &Find) -> anyhow::Result<Io> {
     if all.is_empty() {
         crate::cluster::reach(find)?;
         bail!(
-            "you have no certificate of this cluster: run `boomfs token mount --namenodes {}` where the cluster was founded, and this again with --token; if the cluster is open to everybody, say --insecure",
+            "you have no certificate for this cluster; have an administrator run `boomfs token mount --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
             crate::cluster::find(find)?.join(",")
         );
     }
     with(&io, &all)
 }
 
-/// Gets a certificate for this person, with a token, and keeps it.
+/// Exchanges a join token for a client certificate and stores it.
 async fn enter(io: &Io, find: &Find, token: &Token) -> anyhow::Result<Credentials> {
     let namenodes = crate::cluster::find(find)?;
     ensure!(
         !token.is_for_node(),
-        "the token is for a {}: `boomfs token mount` makes one for this",
+        "the token is for a {}, not a client; create a client token with `boomfs token mount`",
         token.part
     );
     let badge = Badge {
@@ -154,14 +154,14 @@ async fn enter(io: &Io, find: &Find, token: &Token) -> anyhow::Result<Credential
     Ok(given.credentials)
 }
 
-/// Has credentials renewed before they expire, as long as this process runs.
-pub fn keep_good(io: &Io, files: Vec<PathBuf>, namenodes: Vec<String>) {
+/// Spawns a task that checks daily whether the certificates need renewal.
+pub fn spawn_renewal(io: &Io, files: Vec<PathBuf>, namenodes: Vec<String>) {
     let io = io.clone();
     tokio::spawn(async move {
         let mut may_be_newer = false;
         loop {
             if let Err(why) = renew(&io, &files, &namenodes, may_be_newer).await {
-                tracing::warn!("no new certificate: {why:#}; trying again in a day");
+                tracing::warn!("certificate renewal failed: {why:#}; retrying in 24 hours");
             }
             io.sleep(DAY).await;
             may_be_newer = true;
@@ -169,18 +169,16 @@ pub fn keep_good(io: &Io, files: Vec<PathBuf>, namenodes: Vec<String>) {
     });
 }
 
-/// Has this person's credentials renewed when they are old: who only gives commands has no process that sees to it. A
-/// command does not fail for that, and waits for it but a moment.
+/// Renews the user's certificates if they are due, since no daemon may be doing so. A failure is only a warning.
 pub async fn renew_old(io: &Io, find: &Find) {
     let renewing = async { renew(io, &files(find)?, &crate::cluster::find(find)?, false).await };
     let renewed = io.timeout(RENEWAL, renewing).await;
     if let Err(why) = renewed.unwrap_or_else(|late| Err(late.into())) {
-        tracing::warn!("no new certificate: {why:#}");
+        tracing::warn!("certificate renewal failed: {why:#}");
     }
 }
 
-/// Renews those that will not be good for long. `may_be_newer`: another process may have renewed what is in the files since
-/// this one has read them.
+/// Renews the certificates that are due. With `may_be_newer`, also reloads those that another process has renewed.
 async fn renew(
     io: &Io,
     files: &[PathBuf],
@@ -188,7 +186,7 @@ async fn renew(
     may_be_newer: bool,
 ) -> anyhow::Result<()> {
     if io.badges().is_empty() {
-        // The cluster is open to everybody.
+        // Insecure mode.
         return Ok(());
     }
     let mut all = Vec::new();
@@ -197,22 +195,22 @@ async fn renew(
     }
     let (mut renewed, mut outcome) = (false, Ok(()));
     for (file, own) in &mut all {
-        // With one that has expired nobody gets in to ask for another.
+        // An expired certificate cannot authenticate its own renewal.
         if own.are_good_for(io, FRESH)? || !own.are_good_for(io, Duration::ZERO)? {
             continue;
         }
         match renew_one(io, file, own, namenodes).await {
             Ok(Some(new)) => (*own, renewed) = (new, true),
             Ok(None) => {}
-            // The others are renewed all the same: this one may have been revoked.
+            // This certificate may be revoked, so continue with the others.
             Err(why) => outcome = Err(why.context(file.display().to_string())),
         }
     }
     if renewed || may_be_newer && !all.is_empty() {
         let mut all: Vec<Credentials> = all.into_iter().map(|(_, own)| own).collect();
-        // The first of a cluster is the one that counts there.
+        // Keep the order: connections use the first certificate that matches the cluster.
         let badges = io.badges();
-        // Its file was removed. Sessions go on with the one that they began with.
+        // The file of the active certificate was removed, but open sessions are bound to it.
         if let Some(first) = badges.first()
             && !all.iter().any(|own| own.badge() == first)
         {
@@ -225,7 +223,7 @@ async fn renew(
     outcome
 }
 
-/// Renews the credentials in a file. `None`: they are for another cluster, somebody else's, or another process is at it.
+/// Renews one file. Returns `None` if it belongs to another cluster or user, or another process is renewing it.
 async fn renew_one(
     io: &Io,
     file: &Path,
@@ -233,14 +231,14 @@ async fn renew_one(
     namenodes: &[String],
 ) -> anyhow::Result<Option<Credentials>> {
     let lock = File::open(file)?;
-    // The new file would be this user's, and its owner could not read it any more.
+    // Replacing the file would change its owner.
     if lock.metadata()?.uid() != geteuid().as_raw() {
         return Ok(None);
     }
     if let Err(TryLockError::WouldBlock) = lock.try_lock() {
         return Ok(None);
     }
-    // Only who shows a certificate gets it renewed, and this process may show another one there.
+    // The request must be authenticated with the very certificate that it renews.
     let io = with(io, std::slice::from_ref(own))?;
     let Some(addr) = first_to_answer(&io, namenodes).await else {
         return Ok(None);
@@ -251,7 +249,7 @@ async fn renew_one(
         "the new certificate would expire before the current one; check the clocks of this machine and the NameNodes"
     );
     keyring::write(file, given.credentials.to_pem())?;
-    tracing::info!("the certificate in {} is a new one", file.display());
+    tracing::info!("renewed the certificate in {}", file.display());
     Ok(Some(given.credentials))
 }
 
@@ -268,7 +266,7 @@ pub fn reissue(data: &Path, file: &Path) -> anyhow::Result<Credentials> {
     let old = keyring::read(file)?.with_context(|| format!("{shown} does not exist"))?;
     ensure!(
         old.authority() == authority.fingerprint(),
-        "{shown} belongs to another cluster than {}",
+        "{shown} belongs to another cluster: it was not issued by the CA in {}",
         data.display()
     );
     let new = authority.credentials(&Io::real(), old.badge())?;
@@ -278,11 +276,11 @@ pub fn reissue(data: &Path, file: &Path) -> anyhow::Result<Credentials> {
     let owner = file.metadata()?.uid();
     keyring::write(file, new.to_pem())?;
     std::os::unix::fs::lchown(file, Some(owner), None)
-        .with_context(|| format!("cannot return {shown} to user {owner}"))?;
+        .with_context(|| format!("cannot restore the owner of {shown} to UID {owner}"))?;
     Ok(new)
 }
 
-/// The first NameNode that answers; `None`: none does, or they are of another cluster than this process' certificate.
+/// The first NameNode to respond, or `None` if none does or the certificate is rejected.
 async fn first_to_answer(io: &Io, namenodes: &[String]) -> Option<String> {
     let mut asked = JoinSet::new();
     for addr in namenodes {
@@ -299,17 +297,14 @@ async fn first_to_answer(io: &Io, namenodes: &[String]) -> Option<String> {
     None
 }
 
-/// The files in which this person's credentials are.
-///
-/// # Errors
-/// The folder cannot be read.
+/// The files that may hold the user's credentials.
 pub fn files(find: &Find) -> anyhow::Result<Vec<PathBuf>> {
     let mut all = vec![find.data.join(CLIENT)];
     all.extend(keyring::files(&keyring::folder())?);
     Ok(all)
 }
 
-/// Keeps credentials of this person.
+/// Stores credentials in the user's keyring.
 fn keep(folder: &Path, credentials: &Credentials) -> anyhow::Result<()> {
     let file = file(folder, credentials.badge());
     Ok(keyring::write(&file, credentials.to_pem())?)
@@ -319,10 +314,7 @@ fn file(folder: &Path, badge: &Badge) -> PathBuf {
     folder.join(format!("{}.pem", badge.number))
 }
 
-/// Connections of a NameNode or DataNode with this data folder. One that is new asks for its certificate first.
-///
-/// # Errors
-/// It gets none.
+/// An [`Io`] with the certificate of a NameNode or DataNode. A new node requests its certificate first.
 pub async fn member(
     data: &Path,
     part: &str,
@@ -335,37 +327,37 @@ pub async fn member(
     }
     let path = data.join(CERTIFICATE);
     if let Some(mut own) = keyring::read(&path)? {
-        if !is_good(&io, &own) && data.join(AUTHORITY).exists() {
+        if !is_valid(&io, &own) && data.join(AUTHORITY).exists() {
             own = reissue(data, &path)?;
         }
         return with(&io, &[own]);
     }
     if data.join("identity").exists() {
         bail!(
-            "{} has no {CERTIFICATE}: it is of a cluster that is open to whoever reaches it; to go on so, say --insecure",
+            "{} has no {CERTIFICATE}; restore the file, or pass --insecure if the cluster was created without authentication",
             data.display()
         );
     }
     if namenodes.is_empty() {
-        // It says itself what is missing.
+        // The NameNode will report that the directory is not formatted.
         return Ok(io);
     }
     let mut known = keyring::read_all(&keyring::folder())?;
     best_first(&io, &mut known);
     let token = match &entry.token {
         Some(token) => Some(token.clone()),
-        // Who is known may have one for something else.
+        // If a certificate is available, ignore a token that is meant for another role.
         None => token::given()?.filter(|token| known.is_empty() || token.part == part),
     };
     if token.is_none() && known.is_empty() {
         bail!(
-            "this {part} has no certificate: run `boomfs token {part} --namenodes {}` where the cluster was founded, and this again with --token; if the cluster is open to everybody, say --insecure",
+            "this {part} has no certificate; have an administrator run `boomfs token {part} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
             namenodes.join(",")
         );
     }
     if let Some(token) = token.as_ref().filter(|token| token.part != part) {
         bail!(
-            "the token is for a {}: `boomfs token {part}` makes one for this",
+            "the token is for role {}, not {part}; create one with `boomfs token {part}`",
             token.part
         );
     }
@@ -382,25 +374,23 @@ pub async fn member(
     with(&io, &[given.credentials])
 }
 
-/// The authority of a cluster that this process has in its hands.
-pub struct Founder {
+/// Issues certificates with direct access to the cluster's CA key.
+pub struct Issuer {
     io: Io,
-    /// `None`: the cluster is open to everybody.
+    /// `None` in insecure mode.
     authority: Option<Authority>,
 }
 
-impl Founder {
-    /// That of a first NameNode's data folder, which is made if nobody made it.
-    ///
-    /// # Errors
-    /// The cluster is open to everybody, and this was not said; the folder cannot be written.
-    pub fn open(data: &Path, insecure: bool) -> anyhow::Result<Founder> {
+impl Issuer {
+    /// Loads the CA from a NameNode's data directory, or creates one if the directory is new. Fails if `insecure` does
+    /// not match how the cluster was created.
+    pub fn open(data: &Path, insecure: bool) -> anyhow::Result<Issuer> {
         let io = Io::real();
         let path = data.join(AUTHORITY);
         let authority = if insecure {
             ensure!(
                 !path.exists() && !data.join(CERTIFICATE).exists(),
-                "{} is of a cluster with certificates: --insecure is for new ones",
+                "{} belongs to a cluster with certificates, and authentication cannot be turned off; omit --insecure",
                 data.display()
             );
             None
@@ -415,19 +405,16 @@ impl Founder {
                 path.display()
             );
             bail!(
-                "{} has no {AUTHORITY}: its cluster is open to whoever reaches it; to go on so, say --insecure",
+                "{} has no {AUTHORITY}: the cluster was created without authentication; pass --insecure to run it",
                 data.display()
             );
         } else {
             Some(Authority::found(&io)?)
         };
-        Ok(Founder { io, authority })
+        Ok(Issuer { io, authority })
     }
 
-    /// Connections of a NameNode or DataNode with this data folder.
-    ///
-    /// # Errors
-    /// The folder cannot be written.
+    /// An [`Io`] with the certificate of the node in `data`, issued if needed.
     pub fn member(&self, data: &Path, part: &str) -> anyhow::Result<Io> {
         let Some(authority) = &self.authority else {
             return Ok(self.io.clone());
@@ -445,18 +432,15 @@ impl Founder {
         )
     }
 
-    /// Connections of who administers the cluster, with credentials in this file.
-    ///
-    /// # Errors
-    /// As [`Founder::member`].
-    pub fn person(&self, path: &Path) -> anyhow::Result<Io> {
+    /// An [`Io`] with the administrator's certificate in `path`, issued if needed.
+    pub fn client_io(&self, path: &Path) -> anyhow::Result<Io> {
         match self.admin(path)? {
             Some(own) => with(&self.io, &[own]),
             None => Ok(self.io.clone()),
         }
     }
 
-    /// An administrator's credentials in this file; `None`: the cluster is open to everybody.
+    /// The administrator's credentials in `path`; `None` in insecure mode.
     fn admin(&self, path: &Path) -> anyhow::Result<Option<Credentials>> {
         let authority = self.authority.as_ref();
         authority
@@ -464,10 +448,7 @@ impl Founder {
             .transpose()
     }
 
-    /// Keeps credentials for this person, who can do everything with them.
-    ///
-    /// # Errors
-    /// They cannot be written.
+    /// Issues an administrator's certificate and stores it in the user's keyring.
     pub fn keep(&self) -> anyhow::Result<()> {
         let Some(authority) = &self.authority else {
             return Ok(());
@@ -482,7 +463,7 @@ impl Founder {
         )
     }
 
-    /// Those in a file, made if they are missing, or for another part.
+    /// The credentials in `path`, reissued if they are missing, due for renewal or for another role.
     fn credentials(
         &self,
         authority: &Authority,

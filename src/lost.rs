@@ -1,4 +1,4 @@
-//! `boomfs lost`: bytes that no DataNode has any more since a crash of everything.
+//! `boomfs lost`: byte ranges that were lost from all replicas.
 
 use crate::cli::Find;
 use crate::{cluster, output};
@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 pub struct Args {
     #[command(flatten)]
     find: Find,
-    /// Print a JSON object a line
+    /// Print one JSON object per lost range
     #[arg(long)]
     json: bool,
-    /// Take these off the list. Where other bytes of the file follow, the lost ones read as zeros from then on
+    /// Acknowledge these entries and remove them from the list. A lost range inside a file then reads as zeros
     #[arg(long, value_name = "NUMBER", value_delimiter = ',')]
     forget: Vec<u64>,
 }
@@ -25,13 +25,10 @@ pub struct Args {
 #[derive(Debug, Deserialize)]
 struct Lost(u64, u64, u64, u64, i64, bool);
 
-/// Most rows that are shown.
+/// Maximum number of rows fetched.
 const LIMIT: u64 = 100_000;
 
-/// Lists what was lost, or takes some of it off the list.
-///
-/// # Errors
-/// The cluster cannot be reached, or refuses.
+/// Lists or acknowledges lost ranges.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.forget.is_empty() {
         let client = cluster::observe(&args.find, "lost", false).await?;
@@ -51,17 +48,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// The rows of a query.
-///
-/// # Errors
-/// The query fails, or its rows are of another kind.
+/// Runs a query and deserializes its rows.
 pub async fn rows<T: for<'a> Deserialize<'a>>(
     client: &Client,
     query: &str,
 ) -> anyhow::Result<Vec<T>> {
     let answer = client.query(query, LIMIT).await?;
     let row = |text: &String| {
-        serde_json::from_str(text).with_context(|| format!("the NameNode sent a row like {text}"))
+        serde_json::from_str(text)
+            .with_context(|| format!("the NameNode sent an unexpected row: {text}"))
     };
     answer.rows.iter().map(row).collect()
 }
@@ -69,7 +64,7 @@ pub async fn rows<T: for<'a> Deserialize<'a>>(
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     let mut all: Vec<Lost> = rows(client, "? lost(Loss, Ino, Offset, Length, At, Held);").await?;
     all.sort_by_key(|lost| lost.0);
-    // A file may have several names, or none any more.
+    // A file may have several links, or none.
     let query = "? named(Ino, Path) :- lost(Ino: Ino), fqpath(Path, Ino);";
     let names = rows::<(u64, String)>(client, query).await?;
     let names: BTreeMap<u64, String> = names.into_iter().collect();
@@ -82,9 +77,9 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
         });
     }
     if all.is_empty() {
-        return output::line("nothing was lost, or all of it is off the list");
+        return output::line("no unacknowledged data loss");
     }
-    let mut table = output::table(&["number", "file", "offset", "bytes", "when", "now"]);
+    let mut table = output::table(&["number", "file", "offset", "bytes", "time (UTC)", "effect"]);
     for Lost(loss, ino, offset, length, at, held) in &all {
         let removed = || format!("(inode {ino}, removed)");
         table.add_row([
@@ -94,9 +89,9 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
             length.to_string(),
             output::time(*at),
             if *held {
-                "reading them fails"
+                "reads fail with EIO"
             } else {
-                "the file ended there"
+                "file was truncated"
             }
             .to_owned(),
         ]);

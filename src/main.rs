@@ -1,10 +1,10 @@
-//! `boomfs`: a distributed filesystem whose metadata is Overlog rules, as one program.
+//! The `boomfs` command.
 //!
-//! A file per subcommand; each parses its arguments, calls the libraries and prints. What the commands share:
-//! how a cluster is found ([`cluster`]), what failures look like ([`failure`]), what is printed ([`output`]).
+//! Each subcommand has a module that parses its arguments, calls the libraries and prints. They share [`cluster`]
+//! (connecting), [`failure`] (errors) and [`output`] (formatting).
 //!
-//! **Invariant:** nothing here decides anything about the filesystem: this is arguments in, text out.
-#![allow(clippy::disallowed_methods)] // The command line is at home on the real machine, never in the simulator.
+//! **Invariant:** this crate contains no filesystem logic.
+#![allow(clippy::disallowed_methods)] // This crate never runs in the simulator.
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic when the write fails: use `log` and `output`.
 
 mod bench;
@@ -41,8 +41,7 @@ use cli::{Cli, Command};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::process::ExitCode;
 
-/// Rows and messages are many small pieces of memory: with it three NameNodes create a tenth more, and look up a third
-/// more (docs/BENCHMARKS.md).
+/// Rows and messages are many small allocations, which mimalloc serves faster than the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -101,13 +100,12 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Check(_) | Command::Olg(_) | Command::Umount(_) => Ok(()),
         }
     });
-    // A thread that waits for a file or a terminal must not keep the process.
+    // A thread blocked on a file or terminal must not delay the exit.
     runtime.shutdown_background();
     result
 }
 
-/// Raises the soft limit of open files to the hard one. Each connection is one, and what is usual, 1,024, is less than a
-/// NameNode or a DataNode serves.
+/// Raises the soft limit on open files to the hard limit. Servers need more than the usual 1,024 for their connections.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit {
@@ -115,6 +113,6 @@ fn raise_open_files() {
         ..limit
     };
     if let Err(why) = setrlimit(Resource::Nofile, most) {
-        tracing::debug!(?limit, "the limit of open files stays as it is: {why}");
+        tracing::debug!(?limit, "cannot raise the limit on open files: {why}");
     }
 }

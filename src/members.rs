@@ -1,4 +1,4 @@
-//! Changing which NameNodes and DataNodes a cluster has.
+//! Cluster membership changes.
 
 use crate::cluster;
 use anyhow::{Context, anyhow, bail};
@@ -6,9 +6,9 @@ use boomfs_client::{Client, Error, NameNodeStatus, NodeId, errno};
 use boomfs_io::Io;
 use std::time::Duration;
 
-/// How long a change may take until it is in force: a new NameNode may have to fetch the whole state.
+/// Timeout of a membership change. A new NameNode may have to fetch the whole state first.
 const IN_FORCE: Duration = Duration::from_secs(120);
-/// How often to ask.
+/// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Admits a NameNode, unless it is a member, and waits until it votes.
@@ -19,10 +19,7 @@ pub async fn admit(io: &Io, client: &Client, addr: &str, nonce: u64) -> anyhow::
     add(io, client, addr, nonce, NodeId(0)).await
 }
 
-/// Admits a NameNode in the place of another one, or of none (0), and waits until it votes.
-///
-/// # Errors
-/// As [`admit`].
+/// Adds a NameNode, replacing another unless `replaces` is 0, and waits until it is a voting member.
 pub async fn add(
     io: &Io,
     client: &Client,
@@ -31,7 +28,7 @@ pub async fn add(
     replaces: NodeId,
 ) -> anyhow::Result<NodeId> {
     let caller = cluster::caller()?;
-    let what = || format!("cannot admit NameNode {addr}");
+    let what = || format!("cannot add NameNode {addr}");
     let started = io.mono_ns();
     let node = loop {
         match client.add_namenode(&caller, addr, nonce, replaces).await {
@@ -47,17 +44,14 @@ pub async fn add(
     wait(
         io,
         client,
-        &format!("NameNode {node} at {addr} has no vote"),
+        &format!("NameNode {node} at {addr} is still not a voting member"),
         |all| all.iter().any(|n| n.node == node && n.votes),
     )
     .await?;
     Ok(node)
 }
 
-/// Takes a NameNode's vote away, and waits until it has none.
-///
-/// # Errors
-/// The cluster refuses, or it does not happen in time.
+/// Removes a NameNode and waits until the change takes effect.
 pub async fn remove(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
     let caller = cluster::caller()?;
     let started = io.mono_ns();
@@ -72,16 +66,16 @@ pub async fn remove(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()
             Err(why) => return Err(why).with_context(|| format!("cannot remove NameNode {node}")),
         }
     }
-    wait(io, client, &format!("NameNode {node} still votes"), |all| {
-        all.iter().all(|n| n.node != node || !n.votes)
-    })
+    wait(
+        io,
+        client,
+        &format!("NameNode {node} is still a voting member"),
+        |all| all.iter().all(|n| n.node != node || !n.votes),
+    )
     .await
 }
 
-/// Takes a DataNode that will not come back out of the cluster, once all others have said what they have.
-///
-/// # Errors
-/// The cluster refuses.
+/// Removes a DataNode, retrying while the leader is in safe mode.
 pub async fn remove_datanode(
     io: &Io,
     client: &Client,
@@ -102,10 +96,7 @@ pub async fn remove_datanode(
     }
 }
 
-/// Hands leadership over, and waits until the other leads.
-///
-/// # Errors
-/// The cluster refuses, or it does not happen in time.
+/// Transfers leadership to `node` and waits until it is the leader.
 pub async fn transfer(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
     let caller = cluster::caller()?;
     let started = io.mono_ns();
@@ -115,14 +106,18 @@ pub async fn transfer(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<
             return Ok(());
         }
         if !in_time(io, started) {
-            let now =
-                leads.map_or_else(|| "none does".to_owned(), |n| format!("NameNode {n} does"));
-            bail!("NameNode {node} does not lead: {now}; is it running, and has it caught up?");
+            let now = leads.map_or_else(
+                || "there is no leader".to_owned(),
+                |n| format!("the leader is NameNode {n}"),
+            );
+            bail!(
+                "NameNode {node} did not become the leader ({now}); check in `boomfs status` that it is live and has caught up"
+            );
         }
         client
             .transfer(&caller, node)
             .await
-            .with_context(|| format!("cannot hand over to NameNode {node}"))?;
+            .with_context(|| format!("cannot transfer leadership to NameNode {node}"))?;
         io.sleep(POLL * 10).await;
     }
 }
@@ -141,7 +136,7 @@ async fn wait(
     while !fits(&client.status().await?.namenodes) {
         if !in_time(io, started) {
             return Err(anyhow!(
-                "{missing} after {} s; is it running, and can the others reach it?",
+                "{missing} after {} s; check that it is running and that the other NameNodes can reach it",
                 IN_FORCE.as_secs()
             ));
         }

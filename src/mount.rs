@@ -1,4 +1,4 @@
-//! `boomfs mount`: mounts a cluster that runs, in this process or in one of its own.
+//! `boomfs mount`: mounts a running cluster, in the foreground or in the background.
 
 use crate::cli::Find;
 use crate::failure::Unreachable;
@@ -23,30 +23,30 @@ const PATIENCE: Duration = Duration::from_secs(45);
 #[derive(clap::Args, Debug)]
 #[command(args_override_self = true)] // mount(8) appends its command line to the options in /etc/fstab.
 pub struct Args {
-    /// Where to mount; made if only its last component is missing
+    /// Mount point; created if missing, but its parent must exist
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     #[command(flatten)]
     find: Find,
-    /// Return when it is mounted, and serve it from a process of its own
+    /// Run in the background, and return once the filesystem is mounted
     #[arg(short, long)]
     pub background: bool,
-    /// Blocks come and go in clear: all DataNodes were started with --clear-data
+    /// Transfer block data unencrypted; all DataNodes must run with this option too
     #[arg(long)]
     clear_data: bool,
-    /// Where the process in the background writes its log; without it, nowhere
+    /// Log file of the background process [default: no log]
     #[arg(long, value_name = "FILE", requires = "background")]
     log: Option<PathBuf>,
-    /// Mount options, as in -o ro,sync
+    /// Comma-separated mount options, such as ro,sync; see docs/OPERATIONS.md
     #[arg(short, value_name = "OPTIONS")]
     options: Vec<String>,
-    /// Show what the mount at DIR does, every second: its calls, how long they take, and what it exchanges with the cluster
+    /// Show request counts, latencies and cluster traffic of the existing mount at DIR, every second
     #[arg(long, conflicts_with_all = ["background", "options", "namenodes", "http"])]
     stats: bool,
-    /// With --stats: one JSON object a line
+    /// With --stats, print one JSON object per line
     #[arg(long, requires = "stats")]
     json: bool,
-    /// This is the process in the background.
+    /// Marks the child process of --background.
     #[arg(long, hide = true)]
     detached: bool,
     #[command(flatten)]
@@ -54,44 +54,35 @@ pub struct Args {
 }
 
 impl Args {
-    /// A mount that is there is to say what it does.
+    /// Whether `--stats` was given.
     pub fn asks_for_stats(&self) -> bool {
         self.stats
     }
 
-    /// Shows what it does until this process is asked to stop.
-    ///
-    /// # Errors
-    /// Nothing of ours is mounted there.
+    /// Prints statistics until a signal arrives.
     pub async fn show_stats(&self) -> anyhow::Result<()> {
         stats::run(&self.dir, self.json).await
     }
 
-    /// A mount that is there is to have other options.
+    /// Whether the options include `remount`.
     pub fn is_remount(&self) -> bool {
         mountpoint::is_remount(&self.options)
     }
 }
 
-/// Gives a mount that is there other options.
-///
-/// # Errors
-/// Nothing of ours is mounted there, or the kernel refuses.
+/// Changes the options of an existing mount.
 pub fn remount(args: &Args) -> anyhow::Result<()> {
     mountpoint::options(&args.options)?;
     let flags = mountpoint::flags(&args.options);
     Ok(boomfs_fuse_mount::remount_flags(&args.dir, &flags)?)
 }
 
-/// Mounts and serves until it is unmounted or this process is asked to stop.
-///
-/// # Errors
-/// The cluster cannot be reached, or mounting is refused.
+/// Serves the mount until it is unmounted or a signal arrives.
 pub async fn run(mut args: Args) -> anyhow::Result<()> {
     if !args.detached {
         return serve(&mut args).await;
     }
-    // The parent listens to stdout until it is ready or has failed.
+    // The parent reads the outcome from stdout.
     let outcome = serve(&mut args).await;
     if let Err(error) = &outcome {
         let kind = if error.downcast_ref::<Unreachable>().is_some() {
@@ -111,13 +102,13 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
     let purpose = format!("mount {}", path.display());
     let token = &mut args.find.entry.token;
     if token.is_none() {
-        // What it is to be a mount for counts, whatever else this person may do.
+        // The token's restrictions apply even if the user also has a more privileged certificate.
         *token = token::given()?.filter(|token| !token.is_for_node());
     }
-    let io = keys::person(&args.find).await?;
+    let io = keys::client_io(&args.find).await?;
     let client = cluster::connect_as(io.clone(), &args.find, &purpose, args.clear_data).await?;
     let namenodes = cluster::find(&args.find)?;
-    keys::keep_good(&io, keys::files(&args.find)?, namenodes);
+    keys::spawn_renewal(&io, keys::files(&args.find)?, namenodes);
     let flags = mountpoint::flags(&args.options);
     let mount = Mount::with_flags(client.clone(), &path, options, &flags)?;
     let starting = async {
@@ -152,34 +143,32 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// Takes a process in the background out of its session. Not before it has mounted: where autofs waits at the place, it lets
-/// nobody through until then but the process group that was started to mount.
+/// Detaches the background process. This must follow the mount: until then, autofs blocks every process group except
+/// the one that it started.
 fn leave_terminal(args: &Args) -> anyhow::Result<()> {
     if args.detached {
-        rustix::process::setsid().context("cannot leave the session of the terminal")?;
+        rustix::process::setsid().context("cannot detach from the terminal")?;
     }
     Ok(())
 }
 
-/// Starts a process that mounts, and waits until it has. `verbose`: how much it says in its log.
-///
-/// # Errors
-/// What the process said, or that it ended or hangs without a word.
+/// Starts a background mount process and waits until it is ready or has failed.
 pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
-    // Wrong words and a cluster that does not run are said by this process.
+    // Report invalid options and a stopped cluster before spawning.
     mountpoint::options(&args.options)?;
     let namenodes = cluster::find(&args.find)?;
     let dir = std::path::absolute(&args.dir)
-        .with_context(|| format!("cannot use {}", args.dir.display()))?;
+        .with_context(|| format!("cannot resolve mount point {}", args.dir.display()))?;
     let mut command =
-        Command::new(std::env::current_exe().context("cannot find this program's own file")?);
-    // Also where this one is called `mount.boomfs`.
+        Command::new(std::env::current_exe().context("cannot locate the boomfs executable")?);
+    // The child must not take itself for the mount helper.
     command.arg0("boomfs").arg("mount").arg("--detached");
     command.arg("--namenodes").arg(namenodes.join(","));
-    if cluster::is_open(&args.find)? {
+    if cluster::is_insecure(&args.find)? {
         command.arg("--insecure");
     } else {
-        let data = std::path::absolute(&args.find.data).context("cannot find the data folder")?;
+        let data = std::path::absolute(&args.find.data)
+            .context("cannot resolve the path of the data directory")?;
         command.arg("--data").arg(data);
         if let Some(token) = &args.find.entry.token {
             command.env(token::VARIABLE, token.to_string());
@@ -204,11 +193,11 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
         .stderr(log(args.log.as_deref())?);
     let mut child = command
         .spawn()
-        .context("cannot start a process for the mount")?;
+        .context("cannot start the background mount process")?;
     let stdout = child
         .stdout
         .take()
-        .ok_or_else(|| anyhow!("the process for the mount has no output"))?;
+        .ok_or_else(|| anyhow!("cannot read the output of the background mount process"))?;
     let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
@@ -230,23 +219,23 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
         Err(mpsc::RecvTimeoutError::Disconnected) => {
             let status = child
                 .wait()
-                .context("cannot wait for the process of the mount")?;
+                .context("cannot get the exit status of the background mount process")?;
             bail!(
-                "the process for {} ended without a word ({status}); run it without --background to see why",
+                "the mount process for {} exited unexpectedly ({status}); run it without --background to see the error",
                 args.dir.display()
             );
         }
         Err(mpsc::RecvTimeoutError::Timeout) => {
             let _ = child.kill();
             bail!(
-                "mounting {} takes too long and was given up",
+                "mounting {} timed out; run the command with -v and without --background to see the cause",
                 args.dir.display()
             );
         }
     }
 }
 
-/// What the process in the background said first.
+/// Interprets the first line of the background process.
 fn told(line: &str) -> anyhow::Result<()> {
     match line.split_once(' ') {
         Some(("ready:", _)) => {
@@ -255,7 +244,7 @@ fn told(line: &str) -> anyhow::Result<()> {
         }
         Some(("unreachable", why)) => Err(Unreachable(why.to_owned()).into()),
         Some(("failed", why)) => bail!("{why}"),
-        _ => bail!("the process for the mount said something unexpected: {line}"),
+        _ => bail!("unexpected output from the background mount process: {line}"),
     }
 }
 

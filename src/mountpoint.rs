@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What `-o` takes.
+/// The options of `-o`, for error messages.
 const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
 
 /// Options that mount(8) interprets itself. It passes the flags that they imply separately.
@@ -32,17 +32,13 @@ const WITHOUT_EFFECT: [&str; 11] = [
     "loud",
 ];
 
-/// The option that changes a mount which is there.
+/// The option that changes an existing mount.
 const REMOUNT: &str = "remount";
 
-/// How long a first look into a new mount may take.
+/// Timeout of the first access to a new mount.
 const FIRST_LOOK: Duration = Duration::from_secs(30);
 
-/// Checks the mount point, clears a dead mount of before from it, and makes it where only its last
-/// component is missing.
-///
-/// # Errors
-/// What [`boomfs_fuse_mount::check_mountpoint`] gives.
+/// Checks the mount point, clears a dead mount from it, and creates it if only its last component is missing.
 pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
     let missing =
         std::fs::symlink_metadata(path).is_err_and(|why| why.kind() == ErrorKind::NotFound);
@@ -51,32 +47,32 @@ pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
         .is_some_and(|parent| parent.as_os_str().is_empty() || parent.is_dir());
     if missing && has_parent {
         std::fs::create_dir(path)
-            .with_context(|| format!("cannot make mount point {}", path.display()))?;
-        note!("boomfs: made mount point {}", path.display());
+            .with_context(|| format!("cannot create mount point {}", path.display()))?;
+        note!("boomfs: created mount point {}", path.display());
     }
     Ok(boomfs_fuse_mount::check_mountpoint(path)?)
 }
 
-/// Whether the words of `-o` change a mount that is there.
+/// Whether the arguments of `-o` include `remount`.
 pub fn is_remount(words: &[String]) -> bool {
     split(words).iter().any(|word| word == REMOUNT)
 }
 
-/// Looks at the root of a new mount, through the kernel.
-///
-/// # Errors
-/// It does not answer, or with an error.
+/// Checks that the root of a new mount can be opened through the kernel.
 pub async fn look(path: &Path) -> anyhow::Result<()> {
     let place = path.to_owned();
-    // A thread of its own: a look that hangs is left behind.
+    // On a separate thread, which is abandoned if the call hangs.
     let looking = tokio::task::spawn_blocking(move || std::fs::read_dir(place).map(|_| ()));
     match tokio::time::timeout(FIRST_LOOK, looking).await {
-        Ok(Ok(result)) => {
-            result.with_context(|| format!("mounted {}, but cannot look into it", path.display()))
-        }
-        Ok(Err(why)) => Err(why).context("cannot look into the mount"),
+        Ok(Ok(result)) => result.with_context(|| {
+            format!(
+                "mounted {}, but cannot open its root directory",
+                path.display()
+            )
+        }),
+        Ok(Err(why)) => Err(why).context("cannot check the new mount"),
         Err(_) => anyhow::bail!(
-            "mounted {}, but it does not answer within {} s",
+            "mounted {}, but it did not respond within {} s",
             path.display(),
             FIRST_LOOK.as_secs()
         ),
@@ -118,16 +114,13 @@ pub fn flags(lists: &[String]) -> Flags {
     flags
 }
 
-/// Mount options from the arguments of `-o`.
-///
-/// # Errors
-/// An unknown word, or one with a value that it does not take.
+/// Parses the arguments of `-o`.
 pub fn options(lists: &[String]) -> anyhow::Result<Options> {
     let mut options = Options::default();
     for word in split(lists) {
         let wrong = || {
             usage(format!(
-                "mount option {word} is not known; known are: {KNOWN}"
+                "mount option {word} is unknown or has an invalid value; supported options: {KNOWN}"
             ))
         };
         set(&mut options, &word).ok_or_else(wrong)?;
@@ -185,7 +178,7 @@ mod tests {
         ] {
             let error = options(&[wrong.into()]).unwrap_err().to_string();
             assert!(
-                error.starts_with(&format!("mount option {wrong} is not known")),
+                error.starts_with(&format!("mount option {wrong} is unknown")),
                 "{error}"
             );
         }

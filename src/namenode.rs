@@ -1,4 +1,4 @@
-//! `boomfs namenode`: one NameNode as a process, and which NameNodes a cluster has.
+//! `boomfs namenode`: runs a NameNode, creates a cluster, or manages its NameNodes.
 
 use crate::cli::Find;
 use crate::keys::Entry;
@@ -16,10 +16,10 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a NameNode that is to be admitted may take to say who it is.
+/// Timeout for reading the identity of a joining NameNode.
 const IDENTIFY: Duration = Duration::from_secs(10);
 
-/// How often a NameNode without a vote says so.
+/// Interval between warnings while the NameNode is not a member.
 const REMIND: Duration = Duration::from_secs(10);
 
 /// Arguments of `boomfs namenode`.
@@ -36,56 +36,55 @@ pub struct Args {
     console: http::Console,
 }
 
-/// One NameNode as a process.
+/// Options for running a NameNode.
 #[derive(clap::Args, Debug)]
 struct Run {
-    /// Data folder, made by `boomfs namenode format` or with --join
+    /// Data directory, created by `boomfs namenode format` or by --join
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Where to listen, host:port; port 0 picks a free one
+    /// Address to listen on, as host:port; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8020", value_parser = cli::namenode)]
     listen: String,
     /// Address given to peers and clients, host or host:port [default: the host and port of --listen]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
-    /// NameNodes of the cluster, host:port: where there is no data folder yet, one is made for this cluster, and the new
-    /// NameNode is to be admitted: boomfs namenode add ADDR
+    /// Join the cluster of these comma-separated NameNodes, creating the data directory if needed. Then run `boomfs
+    /// namenode add` to make this NameNode a voting member
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = cli::namenode)]
     join: Vec<String>,
-    /// How a leader makes sure that it leads before it answers a read: by its lease, which trusts that clocks run at
-    /// the same speed to a tenth, or by asking the others each time
+    /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = cli::Reads::Lease)]
     reads: cli::Reads,
-    /// Size of a segment of the log; the next one is made in advance [default: 16MiB]
+    /// Size of a metadata log segment; one spare segment is preallocated [default: 16MiB]
     #[arg(long, value_name = "BYTES", value_parser = cli::log_segment)]
     log_segment: Option<u64>,
-    /// Write a line of JSON to this file for each command that is answered: who asked for what, and what came of it
+    /// Append an audit record to FILE for each write request: one line of JSON with the caller, operation and result
     #[arg(long, value_name = "FILE")]
     audit: Option<PathBuf>,
-    /// For one that has no certificate yet: what `boomfs token namenode` printed where the cluster was founded. In
-    /// BOOMFS_TOKEN nobody else on this machine sees it
+    /// Join token from `boomfs token namenode`, needed at the first start with --join. Set BOOMFS_TOKEN instead to keep
+    /// it out of the process list
     #[arg(long, value_name = "TOKEN")]
     token: Option<Token>,
-    /// The cluster is open to whoever reaches it: no certificates, and nothing is encrypted
+    /// Disable authentication and encryption, for a cluster created with --insecure
     #[arg(long, conflicts_with = "token")]
     insecure: bool,
 }
 
-/// Founds a cluster, or changes its NameNodes; each change waits until it is in force.
+/// Administrative subcommands. Membership changes return once they have taken effect.
 #[derive(clap::Subcommand, Debug)]
 enum Admin {
-    /// Found a cluster: make the data folder of its first NameNode, once
+    /// Create a new cluster by initializing the data directory of its first NameNode
     Format {
-        /// Data folder; made if it is missing, and refused if it holds anything
+        /// Data directory; must be empty or not exist yet
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
-        /// Replicas of each block
+        /// Number of replicas of each block
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
         replication: u32,
-        /// Block size: a multiple of 4K
+        /// Block size: a multiple of 4KiB, at most 1GiB
         #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = cli::block_size)]
         block_size: u64,
-        /// Let in whoever reaches it: no certificates, and nothing is encrypted
+        /// Create the cluster without authentication or encryption; anyone who can connect has full access
         #[arg(long)]
         insecure: bool,
     },
@@ -98,36 +97,36 @@ enum Admin {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Admit a NameNode that was started with --join
+    /// Make a NameNode that was started with --join a voting member
     Add {
-        /// Where it listens, host:port
+        /// Address of the new NameNode, as host or host:port
         #[arg(value_name = "ADDR", value_parser = cli::namenode)]
         addr: String,
         #[command(flatten)]
         find: Find,
     },
-    /// Take a NameNode's vote away; its process may then be stopped
+    /// Remove a NameNode from the cluster; stop its process afterward
     Remove {
-        /// Its number, as `boomfs status` shows it
+        /// NameNode ID, as shown by `boomfs status`
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
         #[command(flatten)]
         find: Find,
     },
-    /// Admit a NameNode in the place of another one, which may be gone for good
+    /// Replace a NameNode, running or lost, with one that was started with --join
     Replace {
-        /// The number of the one that goes
+        /// ID of the NameNode to replace, as shown by `boomfs status`
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
-        /// Where the new one listens, host:port
+        /// Address of the new NameNode, as host or host:port
         #[arg(value_name = "ADDR", value_parser = cli::namenode)]
         addr: String,
         #[command(flatten)]
         find: Find,
     },
-    /// Let another NameNode lead
+    /// Transfer leadership to another NameNode
     Transfer {
-        /// Its number
+        /// ID of the new leader, as shown by `boomfs status`
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
         #[command(flatten)]
@@ -135,15 +134,12 @@ enum Admin {
     },
 }
 
-/// Runs it until it is asked to stop, or does what is to be done.
-///
-/// # Errors
-/// Why it does not start, or stopped; what the cluster refuses.
+/// Runs a subcommand, or serves until a signal arrives.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(admin), _) => administer(admin).await,
         (None, Some(run)) => serve(run, args.queries.options(), &args.console).await,
-        (None, None) => Err(crate::failure::usage("--data DIR is missing")),
+        (None, None) => Err(crate::failure::usage("--data DIR is required")),
     }
 }
 
@@ -152,7 +148,7 @@ async fn serve(
     queries: boomfs_namenode::server::QueryOptions,
     console: &http::Console,
 ) -> anyhow::Result<()> {
-    cli::check_told(&args.listen, args.advertise.as_deref())?;
+    cli::check_advertised(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let mut config = Config::new(args.data, args.listen);
     config.reads = args.reads.into();
@@ -165,11 +161,11 @@ async fn serve(
         insecure: args.insecure,
     };
     let io = keys::member(&config.data, part::NAMENODE, &config.join, &entry).await?;
-    cluster::close_to_others(&config.data, &cluster::WITH_NAMES);
+    cluster::restrict_to_owner(&config.data, &cluster::WITH_NAMES);
     let own = vec![config.data.join(CERTIFICATE)];
     let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
     let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
-    keys::keep_good(&io, own, vec![server.addr().to_owned()]);
+    keys::spawn_renewal(&io, own, vec![server.addr().to_owned()]);
     let cluster = boomfs_console::Cluster::new(io.clone(), vec![server.addr().to_owned()]);
     let metrics = vec![http::metrics::namenode(&server)];
     let web = match console.start(None, &config.data, cluster, metrics).await {
@@ -194,13 +190,13 @@ async fn serve(
     Ok(server.shutdown().await?)
 }
 
-/// Says while the NameNode has no vote, for it may have had one before its disk was not mounted. Does not end.
+/// Warns while the NameNode is not a member, which can mean that its disk is not mounted. Never returns.
 async fn remind(io: &Io, server: &Server, addr: &str) {
     loop {
         io.sleep(REMIND).await;
         if server.metrics().node.load(Ordering::Relaxed) == 0 {
             note!(
-                "boomfs: NameNode on {addr}: the cluster does not list it, so it has no vote; a new one is admitted by: boomfs namenode add {addr}; if this one was a member, its disk is not mounted: stop it, mount the disk, start it again"
+                "boomfs: NameNode on {addr} is not a cluster member and has no vote; if it is new, run `boomfs namenode add {addr}`; if it was a member, check whether its disk is mounted and restart it"
             );
         }
     }
@@ -220,12 +216,12 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
                 block_size,
             };
             boomfs_namenode::check_new(&io, &data).await?;
-            let founder = keys::Founder::open(&data, insecure)?;
-            let io = founder.member(&data, part::NAMENODE)?;
+            let issuer = keys::Issuer::open(&data, insecure)?;
+            let io = issuer.member(&data, part::NAMENODE)?;
             let cluster = boomfs_namenode::format(&io, &data, founding).await?;
-            founder.keep()?;
+            issuer.keep()?;
             return output::line(&format!(
-                "founded cluster {:016x}; start its NameNode: boomfs namenode --data {}",
+                "created cluster {:016x}; start its NameNode with: boomfs namenode --data {}",
                 cluster.0,
                 data.display()
             ));
@@ -250,7 +246,7 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// What is to be changed.
+/// A membership or leadership change.
 enum Change {
     Add(String, NodeId),
     Remove(NodeId),
@@ -263,24 +259,26 @@ async fn change(io: &Io, find: &Find, client: &Client, change: Change) -> anyhow
             let nonce = nonce(find, &addr).await?;
             let node = members::add(io, client, &addr, nonce, replaces).await?;
             match replaces.0 {
-                0 => format!("NameNode {node} at {addr} votes"),
-                old => format!("NameNode {node} at {addr} votes in the place of NameNode {old}"),
+                0 => format!("NameNode {node} at {addr} is now a voting member"),
+                old => {
+                    format!("NameNode {node} at {addr} replaced NameNode {old} as a voting member")
+                }
             }
         }
         Change::Remove(node) => {
             members::remove(io, client, node).await?;
-            format!("NameNode {node} has no vote any more")
+            format!("NameNode {node} was removed from the cluster")
         }
         Change::Transfer(node) => {
             members::transfer(io, client, node).await?;
-            format!("NameNode {node} leads")
+            format!("NameNode {node} is now the leader")
         }
     })
 }
 
-/// Asks a NameNode that may be in no cluster's log yet who it is.
+/// Fetches the identity of a NameNode that need not be a member yet.
 async fn nonce(find: &Find, addr: &str) -> anyhow::Result<u64> {
-    let io = keys::person(find).await?;
+    let io = keys::client_io(find).await?;
     let config = boomfs_client::Config {
         deadline: IDENTIFY,
         stale: true,
@@ -293,6 +291,10 @@ async fn nonce(find: &Find, addr: &str) -> anyhow::Result<u64> {
         identity
     };
     let identity = asked.await;
-    let hint = || format!("NameNode {addr} does not say who it is; start it first, with --join");
+    let hint = || {
+        format!(
+            "cannot read the identity of NameNode {addr}, which must already be running with --join"
+        )
+    };
     Ok(identity.with_context(hint)?.nonce)
 }

@@ -1,14 +1,11 @@
-//! What is printed: lines, tables, sizes, times.
+//! Writing to stdout, and formatting of tables, sizes and times.
 
 use crate::log::note;
 use anyhow::Context;
 use comfy_table::{Table, presets};
 use std::io::{ErrorKind, Write};
 
-/// Prints a line on stdout, at once. A reader that has gone is no failure.
-///
-/// # Errors
-/// stdout cannot be written.
+/// Prints a line and flushes it. A closed pipe is not an error.
 pub fn line(text: &str) -> anyhow::Result<()> {
     let mut bytes = text.as_bytes().to_vec();
     bytes.push(b'\n');
@@ -23,18 +20,12 @@ pub fn ready(text: &str) {
     }
 }
 
-/// Prints bytes on stdout, at once. A reader that has gone is no failure.
-///
-/// # Errors
-/// stdout cannot be written.
+/// Prints bytes and flushes them. A closed pipe is not an error.
 pub fn raw(bytes: &[u8]) -> anyhow::Result<()> {
     to_reader(bytes).map(drop)
 }
 
-/// As [`raw`], for what goes on until nobody reads it any more: false then.
-///
-/// # Errors
-/// stdout cannot be written.
+/// Like [`raw`], but returns false if the pipe is closed.
 pub fn to_reader(bytes: &[u8]) -> anyhow::Result<bool> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -51,7 +42,7 @@ pub fn json(value: &serde_json::Value) -> anyhow::Result<()> {
     line(&value.to_string())
 }
 
-/// An empty table with a head.
+/// An empty table with a header.
 pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
     let mut table = Table::new();
     table
@@ -60,14 +51,14 @@ pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
     table
 }
 
-/// Text whose control characters cannot harm a terminal.
+/// Replaces control characters, so that the text is safe to print on a terminal.
 pub fn plain(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '?' } else { c })
         .collect()
 }
 
-/// A number of bytes for people: 1.5 GiB.
+/// Formats a size: 1.5 GiB.
 pub fn size(bytes: u64) -> String {
     human(bytes, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], " ")
 }

@@ -1,4 +1,4 @@
-//! `boomfs quota`: how much directories may hold.
+//! `boomfs quota`: lists and sets directory quotas.
 
 use crate::cli::Find;
 use crate::fs::RemotePath;
@@ -12,33 +12,30 @@ use std::collections::BTreeMap;
 /// Arguments of `boomfs quota`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The directory; without one, all quotas are shown
+    /// Directory whose quota to set, as a path in the cluster; omit it to list all quotas
     #[arg(value_name = "PATH")]
     path: Option<RemotePath>,
-    /// So many files and directories at most, itself included; 0: any number [default: as before]
+    /// Maximum number of files and directories, including PATH itself; 0 means unlimited [default: unchanged]
     #[arg(long, value_name = "NUMBER", requires = "path")]
     files: Option<u64>,
-    /// Files with so many bytes at most, each counted once: 500M, 2T; 0: any number [default: as before]
+    /// Maximum total file size before replication, such as 500M or 2T; 0 means unlimited [default: unchanged]
     #[arg(long, value_name = "SIZE", requires = "path", value_parser = crate::cli::bytes)]
     bytes: Option<u64>,
-    /// Any number of files and bytes
+    /// Remove both limits
     #[arg(long, requires = "path", conflicts_with_all = ["files", "bytes"])]
     none: bool,
-    /// Print a JSON object a line
+    /// Print one JSON object per quota
     #[arg(long, conflicts_with = "path")]
     json: bool,
     #[command(flatten)]
     find: Find,
 }
 
-/// A row of the table `quota`: directory, most files and bytes (0: any number), and how many it has.
+/// A row of `quota`: directory, file and byte limits (0 is unlimited), and files and bytes used.
 #[derive(Debug, Deserialize)]
 struct Quota(u64, u64, u64, u64, u64);
 
-/// Sets a quota, or shows all.
-///
-/// # Errors
-/// The cluster cannot be reached, or refuses.
+/// Sets one quota or lists all.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let Some(path) = &args.path else {
         let client = cluster::observe(&args.find, "quota", false).await?;
@@ -49,7 +46,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     };
     if !args.none && args.files.is_none() && args.bytes.is_none() {
         return Err(crate::failure::usage(
-            "say what the directory may hold: --files NUMBER, --bytes SIZE, both, or --none",
+            "setting a quota requires --files NUMBER, --bytes SIZE or --none; omit PATH to list quotas",
         ));
     }
     let client = cluster::connect(&args.find, "quota").await?;
@@ -59,7 +56,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// Sets what is named; without `--none` the rest stays.
+/// Sets the given limits and, without `--none`, keeps the other.
 async fn set(client: &Client, path: &RemotePath, args: &Args) -> anyhow::Result<()> {
     let caller = cluster::caller()?;
     let dir = client.lookup(&caller, &path.at(), true).await?.ino;
@@ -77,9 +74,13 @@ async fn set(client: &Client, path: &RemotePath, args: &Args) -> anyhow::Result<
     output::line(&format!("{path}: files: {files}, bytes: {bytes}"))
 }
 
-/// A limit as it is shown.
+/// Formats a limit.
 fn most(number: u64, shown: String) -> String {
-    if number == 0 { "any".to_owned() } else { shown }
+    if number == 0 {
+        "unlimited".to_owned()
+    } else {
+        shown
+    }
 }
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
@@ -108,7 +109,7 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     let mut sorted: Vec<(String, &Quota)> =
         all.iter().map(|quota| (name(&quota.0), quota)).collect();
     sorted.sort_by(|one, other| one.0.cmp(&other.0));
-    let mut table = output::table(&["directory", "files", "of", "bytes", "of"]);
+    let mut table = output::table(&["directory", "files", "max files", "bytes", "max bytes"]);
     for (name, Quota(_, files, bytes, has_files, has_bytes)) in sorted {
         table.add_row([
             output::plain(&name),

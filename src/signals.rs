@@ -1,4 +1,4 @@
-//! Being asked to stop: Ctrl-C, SIGTERM, SIGHUP.
+//! Termination signals: SIGINT, SIGTERM and SIGHUP.
 
 use anyhow::Context;
 use std::time::{Duration, Instant};
@@ -7,23 +7,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// Signals this close together are one request, delivered for example by both a service manager and sudo.
 const DUPLICATE: Duration = Duration::from_secs(1);
 
-/// The signals that ask a process to stop. Once installed they no longer end it by themselves.
+/// Handlers for the termination signals. Once installed, the signals no longer kill the process.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// `None`: this process is to outlive its terminal.
+    /// `None` if SIGHUP was ignored at startup.
     hangup: Option<Signal>,
     /// When the first signal arrived.
     first: Option<Instant>,
 }
 
 impl Signals {
-    /// Takes the signals over, but for a SIGHUP that is ignored: so `nohup` has it.
-    ///
-    /// # Errors
-    /// The operating system refuses.
+    /// Installs the handlers. An ignored SIGHUP, as under `nohup`, stays ignored.
     pub fn install() -> anyhow::Result<Signals> {
-        let take = |kind| signal(kind).context("cannot take signals over");
+        let take = |kind| signal(kind).context("cannot install signal handlers");
         // With a handler, which stays installed, a log that reaches RLIMIT_FSIZE gets EFBIG and the process survives.
         drop(take(SignalKind::from_raw(
             rustix::process::Signal::XFSZ.as_raw(),
@@ -37,7 +34,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one; gives its name.
+    /// Waits for a signal and returns its name.
     pub async fn next(&mut self) -> &'static str {
         let Signals {
             interrupt,
@@ -72,7 +69,7 @@ impl Signals {
     }
 }
 
-/// Whether this process ignores SIGHUP, as whoever started it wanted.
+/// Whether this process inherited an ignored SIGHUP.
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

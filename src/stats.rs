@@ -1,4 +1,4 @@
-//! `boomfs mount --stats`: what a mount does, every second.
+//! `boomfs mount --stats`: live statistics of a mount.
 
 use crate::output;
 use crate::signals::Signals;
@@ -12,16 +12,13 @@ use std::time::Duration;
 
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Shows it until this process is asked to stop, or nobody reads any more.
-///
-/// # Errors
-/// The path is in no mount of ours; stdout cannot be written.
+/// Prints statistics every second until a signal arrives or stdout is closed.
 pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
     let mut signals = Signals::install()?;
     let mut before = ask(path).await?;
     let mut text = match as_json {
         true => format!("{}\n", json!(before)),
-        false => shown(&before, "since it was mounted"),
+        false => shown(&before, "since the filesystem was mounted"),
     };
     while output::to_reader(text.as_bytes())? {
         tokio::select! {
@@ -36,7 +33,7 @@ pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
             false => shown(&since, "in the last second"),
         };
         if !as_json && std::io::stdout().is_terminal() {
-            // Over the last table.
+            // Clear the screen.
             text.insert_str(0, "\x1b[2J\x1b[H");
         }
         before = now;
@@ -46,11 +43,11 @@ pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
 
 async fn ask(path: &Path) -> anyhow::Result<Stats> {
     let path = path.to_path_buf();
-    // It may take long, which is when somebody looks.
+    // The call can block on an overloaded mount.
     Ok(tokio::task::spawn_blocking(move || boomfs_fuse_mount::stats(&path)).await??)
 }
 
-/// What came between two looks. What waits waits now.
+/// The difference between two samples. Gauges keep their current values.
 fn since(now: &Stats, before: &Stats) -> Stats {
     let nothing = Served::default();
     let calls = now.calls.iter().map(|(call, served)| {
@@ -72,7 +69,13 @@ fn since(now: &Stats, before: &Stats) -> Stats {
 }
 
 fn shown(stats: &Stats, when: &str) -> String {
-    let mut table = output::table(&["call", "answered", "half within", "99 % within", "waiting"]);
+    let mut table = output::table(&[
+        "operation",
+        "completed",
+        "p50 latency",
+        "p99 latency",
+        "in flight",
+    ]);
     for (call, served) in &stats.calls {
         let within = |share| served.within_us(share).map_or_else(String::new, span);
         table.add_row([
@@ -94,12 +97,12 @@ fn shown(stats: &Stats, when: &str) -> String {
     let (written, read) = (output::size(written_bytes), output::size(read_bytes));
     format!(
         "{when}:\n{table}\n\
-         NameNode: {questions} questions, {commands} commands, {undecided} not decided yet\n\
+         NameNode: {questions} read requests, {commands} write requests, {undecided} not yet committed\n\
          DataNodes: {requests} requests, {written} written, {read} read\n"
     )
 }
 
-/// A span as people say it.
+/// Formats a latency given in microseconds.
 fn span(us: u64) -> String {
     match us {
         0..1024 => format!("{us} \u{b5}s"),

@@ -13,21 +13,18 @@ pub struct Args {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Ask any NameNode, also one that does not lead: what it says of the others is not known to it
+    /// Accept an answer from any NameNode; a follower may be behind and does not know the state of the other NameNodes
     #[arg(long)]
     stale: bool,
 }
 
-/// Shows it.
-///
-/// # Errors
-/// The cluster cannot be reached.
+/// Prints the cluster status.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = cluster::observe(&args.find, "status", args.stale).await?;
     let status = client.status().await?;
     let id = client.cluster().0;
     client.close().await?;
-    let insecure = cluster::is_open(&args.find)?;
+    let insecure = cluster::is_insecure(&args.find)?;
     if args.json {
         let mut all = as_json(id, &status);
         if let Some(all) = all.as_object_mut() {
@@ -47,53 +44,57 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         )?;
     }
     if insecure {
-        output::line(
-            "open to whoever reaches it: nobody shows a certificate, nothing is encrypted",
-        )?;
+        output::line("insecure mode: connections are neither authenticated nor encrypted")?;
     }
     Ok(())
 }
 
-/// A DataNode with no more free, and no block's size, is given no blocks (`blocks/placement.olg`), bytes.
+/// A DataNode is full if its free bytes exceed neither this nor the block size (`blocks/placement.olg`).
 const FULL: u64 = 1 << 20;
-/// One that has less than this part of its capacity free is nearly full.
+/// A DataNode is nearly full below its capacity divided by this.
 const LITTLE: u64 = 20;
 
 fn live(status: &Status) -> usize {
     status.nodes.iter().filter(|node| node.live).count()
 }
 
-/// The one line that says how it is.
+/// The one-line health summary.
 fn verdict(status: &Status) -> String {
     let (live, all) = (live(status), status.nodes.len());
     let wanted = status.space.replication;
     let mut wrong = Vec::new();
     if status.starting {
-        wrong.push("starting: not all known DataNodes have reported yet".to_owned());
+        wrong.push(
+            "starting: in safe mode until the known DataNodes have reported their blocks"
+                .to_owned(),
+        );
     }
     let votes = status.namenodes.iter().filter(|n| n.votes);
     let (voters, silent) = (votes.clone().count(), votes.filter(|n| !n.live).count());
     if status.ballot.is_some() && silent > 0 {
         let more = (voters - 1) / 2 - silent.min((voters - 1) / 2);
         let left = match more {
-            0 => "none more may fail".to_owned(),
+            0 => "one more failure loses the quorum".to_owned(),
             n => format!("{n} more may fail"),
         };
         wrong.push(format!(
-            "{silent} of {voters} NameNodes do not answer, {left}"
+            "{silent} of {voters} NameNodes are not responding, {left}"
         ));
     }
     if live == 0 {
         wrong.push(
-            "no DataNode is live, nothing can be read or written; start one with `boomfs datanode`"
+            "no DataNode is live, so file data cannot be read or written; start one with `boomfs datanode`"
                 .to_owned(),
         );
     } else if (live as u64) < u64::from(wanted) {
         wrong.push(format!(
-            "too few DataNodes: {live} live, but {wanted} replicas of each block are wanted"
+            "too few DataNodes: {live} live, but the replication factor is {wanted}"
         ));
     } else if live < all {
-        wrong.push(format!("{} of {all} DataNodes do not answer", all - live));
+        wrong.push(format!(
+            "{} of {all} DataNodes are not responding",
+            all - live
+        ));
     }
     wrong.extend(room(status));
     if status.missing > 0 {
@@ -101,23 +102,23 @@ fn verdict(status: &Status) -> String {
         let wait = match away {
             0 => String::new(),
             _ => format!(
-                ": {away} DataNodes that may have them are waited for (`boomfs datanode remove` says that one will not come)"
+                ", waiting for {away} dead DataNode(s) (restart them or run `boomfs datanode remove`)"
             ),
         };
         wrong.push(format!(
-            "{} blocks have no replica that is live{wait}",
+            "{} block(s) without a live replica{wait}",
             status.missing
         ));
     }
     if status.lost > 0 {
         wrong.push(format!(
-            "{} times bytes of files were lost in a crash: see `boomfs lost`",
+            "{} byte range(s) lost: see `boomfs lost`",
             status.lost
         ));
     }
     if status.under_replicated > status.missing {
         let few = status.under_replicated - status.missing;
-        wrong.push(format!("{few} blocks have fewer replicas than wanted"));
+        wrong.push(format!("{few} under-replicated block(s)"));
     }
     if wrong.is_empty() {
         "healthy".into()
@@ -126,7 +127,7 @@ fn verdict(status: &Status) -> String {
     }
 }
 
-/// Who has no room, or little.
+/// Warnings about full and nearly full DataNodes.
 fn room(status: &Status) -> Vec<String> {
     let live = || status.nodes.iter().filter(|node| node.live);
     let named = |has: &dyn Fn(&NodeStatus) -> bool| {
@@ -140,14 +141,14 @@ fn room(status: &Status) -> Vec<String> {
     let mut wrong = Vec::new();
     if !full.is_empty() && live().all(is_full) {
         wrong.push(
-            "no room: all DataNodes are full, and writing fails; remove files or add a DataNode"
+            "no space: all DataNodes are full, so writes fail; remove files or add a DataNode"
                 .to_owned(),
         );
     } else if !full.is_empty() {
-        wrong.push(format!("no room on DataNode {full}"));
+        wrong.push(format!("no space on DataNode {full}"));
     }
     if !nearly.is_empty() {
-        wrong.push(format!("little room on DataNode {nearly}"));
+        wrong.push(format!("low space on DataNode {nearly}"));
     }
     wrong
 }
@@ -160,7 +161,7 @@ fn namenodes(status: &Status) -> String {
             node.node.to_string(),
             output::plain(&node.addr),
             role(status, node).to_owned(),
-            if node.live { "live" } else { "silent" }.to_owned(),
+            if node.live { "live" } else { "unresponsive" }.to_owned(),
             node.slot.to_string(),
             lag.to_string(),
         ]);
@@ -198,7 +199,7 @@ fn nodes(status: &Status) -> String {
     table.to_string()
 }
 
-/// Since when all replicas were read, and how much of them again.
+/// The time of the last complete scrub, and the progress of the current one.
 fn scrubbed(node: &NodeStatus) -> String {
     let since = match node.scrubbed_ns {
         0 => "not yet".to_owned(),
@@ -211,13 +212,13 @@ fn facts(status: &Status) -> Vec<String> {
     let space = &status.space;
     vec![
         format!(
-            "space: {} free of {}; files take it {} times",
+            "raw space: {} free of {}, replication factor: {}",
             output::size(space.free),
             output::size(space.capacity),
             space.replication
         ),
         format!(
-            "inodes: {}, blocks: {} of at most {}, under-replicated: {}, missing: {}",
+            "inodes: {}, blocks: {}, block size: {}, under-replicated: {}, missing: {}",
             space.inodes,
             space.blocks,
             output::size(space.block_size),
@@ -326,12 +327,12 @@ mod tests {
             verdict(&status)
         };
         assert_eq!(with([5, 50, 100]), "healthy");
-        assert_eq!(with([4, 50, 2]), "little room on DataNode 1, 3");
+        assert_eq!(with([4, 50, 2]), "low space on DataNode 1, 3");
         assert_eq!(
             with([0, 3, 1]),
-            "no room on DataNode 1, 3; little room on DataNode 2"
+            "no space on DataNode 1, 3; low space on DataNode 2"
         );
-        assert!(with([0, 1, 1]).starts_with("no room: all DataNodes are full"));
+        assert!(with([0, 1, 1]).starts_with("no space: all DataNodes are full"));
     }
 
     #[test]
@@ -339,14 +340,14 @@ mod tests {
         assert_eq!(verdict(&status(&[true; 3], 0, 0)), "healthy");
         assert_eq!(
             verdict(&status(&[true, true, true, false], 0, 0)),
-            "1 of 4 DataNodes do not answer"
+            "1 of 4 DataNodes are not responding"
         );
         let few = verdict(&status(&[true, false], 1, 3));
         assert_eq!(
             few,
-            "too few DataNodes: 1 live, but 3 replicas of each block are wanted; 1 blocks have no replica that is live: \
-             1 DataNodes that may have them are waited for (`boomfs datanode remove` says that one will not come); \
-             2 blocks have fewer replicas than wanted"
+            "too few DataNodes: 1 live, but the replication factor is 3; 1 block(s) without a live replica, \
+             waiting for 1 dead DataNode(s) (restart them or run `boomfs datanode remove`); \
+             2 under-replicated block(s)"
         );
         assert!(verdict(&status(&[], 0, 0)).starts_with("no DataNode is live"));
         let mut five = status(&[true; 3], 0, 0);
@@ -362,7 +363,7 @@ mod tests {
             .collect();
         assert_eq!(
             verdict(&five),
-            "1 of 5 NameNodes do not answer, 1 more may fail"
+            "1 of 5 NameNodes are not responding, 1 more may fail"
         );
         assert_eq!(role(&five, &five.namenodes[0]), "leader");
     }

@@ -1,4 +1,4 @@
-//! Tokens, which let somebody new into a cluster, and how somebody is thrown out again.
+//! `boomfs token` and `boomfs revoke`: join tokens and certificate revocation.
 
 use crate::cli::Find;
 use crate::failure::{Unreachable, usage};
@@ -16,8 +16,8 @@ use std::io::ErrorKind;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// What somebody new can be.
-const PARTS: [&str; 6] = [
+/// The roles that a token can grant.
+const ROLES: [&str; 6] = [
     part::ADMIN,
     part::DATANODE,
     part::NAMENODE,
@@ -26,13 +26,10 @@ const PARTS: [&str; 6] = [
     part::USER,
 ];
 
-/// Where a token may be said so that nobody else on the machine sees it: arguments are shown to everybody.
+/// The environment variable for a token. Unlike arguments, it is hidden from other users.
 pub const VARIABLE: &str = "BOOMFS_TOKEN";
 
-/// The token that this process finds there, if there is one.
-///
-/// # Errors
-/// It is none.
+/// The token in [`VARIABLE`], if set.
 pub fn given() -> anyhow::Result<Option<Token>> {
     let text = std::env::var_os(VARIABLE).filter(|text| !text.is_empty());
     let token = text.map(|text| text.to_string_lossy().parse());
@@ -40,27 +37,27 @@ pub fn given() -> anyhow::Result<Option<Token>> {
     token.map_err(|why: &str| usage(format!("{VARIABLE}: {why}")))
 }
 
-/// What lets somebody new in, once, and how it knows that it has come to the right cluster.
+/// A single-use secret, with the CA fingerprint by which its holder authenticates the cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What the new one will be.
+    /// The role that the token grants.
     pub part: String,
     pub secret: [u8; 16],
     pub authority: Fingerprint,
 }
 
 impl Token {
-    /// The number of the certificate that it gives to a person.
+    /// The ID of the client certificate that this token yields.
     pub fn number(&self) -> u64 {
         digest_number(&self.secret).max(1)
     }
 
-    /// It is no person's.
+    /// Whether the role is NameNode or DataNode.
     pub fn is_for_node(&self) -> bool {
         [part::DATANODE, part::NAMENODE].contains(&self.part.as_str())
     }
 
-    /// Whether somebody with these credentials may do already what it is for.
+    /// Whether a client with `own` would gain no privilege from this token.
     pub fn adds_nothing_to(&self, own: &Credentials) -> bool {
         let part = own.badge().part.as_str();
         let speaks_for_all = [part::ADMIN, part::MOUNT].contains(&part);
@@ -69,8 +66,8 @@ impl Token {
             || self.is_for_node()
     }
 
-    /// Whether these credentials do what it is for. Mounts are all good for the same, and so are administrators, who may do
-    /// what a mount may; of users and guests it has to be the one that this token gave.
+    /// Whether `own` can stand in for this token. Mount and admin certificates are interchangeable within their role,
+    /// and admin includes mount. A restricted certificate must be the one issued for this token.
     pub fn is_needless_with(&self, own: &Credentials) -> bool {
         let badge = own.badge();
         let does = match self.part.as_str() {
@@ -100,15 +97,14 @@ impl FromStr for Token {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Token, &'static str> {
-        const WRONG: &str =
-            "a token is a word and 64 hexadecimal digits, as `boomfs token` prints them";
+        const WRONG: &str = "invalid token: must be a role, a dash and 64 hexadecimal digits, as printed by `boomfs token`";
         let (part, text) = text.split_once('-').ok_or(WRONG)?;
         let half = |digits: Option<&str>| {
             let number = u128::from_str_radix(digits.ok_or(WRONG)?, 16);
             number.map(u128::to_be_bytes).map_err(|_| WRONG)
         };
         let is_digits = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-        if !is_digits || !PARTS.contains(&part) {
+        if !is_digits || !ROLES.contains(&part) {
             return Err(WRONG);
         }
         Ok(Token {
@@ -119,7 +115,7 @@ impl FromStr for Token {
     }
 }
 
-/// Reads a token as an argument, and keeps what was mistyped to itself: it is nearly the secret.
+/// Parses a token without echoing an invalid value, which may contain most of the secret.
 #[derive(Clone, Debug)]
 pub struct Parser;
 
@@ -150,42 +146,39 @@ impl TypedValueParser for Parser {
 /// Arguments of `boomfs token`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What the new one will be: a datanode or namenode, a mount that speaks for everybody on its machine, a guest, which
-    /// is a mount within limits, a user, who speaks for nobody else, or an admin, who can do all that you can
-    #[arg(value_name = "PART", value_parser = PARTS)]
+    /// Role of the new certificate: datanode or namenode for a server, mount for a client trusted to act as any user,
+    /// guest for a restricted mount with root squash, user for a single user, admin for full control
+    #[arg(value_name = "ROLE", value_parser = ROLES)]
     part: String,
-    /// The user, as this machine knows it
+    /// For role user: the user name or UID, looked up on this machine
     #[arg(value_name = "NAME", required_if_eq("part", part::USER))]
     name: Option<String>,
-    /// For a user or guest: the directory that it has as its root
+    /// For role user or guest: export only this directory, as the client's root
     #[arg(long, value_name = "PATH")]
     dir: Option<RemotePath>,
-    /// For a guest: the numbers of its users and groups; with others, one is nobody there [default: all but root]
+    /// For role guest: allowed range of UIDs and GIDs; other IDs map to nobody [default: all except 0]
     #[arg(long, value_name = "FIRST-LAST", value_parser = users)]
     users: Option<Whom>,
-    /// For a guest: its root is root in the directory that it has, too
+    /// For role guest: disable root squash, so that root keeps its privileges in the exported directory
     #[arg(long, conflicts_with = "users")]
     root: bool,
-    /// For a user or guest: it changes nothing
+    /// For role user or guest: deny all modifications
     #[arg(long)]
     read_only: bool,
-    /// For a user or guest: it may look at the metadata with queries
+    /// For role user or guest: allow queries, which reveal the names and attributes of all files
     #[arg(long)]
     queries: bool,
-    /// How long the token is good
+    /// Time until the token expires
     #[arg(long, value_name = "SECONDS", default_value = "3600", value_parser = crate::cli::seconds)]
     life: Duration,
     #[command(flatten)]
     find: Find,
 }
 
-/// Makes a token, and prints it.
-///
-/// # Errors
-/// The cluster refuses, or has no certificates.
+/// Creates a join token and prints it.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     check(&args).map_err(usage)?;
-    let io = keys::person(&args.find).await?;
+    let io = keys::client_io(&args.find).await?;
     let authority = authority(&io, &args.find).await?;
     let client = cluster::connect_as(io.clone(), &args.find, "token", false).await?;
     keys::renew_old(&io, &args.find).await;
@@ -195,27 +188,27 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// What does not go together.
+/// Rejects options that do not apply to the role.
 fn check(args: &Args) -> Result<(), &'static str> {
     if args.name.is_some() && args.part != part::USER {
-        return Err("only a user has a name");
+        return Err("NAME applies only to role user");
     }
     let is_limited = args.dir.is_some() || args.read_only || args.queries;
     if is_limited && !part::LIMITED.contains(&args.part.as_str()) {
-        return Err("--dir, --read-only and --queries are for a guest or a user");
+        return Err("--dir, --read-only and --queries apply only to the roles guest and user");
     }
     if (args.users.is_some() || args.root) && args.part != part::GUEST {
-        return Err("--users and --root are for a guest");
+        return Err("--users (--id-range) and --root (--no-root-squash) apply only to role guest");
     }
     Ok(())
 }
 
-/// The users of a guest, as `--users` names them.
+/// Parses the ID range of a guest.
 fn users(text: &str) -> Result<Whom, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
         (Ok(first), Ok(last)) if first <= last && last < u32::MAX => Ok(Whom::Among(first, last)),
-        _ => Err("users are a number, or two with a dash between them, as 1000-1999"),
+        _ => Err("must be a numeric ID or an ascending range, such as 1000-1999"),
     }
 }
 
@@ -239,12 +232,12 @@ fn user(name: &str) -> anyhow::Result<Caller> {
     };
     ensure!(
         user.uid != 0,
-        "root has no certificate of its own: make a token for a mount, which speaks for root, too"
+        "cannot create a user token for root; use `boomfs token mount`, which allows acting as any user"
     );
     Ok(user)
 }
 
-/// What the certificate will be good for.
+/// The restrictions of a user or guest certificate.
 async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<Option<Limits>> {
     if !part::LIMITED.contains(&args.part.as_str()) {
         return Ok(None);
@@ -262,22 +255,23 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
             None if args.root => Whom::Everybody,
             None => args.users.clone().unwrap_or(Whom::Among(1, u32::MAX - 1)),
         },
-        // The root itself is no limit.
+        // Exporting the root is not a restriction.
         dir: if dir == Ino::ROOT { Ino(0) } else { dir },
         read_only: args.read_only,
         queries: args.queries,
     }))
 }
 
-/// What a newcomer must know of the cluster's authority.
+/// The fingerprint of the cluster's CA.
 async fn authority(io: &Io, find: &Find) -> anyhow::Result<Fingerprint> {
     let (mut silent, mut denied) = (Vec::new(), Ok(()));
     for addr in cluster::find(find)? {
         match io.connect(&addr, part::NAMENODE, find.timeout).await {
             Ok(stream) => {
                 let authority = stream.authority();
-                return authority
-                    .context("this cluster is open to everybody: nobody needs a token");
+                return authority.context(
+                    "cannot create a token: the cluster runs without authentication (--insecure)",
+                );
             }
             Err(why) if why.kind() == ErrorKind::PermissionDenied => denied = Err(why),
             Err(why) => silent.push(why.to_string()),
@@ -286,7 +280,7 @@ async fn authority(io: &Io, find: &Find) -> anyhow::Result<Fingerprint> {
     denied?;
     let silent = silent.join("; ");
     Err(Unreachable(format!(
-        "no NameNode answers: {silent}; start one, or say where one listens with --namenodes HOST:PORT"
+        "cannot connect to a NameNode: {silent}; start one, or give its address with --namenodes HOST:PORT"
     ))
     .into())
 }
@@ -317,7 +311,7 @@ async fn make(
 /// Arguments of `boomfs revoke`.
 #[derive(clap::Args, Debug)]
 pub struct Revoke {
-    /// Its number: the name of its file in ~/.config/boomfs
+    /// Certificate ID: the name of its file in the holder's ~/.config/boomfs
     #[arg(value_name = "NUMBER", value_parser = number_of_file)]
     number: u64,
     #[command(flatten)]
@@ -335,9 +329,9 @@ fn number_of_file(text: &str) -> Result<u64, std::num::ParseIntError> {
 pub async fn revoke(args: Revoke) -> anyhow::Result<()> {
     let client = cluster::connect(&args.find, "revoke").await?;
     let done = client.revoke(&cluster::caller()?, args.number).await;
-    // It may have been the one that this connection has.
+    // Closing fails if this connection used the revoked certificate.
     let _ = client.close().await;
     done?;
     let number = args.number;
-    output::line(&format!("certificate {number} is worth nothing any more"))
+    output::line(&format!("certificate {number} was revoked"))
 }

@@ -1,4 +1,4 @@
-//! `boomfs umount`: unmounts, also what a process that is gone left behind.
+//! `boomfs umount`: unmounts a live or dead mount.
 
 use crate::log::note;
 use crate::mountpoint;
@@ -9,24 +9,21 @@ use std::path::PathBuf;
 /// Arguments of `boomfs umount`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Where it is mounted
+    /// Mount point
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Take it out of the tree at once, even if programs use it
+    /// Detach the mount immediately, even if it is in use
     #[arg(short, long)]
     lazy: bool,
     /// Abort the requests of a mount that hangs, and do not wait for closed files to be stored
     #[arg(short, long)]
     force: bool,
-    /// If it is in use, remount it read-only instead
+    /// If the mount is in use, remount it read-only instead
     #[arg(short, long)]
     read_only: bool,
 }
 
-/// Unmounts.
-///
-/// # Errors
-/// Nothing of ours is mounted there, it is in use, or the kernel refuses.
+/// Unmounts the filesystem.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let dir = &args.dir;
     let is_dead = || {

@@ -1,7 +1,7 @@
-//! `boomfs up`: a whole cluster in one process, mounted.
+//! `boomfs up`: runs a complete cluster in one process and mounts it.
 
-use crate::cluster::{self, ClusterFile, DataFolder};
-use crate::keys::Founder;
+use crate::cluster::{self, ClusterFile, DataDir};
+use crate::keys::Issuer;
 use crate::log::note;
 use crate::signals::Signals;
 use crate::{cli, http, keys, members, mountpoint, output};
@@ -19,15 +19,14 @@ use std::path::{Path, PathBuf};
 use std::task::Poll;
 use std::time::Duration;
 
-/// How long to wait for all DataNodes to be known and to have reported.
+/// How long to wait for all DataNodes to register and report their blocks.
 const ASSEMBLY: Duration = Duration::from_secs(10);
-/// How often to ask whether they have.
+/// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
-/// How long one part may take to stop.
+/// Timeout of one shutdown step.
 const STOPPING: Duration = Duration::from_secs(30);
 
-/// What DataNodes leave free, bytes: the NameNode's log is on the same disk, and without room there no file could be
-/// removed either.
+/// Bytes that DataNodes leave free. The NameNode's log shares the disk, and even removing a file needs log space.
 const RESERVE: u64 = 64 << 20;
 
 /// Where the console listens by default.
@@ -36,30 +35,30 @@ const CONSOLE: &str = "127.0.0.1:8420";
 /// Arguments of `boomfs up`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Where to mount; made if only its last component is missing
+    /// Mount point; created if missing, but its parent must exist
     #[arg(long, value_name = "DIR")]
     mount: PathBuf,
-    /// Data folder; made if it is missing, and gone on with if it is there
+    /// Data directory; created on the first run and reused afterward
     #[arg(long, value_name = "DIR", default_value = "./boomfs-data")]
     data: PathBuf,
-    /// DataNodes [default: 3, or as many as the data folder has]
+    /// Number of DataNodes [default: as many as the data directory has, or 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     datanodes: Option<u32>,
-    /// Replicas of each block, for a new data folder [default: 3, or as many as there are DataNodes]
+    /// Number of replicas of each block, for a new cluster [default: 3, at most the number of DataNodes]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: Option<u32>,
-    /// NameNodes: with 3 the cluster outlives one of them, with 5 two [default: 1, or as many as the data folder has]
+    /// Number of NameNodes; 3 tolerate one failure, 5 tolerate two [default: as many as the data directory has, or 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
     namenodes: Option<u32>,
-    /// Block size of a new data folder: a multiple of 4K [default: 64MiB]
+    /// Block size for a new cluster: a multiple of 4KiB, at most 1GiB [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = cli::block_size)]
     block_size: Option<u64>,
-    /// Let in whoever reaches it: no certificates, and nothing is encrypted
+    /// Run without authentication or encryption; anyone who can connect has full access
     #[arg(long)]
     insecure: bool,
     #[command(flatten)]
     queries: crate::query_options::QueryFlags,
-    /// Mount options, as in -o ro,sync
+    /// Comma-separated mount options, such as ro,sync; see docs/OPERATIONS.md
     #[arg(short, value_name = "OPTIONS")]
     options: Vec<String>,
     #[command(flatten)]
@@ -69,19 +68,16 @@ pub struct Args {
     no_http: bool,
 }
 
-/// Runs the cluster until this process is asked to stop, or its mount is unmounted.
-///
-/// # Errors
-/// What does not start, with the reason; everything that did is stopped again.
+/// Runs the cluster until a signal arrives or it is unmounted. If a component fails to start, the others are stopped.
 pub async fn run(mut args: Args) -> anyhow::Result<()> {
     let options = mountpoint::options(&args.options)?;
     let mut signals = Signals::install()?;
     let io = Io::real();
     if !args.data.exists() {
-        // Nothing is left behind where it could not be mounted anyway.
+        // Check the mount point first, so that a failure leaves no data directory behind.
         mountpoint::prepare(&args.mount)?;
     }
-    let folder = DataFolder::open(&io, &args.data).await?;
+    let folder = DataDir::open(&io, &args.data).await?;
     if NameNodeFolder::predates_certificates(&io, &folder.namenode(1)).await? {
         let namenodes: Vec<_> = (1..=folder.namenodes).map(|n| folder.namenode(n)).collect();
         NameNodeFolder::align_checkpoints(&io, &namenodes).await?;
@@ -118,12 +114,14 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
     file.write(&io, &folder.path).await?;
     outcome?;
     if !clean {
-        bail!("not everything stopped as it should; the next start checks what is on disk");
+        bail!(
+            "shutdown was not clean (see the errors above); the next start will run crash recovery"
+        );
     }
     Ok(())
 }
 
-/// What runs.
+/// The running components.
 #[derive(Default)]
 struct Parts {
     namenodes: Vec<Server>,
@@ -136,7 +134,7 @@ struct Parts {
 async fn start(
     io: &Io,
     args: &Args,
-    folder: &DataFolder,
+    folder: &DataDir,
     path: &Path,
     options: boomfs_fuse_mount::Options,
     parts: &mut Parts,
@@ -161,13 +159,13 @@ async fn start(
     if !is_made {
         folder.check_new()?;
     }
-    let founder = Founder::open(&folder.namenode(1), args.insecure)?;
+    let issuer = Issuer::open(&folder.namenode(1), args.insecure)?;
     let mut console_io = io.clone();
     for number in 1..=namenodes_asked(args, folder) {
         let listen = folder.namenode_address(number);
         let mut config = boomfs_namenode::Config::new(folder.namenode(number), listen);
-        let io = founder.member(&config.data, part::NAMENODE)?;
-        cluster::close_to_others(&config.data, &cluster::WITH_NAMES);
+        let io = issuer.member(&config.data, part::NAMENODE)?;
+        cluster::restrict_to_owner(&config.data, &cluster::WITH_NAMES);
         if number == 1 && !is_made {
             let usual = Founding::default();
             let founding = Founding {
@@ -176,18 +174,18 @@ async fn start(
             };
             boomfs_namenode::format(&io, &config.data, founding).await?;
         }
-        // The others join the first, or tell those before them where they are now.
+        // Later NameNodes join the earlier ones, or announce their current address to them.
         config.join = parts.namenode_addresses();
         let own = vec![config.data.join(CERTIFICATE)];
         let namenode = Server::start_with_options(io.clone(), config, args.queries.options()).await;
         let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
-        keys::keep_good(&io, own, vec![namenode.addr().to_owned()]);
+        keys::spawn_renewal(&io, own, vec![namenode.addr().to_owned()]);
         parts.namenodes.push(namenode);
         // With a NameNode's certificate, the console does not use up the query budget of the command line.
         console_io = io;
     }
     let namenodes = parts.namenode_addresses();
-    // All at once: each has to look through its replicas first.
+    // Concurrently, because each DataNode scans its replicas at startup.
     let starting: Vec<_> = (1..=asked)
         .map(|number| {
             let listen = folder.datanode_address(number);
@@ -195,11 +193,11 @@ async fn start(
             let mut config = boomfs_datanode::Config::new(data, listen, namenodes.clone());
             config.site.host = cluster::host_name();
             config.reserve = Some(RESERVE);
-            // They leave this machine's memory only for its disks.
+            // Block data travels only over loopback.
             config.clear_data = true;
-            let io = founder.member(&config.data, part::DATANODE)?;
-            cluster::close_to_others(&config.data, &cluster::WITH_BYTES);
-            keys::keep_good(&io, vec![config.data.join(CERTIFICATE)], namenodes.clone());
+            let io = issuer.member(&config.data, part::DATANODE)?;
+            cluster::restrict_to_owner(&config.data, &cluster::WITH_BYTES);
+            keys::spawn_renewal(&io, vec![config.data.join(CERTIFICATE)], namenodes.clone());
             Ok(tokio::spawn(DataNode::start(io, config)))
         })
         .collect::<anyhow::Result<_>>()?;
@@ -216,8 +214,8 @@ async fn start(
     }
     let name = cluster::session_name(&format!("up {}", path.display()));
     let own = folder.path.join(keys::CLIENT);
-    let person = founder.person(&own)?;
-    keys::keep_good(&person, vec![own], namenodes.clone());
+    let person = issuer.client_io(&own)?;
+    keys::spawn_renewal(&person, vec![own], namenodes.clone());
     let config = Config {
         clear_data: true,
         ..Config::new(namenodes, name)
@@ -272,7 +270,7 @@ async fn start(
     Ok(())
 }
 
-fn namenodes_asked(args: &Args, folder: &DataFolder) -> usize {
+fn namenodes_asked(args: &Args, folder: &DataDir) -> usize {
     let there = folder.namenodes.max(1);
     let asked = args.namenodes.map_or(there, |n| n as usize);
     if asked < there {
@@ -284,14 +282,14 @@ fn namenodes_asked(args: &Args, folder: &DataFolder) -> usize {
     asked
 }
 
-/// Defaults belong to the cluster: they are set when its data folder is made.
+/// Warns about options that only apply when a cluster is created.
 fn warn_of_defaults(args: &Args, client: &Client) {
     if let Some(wanted) = args
         .replication
         .filter(|wanted| *wanted != client.replication())
     {
         tracing::warn!(
-            "--replication {wanted} is for new data folders; this one keeps {}",
+            "ignoring --replication {wanted}, which applies only to a new cluster; this cluster uses {}",
             client.replication()
         );
     }
@@ -300,13 +298,13 @@ fn warn_of_defaults(args: &Args, client: &Client) {
         .filter(|wanted| *wanted != client.block_size())
     {
         tracing::warn!(
-            "--block-size {wanted} is for new data folders; this one keeps {}",
+            "ignoring --block-size {wanted}, which applies only to a new cluster; this cluster uses {}",
             client.block_size()
         );
     }
 }
 
-/// Waits until our DataNodes are live and all known ones have reported; after a while, says who is missing.
+/// Waits up to [`ASSEMBLY`] for the DataNodes to report, and describes those that are missing.
 async fn assemble(io: &Io, client: &Client, parts: &Parts) -> anyhow::Result<Vec<String>> {
     let ours = parts.datanode_addresses();
     let start = io.mono_ns();
@@ -327,7 +325,7 @@ async fn assemble(io: &Io, client: &Client, parts: &Parts) -> anyhow::Result<Vec
     }
 }
 
-/// Waits until a DataNode cannot go on; says which, and why.
+/// Waits for a DataNode to fail and returns its error.
 async fn first_failure(nodes: &[DataNode]) -> anyhow::Error {
     let mut failures: Vec<_> = nodes.iter().map(|node| Box::pin(node.failed())).collect();
     std::future::poll_fn(|context| {
@@ -343,14 +341,14 @@ async fn first_failure(nodes: &[DataNode]) -> anyhow::Error {
     .await
 }
 
-/// Waits until a NameNode has ended; says which, and why.
+/// Waits for a NameNode to stop and returns its error.
 async fn first_ended(namenodes: &[Server]) -> anyhow::Error {
     let mut all: Vec<_> = namenodes.iter().map(|n| Box::pin(n.ended())).collect();
     std::future::poll_fn(|context| {
         for (at, ended) in all.iter_mut().enumerate() {
             if let Poll::Ready(ended) = ended.as_mut().poll(context) {
                 let why = match ended {
-                    Ok(()) => anyhow!("it ended by itself"),
+                    Ok(()) => anyhow!("stopped unexpectedly"),
                     Err(why) => why.into(),
                 };
                 return Poll::Ready(why.context(format!("NameNode {}", at + 1)));
@@ -374,7 +372,7 @@ fn missing(ours: &[String], status: &Status) -> Vec<String> {
         .collect()
 }
 
-/// DataNodes that the cluster knows and that are not there.
+/// Describes the registered DataNodes that are dead.
 fn absent(status: &Status) -> Vec<String> {
     let dead = status.nodes.iter().filter(|node| !node.live);
     dead.map(|node| format!("DataNode {} (last at {}) is not live", node.node, node.addr))
@@ -386,7 +384,7 @@ fn few(status: &Status) -> Vec<String> {
     let wanted = status.space.replication;
     if (live as u64) < u64::from(wanted) {
         return vec![format!(
-            "{wanted} replicas of each block are wanted, and only {live} DataNodes are live"
+            "the replication factor is {wanted}, but only {live} DataNodes are live"
         )];
     }
     Vec::new()
@@ -411,7 +409,7 @@ impl Parts {
         namenodes.chain(datanodes).chain(mount).collect()
     }
 
-    /// Waits until it is to end.
+    /// Waits for a signal, an unmount or the failure of a node.
     async fn run(&self, signals: &mut Signals) -> anyhow::Result<()> {
         let Some(mount) = &self.mount else {
             return Ok(());
@@ -431,7 +429,7 @@ impl Parts {
         }
     }
 
-    /// Stops everything: the mount first, for its last writes need all the others. A second signal ends the waiting.
+    /// Stops all components, the mount first because flushing needs the others. A second signal skips a step.
     async fn stop(&mut self, io: &Io, signals: &mut Signals) -> bool {
         self.http = None;
         let mut clean = true;
@@ -464,7 +462,7 @@ impl Parts {
     }
 }
 
-/// Does one step of stopping; says whether it went well.
+/// Runs one shutdown step and returns whether it succeeded.
 async fn within(
     io: &Io,
     signals: &mut Signals,
@@ -473,9 +471,9 @@ async fn within(
 ) -> bool {
     let outcome = tokio::select! {
         biased;
-        signal = signals.repeated() => Err(anyhow!("cut short by {signal}")),
+        signal = signals.repeated() => Err(anyhow!("interrupted by {signal}")),
         outcome = io.timeout(STOPPING, step) => {
-            outcome.unwrap_or_else(|_| Err(anyhow!("not done within {} s", STOPPING.as_secs())))
+            outcome.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", STOPPING.as_secs())))
         }
     };
     if let Err(error) = outcome {

@@ -12,15 +12,12 @@ use std::io::{ErrorKind, Write};
 /// Arguments of `boomfs fs cat`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to print
+    /// Files to print
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
 }
 
-/// Prints.
-///
-/// # Errors
-/// Some files could not be read.
+/// Writes the files to stdout.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
@@ -31,12 +28,10 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     tally.end()
 }
 
-/// Whether anyone reads stdout.
+/// Whether stdout still has a reader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Heard {
-    /// Somebody does.
     Yes,
-    /// Nobody any more: there is nothing left to do.
     No,
 }
 
@@ -47,7 +42,10 @@ pub enum Heard {
 pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Heard> {
     let attr = tree.look(path, true).await?;
     if attr.kind != Kind::File {
-        bail!("{path}: is no file but a {}", super::show::kind(attr.kind));
+        bail!(
+            "{path}: not a regular file (type: {})",
+            super::show::kind(attr.kind)
+        );
     }
     let reader = tree
         .client

@@ -9,21 +9,18 @@ use boomfs_client::{Attr, Kind, SetAttr};
 /// Arguments of `boomfs fs chmod`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// As in 0755 or u+rwx,go-w
+    /// Octal or symbolic mode, such as 0755 or u+rwx,go-w
     #[arg(value_name = "MODE", value_parser = parse, allow_hyphen_values = true)]
     mode: Mode,
-    /// What to change
+    /// Files and directories to change
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
-    /// Directories and all that is in them
+    /// Change directories and their contents recursively
     #[arg(short = 'R', long)]
     recursive: bool,
 }
 
 /// Changes permissions.
-///
-/// # Errors
-/// Some could not be changed.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let umask = own_umask();
     let mut tally = Tally::default();
@@ -40,10 +37,7 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     tally.end()
 }
 
-/// Changes a path and, if wanted, all below it.
-///
-/// # Errors
-/// Some could not be changed; those below have been reported.
+/// Applies `change` to a path and, if `recursive`, to its descendants.
 pub(super) async fn each(
     tree: &Tree,
     path: &RemotePath,
@@ -75,19 +69,19 @@ pub(super) async fn each(
     tally.end()
 }
 
-/// What becomes of the permissions.
+/// A mode argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// These.
+    /// An absolute mode.
     Octal(u32),
-    /// These changes, one after the other.
+    /// Changes, applied in order.
     Symbolic(Vec<Clause>),
 }
 
 /// One change: `u+rw`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clause {
-    /// The bits of those meant; 0: of all, but for what the umask says.
+    /// The bits selected by `ugoa`; 0 selects all bits outside the umask.
     who: u32,
     /// `+`, `-` or `=`.
     action: char,
@@ -96,14 +90,14 @@ pub struct Clause {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum What {
-    /// For all three; `execute`: the X, for directories and what someone may execute.
+    /// Bits for all three classes. `execute` is `X`, which applies to directories and executable files.
     Bits { bits: u32, execute: bool },
-    /// What the user (6), group (3) or others (0) have.
+    /// The current bits of the user (shift 6), group (3) or others (0).
     Copy { shift: u32 },
 }
 
 impl Mode {
-    /// The new bits of something.
+    /// The resulting mode for a file.
     pub fn of(&self, attr: &Attr, umask: u32) -> u32 {
         match self {
             // As in GNU chmod: a directory keeps its set-id bits unless they are named.
@@ -151,10 +145,7 @@ impl Clause {
     }
 }
 
-/// Bits of an octal mode.
-///
-/// # Errors
-/// No octal number up to 7777.
+/// Parses an octal mode.
 pub fn octal(text: &str) -> Result<u32, String> {
     match u32::from_str_radix(text, 8) {
         Ok(mode) if mode <= 0o7777 && !text.starts_with('+') => Ok(mode),
@@ -162,17 +153,18 @@ pub fn octal(text: &str) -> Result<u32, String> {
     }
 }
 
-/// A mode as users of chmod write it.
+/// Parses a mode in the syntax of chmod(1).
 fn parse(text: &str) -> Result<Mode, String> {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return octal(text).map(Mode::Octal);
     }
     let mut clauses = Vec::new();
     for part in text.split(',') {
-        clauses.extend(
-            parse_part(part)
-                .ok_or_else(|| format!("{part} is no mode; modes look like 0755 or u+rwx,go-w"))?,
-        );
+        clauses.extend(parse_part(part).ok_or_else(|| {
+            format!(
+                "invalid mode {part:?}; use an octal or symbolic mode, such as 0755 or u+rwx,go-w"
+            )
+        })?);
     }
     Ok(Mode::Symbolic(clauses))
 }

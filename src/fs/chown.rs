@@ -10,16 +10,16 @@ use boomfs_client::SetAttr;
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Args {
-    /// OWNER, OWNER:GROUP or :GROUP; names, as this machine knows them, or numbers
+    /// OWNER, OWNER:GROUP or :GROUP, as numeric IDs or as names known on this machine
     #[arg(value_name = "OWNER[:GROUP]")]
     owner: String,
-    /// What to change
+    /// Files and directories to change
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
-    /// Directories and all that is in them
+    /// Change directories and their contents recursively
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Symbolic links themselves, not what they point to
+    /// Change symbolic links instead of their targets
     #[arg(long, long)]
     no_dereference: bool,
     /// Print help
@@ -27,10 +27,7 @@ pub struct Args {
     help: Option<bool>,
 }
 
-/// Changes owners.
-///
-/// # Errors
-/// The owner is not known, or some could not be changed.
+/// Changes owner and group.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let (uid, gid) = parse(&args.owner)?;
     let set = SetAttr {
@@ -51,7 +48,9 @@ fn parse(text: &str) -> anyhow::Result<(Option<u32>, Option<u32>)> {
         .split_once(':')
         .map_or((text, ""), |(owner, group)| (owner, group));
     if owner.is_empty() && group.is_empty() {
-        return Err(usage(format!("{text} names no owner and no group")));
+        return Err(usage(format!(
+            "invalid owner {text:?}: must be OWNER, OWNER:GROUP or :GROUP"
+        )));
     }
     let number = |name: &str, file: &str, what: &str| -> anyhow::Result<Option<u32>> {
         if name.is_empty() {

@@ -1,12 +1,12 @@
-//! Several things at a time.
+//! Bounded concurrency for file operations.
 
 use crate::failure::Tally;
 use tokio::task::JoinSet;
 
-/// How many at a time: enough to share the NameNode's syncs.
-const HANDS: usize = 16;
+/// Enough concurrent jobs to benefit from the NameNode's group commit.
+const MAX_JOBS: usize = 16;
 
-/// Does jobs side by side, a bounded number at a time. What fails is reported and does not keep the others.
+/// Runs jobs concurrently. A failed job is reported and does not stop the others.
 #[derive(Default)]
 pub struct Crew {
     jobs: JoinSet<anyhow::Result<()>>,
@@ -14,15 +14,15 @@ pub struct Crew {
 }
 
 impl Crew {
-    /// Starts a job, when there is a hand for it.
+    /// Starts a job once a slot is free.
     pub async fn add(&mut self, job: impl Future<Output = anyhow::Result<()>> + Send + 'static) {
-        while self.jobs.len() >= HANDS {
+        while self.jobs.len() >= MAX_JOBS {
             self.one().await;
         }
         self.jobs.spawn(job);
     }
 
-    /// Takes an outcome of something that was done outside the crew; gives its value.
+    /// Records the result of an operation that did not run as a job, and returns its value.
     pub fn take<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         self.tally.take(outcome)
     }

@@ -13,33 +13,30 @@ use std::collections::HashSet;
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Args {
-    /// What to measure
+    /// Files and directories to measure
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<RemotePath>,
-    /// Show only what was asked for, not what is below it
+    /// Show only a total for each PATH
     #[arg(short, long)]
     summarize: bool,
-    /// Sizes as 1.5G instead of KiB
+    /// Show sizes with units, such as 1.5G, instead of in KiB
     #[arg(short = 'h', long, conflicts_with = "bytes")]
     human: bool,
-    /// Lengths of files in bytes, not what their blocks hold
+    /// Show apparent sizes in bytes instead of allocated space
     #[arg(short, long)]
     bytes: bool,
     /// Print help
     #[arg(long, action = clap::ArgAction::Help)]
     help: Option<bool>,
-    /// Print a JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-/// Measures.
-///
-/// # Errors
-/// Some could not be looked at.
+/// Prints disk usage.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
-    // As du: a file with several names counts once in all.
+    // As in du(1), a file with several hard links counts once.
     let mut seen = HashSet::new();
     for path in &args.paths {
         tally.take(measure(tree, args, path, &mut seen).await);

@@ -21,19 +21,19 @@ use std::path::{Path, PathBuf};
 /// Arguments of `boomfs fs get`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to copy, and last where to: into a directory that is there, to a new name, or - for stdout
+    /// Sources in the cluster, then the local destination: an existing directory, a new name, or - for stdout
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<PathBuf>,
-    /// Copy directories and all that is in them
+    /// Copy directories recursively
     #[arg(short, long, visible_short_alias = 'R')]
     recursive: bool,
-    /// Replace files that are there
+    /// Overwrite existing files
     #[arg(short, long)]
     force: bool,
-    /// Keep permissions and times and, as root, owners
+    /// Preserve permissions, timestamps and, when run as root, ownership
     #[arg(short, long)]
     preserve: bool,
-    /// No progress bar
+    /// Hide the progress bar
     #[arg(short, long)]
     quiet: bool,
 }
@@ -50,13 +50,10 @@ struct How {
     umask: u32,
 }
 
-/// Copies.
-///
-/// # Errors
-/// Some could not be copied.
+/// Copies from the cluster to the local filesystem.
 pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     let Some((to, from)) = args.paths.split_last() else {
-        return Err(usage("get needs two paths"));
+        return Err(usage("get requires a source and a destination"));
     };
     let from: Vec<RemotePath> = from
         .iter()
@@ -77,7 +74,7 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     let into = to.is_dir();
     if !into && from.len() > 1 {
         bail!(
-            "{}: is no directory; several files can only be copied into one",
+            "{}: not a directory; with several sources, the destination must be an existing directory",
             to.display()
         );
     }
@@ -114,7 +111,7 @@ async fn get(how: &How, crew: &mut Crew, from: RemotePath, to: PathBuf) {
         if attr.kind == Kind::Dir {
             if !how.recursive {
                 crew.take::<()>(Err(anyhow!(
-                    "{from}: is a directory; copy it and all that is in it with -r"
+                    "{from}: is a directory; use -r to copy it recursively"
                 )));
                 continue;
             }
@@ -147,7 +144,7 @@ async fn get(how: &How, crew: &mut Crew, from: RemotePath, to: PathBuf) {
     }
 }
 
-/// Its owner's alone, as files are, until all is in it and it gets its permissions.
+/// Creates a directory that stays private until its contents are copied.
 fn make_directory(to: &Path) -> anyhow::Result<()> {
     match DirBuilder::new().mode(0o700).create(to) {
         Err(why) if why.kind() == ErrorKind::AlreadyExists && to.is_dir() => Ok(()),
@@ -155,23 +152,23 @@ fn make_directory(to: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Copies something that is no directory.
+/// Copies a file or symbolic link.
 async fn get_leaf(how: &How, attr: &Attr, to: &Path) -> anyhow::Result<()> {
     if !how.force && to.symlink_metadata().is_ok() {
-        bail!("exists; replace it with -f");
+        bail!("the destination exists; use -f to overwrite it");
     }
     let temp = to.with_file_name(unfinished(how.io.random_u64()));
     let copied = match attr.kind {
         Kind::File => get_file(how, attr, &temp).await,
         Kind::Symlink => get_link(how, attr, &temp).await,
         other => bail!(
-            "is a {}, not a file, directory or link; it was left out",
+            "skipped: special files cannot be copied (type: {})",
             super::show::kind(other)
         ),
     };
     let copied = copied.and_then(|()| Ok(std::fs::rename(&temp, to)?));
     if copied.is_err() {
-        // What is left of it is of no use; a failure to say so adds nothing.
+        // Best effort: the copy error is the one to report.
         let _ = std::fs::remove_file(&temp);
     }
     copied

@@ -11,36 +11,33 @@ use std::io::IsTerminal;
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Args {
-    /// What to list
+    /// Files and directories to list
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<RemotePath>,
-    /// Mode, links, owner, size and time, too
+    /// Also show mode, link count, owner, size and modification time (UTC)
     #[arg(short, long)]
     long: bool,
-    /// Go down into directories
+    /// List subdirectories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Show directories themselves, not what is in them
+    /// List directories themselves instead of their contents
     #[arg(short, long)]
     directory: bool,
-    /// Sizes as 1.5G
+    /// Show sizes with units, such as 1.5G
     #[arg(short = 'h', long)]
     human: bool,
-    /// Names that start with a dot, too; they are shown anyway
+    /// Accepted for compatibility with ls; hidden files are always listed
     #[arg(short, long)]
     all: bool,
     /// Print help
     #[arg(long, action = clap::ArgAction::Help)]
     help: Option<bool>,
-    /// Print a JSON object a name
+    /// Print one JSON object per entry
     #[arg(long)]
     json: bool,
 }
 
-/// Lists.
-///
-/// # Errors
-/// Some paths could not be listed.
+/// Lists each path.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let _ = args.all;
     let mut tally = Tally::default();
@@ -135,7 +132,7 @@ async fn one(
     output::raw(&line)
 }
 
-/// A name: its bytes, but made harmless for a terminal.
+/// The bytes of a name. On a terminal, control characters are replaced.
 fn printed(name: &[u8]) -> Vec<u8> {
     if std::io::stdout().is_terminal() {
         return output::plain(&String::from_utf8_lossy(name)).into_bytes();

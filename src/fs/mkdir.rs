@@ -9,21 +9,18 @@ use boomfs_client::{Kind, errno};
 /// Arguments of `boomfs fs mkdir`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to make
+    /// Directories to create
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
-    /// Make what is missing above it, too; what is there already is no error
+    /// Create missing parent directories, and accept existing directories
     #[arg(short, long)]
     parents: bool,
-    /// Permissions, as in 0755, instead of what the umask leaves
+    /// Octal permissions, such as 0755 [default: 0777 minus the umask]
     #[arg(short, long, value_name = "MODE", value_parser = super::chmod::octal)]
     mode: Option<u32>,
 }
 
-/// Makes directories.
-///
-/// # Errors
-/// Some could not be made.
+/// Creates directories.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let default = 0o777 & !own_umask();
     let mut tally = Tally::default();
@@ -54,10 +51,10 @@ async fn with_parents(
             Ok(_) => {}
             Err(why) if why.errno() == errno::EEXIST => {
                 if tree.look(&step, true).await?.kind != Kind::Dir {
-                    bail!("{step}: exists and is no directory");
+                    bail!("{step}: exists and is not a directory");
                 }
             }
-            // Who may not make a name there may still go through it.
+            // An existing directory is usable even if its parent is not writable.
             Err(why) => match tree.find(&step, true).await {
                 Ok(Some(attr)) if attr.kind == Kind::Dir => {}
                 _ => return Err(why).with_context(|| step.to_string()),

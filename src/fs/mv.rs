@@ -9,28 +9,25 @@ use boomfs_client::Kind;
 /// Arguments of `boomfs fs mv`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to move, and where to: into a directory that is there, or to a new name
+    /// Sources, then the destination: an existing directory or a new name
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<RemotePath>,
-    /// Fail where the new name is there already
+    /// Fail if the destination exists
     #[arg(short, long)]
     no_clobber: bool,
     /// Take the last path as the new name, even if it is a directory
     #[arg(short = 'T', long)]
     no_target_directory: bool,
-    /// Replace what is there; that is done anyway
+    /// Overwrite an existing destination (the default)
     #[arg(short, long, conflicts_with = "no_clobber")]
     force: bool,
 }
 
-/// Moves.
-///
-/// # Errors
-/// Some could not be moved.
+/// Renames each source.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let _ = args.force;
     let Some((to, from)) = args.paths.split_last() else {
-        return Err(usage("mv needs two paths"));
+        return Err(usage("mv requires a source and a destination"));
     };
     let into = !args.no_target_directory
         && tree
@@ -38,7 +35,9 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
             .await?
             .is_some_and(|attr| attr.kind == Kind::Dir);
     if !into && from.len() > 1 {
-        bail!("{to}: is no directory; several files can only be moved into one");
+        bail!(
+            "{to}: not a directory; with several sources, the destination must be an existing directory"
+        );
     }
     let mut tally = Tally::default();
     for from in from {

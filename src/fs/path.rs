@@ -5,14 +5,14 @@ use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 
-/// A path from the root. `.` and `..` are taken out of it by its text alone.
+/// An absolute path, with `.` and `..` resolved lexically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemotePath {
     names: Vec<Name>,
 }
 
 impl RemotePath {
-    /// The place.
+    /// The path as requests carry it.
     pub fn at(&self) -> At {
         At {
             base: Ino::ROOT,
@@ -20,19 +20,19 @@ impl RemotePath {
         }
     }
 
-    /// Its last name; the root has none.
+    /// The last component; `None` for the root.
     pub fn name(&self) -> Option<&Name> {
         self.names.last()
     }
 
-    /// A name below it.
+    /// Appends a component.
     pub fn join(&self, name: &[u8]) -> RemotePath {
         let mut names = self.names.clone();
         names.push(name.to_vec());
         RemotePath { names }
     }
 
-    /// The directory that it is in; the root is in itself.
+    /// The parent directory. The root is its own parent.
     pub fn parent(&self) -> RemotePath {
         let mut names = self.names.clone();
         names.pop();
@@ -46,7 +46,7 @@ impl RemotePath {
         })
     }
 
-    /// Its bytes.
+    /// The path as bytes.
     pub fn bytes(&self) -> Vec<u8> {
         if self.names.is_empty() {
             return b"/".to_vec();

@@ -3,7 +3,7 @@
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 
-/// A bar on stderr, where that is a terminal and nobody asked for quiet.
+/// A progress bar on stderr, hidden if `quiet` or if stderr is not a terminal.
 pub fn bar(quiet: bool) -> ProgressBar {
     if quiet || !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();

@@ -19,19 +19,19 @@ use std::path::{Path, PathBuf};
 /// Arguments of `boomfs fs put`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to copy (- is stdin), and last where to: into a directory that is there, or to a new name
+    /// Local sources (- for stdin), then the destination in the cluster: an existing directory or a new name
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<PathBuf>,
-    /// Copy directories and all that is in them
+    /// Copy directories recursively
     #[arg(short, long, visible_short_alias = 'R')]
     recursive: bool,
-    /// Replace files that are there
+    /// Overwrite existing files
     #[arg(short, long)]
     force: bool,
-    /// Keep permissions and times and, as root, owners
+    /// Preserve permissions, timestamps and, when run as root, ownership
     #[arg(short, long)]
     preserve: bool,
-    /// No progress bar
+    /// Hide the progress bar
     #[arg(short, long)]
     quiet: bool,
 }
@@ -48,7 +48,7 @@ struct How {
     umask: u32,
 }
 
-/// A place in the cluster: a name in a directory.
+/// A destination directory entry.
 #[derive(Clone)]
 struct Place {
     directory: Ino,
@@ -56,20 +56,17 @@ struct Place {
     shown: RemotePath,
 }
 
-/// A directory whose attributes are set when all that is in it is there.
+/// A directory whose attributes are set after its contents are copied.
 struct Finish {
     ino: Ino,
     meta: Metadata,
     shown: RemotePath,
 }
 
-/// Copies.
-///
-/// # Errors
-/// Some could not be copied. What was is on the disks of its replicas.
+/// Copies from the local filesystem into the cluster. Every completed file is synced.
 pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     let Some((to, from)) = args.paths.split_last() else {
-        return Err(usage("put needs two paths"));
+        return Err(usage("put requires a source and a destination"));
     };
     let to = RemotePath::from(to.as_os_str());
     let how = How {
@@ -84,7 +81,9 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     let there = tree.find(&to, true).await?;
     let into = there.filter(|attr| attr.kind == Kind::Dir);
     if into.is_none() && from.len() > 1 {
-        bail!("{to}: is no directory; several files can only be copied into one");
+        bail!(
+            "{to}: not a directory; with several sources, the destination must be an existing directory"
+        );
     }
     let mut crew = Crew::default();
     for from in from {
@@ -98,7 +97,7 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     outcome
 }
 
-/// Where one of the arguments goes.
+/// The destination of one source.
 async fn place(
     how: &How,
     from: &Path,
@@ -107,7 +106,9 @@ async fn place(
 ) -> anyhow::Result<Place> {
     if let Some(directory) = into {
         if from.as_os_str() == "-" {
-            bail!("{to}: is a directory; say what to call the copy of stdin");
+            bail!(
+                "{to}: is a directory; when copying stdin, the destination must include a file name"
+            );
         }
         let name = local_name(from)?.as_bytes().to_vec();
         return Ok(Place {
@@ -123,7 +124,7 @@ async fn place(
         .tree
         .look(&to.parent(), true)
         .await
-        .context("cannot copy into the directory")?;
+        .context("cannot access the destination directory")?;
     Ok(Place {
         directory: parent.ino,
         name,
@@ -139,7 +140,7 @@ async fn put(how: &How, crew: &mut Crew, from: &Path, place: Place) {
             .await;
         return;
     }
-    // Links that were named are followed; those found on the way are copied as links.
+    // Symbolic links are followed only if they are named on the command line.
     let looked = std::fs::metadata(from).with_context(|| from.display().to_string());
     let Some(meta) = crew.take(looked) else {
         return;
@@ -150,7 +151,7 @@ async fn put(how: &How, crew: &mut Crew, from: &Path, place: Place) {
         if meta.is_dir() {
             if !how.recursive {
                 crew.take::<()>(Err(anyhow!(
-                    "{}: is a directory; copy it and all that is in it with -r",
+                    "{}: is a directory; use -r to copy it recursively",
                     from.display()
                 )));
                 continue;
@@ -187,7 +188,7 @@ async fn put(how: &How, crew: &mut Crew, from: &Path, place: Place) {
             .await;
     }
     crew.rest().await;
-    // Deepest first: a directory that is closed to us must be the last that is touched below its parent.
+    // Deepest first, because a directory's final mode may deny access to its contents.
     for Finish { ino, meta, shown } in finish.into_iter().rev() {
         crew.take(
             preserve(how, ino, &meta)
@@ -211,7 +212,7 @@ fn names(directory: &Path) -> anyhow::Result<Vec<std::ffi::OsString>> {
 
 async fn make_directory(how: &How, meta: &Metadata, place: &Place) -> anyhow::Result<Ino> {
     let at = below(place.directory, &place.name);
-    // Until it is full, it must be open to us.
+    // The directory must stay writable while it is filled.
     let mode = (meta.mode() & 0o777 & !how.umask) | 0o700;
     match how.tree.client.mkdir(&how.tree.caller, &at, mode).await {
         Ok(attr) => Ok(attr.ino),
@@ -223,7 +224,7 @@ async fn make_directory(how: &How, meta: &Metadata, place: &Place) -> anyhow::Re
                 .await
                 .with_context(|| place.shown.to_string())?;
             if there.kind != Kind::Dir {
-                bail!("{}: exists and is no directory", place.shown);
+                bail!("{}: exists and is not a directory", place.shown);
             }
             Ok(there.ino)
         }
@@ -231,7 +232,7 @@ async fn make_directory(how: &How, meta: &Metadata, place: &Place) -> anyhow::Re
     }
 }
 
-/// Copies something that is no directory.
+/// Copies a file or symbolic link.
 async fn put_leaf(how: &How, from: PathBuf, meta: Metadata, place: &Place) -> anyhow::Result<()> {
     let kind: FileType = meta.file_type();
     if kind.is_symlink() {
@@ -239,7 +240,7 @@ async fn put_leaf(how: &How, from: PathBuf, meta: Metadata, place: &Place) -> an
     }
     if !kind.is_file() {
         bail!(
-            "{}: is neither a file nor a directory nor a link; it was left out",
+            "{}: skipped: special files cannot be copied",
             from.display()
         );
     }
@@ -266,7 +267,7 @@ enum Source {
     File(PathBuf),
 }
 
-/// Copies a file under another name, and gives it its own when all of it is on disk.
+/// Copies a file under a temporary name, syncs it and renames it.
 async fn put_file(
     how: &How,
     from: Source,
@@ -280,7 +281,10 @@ async fn put_file(
             .await
             .is_ok()
     {
-        bail!("{}: exists; replace it with -f", place.shown);
+        bail!(
+            "{}: the destination exists; use -f to overwrite it",
+            place.shown
+        );
     }
     if let Some(meta) = &meta {
         how.bar.inc_length(meta.len());
@@ -305,7 +309,7 @@ async fn put_file(
     };
     let copied = copied.await;
     if copied.is_err() {
-        // What is left of it is of no use; a failure to say so adds nothing.
+        // Best effort: the copy error is the one to report.
         let _ = client.unlink(caller, &temp).await;
     }
     copied.with_context(|| place.shown.to_string())
@@ -354,7 +358,7 @@ fn read_stdin() -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Gives a finished copy its own name.
+/// Renames a complete copy to its final name.
 async fn finish(how: &How, temp: &boomfs_client::At, place: &Place) -> anyhow::Result<()> {
     let to = below(place.directory, &place.name);
     how.tree
@@ -364,7 +368,7 @@ async fn finish(how: &How, temp: &boomfs_client::At, place: &Place) -> anyhow::R
     Ok(())
 }
 
-/// With -p, sets what the original has.
+/// With -p, copies the owner, mode and timestamps of the source.
 async fn preserve(how: &How, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
     if !how.preserve {
         return Ok(());

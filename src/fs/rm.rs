@@ -10,13 +10,13 @@ use boomfs_client::{At, Ino, Kind, errno};
 /// Arguments of `boomfs fs rm`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to remove
+    /// Files and directories to remove
     #[arg(value_name = "PATH", required_unless_present = "force")]
     paths: Vec<RemotePath>,
-    /// Remove directories and all that is in them
+    /// Remove directories and their contents recursively
     #[arg(short, long, visible_short_alias = 'R')]
     recursive: bool,
-    /// What is not there is no error
+    /// Ignore paths that do not exist
     #[arg(short, long)]
     force: bool,
     /// Remove empty directories
@@ -24,10 +24,7 @@ pub struct Args {
     dir: bool,
 }
 
-/// Removes.
-///
-/// # Errors
-/// Some could not be removed.
+/// Removes each path.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
@@ -63,10 +60,10 @@ async fn remove(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<(
             .await
             .with_context(|| path.to_string());
     }
-    bail!("{path}: is a directory; remove it and all that is in it with -r")
+    bail!("{path}: is a directory; use -r to remove it recursively")
 }
 
-/// A directory that is to go once it is empty.
+/// A directory to remove once it is empty.
 struct Emptied {
     at: At,
     ino: Ino,
@@ -74,7 +71,7 @@ struct Emptied {
     depth: usize,
 }
 
-/// Files go while directories are listed; then directories, the deepest first.
+/// Removes files during the traversal, then directories, deepest first.
 async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result<()> {
     let mut crew = Crew::default();
     let mut directories = vec![Emptied {

@@ -1,4 +1,4 @@
-//! What attributes look like.
+//! Formatting of file attributes.
 
 use boomfs_client::{Attr, Kind};
 use serde_json::{Map, Value, json};
@@ -43,7 +43,7 @@ pub fn mode(of: Kind, mode: u32) -> String {
     text
 }
 
-/// As JSON. A name that is no UTF-8 is given in hexadecimal, too.
+/// Attributes as JSON. A name that is not UTF-8 also appears in hexadecimal.
 pub fn json(path: &[u8], attr: &Attr, target: Option<&[u8]>) -> Value {
     let mut object = Map::new();
     put_bytes(&mut object, "path", path);

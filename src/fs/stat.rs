@@ -11,24 +11,21 @@ use serde_json::{Value, json};
 /// Arguments of `boomfs fs stat`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// What to show
+    /// Files and directories to show
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
     /// Follow a symbolic link
     #[arg(short = 'L', long)]
     dereference: bool,
-    /// Show blocks and who has them, too
+    /// Also show each block and the DataNodes that store it
     #[arg(short, long)]
     blocks: bool,
-    /// Print a JSON object a path
+    /// Print one JSON object per path
     #[arg(long)]
     json: bool,
 }
 
-/// Shows.
-///
-/// # Errors
-/// Some could not be looked at.
+/// Prints the attributes of each path.
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
@@ -79,7 +76,7 @@ async fn blocks(tree: &Tree, path: &RemotePath, attr: &Attr) -> anyhow::Result<V
         .await
         .with_context(|| path.to_string())?;
     let Answer::Blocks { blocks, .. } = answer else {
-        anyhow::bail!("{path}: the NameNode did not say where its blocks are");
+        anyhow::bail!("{path}: the NameNode sent an unexpected reply to a block location request");
     };
     let shown = blocks.iter().map(|block| {
         let nodes: Vec<Value> = block
