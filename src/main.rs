@@ -35,6 +35,7 @@ mod status;
 mod token;
 mod umount;
 mod up;
+mod users;
 
 use clap::Parser;
 use cli::{Cli, Command};

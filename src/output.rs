@@ -3,6 +3,7 @@
 use crate::log::note;
 use anyhow::Context;
 use comfy_table::{Table, presets};
+use jiff::Timestamp;
 use std::io::{ErrorKind, Write};
 
 /// Prints a line and flushes it. A closed pipe is not an error.
@@ -87,31 +88,9 @@ fn human(bytes: u64, units: &[&str], gap: &str) -> String {
 /// A time in UTC: 2026-01-31 23:59:59.
 pub fn time(ns: i64) -> String {
     let seconds = ns.div_euclid(1_000_000_000);
-    let (days, rest) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    let (year, month, day) = date(days);
-    format!(
-        "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}",
-        rest / 3600,
-        rest / 60 % 60,
-        rest % 60
-    )
-}
-
-/// The civil date of a day counted from 1970-01-01: eras of 400 years that begin in March, so that a leap day is a year's last.
-fn date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days.rem_euclid(146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
-    } else {
-        shifted - 9
-    };
-    (year + era * 400 + i64::from(month <= 2), month, day)
+    // Every i64 of nanoseconds is within the range of a timestamp.
+    let time = Timestamp::from_second(seconds).unwrap_or_default();
+    time.strftime("%F %T").to_string()
 }
 
 #[cfg(test)]
@@ -136,6 +115,8 @@ mod tests {
         assert_eq!(time(-1), "1969-12-31 23:59:59");
         assert_eq!(time(951_782_400_000_000_000), "2000-02-29 00:00:00");
         assert_eq!(time(1_767_225_599_999_999_999), "2025-12-31 23:59:59");
+        assert_eq!(time(i64::MIN), "1677-09-21 00:12:43");
+        assert_eq!(time(i64::MAX), "2262-04-11 23:47:16");
     }
 
     #[test]

@@ -212,24 +212,9 @@ fn users(text: &str) -> Result<Whom, &'static str> {
     }
 }
 
-/// A user as this machine knows it.
+/// The identity for a user certificate.
 fn user(name: &str) -> anyhow::Result<Caller> {
-    let ask = |what: &str| -> anyhow::Result<Vec<u32>> {
-        let mut asked = std::process::Command::new("id");
-        let asked = asked.args([what, "--", name]).output();
-        let asked = asked.context("cannot run `id`")?;
-        let said = String::from_utf8_lossy(&asked.stderr);
-        ensure!(asked.status.success(), "no such user: {}", said.trim());
-        let numbers = String::from_utf8_lossy(&asked.stdout).into_owned();
-        let numbers = numbers.split_whitespace().map(str::parse);
-        Ok(numbers.collect::<Result<_, _>>()?)
-    };
-    let one = |what| ask(what)?.first().copied().context("`id` says nothing");
-    let user = Caller {
-        uid: one("-u")?,
-        gid: one("-g")?,
-        groups: ask("-G")?,
-    };
+    let user = crate::users::identity(name)?;
     ensure!(
         user.uid != 0,
         "cannot create a user token for root; use `boomfs token mount`, which allows acting as any user"

@@ -4,6 +4,7 @@ use super::Tree;
 use super::chmod::each;
 use super::path::RemotePath;
 use crate::failure::{Tally, usage};
+use crate::users;
 use boomfs_client::SetAttr;
 
 /// Arguments of `boomfs fs chown`.
@@ -52,42 +53,9 @@ fn parse(text: &str) -> anyhow::Result<(Option<u32>, Option<u32>)> {
             "invalid owner {text:?}: must be OWNER, OWNER:GROUP or :GROUP"
         )));
     }
-    let number = |name: &str, file: &str, what: &str| -> anyhow::Result<Option<u32>> {
-        if name.is_empty() {
-            return Ok(None);
-        }
-        // All ones means "leave it" to the kernel, and can be no id.
-        if let Ok(number) = name.parse::<u32>() {
-            return if number == u32::MAX {
-                Err(usage(format!("{name} is no {what}")))
-            } else {
-                Ok(Some(number))
-            };
-        }
-        let lines = std::fs::read_to_string(file).unwrap_or_default();
-        let found = lookup(&lines, name);
-        found.map(Some).ok_or_else(|| {
-            usage(format!(
-                "there is no {what} {name} in {file}; name one that is, or a number"
-            ))
-        })
-    };
-    Ok((
-        number(owner, "/etc/passwd", "user")?,
-        number(group, "/etc/group", "group")?,
-    ))
-}
-
-/// The number in the third field of the line that starts with a name.
-fn lookup(lines: &str, name: &str) -> Option<u32> {
-    let mut lines = lines.lines().map(|line| line.split(':'));
-    lines.find_map(|mut fields| {
-        if fields.next() == Some(name) {
-            fields.nth(1)?.parse().ok()
-        } else {
-            None
-        }
-    })
+    let uid = (!owner.is_empty()).then(|| users::uid(owner));
+    let gid = (!group.is_empty()).then(|| users::gid(group));
+    Ok((uid.transpose()?, gid.transpose()?))
 }
 
 #[cfg(test)]
@@ -103,13 +71,5 @@ mod tests {
         assert!(parse(":").is_err());
         assert!(parse("4294967295").is_err());
         assert!(parse("no such user").is_err());
-    }
-
-    #[test]
-    fn names_are_looked_up_in_lines() {
-        let lines = "root:x:0:0::/root:/bin/sh\nwww-data:x:33:33::/:/bin/false\nbroken\n";
-        assert_eq!(lookup(lines, "www-data"), Some(33));
-        assert_eq!(lookup(lines, "www"), None);
-        assert_eq!(lookup(lines, "broken"), None);
     }
 }
