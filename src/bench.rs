@@ -19,7 +19,12 @@ pub struct Args {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Directory to compare with, usually on a local disk
-    #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
+    #[arg(
+        long,
+        visible_alias = "baseline",
+        value_name = "DIR",
+        default_value = "/var/tmp"
+    )]
     beside: PathBuf,
     /// Approximate total running time
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = crate::cli::seconds)]

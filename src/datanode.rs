@@ -60,7 +60,7 @@ struct Run {
     namenodes: Vec<String>,
     /// Transfer block data unencrypted to other DataNodes and to mounts that request it. Set it on all DataNodes, and
     /// only on a trusted network. Block access tokens are still required
-    #[arg(long)]
+    #[arg(long, visible_alias = "plaintext-data")]
     clear_data: bool,
     /// Join token from `boomfs token datanode`, needed at the first start. Set BOOMFS_TOKEN instead to keep it out of
     /// the process list

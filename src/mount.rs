@@ -32,7 +32,7 @@ pub struct Args {
     #[arg(short, long)]
     pub background: bool,
     /// Transfer block data unencrypted; all DataNodes must run with this option too
-    #[arg(long)]
+    #[arg(long, visible_alias = "plaintext-data")]
     clear_data: bool,
     /// Log file of the background process [default: no log]
     #[arg(long, value_name = "FILE", requires = "background")]

@@ -16,10 +16,15 @@ pub struct Args {
     #[arg(value_name = "PATH")]
     path: Option<RemotePath>,
     /// Maximum number of files and directories, including PATH itself; 0 means unlimited [default: unchanged]
-    #[arg(long, value_name = "NUMBER", requires = "path")]
+    #[arg(
+        long,
+        visible_alias = "max-files",
+        value_name = "NUMBER",
+        requires = "path"
+    )]
     files: Option<u64>,
     /// Maximum total file size before replication, such as 500M or 2T; 0 means unlimited [default: unchanged]
-    #[arg(long, value_name = "SIZE", requires = "path", value_parser = crate::cli::bytes)]
+    #[arg(long, visible_alias = "max-bytes", value_name = "SIZE", requires = "path", value_parser = crate::cli::bytes)]
     bytes: Option<u64>,
     /// Remove both limits
     #[arg(long, requires = "path", conflicts_with_all = ["files", "bytes"])]
@@ -99,6 +104,7 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
             .try_for_each(|Quota(dir, files, bytes, has_files, has_bytes)| {
                 output::json(&json!({
                     "path": name(dir), "files": has_files, "bytes": has_bytes,
+                    "max_files": most(*files), "max_bytes": most(*bytes),
                     "most_files": most(*files), "most_bytes": most(*bytes),
                 }))
             });

@@ -157,10 +157,10 @@ pub struct Args {
     #[arg(long, value_name = "PATH")]
     dir: Option<RemotePath>,
     /// For role guest: allowed range of UIDs and GIDs; other IDs map to nobody [default: all except 0]
-    #[arg(long, value_name = "FIRST-LAST", value_parser = users)]
+    #[arg(long, visible_alias = "id-range", value_name = "FIRST-LAST", value_parser = users)]
     users: Option<Whom>,
     /// For role guest: disable root squash, so that root keeps its privileges in the exported directory
-    #[arg(long, conflicts_with = "users")]
+    #[arg(long, visible_alias = "no-root-squash", conflicts_with = "users")]
     root: bool,
     /// For role user or guest: deny all modifications
     #[arg(long)]
@@ -169,7 +169,13 @@ pub struct Args {
     #[arg(long)]
     queries: bool,
     /// Time until the token expires
-    #[arg(long, value_name = "SECONDS", default_value = "3600", value_parser = crate::cli::seconds)]
+    #[arg(
+        long,
+        visible_alias = "ttl",
+        value_name = "SECONDS",
+        default_value = "3600"
+    )]
+    #[arg(value_parser = crate::cli::seconds)]
     life: Duration,
     #[command(flatten)]
     find: Find,
