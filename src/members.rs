@@ -2,7 +2,7 @@
 
 use crate::cluster;
 use anyhow::{Context, anyhow, bail};
-use boomfs_client::{Client, Error, NameNodeStatus, NodeId, errno};
+use boomfs_client::{Caller, Client, Error, NameNodeStatus, NodeId, errno};
 use boomfs_io::Io;
 use std::time::Duration;
 
@@ -11,27 +11,19 @@ const IN_FORCE: Duration = Duration::from_secs(120);
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Admits a NameNode, unless it is a member, and waits until it votes.
-///
-/// # Errors
-/// The cluster refuses, or it does not come to vote in time.
-pub async fn admit(io: &Io, client: &Client, addr: &str, nonce: u64) -> anyhow::Result<NodeId> {
-    add(io, client, addr, nonce, NodeId(0)).await
-}
-
 /// Adds a NameNode, replacing another unless `replaces` is 0, and waits until it is a voting member.
 pub async fn add(
     io: &Io,
     client: &Client,
+    caller: &Caller,
     addr: &str,
     nonce: u64,
     replaces: NodeId,
 ) -> anyhow::Result<NodeId> {
-    let caller = cluster::caller()?;
     let what = || format!("cannot add NameNode {addr}");
     let started = io.mono_ns();
     let node = loop {
-        match client.add_namenode(&caller, addr, nonce, replaces).await {
+        match client.add_namenode(caller, addr, nonce, replaces).await {
             Ok(node) => break node,
             Err(Error::Refused(failure))
                 if failure.errno == errno::EBUSY && in_time(io, started) =>

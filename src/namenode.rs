@@ -257,7 +257,8 @@ async fn change(io: &Io, find: &Find, client: &Client, change: Change) -> anyhow
     Ok(match change {
         Change::Add(addr, replaces) => {
             let nonce = nonce(find, &addr).await?;
-            let node = members::add(io, client, &addr, nonce, replaces).await?;
+            let node =
+                members::add(io, client, &cluster::caller()?, &addr, nonce, replaces).await?;
             match replaces.0 {
                 0 => format!("NameNode {node} at {addr} is now a voting member"),
                 old => {

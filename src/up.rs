@@ -6,7 +6,7 @@ use crate::log::note;
 use crate::signals::Signals;
 use crate::{cli, http, keys, members, mountpoint, output};
 use anyhow::{Context, anyhow, bail};
-use boomfs_client::{Client, Config, Status};
+use boomfs_client::{At, Caller, Client, Config, Ino, NodeId, SetAttr, Status};
 use boomfs_console::Cluster;
 use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::Mount;
@@ -31,6 +31,13 @@ const RESERVE: u64 = 64 << 20;
 
 /// Where the console listens by default.
 const CONSOLE: &str = "127.0.0.1:8420";
+
+/// The identity that sets up the cluster. `up` holds the CA key, so it is the administrator whatever its local UID.
+const SUPERUSER: Caller = Caller {
+    uid: 0,
+    gid: 0,
+    groups: Vec::new(),
+};
 
 /// Arguments of `boomfs up`.
 #[derive(clap::Args, Debug)]
@@ -223,8 +230,10 @@ async fn start(
     let client = Client::connect(person, config).await?;
     parts.client = Some(client.clone());
     for namenode in &parts.namenodes {
-        members::admit(io, &client, namenode.addr(), namenode.nonce()).await?;
+        let (addr, nonce) = (namenode.addr(), namenode.nonce());
+        members::add(io, &client, &SUPERUSER, addr, nonce, NodeId(0)).await?;
     }
+    claim_root_directory(&client).await?;
     warn_of_defaults(args, &client);
     let missing = tokio::select! {
         biased;
@@ -267,6 +276,26 @@ async fn start(
         parts.namenode_addresses().join(","),
         folder.path.display(),
     ));
+    Ok(())
+}
+
+/// Gives a root directory that has never been modified to the user of this process, who could not write to it otherwise.
+async fn claim_root_directory(client: &Client) -> anyhow::Result<()> {
+    let Caller { uid, gid, .. } = cluster::caller()?;
+    let root = At {
+        base: Ino::ROOT,
+        path: Vec::new(),
+    };
+    if uid != 0 && client.lookup(&SUPERUSER, &root, false).await?.ctime_ns == 0 {
+        let owner = SetAttr {
+            uid: Some(uid),
+            gid: Some(gid),
+            ..SetAttr::default()
+        };
+        let changed = client.setattr(&SUPERUSER, &root, owner).await;
+        changed
+            .with_context(|| format!("cannot make UID {uid} the owner of the root directory"))?;
+    }
     Ok(())
 }
 
