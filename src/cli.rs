@@ -10,17 +10,29 @@ use std::time::Duration;
 
 /// A distributed filesystem whose metadata logic is written in Overlog
 #[derive(Debug, Parser)]
-#[command(name = "boomfs", version, propagate_version = true, after_help = EXIT_CODES)]
+#[command(name = "boomfs", version, propagate_version = true, after_help = NOTES)]
 pub struct Cli {
     /// Log more to stderr: -v info, -vv debug, -vvv trace. A filter in BOOMFS_LOG overrides this
-    #[arg(short, long, global = true, action = ArgAction::Count)]
+    #[arg(short, long, global = true, action = ArgAction::Count, help_heading = GLOBAL)]
     pub verbose: u8,
+    /// Read default options from this TOML file; see docs/INSTALL.md [default: $BOOMFS_CONFIG,
+    /// ~/.config/boomfs/boomfs.toml or /etc/boomfs/boomfs.toml]
+    #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
+    config: Option<PathBuf>,
     /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration, 3 cluster unreachable.";
+const GLOBAL: &str = "Global options";
+
+const NOTES: &str = "Environment:
+  BOOMFS_NAMENODES, BOOMFS_DATA, BOOMFS_INSECURE   Select the cluster if the command line does not
+  BOOMFS_TIMEOUT, BOOMFS_TOKEN                     Defaults for --timeout and --token
+  BOOMFS_CONFIG                                    Configuration file; empty for none
+  BOOMFS_LOG                                       Log filter, such as info,boomfs_namenode=debug
+
+Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration, 3 cluster unreachable.";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -57,6 +69,16 @@ pub enum Command {
     Check(crate::check::Args),
     /// Format Overlog rule files
     Olg(crate::olg::Args),
+    /// Print a shell completion script
+    Completions {
+        /// Shell to generate the script for
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command
+    Manpages {
+        /// Output directory; created if missing
+        dir: PathBuf,
+    },
 }
 
 /// How a command finds its cluster.

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Name of the cluster file.
-const FILE: &str = "cluster.json";
+pub const FILE: &str = "cluster.json";
 /// The newest format of the cluster file.
 const FORMAT: u32 = 1;
 /// Subdirectories of a NameNode's data directory that contain users' file names.
@@ -355,11 +355,10 @@ fn answers(addr: &str) -> bool {
 
 /// Whether the options or the cluster file select insecure mode.
 pub fn is_insecure(find: &Find) -> anyhow::Result<bool> {
-    if find.entry.insecure {
-        return Ok(true);
+    if find.entry.insecure || !find.namenodes.is_empty() {
+        return Ok(find.entry.insecure);
     }
-    let file = ClusterFile::read(&find.data)?;
-    Ok(find.namenodes.is_empty() && file.is_some_and(|file| file.insecure))
+    Ok(ClusterFile::read(&find.data)?.is_some_and(|file| file.insecure))
 }
 
 /// Connects with a session, for commands that modify the filesystem.

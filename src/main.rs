@@ -11,10 +11,12 @@ mod bench;
 mod check;
 mod cli;
 mod cluster;
+mod config;
 mod datanode;
 mod drill;
 mod failure;
 mod fs;
+mod help;
 mod helper;
 mod http;
 mod keys;
@@ -37,7 +39,7 @@ mod umount;
 mod up;
 mod users;
 
-use clap::Parser;
+use clap::FromArgMatches;
 use cli::{Cli, Command};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::process::ExitCode;
@@ -47,8 +49,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = match helper::arguments(std::env::args_os().collect()) {
-        Ok(Some(args)) => Cli::parse_from(args),
+    let cli = match parse() {
+        Ok(Some(cli)) => cli,
         Ok(None) => return ExitCode::SUCCESS,
         Err(error) => return failure::report(&error),
     };
@@ -62,10 +64,23 @@ fn main() -> ExitCode {
     }
 }
 
+/// Parses the command line and the configuration. `None` if a mount helper has nothing to do.
+fn parse() -> anyhow::Result<Option<Cli>> {
+    let Some(args) = helper::arguments(std::env::args_os().collect())? else {
+        return Ok(None);
+    };
+    let command = help::command();
+    let args = config::apply(&command, args)?;
+    let cli = Cli::from_arg_matches(&command.get_matches_from(args));
+    Ok(Some(cli.unwrap_or_else(|error| error.exit())))
+}
+
 fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
     match command {
         Command::Check(args) => return check::run(&args),
         Command::Olg(args) => return olg::run(&args),
+        Command::Completions { shell } => return help::completions(shell),
+        Command::Manpages { dir } => return help::manpages(&dir),
         Command::Umount(args) => return umount::run(&args),
         Command::Mount(args) if args.is_remount() => return mount::remount(&args),
         Command::Mount(args) if args.background => return mount::background(&args, verbose),
@@ -98,7 +113,11 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Quota(args) => quota::run(args).await,
             Command::Lost(args) => lost::run(args).await,
             Command::Drill(args) => drill::run(args).await,
-            Command::Check(_) | Command::Olg(_) | Command::Umount(_) => Ok(()),
+            Command::Check(_)
+            | Command::Olg(_)
+            | Command::Umount(_)
+            | Command::Completions { .. }
+            | Command::Manpages { .. } => Ok(()),
         }
     });
     // A thread blocked on a file or terminal must not delay the exit.

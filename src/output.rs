@@ -13,11 +13,14 @@ pub fn line(text: &str) -> anyhow::Result<()> {
     raw(&bytes)
 }
 
-/// Prints the `ready` line of a server, which keeps running if stdout cannot be written.
+/// Prints the `ready` line of a server and notifies systemd. The server keeps running if either fails.
 pub fn ready(text: &str) {
     crate::log::flush();
     if let Err(why) = line(text) {
         note!("boomfs: {why:#}; {text}");
+    }
+    if let Err(why) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!("cannot send the readiness notification to NOTIFY_SOCKET: {why}");
     }
 }
 

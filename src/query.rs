@@ -21,15 +21,7 @@ use std::path::PathBuf;
 
 /// Arguments of `boomfs query`.
 #[derive(clap::Args, Debug)]
-#[command(after_help = r#"Examples:
-  boomfs query
-  boomfs query '\d'
-  boomfs query '? datanode(Node);'
-  boomfs query '? largest(top<10, [Size, Path]>) :- file(Path, _, Size);'
-  boomfs query --sort Size:desc --limit 10 --human '? file(Path, _, Size), Size > 1MB;'
-  boomfs query --why '? under_replicated(Block);'
-
-docs/QUERIES.md describes the relations and has more examples."#)]
+#[command(after_help = "docs/QUERIES.md describes the relations and has more examples.")]
 pub struct Args {
     /// `? relation(A, B);` or `? head(A, B) :- body;`, optionally after helper rules. Without it, open a prompt or
     /// read a script from stdin

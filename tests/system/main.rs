@@ -14,6 +14,7 @@ mod failover;
 mod files;
 mod host_names;
 mod http;
+mod install;
 mod kernel;
 mod lent;
 mod listings;
