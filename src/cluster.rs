@@ -341,7 +341,7 @@ pub fn reach(find: &Find) -> anyhow::Result<()> {
     }
     let who = all.join(", ");
     Err(Unreachable(format!(
-        "cannot connect to a NameNode at {who}; check the address and that the NameNode is running"
+        "no NameNode is reachable at {who}; check the address and that the NameNode is running"
     ))
     .into())
 }

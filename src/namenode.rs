@@ -196,7 +196,7 @@ async fn remind(io: &Io, server: &Server, addr: &str) {
         io.sleep(REMIND).await;
         if server.metrics().node.load(Ordering::Relaxed) == 0 {
             note!(
-                "boomfs: NameNode on {addr} is not a cluster member and has no vote; if it is new, run `boomfs namenode add {addr}`; if it was a member, check whether its disk is mounted and restart it"
+                "boomfs: NameNode on {addr} is not a cluster member, so it has no vote; if it is new, run `boomfs namenode add {addr}`; if it was a member, check whether its disk is mounted and restart it"
             );
         }
     }

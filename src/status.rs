@@ -75,7 +75,7 @@ fn verdict(status: &Status) -> String {
         let more = (voters - 1) / 2 - silent.min((voters - 1) / 2);
         let left = match more {
             0 => "one more failure loses the quorum".to_owned(),
-            n => format!("{n} more may fail"),
+            n => format!("the quorum survives {n} more failure(s)"),
         };
         wrong.push(format!(
             "{silent} of {voters} NameNodes are not responding, {left}"
@@ -363,7 +363,7 @@ mod tests {
             .collect();
         assert_eq!(
             verdict(&five),
-            "1 of 5 NameNodes are not responding, 1 more may fail"
+            "1 of 5 NameNodes are not responding, the quorum survives 1 more failure(s)"
         );
         assert_eq!(role(&five, &five.namenodes[0]), "leader");
     }

@@ -271,7 +271,7 @@ async fn authority(io: &Io, find: &Find) -> anyhow::Result<Fingerprint> {
     denied?;
     let silent = silent.join("; ");
     Err(Unreachable(format!(
-        "cannot connect to a NameNode: {silent}; start one, or give its address with --namenodes HOST:PORT"
+        "no NameNode is reachable: {silent}; start one, or give its address with --namenodes HOST:PORT"
     ))
     .into())
 }
