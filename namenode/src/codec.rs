@@ -2,14 +2,17 @@
 //!
 //! The events are declared in `rules/shell.olg`. Untrusted input is validated here, so that every row fits its event.
 
+pub(crate) mod decode;
+pub(crate) mod encode;
 pub mod errno;
 pub mod hello;
 pub mod input;
 pub mod json;
+pub mod operations;
 pub mod output;
 pub mod steps;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use overlog::ir::{Program, RelId, RelKind};
 use std::fmt;
@@ -97,6 +100,8 @@ impl Inputs {
     /// # Errors
     /// [`Misfit`] names what is missing.
     pub fn find(program: &Program) -> Result<Inputs, Misfit> {
+        // Compiled at startup, so that the first request does not wait for it.
+        operations::Operations::get()?;
         Ok(Inputs {
             hello_client: event(program, "hello_client", 6)?,
             hello_datanode: event(program, "hello_datanode", 10)?,

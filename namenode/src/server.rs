@@ -8,6 +8,7 @@
 //! The engine loop runs on one thread and is the only user of the rules. All other tasks may run on any thread.
 
 mod accept;
+mod access;
 mod audit;
 mod boot;
 mod checkpointer;
@@ -27,7 +28,6 @@ mod restore;
 #[cfg(test)]
 mod tests;
 mod transfer;
-mod veil;
 mod writer;
 
 use crate::codec::Misfit;

@@ -151,7 +151,7 @@ impl Group {
 
     /// The node of somebody who uses the cluster, with a certificate.
     pub fn user(&self, host: &str) -> Result<Io> {
-        self.with_badge(host, part::MOUNT, 1)
+        self.with_badge(host, part::ADMIN, 1)
     }
 
     /// Somebody who has no certificate yet, and knows the cluster's authority.

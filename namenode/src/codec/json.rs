@@ -46,7 +46,7 @@ impl Serialize for Packed<'_> {
     }
 }
 
-struct Unpacked<'a>(&'a Value);
+pub(crate) struct Unpacked<'a>(pub &'a Value);
 
 impl Serialize for Unpacked<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {

@@ -1,10 +1,12 @@
 //! Messages of the rules become messages on the wire.
 
+use super::decode::from_fields;
+use super::encode::InodeMap;
+use super::operations::internal;
 use super::{ConnId, Misfit, errno, event};
 use boomfs_wire::{
-    Acl, Answer, Attr, BlockId, Caller, ClusterId, Entry, Failure, FileLock, FromNameNode,
-    Generation, Ino, Kind, Limits, LocatedBlock, Name, NameNodeStatus, NodeAddr, NodeId,
-    NodeStatus, Order, SessionId, Site, StatFs, Status, Whom, Xattr,
+    Answer, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId, NodeStatus, Order,
+    SessionId, Site, Status, Whom, Xattr,
 };
 use overlog::ir::{Program, RelId};
 use overlog::{Row, Value};
@@ -86,17 +88,21 @@ impl Outputs {
 
 /// What of a row of the rules is not as it should be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what}: {got}")]
-pub struct BadRow {
-    what: &'static str,
-    got: String,
+#[error("{0}")]
+pub struct BadRow(String);
+
+impl serde::de::Error for BadRow {
+    fn custom<T: std::fmt::Display>(why: T) -> BadRow {
+        BadRow(why.to_string())
+    }
 }
 
-fn bad(what: &'static str, got: impl std::fmt::Debug) -> BadRow {
-    BadRow {
-        what,
-        got: format!("{got:?}"),
-    }
+fn bad(expected: &str, got: impl std::fmt::Debug) -> BadRow {
+    BadRow(format!("expected {expected}, got {got:?}"))
+}
+
+fn decode<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, BadRow> {
+    from_fields(std::slice::from_ref(value), None).map(|(decoded,)| decoded)
 }
 
 /// What the shell adds to the rules' messages.
@@ -123,14 +129,15 @@ pub type Read = (i64, Result<Answer, Failure>);
 /// # Errors
 /// The number of the question is missing.
 pub fn read_reply(row: &Row) -> Result<Read, BadRow> {
-    let values = row.values();
-    let [_, req, errno, payload] = values.as_slice() else {
-        return Err(bad("a read_reply of 4 columns", &values));
-    };
-    let req = req
-        .as_int()
-        .ok_or_else(|| bad("the number of a question", req))?;
-    Ok((req, result(errno, payload)))
+    read_reply_for(row, None)
+}
+
+/// Like [`read_reply`], and translates inode numbers.
+pub(crate) fn read_reply_for(row: &Row, inodes: Option<InodeMap<'_>>) -> Result<Read, BadRow> {
+    match row.values().as_slice() {
+        [_, Value::Int(req), errno, payload] => Ok((*req, result(errno, payload, inodes))),
+        other => Err(bad("a read_reply", other)),
+    }
 }
 
 /// A row of `bind(@Conn, Of, Dir, ReadOnly, Queries)`.
@@ -144,19 +151,14 @@ pub fn limits(row: &Row) -> Result<Limits, BadRow> {
     };
     let whom = match list(of)? {
         [] => Whom::Everybody,
-        [first, last] => Whom::Among(small(first)?, small(last)?),
-        [uid, gid, groups] => Whom::One(Caller {
-            uid: small(uid)?,
-            gid: small(gid)?,
-            groups: each(groups, small)?,
-        }),
-        other => return Err(bad("users", other)),
+        [first, last] => Whom::Among(decode(first)?, decode(last)?),
+        _ => Whom::One(decode(of)?),
     };
     Ok(Limits {
         whom,
-        dir: Ino(uint(dir)?),
-        read_only: flag("whether a certificate is for reading", read_only)?,
-        queries: flag("whether a certificate is for queries", queries)?,
+        dir: decode(dir)?,
+        read_only: decode(read_only)?,
+        queries: decode(queries)?,
     })
 }
 
@@ -165,6 +167,18 @@ pub fn limits(row: &Row) -> Result<Limits, BadRow> {
 /// # Errors
 /// It is not as it should be; for a reply, the answer then says so, and this is not an error.
 pub fn message(sent: Sent, row: &Row, cluster: &Cluster) -> Result<FromNameNode, BadRow> {
+    message_for(sent, row, cluster, None)
+}
+
+/// Like [`message`], and translates inode numbers.
+pub(crate) fn message_for(
+    sent: Sent,
+    row: &Row,
+    cluster: &Cluster,
+    inodes: Option<InodeMap<'_>>,
+) -> Result<FromNameNode, BadRow> {
+    let inode =
+        |value: &Value| decode(value).map(|ino| inodes.map_or(ino, |translate| translate(ino)));
     let values = row.values();
     let welcome = |session: u64, node: u64| FromNameNode::Welcome {
         cluster: cluster.cluster,
@@ -179,10 +193,10 @@ pub fn message(sent: Sent, row: &Row, cluster: &Cluster) -> Result<FromNameNode,
         order,
     };
     Ok(match (sent, values.as_slice()) {
-        (Sent::WelcomeClient, [_, session]) => welcome(uint(session)?, 0),
-        (Sent::WelcomeDataNode, [_, node]) => welcome(0, uint(node)?),
+        (Sent::WelcomeClient, [_, session]) => welcome(decode(session)?, 0),
+        (Sent::WelcomeDataNode, [_, node]) => welcome(0, decode(node)?),
         (Sent::Revoked, [_, numbers]) => FromNameNode::Revoked {
-            numbers: each(numbers, uint)?,
+            numbers: decode(numbers)?,
         },
         // The shell puts the certificate in.
         (Sent::Admit, [_]) => FromNameNode::Admitted {
@@ -190,50 +204,42 @@ pub fn message(sent: Sent, row: &Row, cluster: &Cluster) -> Result<FromNameNode,
             authority: None,
         },
         (Sent::Refuse, [_, errno, message]) => FromNameNode::Refused {
-            failure: failure(errno, text(message)?),
+            failure: failure(errno, decode(message)?),
         },
         (Sent::Renewed, [_]) => FromNameNode::Renewed,
-        (Sent::Unlocked, [_, ino]) => FromNameNode::Unlocked {
-            ino: Ino(uint(ino)?),
-        },
+        (Sent::Unlocked, [_, ino]) => FromNameNode::Unlocked { ino: inode(ino)? },
         (Sent::Recall, [_, ino, locks]) => FromNameNode::Recall {
-            ino: Ino(uint(ino)?),
-            locks: flag("whether locks are called back", locks)?,
+            ino: inode(ino)?,
+            locks: decode(locks)?,
         },
         (Sent::Lead, [_]) => FromNameNode::Leads {
             ballot: cluster.ballot,
         },
         (Sent::Reply, [_, seq, errno, payload]) => FromNameNode::Answered {
-            seq: uint(seq)?,
-            result: result(errno, payload),
+            seq: decode(seq)?,
+            result: result(errno, payload, inodes),
         },
         (Sent::ReadReply, _) => {
-            let (req, result) = read_reply(row)?;
+            let (req, result) = read_reply_for(row, inodes)?;
             FromNameNode::ReadAnswered {
                 req: req.cast_unsigned(),
                 result,
             }
         }
         (Sent::OrderCopy, [_, block, generation, length, target, addr]) => order(Order::Copy {
-            block: BlockId(uint(block)?),
-            generation: Generation(uint(generation)?),
-            length: uint(length)?,
+            block: decode(block)?,
+            generation: decode(generation)?,
+            length: decode(length)?,
             target: NodeAddr {
-                node: NodeId(uint(target)?),
-                addr: text(addr)?,
+                node: decode(target)?,
+                addr: decode(addr)?,
             },
             grant: None,
         }),
-        (Sent::OrderDelete, [_, blocks]) => {
-            let pair = |v: &Value| match list(v)? {
-                [block, generation] => Ok((BlockId(uint(block)?), Generation(uint(generation)?))),
-                other => Err(bad("a block and its generation", other)),
-            };
-            order(Order::Delete {
-                blocks: list(blocks)?.iter().map(pair).collect::<Result<_, _>>()?,
-            })
-        }
-        (_, other) => return Err(bad("a row with other columns", other)),
+        (Sent::OrderDelete, [_, blocks]) => order(Order::Delete {
+            blocks: decode(blocks)?,
+        }),
+        (_, other) => return Err(bad("the columns of a message", other)),
     })
 }
 
@@ -245,20 +251,12 @@ pub fn connection(to: &Value) -> Option<ConnId> {
     }
 }
 
-fn result(errno: &Value, payload: &Value) -> Result<Answer, Failure> {
-    let malformed = |e: BadRow| {
-        tracing::error!("the rules gave an answer that is none: {e}");
-        super::errno::failure(
-            super::errno::EIO,
-            format!("internal error in the NameNode's rules: {e}"),
-        )
-    };
+fn result(errno: &Value, payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, Failure> {
     if errno.as_bytes() == Some(b"") {
-        return answer(payload).map_err(malformed);
+        return answer_for(payload, inodes).map_err(internal);
     }
-    let message =
-        list(payload).and_then(|items| items.first().map_or_else(|| Ok(String::new()), text));
-    Err(failure(errno, message.map_err(malformed)?))
+    let message: Option<String> = decode(payload).map_err(internal)?;
+    Err(failure(errno, message.unwrap_or_default()))
 }
 
 fn failure(name: &Value, message: String) -> Failure {
@@ -278,270 +276,62 @@ fn failure(name: &Value, message: String) -> Failure {
 /// # Errors
 /// It is none.
 pub fn answer(payload: &Value) -> Result<Answer, BadRow> {
+    answer_for(payload, None)
+}
+
+/// A payload is the name of a variant of [`Answer`] and its fields. The exceptions here have layouts that tables and
+/// views of a release expose.
+fn answer_for(payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, BadRow> {
     let items = list(payload)?;
-    let Some((tag, items)) = items.split_first() else {
+    let Some((tag, fields)) = items.split_first() else {
         return Ok(Answer::Done);
     };
-    Ok(match (tag.as_bytes().unwrap_or_default(), items) {
-        (b"attr", [attr]) => Answer::Attr(attributes(attr)?),
-        (b"attr", [attr, kept]) if kept.as_bytes() == Some(b"kept") => {
-            Answer::Unlent(attributes(attr)?)
-        }
-        (b"attr", [attr, block]) => Answer::Made(attributes(attr)?, located_block(list(block)?)?),
-        (b"namenode", [node]) => Answer::NameNode(NodeId(uint(node)?)),
-        (b"inodes", [first, count]) => Answer::Inodes {
-            first: Ino(uint(first)?),
-            count: small(count)?,
-        },
-        (b"block", located) => Answer::Block(located_block(located)?),
-        (b"blocks", [size, block_size, blocks, lost]) => Answer::Blocks {
-            size: uint(size)?,
-            block_size: uint(block_size)?,
-            blocks: {
-                let mut blocks = each(blocks, |b| located_block(list(b)?))?;
-                blocks.sort_unstable_by_key(|b| b.offset);
-                blocks
-            },
-            lost: each(lost, |range| match list(range)? {
-                [offset, length] => Ok((uint(offset)?, uint(length)?)),
-                other => Err(bad("lost bytes", other)),
-            })?,
-        },
-        (b"entries", [parent, entries, end]) => Answer::Entries {
-            parent: Ino(uint(parent)?),
-            entries: each(entries, entry)?,
-            end: flag("whether a directory's page is the last", end)?,
-        },
-        (b"locks", [taken, kept, others, attr]) => Answer::Locks {
-            taken: flag("whether locks were taken", taken)?,
-            kept: flag("whether locks are kept", kept)?,
-            others: each(others, |lock| match list(lock)? {
-                [first, last, exclusive] => Ok(FileLock {
-                    first: uint(first)?,
-                    last: uint(last)?,
-                    exclusive: flag("whether a lock is exclusive", exclusive)?,
-                }),
-                other => Err(bad("a lock", other)),
-            })?,
-            attr: attributes(attr)?,
-        },
-        (b"xattrs", [xattrs]) => Answer::Xattrs(each(xattrs, xattr)?),
-        (b"cookie", [cookie]) => Answer::Cookie(uint(cookie)?),
-        (b"target", [target]) => Answer::Target(bytes(target)?.to_vec()),
-        (
-            b"statfs",
-            [
-                capacity,
-                free,
-                inodes,
-                blocks,
-                replication,
-                block_size,
-                returning,
-            ],
-        ) => Answer::StatFs(StatFs {
-            capacity: uint(capacity)?,
-            free: uint(free)?,
-            inodes: uint(inodes)?,
-            blocks: uint(blocks)?,
-            replication: small(replication)?,
-            block_size: uint(block_size)?,
-            returning: uint(returning)?,
-        }),
-        (
-            b"status",
-            [
-                nodes,
-                under,
+    let mut answer = match (tag.as_bytes().unwrap_or_default(), fields) {
+        (b"attr", [attr, Value::Str(_)]) => Answer::Unlent(from_fields(list(attr)?, inodes)?),
+        (b"attr", [attr, block]) => Answer::Made(from_fields(list(attr)?, inodes)?, decode(block)?),
+        (b"xattrs", [xattrs]) => Answer::Xattrs(each(xattrs, |xattr| match list(xattr)? {
+            [name, Value::Str(bytes)] => Ok((decode(name)?, Xattr::Bytes(bytes.to_vec()))),
+            _ => decode(xattr).map(|(name, acl)| (name, Xattr::Acl(acl))),
+        })?),
+        (b"status", [nodes, rest @ ..]) => {
+            let (under_replicated, missing, sessions, starting, namenodes, ballot, lost) =
+                from_fields(rest, None)?;
+            Answer::Status(Status {
+                nodes: each(nodes, node_status)?,
+                under_replicated,
                 missing,
+                lost,
                 sessions,
                 starting,
                 namenodes,
                 ballot,
-                lost,
-            ],
-        ) => Answer::Status(Status {
-            nodes: each(nodes, node_status)?,
-            space: StatFs::default(),
-            under_replicated: uint(under)?,
-            missing: uint(missing)?,
-            lost: uint(lost)?,
-            sessions: uint(sessions)?,
-            starting: flag("whether the cluster is starting", starting)?,
-            applied_slot: 0,
-            namenodes: each(namenodes, namenode_status)?,
-            ballot: each(ballot, |b| match list(b)? {
-                [round, node] => Ok((uint(round)?, NodeId(uint(node)?))),
-                other => Err(bad("a ballot", other)),
-            })?
-            .pop(),
-        }),
-        _ => return Err(bad("a payload", payload)),
-    })
-}
-
-fn attributes(value: &Value) -> Result<Attr, BadRow> {
-    let [
-        ino,
-        kind,
-        mode,
-        uid,
-        gid,
-        size,
-        allocated,
-        nlink,
-        rdev,
-        atime,
-        mtime,
-        ctime,
-        crtime,
-        block_size,
-        replication,
-        contents,
-        extended,
-    ] = list(value)?
-    else {
-        return Err(bad("attributes", value));
+                ..Status::default()
+            })
+        }
+        _ => from_fields(items, inodes)?,
     };
-    let time = |v: &Value| v.as_int().ok_or_else(|| bad("a time", v));
-    Ok(Attr {
-        ino: Ino(uint(ino)?),
-        kind: kind_of(kind)?,
-        mode: small(mode)?,
-        uid: small(uid)?,
-        gid: small(gid)?,
-        size: uint(size)?,
-        allocated: uint(allocated)?,
-        nlink: small(nlink)?,
-        rdev: uint(rdev)?,
-        atime_ns: time(atime)?,
-        mtime_ns: time(mtime)?,
-        ctime_ns: time(ctime)?,
-        crtime_ns: time(crtime)?,
-        block_size: uint(block_size)?,
-        replication: small(replication)?,
-        contents: uint(contents)?,
-        extended: flag("whether an inode has extended attributes", extended)?,
-    })
-}
-
-fn kind_of(value: &Value) -> Result<Kind, BadRow> {
-    Ok(match value.as_bytes().unwrap_or_default() {
-        b"file" => Kind::File,
-        b"dir" => Kind::Dir,
-        b"symlink" => Kind::Symlink,
-        b"fifo" => Kind::Fifo,
-        b"socket" => Kind::Socket,
-        b"char" => Kind::CharDevice,
-        b"block" => Kind::BlockDevice,
-        _ => return Err(bad("a kind of inode", value)),
-    })
-}
-
-fn located_block(items: &[Value]) -> Result<LocatedBlock, BadRow> {
-    let [block, offset, generation, length, nodes] = items else {
-        return Err(bad("a block", items));
-    };
-    let node = |v: &Value| match list(v)? {
-        [node, addr] => Ok(NodeAddr {
-            node: NodeId(uint(node)?),
-            addr: text(addr)?,
-        }),
-        _ => Err(bad("a DataNode and its address", v)),
-    };
-    Ok(LocatedBlock {
-        block: BlockId(uint(block)?),
-        offset: uint(offset)?,
-        generation: Generation(uint(generation)?),
-        length: uint(length)?,
-        nodes: each(nodes, node)?,
-        // The shell grants it.
-        grant: None,
-    })
-}
-
-fn entry(value: &Value) -> Result<Entry, BadRow> {
-    let [cookie, name, attr] = list(value)? else {
-        return Err(bad("a directory entry", value));
-    };
-    Ok(Entry {
-        cookie: uint(cookie)?,
-        name: bytes(name)?.to_vec(),
-        attr: attributes(attr)?,
-    })
-}
-
-fn xattr(value: &Value) -> Result<(Name, Xattr), BadRow> {
-    let [name, value] = list(value)? else {
-        return Err(bad("an extended attribute", value));
-    };
-    let value = match value.as_bytes() {
-        Some(bytes) => Xattr::Bytes(bytes.to_vec()),
-        None => Xattr::Acl(acl(value)?),
-    };
-    Ok((bytes(name)?.to_vec(), value))
-}
-
-fn acl(value: &Value) -> Result<Acl, BadRow> {
-    let [mode, group, masked, users, groups] = list(value)? else {
-        return Err(bad("an access list", value));
-    };
-    let named = |who: &Value| match list(who)? {
-        [id, bits] => Ok((small(id)?, small(bits)?)),
-        other => Err(bad("an entry of an access list", other)),
-    };
-    Ok(Acl {
-        mode: small(mode)?,
-        group: small(group)?,
-        masked: flag("whether an access list has a mask", masked)?,
-        users: each(users, named)?,
-        groups: each(groups, named)?,
-    })
-}
-
-fn namenode_status(value: &Value) -> Result<NameNodeStatus, BadRow> {
-    let [node, addr, votes, slot, live] = list(value)? else {
-        return Err(bad("a NameNode's state", value));
-    };
-    let flag = |v: &Value| flag("a flag of a NameNode", v);
-    Ok(NameNodeStatus {
-        node: NodeId(uint(node)?),
-        addr: text(addr)?,
-        votes: flag(votes)?,
-        slot: uint(slot)?,
-        live: flag(live)?,
-    })
+    if let Answer::Blocks { blocks, .. } = &mut answer {
+        blocks.sort_unstable_by_key(|block| block.offset);
+    }
+    Ok(answer)
 }
 
 fn node_status(value: &Value) -> Result<NodeStatus, BadRow> {
-    let [node, addr, live, capacity, free, blocks, scrub, site] = list(value)? else {
-        return Err(bad("a DataNode's state", value));
-    };
-    // What it has not said yet is not in the lists.
-    let (scrubbed, percent, found) = match list(scrub)?.first().map(list).transpose()? {
-        None => (0, 0, 0),
-        Some([scrubbed, percent, found]) => (uint(scrubbed)?, small(percent)?, uint(found)?),
-        Some(_) => return Err(bad("what a scrub found", scrub)),
-    };
-    let site = match list(site)?.first().map(list).transpose()? {
-        None => Site::default(),
-        Some([host, rack]) => Site {
-            host: text(host)?,
-            rack: text(rack)?,
-        },
-        Some(_) => return Err(bad("where a DataNode is", site)),
-    };
+    let (node, addr, live, capacity, free, blocks, scrub, site) = decode(value)?;
+    // Both are absent until the DataNode has reported.
+    let (scrubbed_ns, scrub_percent, bad) = Option::unwrap_or_default(scrub);
+    let site: Site = Option::unwrap_or_default(site);
     Ok(NodeStatus {
-        node: NodeId(uint(node)?),
-        addr: text(addr)?,
+        node,
+        addr,
         site,
-        live: flag("whether a DataNode is live", live)?,
-        capacity: uint(capacity)?,
-        free: uint(free)?,
-        blocks: uint(blocks)?,
-        scrubbed_ns: scrubbed.cast_signed(),
-        scrub_percent: percent,
-        bad: found,
+        live,
+        capacity,
+        free,
+        blocks,
+        scrubbed_ns,
+        scrub_percent,
+        bad,
     })
 }
 
@@ -551,30 +341,4 @@ fn each<T>(value: &Value, f: impl Fn(&Value) -> Result<T, BadRow>) -> Result<Vec
 
 fn list(value: &Value) -> Result<&[Value], BadRow> {
     value.as_list().ok_or_else(|| bad("a list", value))
-}
-
-fn flag(what: &'static str, value: &Value) -> Result<bool, BadRow> {
-    value.as_bool().ok_or_else(|| bad(what, value))
-}
-
-fn uint(value: &Value) -> Result<u64, BadRow> {
-    value
-        .as_int()
-        .and_then(|i| u64::try_from(i).ok())
-        .ok_or_else(|| bad("a number from 0", value))
-}
-
-fn small(value: &Value) -> Result<u32, BadRow> {
-    value
-        .as_int()
-        .and_then(|i| u32::try_from(i).ok())
-        .ok_or_else(|| bad("a number of 32 bits", value))
-}
-
-fn bytes(value: &Value) -> Result<&[u8], BadRow> {
-    value.as_bytes().ok_or_else(|| bad("a string", value))
-}
-
-fn text(value: &Value) -> Result<String, BadRow> {
-    bytes(value).map(|b| String::from_utf8_lossy(b).into_owned())
 }

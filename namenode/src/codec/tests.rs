@@ -35,206 +35,58 @@ fn at(base: u64, path: &[&str]) -> At {
     }
 }
 
-/// The event for an op, shown from the op's name on.
-fn shown(op: &Op) -> String {
-    let row = input::request(numbers(), &caller(), op, None).unwrap();
-    let values = row.values();
-    assert_eq!(
-        format!("{:?}", &values[..8]),
-        r#"[1, @"c11", 20, 3, 2, 1000, 100, [4, 27]]"#
-    );
-    assert_eq!(values.len(), 12);
-    values[8..]
-        .iter()
-        .map(|v| v.to_string())
-        .collect::<Vec<_>>()
-        .join(" ")
+/// The row and cost of a request in JSON, or its errno.
+fn encoded(json: &str) -> String {
+    let (row, cost, header) = match serde_json::from_str::<Op>(json) {
+        Ok(op) => (
+            input::request(numbers(), &caller(), &op, None),
+            steps::of_command(&op),
+            r#"[1, @"c11", 20, 3, 2, 1000, 100, [4, 27], "#,
+        ),
+        Err(_) => {
+            let op = serde_json::from_str(json).expect(json);
+            (
+                input::ask(CONN, -5, &caller(), &op),
+                steps::of_question(&op),
+                r#"[@"c11", -5, 1000, 100, [4, 27], "#,
+            )
+        }
+    };
+    match row.map(|row| format!("{row:?}")) {
+        Ok(row) => format!("[{} cost {cost}", row.strip_prefix(header).expect(&row)),
+        Err(failure) => errno::name(failure.errno).to_owned(),
+    }
+}
+
+/// Requests, each followed by its encoding. Logs contain these rows, so existing lines must not change.
+pub(crate) fn samples() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = include_str!("requests.txt").lines().map(str::trim);
+    lines.clone().zip(lines.skip(1)).step_by(2)
 }
 
 #[test]
-fn commands_become_requests() {
-    let create = Op::Create {
-        at: at(1, &["a", "b"]),
-        kind: Kind::File,
-        mode: 0o644.into(),
-        rdev: 0,
-        exclusive: true,
-        lease: false,
-        block_size: 4096,
-        replication: 2,
-        ino: Ino(7),
-        block: true,
-    };
-    let rename = Op::Rename {
-        from: at(1, &["a"]),
-        to: at(2, &["b", "c"]),
-        no_replace: true,
-        exchange: false,
-    };
-    let setattr = Op::SetAttr {
-        at: at(9, &[]),
-        mode: Some(0o600),
-        uid: None,
-        gid: Some(5),
-        size: Some(10),
-        atime: Some(SetTime::Now),
-        mtime: Some(SetTime::At(-5)),
-    };
-    let commit = Op::Commit {
-        ino: Ino(9),
-        size: 100,
-        blocks: vec![(BlockId(30), Generation(2), 100)],
-        mtime: None,
-        release: true,
-    };
-    let members = vec![NodeId(1), NodeId(2)];
-    let commit_generation = Op::CommitGeneration {
-        ino: Ino(9),
-        block: BlockId(30),
-        generation: Generation(3),
-        members,
-    };
-    let cases = [
-        (Op::CloseSession, r#""close_session" 0 [] []"#),
-        (Op::ReserveInodes { count: 10 }, r#""reserve" 0 [] [10]"#),
-        (
-            Op::Mkdir {
-                at: at(1, &["d"]),
-                mode: Mode {
-                    bits: 0o777,
-                    umask: 0o22,
-                },
-                ino: Ino(0),
-                lend: true,
-            },
-            r#""mkdir" 1 ["d"] [493, 0, true, 511]"#,
-        ),
-        (
-            create,
-            r#""create" 1 ["a", "b"] ["file", 420, 0, true, false, 4096, 2, 7, 420, true]"#,
-        ),
-        (
-            Op::Symlink {
-                at: at(1, &["l"]),
-                target: b"/x/y".to_vec(),
-                ino: Ino(8),
-            },
-            r#""symlink" 1 ["l"] ["/x/y", 8]"#,
-        ),
-        (
-            Op::Link {
-                ino: Ino(9),
-                at: at(1, &["n"]),
-            },
-            r#""link" 1 ["n"] [9]"#,
-        ),
-        (Op::Unlink { at: at(1, &["n"]) }, r#""unlink" 1 ["n"] []"#),
-        (Op::Rmdir { at: at(1, &["d"]) }, r#""rmdir" 1 ["d"] []"#),
-        (rename, r#""rename" 1 ["a"] [2, ["b", "c"], true, false]"#),
-        (
-            setattr,
-            r#""setattr" 9 [] [[384], [], [5], [10], ["now"], ["at", -5]]"#,
-        ),
-        (Op::AcquireLease { ino: Ino(9) }, r#""acquire" 9 [] []"#),
-        (Op::ReleaseLease { ino: Ino(9) }, r#""release" 9 [] []"#),
-        (
-            Op::AddBlock {
-                ino: Ino(9),
-                offset: 0,
-                exclude: vec![NodeId(3)],
-            },
-            r#""add_block" 9 [] [0, [3]]"#,
-        ),
-        (
-            Op::ReserveGeneration {
-                ino: Ino(9),
-                block: BlockId(30),
-                nodes: [4, 2, 4].map(NodeId).to_vec(),
-            },
-            r#""reserve_generation" 9 [] [30, [4, 2]]"#,
-        ),
-        (
-            commit_generation,
-            r#""commit_generation" 9 [] [30, 3, [1, 2]]"#,
-        ),
-        (
-            Op::TmpFile {
-                dir: Ino(9),
-                mode: Mode {
-                    bits: 0o666,
-                    umask: 0o22,
-                },
-            },
-            r#""tmpfile" 9 [] [420, 438]"#,
-        ),
-        (
-            Op::Punch {
-                ino: Ino(9),
-                from: 4,
-                to: 8,
-            },
-            r#""punch" 9 [] [4, 8]"#,
-        ),
-        (
-            Op::CopyBlock {
-                ino: Ino(9),
-                offset: 0,
-                original: BlockId(30),
-            },
-            r#""add_block" 9 [] [0, [], 30]"#,
-        ),
-        (commit, r#""commit" 9 [] [100, [[30, 2, 100]], [], true]"#),
-    ];
-    for (op, want) in cases {
-        assert_eq!(shown(&op), want);
+fn requests_keep_their_encoding_and_cost() {
+    for (json, expected) in samples() {
+        assert_eq!(encoded(json), expected, "{json}");
     }
 }
 
 #[test]
-fn questions_become_asks() {
-    let shown = |op: ReadOp| {
-        let row = input::ask(CONN, -5, &caller(), &op).unwrap();
-        let values = row.values();
-        assert_eq!(
-            format!("{:?}", &values[..5]),
-            r#"[@"c11", -5, 1000, 100, [4, 27]]"#
-        );
-        values[5..]
-            .iter()
-            .map(|v| v.to_string())
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    assert_eq!(
-        shown(ReadOp::Lookup {
-            at: at(1, &["a"]),
-            follow: true
-        }),
-        r#""lookup" 1 ["a"] [true]"#
-    );
-    assert_eq!(
-        shown(ReadOp::ReadDir {
-            ino: Ino(1),
-            after: 3,
-            limit: 100
-        }),
-        r#""readdir" 1 [] [3, 100]"#
-    );
-    assert_eq!(
-        shown(ReadOp::ReadLink { ino: Ino(1) }),
-        r#""readlink" 1 [] []"#
-    );
-    assert_eq!(shown(ReadOp::StatFs), r#""statfs" 0 [] []"#);
-    assert_eq!(shown(ReadOp::Status), r#""status" 0 [] []"#);
-    let all = ReadOp::Locate {
-        ino: Ino(1),
-        offset: 5,
-        length: u64::MAX,
-    };
-    assert_eq!(
-        shown(all),
-        format!(r#""locate" 1 [] [5, {}]"#, i64::MAX - 5)
-    );
+fn every_wire_variant_has_a_sample_and_its_own_name() {
+    // Serde's error lists the variants.
+    let commands = serde_json::from_str::<Op>("\"\"").unwrap_err().to_string();
+    let reads = serde_json::from_str::<ReadOp>("\"\"")
+        .unwrap_err()
+        .to_string();
+    let lists = [&commands, &reads].map(|list| list.split('`').skip(3).step_by(2));
+    let mut variants: Vec<_> = lists.into_iter().flatten().collect();
+    let names = samples().filter_map(|(json, _)| json.split('"').nth(1));
+    // The server answers Identify without the rules.
+    let mut sampled: Vec<_> = names.chain(["Identify"]).collect();
+    variants.sort_unstable();
+    sampled.sort_unstable();
+    sampled.dedup();
+    assert_eq!(variants, sampled, "add a sample to requests.txt");
 }
 
 fn site() -> Site {
@@ -677,6 +529,22 @@ fn payloads_become_answers() {
     let tagged = |tag: &str, items: &[Value]| Value::list([&[tag.into()], items].concat());
     let cases = [
         (Value::list([]), Answer::Done),
+        (
+            tagged("attr", &[attr_value(), "kept".into()]),
+            Answer::Unlent(attr()),
+        ),
+        (
+            tagged(
+                "locks",
+                &[true.into(), false.into(), ints(&[]), attr_value()],
+            ),
+            Answer::Locks {
+                taken: true,
+                kept: false,
+                others: vec![],
+                attr: attr(),
+            },
+        ),
         (tagged("attr", &[attr_value()]), Answer::Attr(attr())),
         (
             tagged("inodes", &[5.into(), 10.into()]),
@@ -752,6 +620,11 @@ fn payloads_become_answers() {
     ];
     for (payload, want) in cases {
         assert_eq!(output::answer(&payload).unwrap(), want);
+        // Every inode number is translated, and nothing else.
+        let reply = row(&[Value::Int(3), "".into(), payload.clone()]);
+        let shown = output::read_reply_for(&reply, Some(&|ino| Ino(ino.0 + 70))).unwrap();
+        let expected = format!("{want:?}").replace("Ino(", "Ino(7");
+        assert_eq!(format!("{:?}", shown.1.unwrap()), expected);
         let reply = message(Sent::Reply, &[Value::Int(3), "".into(), payload.clone()]);
         assert_eq!(
             reply,

@@ -1,6 +1,8 @@
 //! Who did what: a line of JSON for each command that was answered, whatever the answer.
 
 use super::conn::Newcomer;
+use crate::codec::json::Unpacked;
+use crate::codec::operations::Call;
 use crate::codec::{ConnId, errno};
 use boomfs_io::trust::Badge;
 use boomfs_io::{File, Io, Open};
@@ -35,20 +37,6 @@ const MOST_OF_PATH: usize = 4_096;
 
 /// What a line says of places: the inode where a path starts, and the path.
 const PLACES: [(&str, &str); 2] = [("inode", "path"), ("to_inode", "to")];
-
-/// Whom or what a command is about that administers the cluster: which of its arguments says so, and what a line calls
-/// it. Of a token not even the digest is noted.
-const ABOUT: [(&str, usize, &str); 9] = [
-    ("revoke", 0, "number"),
-    ("make_token", 1, "part"),
-    ("add_namenode", 0, "addr"),
-    ("remove_namenode", 0, "node"),
-    ("transfer", 0, "node"),
-    ("remove_datanode", 0, "node"),
-    ("forget_loss", 0, "loss"),
-    ("set_quota", 0, "files"),
-    ("set_quota", 1, "bytes"),
-];
 
 /// What a line knows until its command runs: the number of the directory that it makes.
 const MADE: &str = "made";
@@ -171,16 +159,24 @@ impl Audit {
     }
 
     /// A command came, as a row of `request`.
-    pub fn asks(&self, conn: ConnId, from: &str, badge: Option<&Badge>, row: &Row, now_ns: i64) {
+    pub fn asks(
+        &self,
+        conn: ConnId,
+        from: &str,
+        badge: Option<&Badge>,
+        row: &Row,
+        call: Option<&Call>,
+        now_ns: i64,
+    ) {
         let values = row.values();
         let [_, _, session, seq, _, uid, gid, _, op, base, path, args] = values.as_slice() else {
             return;
         };
         // What a mount has answered by itself comes with its time.
         let inner = (op.as_bytes() == Some(b"dated")).then(|| args.as_list());
-        let (op, args) = match inner.flatten() {
-            Some([_, op, args]) => (op, args),
-            _ => (op, args),
+        let op = match inner.flatten() {
+            Some([_, op, _]) => op,
+            _ => op,
         };
         let seq = seq.as_int().map_or(0, i64::cast_unsigned);
         let mut line = Map::new();
@@ -196,26 +192,15 @@ impl Audit {
         ] {
             line.insert(name.to_owned(), value);
         }
-        if op.as_bytes() == Some(b"mkdir")
-            && let Some([_, inode, ..]) = args.as_list()
-        {
-            line.insert(MADE.to_owned(), json!(inode.as_int()));
-        }
-        for (of, at, name) in ABOUT {
-            if op.as_bytes() == Some(of.as_bytes())
-                && let Some(value) = args.as_list().and_then(|args| args.get(at))
-            {
-                let said = match value.as_int() {
-                    Some(number) => json!(number),
-                    None => json!(text(value)),
+        let declared = call.and_then(Call::audit);
+        for field in declared.iter().filter_map(Value::as_list).flatten() {
+            if let Some([key, value]) = field.as_list() {
+                let value = match value {
+                    Value::Str(_) => json!(text(value)),
+                    _ => json!(Unpacked(value)),
                 };
-                line.insert(name.to_owned(), said);
+                line.insert(text(key), value);
             }
-        }
-        let moved = (op.as_bytes() == Some(b"rename")).then(|| args.as_list());
-        if let Some([base, path, ..]) = moved.flatten() {
-            line.insert("to_inode".to_owned(), json!(base.as_int()));
-            line.insert("to".to_owned(), json!(join(path)));
         }
         let mut asked = self.asked();
         asked.add(conn, seq, line);
@@ -439,7 +424,8 @@ mod tests {
                 ack: 0,
             };
             let row = input::request(numbers, &Caller::default(), &op, None).unwrap();
-            audit.asks(conn, "a:1", None, &row, 4);
+            let call = Call::command(&op, None).unwrap();
+            audit.asks(conn, "a:1", None, &row, Some(&call), 4);
             audit.answers(conn, 1, &Ok(Answer::Done), 5);
             let line = said.try_recv().unwrap();
             assert!(!line.contains("secret"), "{line}");
@@ -487,7 +473,8 @@ mod tests {
             };
             let op = Op::Revoke { number: seq + 1 };
             let row = input::request(numbers, &Caller::default(), &op, None).unwrap();
-            audit.asks(conn, "a:1", None, &row, 4);
+            let call = Call::command(&op, None).unwrap();
+            audit.asks(conn, "a:1", None, &row, Some(&call), 4);
         }
         let line: Json = serde_json::from_str(&said.try_recv().unwrap()).unwrap();
         assert_eq!(

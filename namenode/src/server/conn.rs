@@ -1,6 +1,6 @@
 //! A connection's output queue and handshake state.
 
-use super::veil::Veil;
+use super::access::Restriction;
 use crate::codec::ConnId;
 use crate::codec::output::Sent;
 use boomfs_io::trust::Badge;
@@ -105,7 +105,7 @@ pub struct Conn {
     needs_leader: AtomicBool,
     greeting: watch::Sender<Greeting>,
     newcomer: OnceLock<Newcomer>,
-    veil: OnceLock<Veil>,
+    restriction: OnceLock<Restriction>,
 }
 
 #[derive(Debug, Default)]
@@ -129,7 +129,7 @@ impl Conn {
             needs_leader: AtomicBool::new(false),
             greeting: watch::Sender::new(Greeting::Waiting),
             newcomer: OnceLock::new(),
-            veil: OnceLock::new(),
+            restriction: OnceLock::new(),
         }
     }
 
@@ -155,13 +155,13 @@ impl Conn {
     }
 
     /// Its certificate does not speak for everybody. Said once, before it is welcome.
-    pub fn set_veil(&self, veil: Veil) {
-        let _ = self.veil.set(veil);
+    pub fn set_restriction(&self, restriction: Restriction) {
+        let _ = self.restriction.set(restriction);
     }
 
     /// What its messages are held to, if its certificate does not speak for everybody.
-    pub fn veil(&self) -> Option<&Veil> {
-        self.veil.get()
+    pub fn restriction(&self) -> Option<&Restriction> {
+        self.restriction.get()
     }
 
     fn out(&self) -> MutexGuard<'_, Out> {

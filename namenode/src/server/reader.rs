@@ -2,23 +2,22 @@
 
 mod query;
 
+use super::access::Principal;
 use super::conn::{Conn, Greeting, Item, Newcomer};
 use super::context::{Context, Role, now};
 use super::inbox::Rows;
 use super::queue::{Closed, Line, Queued, What};
 use super::transfer;
-use super::veil;
 use crate::codec::errno;
 use crate::codec::hello;
 use crate::codec::input::{self, Numbers};
-use crate::codec::steps;
 use crate::metrics::Metrics;
 use boomfs_io::trust::Badge;
 use boomfs_io::{Io, Met, ReadHalf, watch};
 use boomfs_wire::frame::{read_message_after, read_prefix};
 use boomfs_wire::{
-    Answer, Caller, Failure, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Peer,
-    ReadOp, ReplicaInfo, SessionId, ToNameNode, part,
+    Answer, Caller, Failure, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Op,
+    Peer, ReadOp, ReplicaInfo, SessionId, ToNameNode, part,
 };
 use overlog::Row;
 use overlog::api::check_input;
@@ -534,9 +533,9 @@ impl Reader {
                 ToNameNode::Command {
                     seq,
                     ack,
-                    mut caller,
-                    mut op,
-                    mut at_ns,
+                    caller,
+                    op,
+                    at_ns,
                 } => {
                     let numbers = Numbers {
                         arrival: self.arrival(),
@@ -545,46 +544,7 @@ impl Reader {
                         seq,
                         ack,
                     };
-                    let held = match self.conn.veil() {
-                        Some(veil) => {
-                            at_ns = None;
-                            veil.command(&mut caller, &mut op)
-                        }
-                        None => {
-                            veil::everybody(&mut caller);
-                            Ok(())
-                        }
-                    };
-                    let row = held
-                        .and_then(|()| input::request(numbers, &caller, &op, at_ns))
-                        .or_else(|failure| input::refused(numbers, &failure));
-                    if let Some(audit) = &self.context.audit {
-                        // What it asked for, also if it may not.
-                        let asked = input::request(numbers, &caller, &op, at_ns);
-                        if let Ok(asked) = asked.as_ref().or(row.as_ref()) {
-                            let now_ns = self.context.io.now_ns();
-                            audit.asks(self.conn.id, &self.from, self.met.badge(), asked, now_ns);
-                        }
-                    }
-                    match row {
-                        Ok(row) => {
-                            let patient = at_ns.is_some();
-                            let steps = steps::of_command(&op);
-                            self.queue(What::Command {
-                                seq,
-                                patient,
-                                steps,
-                                row,
-                            })
-                            .await?;
-                        }
-                        Err(failure) => {
-                            self.conn.push(Item::message(FromNameNode::Answered {
-                                seq,
-                                result: Err(failure),
-                            }));
-                        }
-                    }
+                    self.command(numbers, caller, &op, at_ns).await?;
                 }
                 ToNameNode::Renew { open, number, ends } => {
                     let open = self.found(open);
@@ -608,10 +568,61 @@ impl Reader {
         Ok(())
     }
 
-    /// Inodes that the other side names, by their own numbers.
+    fn principal(&self) -> Principal<'_> {
+        Principal {
+            role: self.met.badge().map_or("", |badge| &badge.part),
+            restriction: self.conn.restriction(),
+        }
+    }
+
+    async fn command(
+        &mut self,
+        numbers: Numbers,
+        mut caller: Caller,
+        op: &Op,
+        at_ns: Option<i64>,
+    ) -> Result<(), Gone> {
+        let principal = self.principal();
+        // Only delegated work carries its own time, and restricted clients get no delegations.
+        let at_ns = at_ns.filter(|_| principal.restriction.is_none());
+        let call = principal.command(op);
+        let allowed = call.as_ref().map_err(Failure::clone).and_then(|call| {
+            principal.authorize(call, &mut caller)?;
+            Ok((call.request(numbers, &caller, at_ns)?, call.cost()))
+        });
+        let queued = allowed.or_else(|why| input::refused(numbers, &why).map(|row| (row, 0)));
+        if let (Some(audit), Ok((row, _))) = (&self.context.audit, &queued) {
+            // A denied command is recorded as requested, a malformed one as `refuse`.
+            let call = call.as_ref().ok();
+            let asked = call.and_then(|call| call.request(numbers, &caller, at_ns).ok());
+            let (row, call) = asked.as_ref().map_or((row, None), |asked| (asked, call));
+            let (badge, now_ns) = (self.met.badge(), self.context.io.now_ns());
+            audit.asks(self.conn.id, &self.from, badge, row, call, now_ns);
+        }
+        let (seq, patient) = (numbers.seq, at_ns.is_some());
+        match queued {
+            Ok((row, steps)) => {
+                self.queue(What::Command {
+                    seq,
+                    patient,
+                    steps,
+                    row,
+                })
+                .await?
+            }
+            Err(failure) => {
+                let result = Err(failure);
+                self.conn
+                    .push(Item::message(FromNameNode::Answered { seq, result }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Translates the client's inode numbers to real ones.
     fn found(&self, mut inodes: Vec<Ino>) -> Vec<Ino> {
-        if let Some(veil) = self.conn.veil() {
-            veil.inodes(&mut inodes);
+        if let Some(restriction) = self.conn.restriction() {
+            inodes.iter_mut().for_each(|i| *i = restriction.real(*i));
         }
         inodes
     }
@@ -631,20 +642,7 @@ impl Reader {
         }
     }
 
-    async fn read(&mut self, req: u64, mut caller: Caller, mut op: ReadOp) -> Result<(), Gone> {
-        let held = match self.conn.veil() {
-            Some(veil) => veil.question(&mut caller, &mut op),
-            None => {
-                veil::everybody(&mut caller);
-                Ok(())
-            }
-        };
-        if let Err(failure) = held {
-            let result = Err(failure);
-            let answer = FromNameNode::ReadAnswered { req, result };
-            self.conn.push(Item::message(answer));
-            return Ok(());
-        }
+    async fn read(&mut self, req: u64, caller: Caller, op: ReadOp) -> Result<(), Gone> {
         if matches!(op, ReadOp::Identify) {
             let result = Ok(Answer::Identity(self.identity()));
             self.conn
@@ -659,12 +657,17 @@ impl Reader {
             op => &[(number, op)],
         };
         for (number, op) in asks {
-            match input::ask(self.conn.id, *number, &caller, op) {
-                Ok(row) => {
+            let (principal, mut caller) = (self.principal(), caller.clone());
+            let allowed = principal.read(op).and_then(|call| {
+                principal.authorize(&call, &mut caller)?;
+                Ok((call.ask(self.conn.id, *number, &caller)?, call.cost()))
+            });
+            match allowed {
+                Ok((row, steps)) => {
                     let what = What::Read {
                         req: *number,
                         stale: self.stale,
-                        steps: steps::of_question(op),
+                        steps,
                         row,
                     };
                     self.queue(what).await?;

@@ -1,14 +1,14 @@
 //! Encodes and writes a connection's queued messages.
 
+use super::access::Restriction;
 use super::conn::{Conn, Item};
 use super::context::Context;
 use super::grants::Holder;
-use super::veil::Veil;
 use crate::codec::errno;
 use crate::codec::output::{self, Sent};
 use crate::metrics::Metrics;
 use boomfs_io::{Met, WriteHalf};
-use boomfs_wire::{Answer, Failure, FromNameNode, Status, encode_message, part};
+use boomfs_wire::{Answer, Failure, FromNameNode, Ino, Status, encode_message, part};
 use overlog::Row;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,8 +118,8 @@ impl Encoder {
             let number = self.met.badge().map_or(0, |badge| badge.number);
             grants.add_to(Holder { number, now_ns }, &mut message);
         }
-        if let Some(veil) = self.conn.veil() {
-            veil.answer(&mut message);
+        if let Some(restriction) = self.conn.restriction() {
+            restriction.hide_parent(&mut message);
         }
         if let Some(audit) = &self.context.audit {
             let now_ns = self.context.io.now_ns();
@@ -130,6 +130,11 @@ impl Encoder {
             }
         }
         self.frame(&message, buffer);
+    }
+
+    /// The number that the peer sees for an inode.
+    fn shown(&self, ino: Ino) -> Ino {
+        self.conn.restriction().map_or(ino, |r| r.shown(ino))
     }
 
     fn frame(&self, message: &FromNameNode, buffer: &mut Vec<u8>) {
@@ -163,7 +168,8 @@ impl Encoder {
     }
 
     fn rule(&mut self, sent: Sent, row: &Row) -> Option<FromNameNode> {
-        let message = match output::message(sent, row, &self.context.about()) {
+        let cluster = *self.context.about();
+        let message = match output::message_for(sent, row, &cluster, Some(&|ino| self.shown(ino))) {
             Ok(message) => message,
             Err(e) => {
                 self.bad(&e);
@@ -191,7 +197,7 @@ impl Encoder {
     /// Whether the certificate is restricted and the rules have not supplied its restrictions.
     fn is_unbound(&self) -> bool {
         let part = self.met.badge().map(|badge| badge.part.as_str());
-        self.conn.veil().is_none() && part.is_some_and(|part| part::LIMITED.contains(&part))
+        self.conn.restriction().is_none() && part.is_some_and(|part| part::LIMITED.contains(&part))
     }
 
     /// Applies the certificate's restrictions to the connection.
@@ -202,7 +208,7 @@ impl Encoder {
                 // A key per certificate makes one client's inode numbers useless to another.
                 let badge = self.met.badge().map_or(0, |badge| badge.number);
                 let key = authority.secret_for(&format!("inodes {badge}"));
-                self.conn.set_veil(Veil::new(limits, key));
+                self.conn.set_restriction(Restriction::new(limits, key));
             }
             Ok(None) => {}
             Err(e) => self.bad(&e),
@@ -253,7 +259,7 @@ impl Encoder {
 
     /// Negative request IDs are internal: they fetch the space figures of a status request.
     fn read_reply(&mut self, row: &Row) -> Option<FromNameNode> {
-        let (req, result) = match output::read_reply(row) {
+        let (req, result) = match output::read_reply_for(row, Some(&|ino| self.shown(ino))) {
             Ok(read) => read,
             Err(e) => {
                 self.bad(&e);

@@ -116,6 +116,18 @@ pub fn cases() -> u32 {
 /// A result of a command or a question: the payload, or the name of the error.
 pub type Answer = Result<Vec<Value>, String>;
 
+/// Checks that a reply decodes to a variant that its operation declares.
+pub fn declared(op: &str, answer: Answer) -> Answer {
+    use boomfs_namenode::codec::{operations::Operations, output};
+    if let (Ok(payload), false) = (&answer, op == "dated") {
+        let reply = format!("{:?}", output::answer(&list(payload.clone())).unwrap());
+        let variant = reply.split([' ', '(']).next().unwrap();
+        let declarations = Operations::get().unwrap();
+        assert!(declarations.may_reply(op, variant), "{op} replied {reply}");
+    }
+    answer
+}
+
 /// A command as a client sends it.
 #[derive(Clone, Debug)]
 pub struct Command {
@@ -692,7 +704,8 @@ impl<E: Engine> Cluster<E> {
     pub fn run_one(&mut self, client: &mut Client, c: Command) -> Answer {
         self.wall += 1_000_000;
         self.mono += 1_000_000;
-        self.batch(client, &[c]).remove(0)
+        let op = c.op;
+        declared(op, self.batch(client, &[c]).remove(0))
     }
 
     /// A command that must succeed; the attributes that it gives.
@@ -755,7 +768,7 @@ impl<E: Engine> Cluster<E> {
             Value::list(args),
         ];
         self.feed("ask", row);
-        self.answered(req)
+        self.answered(req).map(|answer| declared(op, answer))
     }
 
     /// The answer to the question with this number, if it came.

@@ -183,7 +183,7 @@ impl Real {
         ];
         self.sent.clear();
         self.feed("ask", row);
-        self.answered(req)
+        self.answered(req).map(|answer| declared(op, answer))
     }
 
     /// The errors of refusals that a connection got since messages were last taken.

@@ -4,7 +4,6 @@ use super::{Gone, Reader};
 use crate::codec::errno;
 use crate::server::query::{Protocol, failed};
 use crate::server::queue::{What, query_size};
-use crate::server::veil::Veil;
 use boomfs_wire::{Failure, QueryMode, QueryRequest, ToNameNode};
 
 /// The longest query, in bytes.
@@ -71,7 +70,7 @@ impl Reader {
     }
 
     fn check_query(&self, request: &QueryRequest) -> Result<(), Failure> {
-        self.conn.veil().map_or(Ok(()), Veil::query)?;
+        self.principal().authorize_query()?;
         let text = request.text.len();
         for (part, bytes) in [("query", text), ("sort order", query_size(request) - text)] {
             if bytes > MAX_QUERY {

@@ -1,0 +1,166 @@
+//! Converts Overlog values to wire types through serde: the inverse of `encode`.
+
+use super::encode::{InodeMap, short_name};
+use super::output::BadRow;
+use boomfs_wire::Ino;
+use overlog::Value;
+use serde::de::value::{SeqDeserializer, StrDeserializer};
+use serde::de::{self, DeserializeSeed, Deserializer, Error, IntoDeserializer, Visitor};
+
+/// Decodes a tuple or struct from its fields, or an enum from its tag and fields.
+pub(crate) fn from_fields<T: de::DeserializeOwned>(
+    fields: &[Value],
+    inodes: Option<InodeMap<'_>>,
+) -> Decoded<T> {
+    T::deserialize(Decoder(Source::List(fields), inodes))
+}
+
+type Decoded<T> = Result<T, BadRow>;
+type Names = &'static [&'static str];
+
+#[derive(Clone, Copy, Debug)]
+enum Source<'a> {
+    Scalar(&'a Value),
+    List(&'a [Value]),
+    /// An `Option` at the end of a struct that the rules leave to the server, such as a block access token.
+    Omitted,
+}
+
+#[derive(Clone, Copy)]
+struct Decoder<'a>(Source<'a>, Option<InodeMap<'a>>);
+
+impl<'a> Decoder<'a> {
+    fn of(self, value: &'a Value) -> Decoder<'a> {
+        let source = value.as_list().map_or(Source::Scalar(value), Source::List);
+        Decoder(source, self.1)
+    }
+
+    fn expected<T>(self, what: &str) -> Decoded<T> {
+        Err(BadRow::custom(format!("expected {what}, got {:?}", self.0)))
+    }
+
+    /// Visits a list, padded to `fields` elements.
+    fn elements<'de, V: Visitor<'de>>(self, fields: usize, visitor: V) -> Decoded<V::Value> {
+        let Source::List(items) = self.0 else {
+            return self.expected("a list");
+        };
+        let omitted = Decoder(Source::Omitted, None);
+        let item = |at| items.get(at).map_or(omitted, |item| self.of(item));
+        SeqDeserializer::new((0..fields.max(items.len())).map(item)).deserialize_any(visitor)
+    }
+}
+
+impl IntoDeserializer<'_, BadRow> for Decoder<'_> {
+    type Deserializer = Self;
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'de> Deserializer<'de> for Decoder<'_> {
+    type Error = BadRow;
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str bytes byte_buf unit unit_struct tuple tuple_struct map
+        identifier ignored_any
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Decoded<V::Value> {
+        match self.0 {
+            Source::Scalar(Value::Bool(b)) => visitor.visit_bool(*b),
+            Source::Scalar(Value::Int(i)) => visitor.visit_i64(*i),
+            Source::Scalar(Value::Float(x)) => visitor.visit_f64(*x),
+            Source::Scalar(text) => visitor.visit_bytes(text.as_bytes().unwrap_or_default()),
+            Source::List(_) => self.elements(0, visitor),
+            Source::Omitted => self.expected("another field"),
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Decoded<V::Value> {
+        match self.0 {
+            Source::Scalar(Value::Str(text)) => visitor.visit_str(&String::from_utf8_lossy(text)),
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Decoded<V::Value> {
+        match self.0 {
+            Source::Scalar(Value::Str(b)) => {
+                visitor.visit_seq(SeqDeserializer::new(b.iter().copied()))
+            }
+            _ => self.elements(0, visitor),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Decoded<V::Value> {
+        match self.0 {
+            Source::Omitted | Source::List([]) => visitor.visit_none(),
+            Source::List([value]) => visitor.visit_some(self.of(value)),
+            _ => self.expected("a list of at most one value"),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &str, v: V) -> Decoded<V::Value> {
+        let Some(translate) = self.1.filter(|_| name == "Ino") else {
+            return v.visit_newtype_struct(self);
+        };
+        let ino = translate(Ino(de::Deserialize::deserialize(self)?));
+        v.visit_newtype_struct(ino.0.into_deserializer())
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, all: Names, v: V) -> Decoded<V::Value> {
+        self.elements(all.len(), v)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, name: &str, all: Names, v: V) -> Decoded<V::Value> {
+        let (tag, fields) = match self.0 {
+            Source::Scalar(Value::Str(tag)) => (tag, [].as_slice()),
+            Source::List([Value::Str(tag), fields @ ..]) => (tag, fields),
+            _ => return self.expected(name),
+        };
+        let is_tagged = |variant: &&&str| {
+            let letters = short_name(variant).bytes().map(|c| c.to_ascii_lowercase());
+            letters.eq(tag.iter().copied().filter(|c| *c != b'_'))
+        };
+        match all.iter().find(is_tagged) {
+            Some(variant) => v.visit_enum(Variant(variant, Decoder(Source::List(fields), self.1))),
+            None => self.expected(name),
+        }
+    }
+}
+
+struct Variant<'a>(&'static str, Decoder<'a>);
+
+impl<'de, 'a> de::EnumAccess<'de> for Variant<'a> {
+    type Error = BadRow;
+    type Variant = Decoder<'a>;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Decoded<(S::Value, Decoder<'a>)> {
+        let name = StrDeserializer::<BadRow>::new(self.0);
+        Ok((seed.deserialize(name)?, self.1))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Decoder<'_> {
+    type Error = BadRow;
+
+    fn unit_variant(self) -> Decoded<()> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Decoded<S::Value> {
+        match self.0 {
+            Source::List([value]) => seed.deserialize(self.of(value)),
+            // The fields of a struct may follow the tag directly.
+            _ => seed.deserialize(self),
+        }
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, fields: usize, visitor: V) -> Decoded<V::Value> {
+        self.elements(fields, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Decoded<V::Value> {
+        self.elements(fields.len(), visitor)
+    }
+}
