@@ -1,4 +1,4 @@
-//! Messages become events: packed rows, built without a detour.
+//! Converts incoming messages to the packed rows of events.
 
 use super::operations::Call;
 use super::{ConnId, errno};
@@ -6,18 +6,18 @@ use boomfs_wire::{Caller, DiskState, Failure, Ino, Kind, Op, ReadOp, ReplicaInfo
 use overlog::ir::Relation;
 use overlog::{Row, Value, packed};
 
-/// The longest command or question, as a packed row, bytes.
+/// The largest command or read request as a packed row, in bytes.
 pub const MAX_REQUEST: usize = 1 << 20;
 
-/// Bytes of the largest disk: a pebibyte.
+/// The largest disk size that a DataNode can report: 1 PiB.
 const MAX_DISK: u64 = 1 << 50;
 
-/// The greatest slot that another NameNode may name, and the greatest round of a ballot, which has 16 bits more as one
-/// number. No cluster gets there, and the rules can still count on from it.
+/// The highest slot and ballot round accepted from another NameNode. No cluster reaches them, and they leave room for
+/// arithmetic in the rules and for the 16-bit node ID in a ballot number.
 const MAX_SLOT: i64 = 1 << 60;
 const MAX_ROUND: i64 = 1 << 46;
 
-/// How a packed list starts and ends.
+/// The tags that delimit a packed list.
 const LIST: u8 = 0x40;
 const LIST_END: u8 = 0x00;
 
@@ -26,7 +26,7 @@ pub(crate) struct Packer {
     bytes: Vec<u8>,
     columns: usize,
     depth: usize,
-    /// A number that is no Overlog int was seen.
+    /// A number exceeded `i64::MAX`.
     overflow: bool,
 }
 
@@ -60,7 +60,7 @@ impl Packer {
         self.int(i)
     }
 
-    /// Bytes of a disk. What no disk has counts as the most that one may have: sums of them are numbers, too.
+    /// A disk size in bytes, clamped so that sums cannot overflow.
     pub fn size(&mut self, bytes: u64) -> &mut Packer {
         self.uint(bytes.min(MAX_DISK))
     }
@@ -138,7 +138,7 @@ impl Packer {
         }
         let columns = self.columns;
         Row::check(self.bytes, columns)
-            .ok_or_else(|| errno::failure(errno::EIO, "a row was not packed as it should be"))
+            .ok_or_else(|| errno::failure(errno::EIO, "internal error: malformed event row"))
     }
 }
 
@@ -146,7 +146,7 @@ pub(super) fn out_of_range() -> Failure {
     errno::failure(errno::EINVAL, "a number in the request exceeds 2^63 - 1")
 }
 
-/// What an inode is, in the rules.
+/// The rules' name for a file type.
 pub fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::File => "file",
@@ -159,10 +159,10 @@ pub fn kind_name(kind: Kind) -> &'static str {
     }
 }
 
-/// A command's number and what it belongs to.
+/// The position of a command in its session and in the server's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Numbers {
-    /// Place among all that arrived.
+    /// The arrival order among all connections.
     pub arrival: u64,
     /// The connection.
     pub conn: ConnId,
@@ -170,14 +170,14 @@ pub struct Numbers {
     pub session: u64,
     /// The command's number.
     pub seq: u64,
-    /// Answers up to this one have been received.
+    /// The client has received all replies up to this number.
     pub ack: u64,
 }
 
 /// A command as the event `request`.
 ///
 /// # Errors
-/// A failure to answer it with: a number out of range, a path that is none, too long.
+/// The command is invalid, unsupported or too large.
 pub fn request(
     numbers: Numbers,
     caller: &Caller,
@@ -218,11 +218,10 @@ fn numbered(numbers: Numbers) -> Packer {
     p
 }
 
-/// A command that cannot be one, as the event `request`: refused in its turn, so that those behind it
-/// do not miss it.
+/// A rejected command as the event `request`. It fails in its turn, so the session's sequence has no gap.
 ///
 /// # Errors
-/// Its own number is out of range.
+/// A sequence number is out of range.
 pub fn refused(numbers: Numbers, failure: &Failure) -> Result<Row, Failure> {
     let mut p = numbered(numbers);
     p.caller(&Caller::default());
@@ -234,7 +233,7 @@ pub fn refused(numbers: Numbers, failure: &Failure) -> Result<Row, Failure> {
     p.row()
 }
 
-/// A question as the event `ask`.
+/// A read request as the event `ask`.
 ///
 /// # Errors
 /// As [`request`].
@@ -245,7 +244,7 @@ pub fn ask(conn: ConnId, req: i64, caller: &Caller, op: &ReadOp) -> Result<Row, 
 pub(super) fn bounded(p: Packer) -> Result<Row, Failure> {
     if p.bytes.len() > MAX_REQUEST {
         let why = format!(
-            "the request has {} bytes, the limit is {MAX_REQUEST}; split it",
+            "the request is {} bytes long; the limit is {MAX_REQUEST}",
             p.bytes.len()
         );
         return Err(errno::failure(errno::EMSGSIZE, why));
@@ -253,7 +252,7 @@ pub(super) fn bounded(p: Packer) -> Result<Row, Failure> {
     p.row()
 }
 
-/// The event `renew`: inodes that a session has open, in a part of the renewal with this number, or in its last one.
+/// The event `renew`: one fragment of a renewal, with inodes that the session has open. `ends` marks the last one.
 ///
 /// # Errors
 /// A number out of range, or too many.
@@ -270,7 +269,7 @@ pub fn renew(
     bounded(p)
 }
 
-/// The event `bringing`: inodes that a session names.
+/// The event `bringing`: recalled inodes that the session is still flushing.
 ///
 /// # Errors
 /// As [`renew`].
@@ -301,7 +300,7 @@ pub fn heartbeat(conn: ConnId, node: u64, capacity: u64, free: u64) -> Result<Ro
 /// A number out of range.
 pub fn disk_state(conn: ConnId, node: u64, state: &DiskState) -> Result<Row, Failure> {
     let mut p = Packer::new();
-    // A disk only has to be kept apart from others.
+    // The ID only distinguishes disks, so 63 bits are enough.
     p.conn(conn).uint(node).uint(state.disk >> 1);
     p.size(state.capacity).size(state.free).size(state.trash);
     p.uint(state.scrubbed_ns.max(0).unsigned_abs())
@@ -357,7 +356,7 @@ pub fn timer(wall_ns: i64) -> Row {
     Row::new(&[Value::Int(wall_ns)])
 }
 
-/// The event `configure`: the defaults of a new cluster, and who founds it.
+/// The event `configure`: the defaults and the bootstrap node of a new cluster.
 ///
 /// # Errors
 /// A number out of range.
@@ -376,12 +375,12 @@ pub fn configure(
     p.row()
 }
 
-/// What NameNodes call the one whose folder has this nonce.
+/// The rules' address for the NameNode with this nonce.
 pub fn peer_addr(nonce: u64) -> String {
     format!("n{nonce}")
 }
 
-/// The nonce in such an address.
+/// The inverse of [`peer_addr`].
 pub fn peer_nonce(addr: &[u8]) -> Option<u64> {
     let digits = addr.strip_prefix(b"n")?;
     std::str::from_utf8(digits).ok()?.parse().ok()
@@ -395,7 +394,7 @@ pub fn vote_value(vote: &[u8]) -> Option<&[u8]> {
     (end == [LIST_END]).then_some(value)
 }
 
-/// Whether the rules can count on from the ballot and the slots that a message of another NameNode names.
+/// Whether the ballot and slots in another NameNode's message are small enough for the rules' arithmetic.
 pub fn is_in_range(message: &Relation, row: &Row) -> bool {
     let mut rest = row.as_bytes();
     message.columns.iter().all(|column| {
@@ -418,7 +417,7 @@ pub fn be(nonce: u64, founder: bool) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce)), Value::Bool(founder)])
 }
 
-/// The event `decided` for a slot whose batch is dropped: it does nothing, on every NameNode.
+/// The event `decided` with an empty batch, for a slot whose batch every NameNode drops.
 pub fn nothing(slot: u64) -> Row {
     let slot = i64::try_from(slot).unwrap_or(i64::MAX);
     let batch = Value::list([Value::Int(0), Value::list([])]);
@@ -443,7 +442,7 @@ pub fn state(slot: u64, digest: u64) -> Row {
     ])
 }
 
-/// The event `quits` of the NameNode whose folder has this nonce.
+/// The event `quits` for the NameNode with this nonce.
 pub fn quits(nonce: u64) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce))])
 }

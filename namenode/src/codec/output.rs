@@ -1,4 +1,4 @@
-//! Messages of the rules become messages on the wire.
+//! Converts the rules' outgoing events to wire messages.
 
 use super::decode::from_fields;
 use super::encode::InodeMap;
@@ -14,29 +14,29 @@ use overlog::{Row, Value};
 /// A message that the rules send to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// What the other side's certificate is good for, before it is welcome.
+    /// The limits of the peer's certificate; precedes the welcome.
     Bind,
-    /// A client's session stands.
+    /// A client's session is open.
     WelcomeClient,
     /// A DataNode is registered.
     WelcomeDataNode,
     /// Certificates were revoked.
     Revoked,
-    /// Somebody new gets a certificate.
+    /// The peer gets a certificate.
     Admit,
     /// The connection is refused.
     Refuse,
-    /// The session is kept.
+    /// The session was renewed.
     Renewed,
-    /// Somebody else needs what the session has.
+    /// A lease or delegation is recalled.
     Recall,
-    /// Other locks of a file have changed.
+    /// Another session changed its locks on a file.
     Unlocked,
-    /// The answer to a command.
+    /// The reply to a command.
     Reply,
-    /// The answer to a question.
+    /// The reply to a read request.
     ReadReply,
-    /// This NameNode leads now: report.
+    /// This NameNode became the leader and needs a block report.
     Lead,
     /// Copy a replica.
     OrderCopy,
@@ -44,7 +44,7 @@ pub enum Sent {
     OrderDelete,
 }
 
-/// Which relations are messages.
+/// The events that are sent to connections.
 #[derive(Clone, Debug)]
 pub struct Outputs(Vec<(RelId, Sent)>);
 
@@ -77,7 +77,7 @@ impl Outputs {
             .map(Outputs)
     }
 
-    /// What a relation's rows are; `None`: nothing that the shell sends.
+    /// The kind of message that an event is, if any.
     pub fn get(&self, rel: RelId) -> Option<Sent> {
         self.0
             .iter()
@@ -86,7 +86,7 @@ impl Outputs {
     }
 }
 
-/// What of a row of the rules is not as it should be.
+/// A row from the rules does not have the expected shape.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BadRow(String);
@@ -105,7 +105,7 @@ fn decode<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, BadRow> {
     from_fields(std::slice::from_ref(value), None).map(|(decoded,)| decoded)
 }
 
-/// What the shell adds to the rules' messages.
+/// Values that the server adds to the rules' messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cluster {
     /// The cluster.
@@ -116,18 +116,17 @@ pub struct Cluster {
     pub block_size: u64,
     /// Default replication.
     pub replication: u32,
-    /// This NameNode's id; 0 while it is not admitted.
+    /// This NameNode's ID, or 0 if it is not a member.
     pub node: u64,
 }
 
-/// The answer to a question as the rules give it. [`Answer::Status`] lacks what a second
-/// question tells.
+/// The number of a read request and its result. The server fills in [`Status::applied_slot`].
 pub type Read = (i64, Result<Answer, Failure>);
 
 /// A row of `read_reply(@Conn, Req, Errno, Payload)`.
 ///
 /// # Errors
-/// The number of the question is missing.
+/// The row is malformed.
 pub fn read_reply(row: &Row) -> Result<Read, BadRow> {
     read_reply_for(row, None)
 }
@@ -143,7 +142,7 @@ pub(crate) fn read_reply_for(row: &Row, inodes: Option<InodeMap<'_>>) -> Result<
 /// A row of `bind(@Conn, Of, Dir, ReadOnly, Queries)`.
 ///
 /// # Errors
-/// It is not as it should be.
+/// The row is malformed.
 pub fn limits(row: &Row) -> Result<Limits, BadRow> {
     let values = row.values();
     let [_, of, dir, read_only, queries] = values.as_slice() else {
@@ -162,10 +161,10 @@ pub fn limits(row: &Row) -> Result<Limits, BadRow> {
     })
 }
 
-/// The message for any other row.
+/// The wire message for a row other than `bind`.
 ///
 /// # Errors
-/// It is not as it should be; for a reply, the answer then says so, and this is not an error.
+/// The row is malformed. A malformed reply payload becomes an EIO reply instead.
 pub fn message(sent: Sent, row: &Row, cluster: &Cluster) -> Result<FromNameNode, BadRow> {
     message_for(sent, row, cluster, None)
 }
@@ -198,7 +197,7 @@ pub(crate) fn message_for(
         (Sent::Revoked, [_, numbers]) => FromNameNode::Revoked {
             numbers: decode(numbers)?,
         },
-        // The shell puts the certificate in.
+        // The connection's writer signs the certificate.
         (Sent::Admit, [_]) => FromNameNode::Admitted {
             certificate: String::new(),
             authority: None,
@@ -263,7 +262,7 @@ fn failure(name: &Value, message: String) -> Failure {
     let name = name.as_bytes().unwrap_or_default();
     let errno = errno::number(name).unwrap_or_else(|| {
         tracing::error!(
-            "the rules named an unknown error: {:?}",
+            "the rules returned an unknown errno: {:?}",
             String::from_utf8_lossy(name)
         );
         errno::EIO
@@ -271,10 +270,10 @@ fn failure(name: &Value, message: String) -> Failure {
     Failure { errno, message }
 }
 
-/// A payload.
+/// Decodes the payload of a successful reply.
 ///
 /// # Errors
-/// It is none.
+/// The payload is malformed.
 pub fn answer(payload: &Value) -> Result<Answer, BadRow> {
     answer_for(payload, None)
 }

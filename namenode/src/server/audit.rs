@@ -1,4 +1,4 @@
-//! Who did what: a line of JSON for each command that was answered, whatever the answer.
+//! The audit log: one line of JSON for each command, whether it succeeded or failed.
 
 use super::conn::Newcomer;
 use crate::codec::json::Unpacked;
@@ -16,32 +16,32 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
-/// Lines that wait to be written, and their bytes; beyond, they are dropped, and that is said.
+/// Limits on lines waiting to be written. Further lines are dropped with a warning.
 const WAITING: usize = 65_536;
 const WAITING_BYTES: usize = 64 << 20;
 
-/// Lines are written together up to about so many bytes.
+/// The approximate size of one write, in bytes.
 const MOST_AT_ONCE: usize = 1 << 20;
 
-/// Commands of a connection that are not answered and have a line, at most.
+/// The most unanswered commands tracked per connection.
 const MOST_ASKED: usize = 4_096;
 
-/// Bytes of all such lines, about.
+/// The approximate memory limit for all unanswered commands, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
-/// Lines a minute for those who show no certificate and get none.
+/// The most lines per minute for rejected unauthenticated peers.
 const STRANGERS: u64 = 60;
 
-/// Of longer paths a line has the end, bytes.
+/// Longer paths are cut to their last this many bytes.
 const MOST_OF_PATH: usize = 4_096;
 
-/// What a line says of places: the inode where a path starts, and the path.
+/// The keys of a base inode and of the path relative to it, which is made absolute.
 const PLACES: [(&str, &str); 2] = [("inode", "path"), ("to_inode", "to")];
 
-/// What a line knows until its command runs: the number of the directory that it makes.
+/// The client-chosen inode number of a new directory. The key is removed when the command runs.
 const MADE: &str = "made";
 
-/// Directories that are remembered until they can be looked up, about.
+/// The approximate number of new directories whose paths are cached.
 const MOST_MADE: usize = 10_000;
 
 fn text(value: &Value) -> String {
@@ -53,13 +53,13 @@ fn join(path: &Value) -> String {
     names.collect::<Vec<_>>().join("/")
 }
 
-/// Notes why something was refused; gives the name of the error.
+/// Adds the error message to a line and returns the errno's name.
 fn refused(line: &mut Map<String, Json>, failure: &Failure) -> Json {
     line.insert("why".to_owned(), json!(failure.message));
     json!(errno::name(failure.errno))
 }
 
-/// The end of a path, if it is long.
+/// Shortens a long path to its end.
 fn end_of(mut path: String) -> String {
     if path.len() > MOST_OF_PATH {
         let from = path.len() - MOST_OF_PATH;
@@ -69,15 +69,15 @@ fn end_of(mut path: String) -> String {
     path
 }
 
-/// Commands that are not answered, by connection and number: what their lines will say.
+/// The incomplete lines of unanswered commands, by connection and sequence number.
 #[derive(Debug, Default)]
 struct Asked {
     lines: HashMap<ConnId, BTreeMap<u64, Map<String, Json>>>,
-    /// What they take, about.
+    /// Their total [`weight`].
     bytes: usize,
 }
 
-/// What a line takes as long as it waits, bytes, about.
+/// The approximate memory use of a line, in bytes.
 fn weight(line: &Map<String, Json>) -> usize {
     let texts = line.values().filter_map(Json::as_str);
     1_024 + texts.map(str::len).sum::<usize>()
@@ -100,7 +100,7 @@ impl Asked {
         line
     }
 
-    /// The oldest of a connection, if it has too many, or of the one that has most, if all together have.
+    /// If a limit is exceeded, evicts the oldest line of this connection or of the one with the most lines.
     fn make_room(&mut self, conn: ConnId) -> Option<Map<String, Json>> {
         let lines = if self.lines.get(&conn)?.len() > MOST_ASKED {
             self.lines.get_mut(&conn)
@@ -115,27 +115,27 @@ impl Asked {
     }
 }
 
-/// Who was refused and had no certificate: in which minute, and how often.
+/// The number of rejected unauthenticated peers in the current minute.
 #[derive(Debug, Default)]
 struct Strangers {
     minute: i64,
     refused: u64,
 }
 
-/// Takes note of commands until they are answered.
+/// Tracks commands until they are answered, then logs them.
 #[derive(Debug)]
 pub struct Audit {
     asked: Mutex<Asked>,
-    /// Directories that clients have just made under a number of their own, and what is made in them comes with them.
+    /// The paths of new directories, for delegated commands inside them that arrive before the mkdir is applied.
     made: Mutex<HashMap<i64, String>>,
     strangers: Mutex<Strangers>,
     lines: mpsc::Sender<String>,
-    /// Bytes of lines that wait.
+    /// The bytes waiting to be written.
     waiting: Arc<AtomicUsize>,
 }
 
 impl Audit {
-    /// Writes behind what is in a file. One that was moved away is followed by a new one.
+    /// Starts appending to a file. If the file is moved away, a new one is created.
     pub fn start(io: &Io, path: &Path) -> Audit {
         let (lines, to_write) = mpsc::channel(WAITING);
         let audit = Audit::new(lines);
@@ -158,7 +158,7 @@ impl Audit {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A command came, as a row of `request`.
+    /// Starts the line for a row of `request`. `call` supplies the operation's declared fields.
     pub fn asks(
         &self,
         conn: ConnId,
@@ -172,7 +172,7 @@ impl Audit {
         let [_, _, session, seq, _, uid, gid, _, op, base, path, args] = values.as_slice() else {
             return;
         };
-        // What a mount has answered by itself comes with its time.
+        // A delegated command is wrapped in `dated`.
         let inner = (op.as_bytes() == Some(b"dated")).then(|| args.as_list());
         let op = match inner.flatten() {
             Some([_, op, _]) => op,
@@ -204,7 +204,7 @@ impl Audit {
         }
         let mut asked = self.asked();
         asked.add(conn, seq, line);
-        // What was acknowledged before it came gets no answer.
+        // A repeat of an acknowledged command is never answered, so its line must be evicted.
         let oldest = asked.make_room(conn);
         drop(asked);
         if let Some(line) = oldest {
@@ -212,7 +212,7 @@ impl Audit {
         }
     }
 
-    /// The inodes from which the paths of commands start that are about to run.
+    /// The base inodes of the commands that are about to run.
     pub fn starts(&self, commands: &[(ConnId, u64)]) -> BTreeSet<i64> {
         let asked = self.asked();
         let lines = commands
@@ -222,7 +222,7 @@ impl Audit {
         inodes.flatten().filter(|inode| *inode > 0).collect()
     }
 
-    /// Where these inodes are: their commands are noted with whole paths.
+    /// Makes the commands' paths absolute, given the paths of their base inodes.
     pub fn places(&self, commands: &[(ConnId, u64)], paths: HashMap<i64, String>) {
         let mut asked = self.asked();
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
@@ -230,7 +230,7 @@ impl Audit {
             made.clear();
         }
         for (conn, seq) in commands {
-            // As it gets longer, it is taken out and put in again.
+            // Removed and added again, because its weight changes.
             let Some(mut line) = asked.take(*conn, *seq) else {
                 continue;
             };
@@ -256,10 +256,10 @@ impl Audit {
         }
     }
 
-    /// A command is answered.
+    /// Completes the line of an answered command.
     pub fn answers(&self, conn: ConnId, seq: u64, result: &Result<Answer, Failure>, now_ns: i64) {
         let asked = self.asked().take(conn, seq);
-        // Answers that were asked for again are in the log already.
+        // A repeated reply is already logged.
         let Some(mut line) = asked else { return };
         let result = match result {
             Ok(_) => json!("ok"),
@@ -268,7 +268,7 @@ impl Audit {
         self.say(line, result, now_ns);
     }
 
-    /// Somebody who asks for a certificate is told something. `shown`: the certificate that it has.
+    /// Logs the result of a certificate request. `shown` is the certificate that the peer presented.
     pub fn admits(&self, new: &Newcomer, shown: Option<&Badge>, told: &FromNameNode, now_ns: i64) {
         let mut line = Map::new();
         for (name, value) in [
@@ -293,8 +293,8 @@ impl Audit {
         self.say(line, result, now_ns);
     }
 
-    /// Whether a stranger who is refused gets a line: anybody can be one, as often as he likes. The first of a minute says
-    /// how many were left out before.
+    /// Whether a rejected unauthenticated peer is logged. The rate is limited because anyone can connect. The first
+    /// line of a minute has the number of omitted lines.
     fn counts_stranger(&self, line: &mut Map<String, Json>, now_ns: i64) -> bool {
         let minute = now_ns / 60_000_000_000;
         let mut strangers = self
@@ -312,7 +312,7 @@ impl Audit {
         strangers.refused <= STRANGERS
     }
 
-    /// A connection has ended: what it asked last may have been done, and may not.
+    /// Logs the unanswered commands of a closed connection. They may or may not have been applied.
     pub fn ends(&self, conn: ConnId, now_ns: i64) {
         let mut asked = self.asked();
         let left = asked.lines.remove(&conn).unwrap_or_default();
@@ -331,7 +331,7 @@ impl Audit {
         let waiting = self.waiting.fetch_add(length, Ordering::Relaxed);
         if waiting > WAITING_BYTES || self.lines.try_send(line).is_err() {
             self.waiting.fetch_sub(length, Ordering::Relaxed);
-            tracing::warn!("the audit log lacks a line: its disk does not keep up");
+            tracing::warn!("dropped an audit log line: the write buffer is full");
         }
     }
 }
@@ -353,12 +353,12 @@ async fn write(
             text.push('\n');
             count += 1;
         }
-        // Each has got its end.
+        // Without the newlines.
         let length = text.len() - count;
         let mut reported = false;
         while let Err(why) = append(&io, &path, &mut file, &text).await {
             if lines.is_closed() {
-                tracing::error!("the audit log at {} lacks lines: {why}", path.display());
+                tracing::error!("dropped lines of the audit log {}: {why}", path.display());
                 break;
             }
             if !std::mem::replace(&mut reported, true) {
@@ -458,7 +458,7 @@ mod tests {
         }
     }
 
-    /// Somebody may ask again for what he has acknowledged, which is not answered.
+    /// A repeat of an acknowledged command is never answered.
     #[test]
     fn what_is_never_answered_takes_little_room() {
         let (audit, mut said) = audit();

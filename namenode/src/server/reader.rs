@@ -1,4 +1,4 @@
-//! Reading from connections: messages become events in the engine's queue.
+//! Reads messages from a connection and queues them as events for the engine.
 
 mod query;
 
@@ -31,28 +31,28 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// How long a new connection may take for its Hello.
+/// The time allowed for a new connection to send its Hello.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long the rules may take to answer a Hello: as long as a slow disk takes to sync.
+/// The time allowed for the rules to complete a handshake, which may wait for a slow disk.
 const WELCOME_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Clients renew every 3 s and DataNodes send a heartbeat every second.
 const IDLE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// An observer may watch in silence.
+/// An observer with a subscription may send nothing for a long time.
 const OBSERVER_DEADLINE: Duration = Duration::from_secs(24 * 3600);
 
-/// For a message that has begun, whoever sends it.
+/// The time allowed for the rest of a message after its first byte.
 const MESSAGE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Events in a burst, at most.
+/// The most events handed to the engine at once.
 const BURST: usize = 256;
 
-/// Replicas in one event.
+/// The most replicas in one event.
 const REPORT_PIECE: usize = 4_096;
 
-/// Bytes that another NameNode's rules may say in one run.
+/// The most bytes accepted from one run of another NameNode.
 const MAX_TOLD: usize = 256 << 20;
 
 /// Why reading ended.
@@ -60,15 +60,15 @@ const MAX_TOLD: usize = 256 << 20;
 pub enum Gone {
     #[error("{0}")]
     Frame(#[from] FrameError),
-    #[error("nothing was heard of it for {0:?}")]
+    #[error("timed out after {0:?}")]
     Silent(Duration),
-    #[error("it sent what a {0} does not send")]
+    #[error("protocol error: unexpected message from {0}")]
     Unexpected(&'static str),
     #[error("{0}")]
     Refused(Failure),
-    #[error("the NameNode stops")]
+    #[error("the NameNode is shutting down")]
     Stopping,
-    #[error("this NameNode does not lead")]
+    #[error("this NameNode is not the leader")]
     NotLeader,
 }
 
@@ -79,11 +79,11 @@ impl From<Closed> for Gone {
 }
 
 async fn until_ended(greeting: &mut watch::Receiver<Greeting>) {
-    // An error means that the connection is no more, which is an end too.
+    // An error also means that the connection has ended.
     let _ = greeting.wait_for(|g| *g == Greeting::Ended).await;
 }
 
-/// A message, and the room that it takes, if it is large.
+/// A message and, if it is large, its memory reservation.
 type Arrived = (ToNameNode, Option<OwnedSemaphorePermit>);
 
 /// The next message; `None` at the end of the stream.
@@ -92,7 +92,7 @@ async fn read_next(
     half: &mut BufReader<ReadHalf>,
     line: &Line,
 ) -> Result<Option<Arrived>, Gone> {
-    // A message has begun with its first byte.
+    // The message deadline starts with the first byte.
     let first = half.fill_buf().await.map_err(FrameError::from)?;
     if first.is_empty() {
         return Ok(None);
@@ -119,12 +119,12 @@ async fn pass_on(context: &Context, burst: &mut Vec<Queued>) -> Result<(), Gone>
     Ok(())
 }
 
-/// Its certificate does not speak for everybody.
+/// Whether the certificate is restricted.
 fn is_limited(badge: &Badge) -> bool {
     part::LIMITED.contains(&badge.part.as_str())
 }
 
-/// Whether somebody is who it says. Rules decide what it may do.
+/// Whether the certificate matches the identity claimed in the handshake. The rules decide on authorization.
 fn is_who(met: &Met, peer: &Peer) -> bool {
     let badge = match met {
         Met::Anybody => return !matches!(peer, Peer::Newcomer { .. }),
@@ -133,7 +133,7 @@ fn is_who(met: &Met, peer: &Peer) -> bool {
     };
     match peer {
         Peer::Newcomer { .. } => true,
-        // One that joins asks which cluster it is.
+        // A joining NameNode connects as an observer to learn the cluster ID.
         Peer::Observer { .. } => badge.part != part::DATANODE,
         Peer::Client { .. } => {
             [part::ADMIN, part::MOUNT].contains(&badge.part.as_str()) || is_limited(badge)
@@ -148,21 +148,21 @@ pub struct Reader {
     context: Arc<Context>,
     conn: Arc<Conn>,
     half: BufReader<ReadHalf>,
-    /// Events that came since the reader last had to wait.
+    /// The events read since the socket last blocked.
     burst: Vec<Queued>,
-    /// It may be answered from what this NameNode has applied.
+    /// The peer accepts stale reads.
     stale: bool,
-    /// Who it is.
+    /// The authenticated peer.
     met: Met,
-    /// Its address.
+    /// The peer's address.
     from: String,
     line: Arc<Line>,
-    /// What the last message takes, if it is large: held until the next one is asked for.
+    /// The memory reservation of the last message, held until the next read.
     room: Option<OwnedSemaphorePermit>,
 }
 
 impl Reader {
-    /// For a connection of somebody who is known by now. `from`: its address. `line`: where what it sends waits.
+    /// Creates the reader for an authenticated connection. `line` is its certificate's queue.
     pub fn new(
         context: Arc<Context>,
         conn: Arc<Conn>,
@@ -184,14 +184,14 @@ impl Reader {
         }
     }
 
-    /// Reads until the connection ends, and says why it did.
+    /// Reads until the connection ends.
     pub async fn run(&mut self) -> Result<(), Gone> {
         let mut ended = self.conn.greeting();
         let Some(hello) = self.next(HELLO_DEADLINE, &mut ended).await? else {
             return Ok(());
         };
         let ToNameNode::Hello { cluster, peer } = hello else {
-            return Err(Gone::Unexpected("stranger"));
+            return Err(Gone::Unexpected("peer before the handshake"));
         };
         let own = self.context.about().cluster;
         if let Some(theirs) = cluster.filter(|theirs| *theirs != own) {
@@ -204,10 +204,10 @@ impl Reader {
         if !is_who(&self.met, &peer) {
             let who = match self.met.badge() {
                 Some(badge) => format!(
-                    "the certificate is that of {} {:016x}",
+                    "the {} certificate {:016x} is not valid for this node or kind of connection",
                     badge.part, badge.number
                 ),
-                None => "who has no certificate can only ask for one".to_owned(),
+                None => "a certificate is required; join the cluster with a token".to_owned(),
             };
             return Err(Gone::Refused(errno::failure(errno::EACCES, who)));
         }
@@ -272,7 +272,7 @@ impl Reader {
                 if !stale {
                     self.need_leader()?;
                 }
-                // A NameNode that is about to join asks which cluster this is.
+                // A joining NameNode only needs the cluster ID.
                 match self.met.badge().filter(|who| who.part != part::NAMENODE) {
                     Some(badge) => {
                         let row = hello::observer(self.conn.id, badge.number);
@@ -337,9 +337,9 @@ impl Reader {
         }
     }
 
-    /// Only a NameNode that leads serves this connection.
+    /// Fails unless this NameNode is the leader.
     fn need_leader(&self) -> Result<(), Gone> {
-        // In this order: if it ceases to lead in between, the connection is turned away.
+        // Marked first, so that a concurrent step-down closes the connection.
         self.conn.set_needs_leader();
         match self.context.role.get() {
             Role::Leads => Ok(()),
@@ -347,7 +347,7 @@ impl Reader {
         }
     }
 
-    /// Another NameNode says who it is, and whom it takes this one for.
+    /// Checks another NameNode's handshake. `to` is the nonce that it expects here, or 0.
     fn meet(&self, nonce: u64, addr: &str, rules: u64, to: u64) -> Result<(), Gone> {
         let me = self.context.peers.me();
         let refused = |why: String| Err(Gone::Refused(errno::failure(errno::EINVAL, why)));
@@ -358,7 +358,7 @@ impl Reader {
         }
         if to != 0 && to != me.nonce {
             return refused(format!(
-                "there is another NameNode at {}: one with a new data folder has to be admitted in place of the old one",
+                "the NameNode at {} has a new data directory; it must be added as a replacement for the old one",
                 me.addr
             ));
         }
@@ -368,7 +368,7 @@ impl Reader {
         Ok(())
     }
 
-    /// What another NameNode says.
+    /// Serves another NameNode.
     async fn namenode(&mut self, ended: &mut watch::Receiver<Greeting>) -> Result<(), Gone> {
         let (mut told, mut bytes) = (Rows::new(), 0);
         while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
@@ -379,7 +379,7 @@ impl Reader {
                         told.push(self.peer_row(row)?);
                     }
                     if bytes > MAX_TOLD {
-                        return Err(Gone::Unexpected("NameNode that knows its limits"));
+                        return Err(Gone::Unexpected("NameNode (over the size limit)"));
                     }
                     if !more {
                         Metrics::add(&self.context.metrics.peer_messages, told.len() as u64);
@@ -396,7 +396,7 @@ impl Reader {
     }
 
     fn peer_row(&self, sent: boomfs_wire::PeerRow) -> Result<(RelId, Row), Gone> {
-        let unexpected = Gone::Unexpected("NameNode of the same release");
+        let unexpected = Gone::Unexpected("NameNode (invalid event)");
         let Some(rel) = self.context.events.peers.get(sent.event) else {
             return Err(unexpected);
         };
@@ -417,7 +417,7 @@ impl Reader {
         let context = &self.context;
         let sent = transfer::send(&context.folder, slot, &self.conn).await;
         if let Err(e) = sent {
-            tracing::warn!("the state was not sent: {e}");
+            tracing::warn!("cannot send a checkpoint to another NameNode: {e}");
             let failure = errno::failure(
                 errno::number(b"EAGAIN").unwrap_or(errno::EIO),
                 e.to_string(),
@@ -434,7 +434,6 @@ impl Reader {
         deadline: Duration,
         ended: &mut watch::Receiver<Greeting>,
     ) -> Result<Option<ToNameNode>, Gone> {
-        // What came before is done with.
         drop(self.room.take());
         let io = &self.context.io;
         let read = io.timeout(deadline, read_next(io, &mut self.half, &self.line));
@@ -470,12 +469,12 @@ impl Reader {
         }
     }
 
-    /// Something for the engine: it goes with what came together with it. Waits while the queue is full.
+    /// Adds an item to the current burst. Waits while the queue is full.
     async fn queue(&mut self, what: What) -> Result<(), Gone> {
         let room = match self.context.queue.room_now(&self.line, &what) {
             Some(room) => room,
             None => {
-                // What this reader holds may be what fills the queue.
+                // This reader's own burst may be what fills the queue.
                 self.pass_on().await?;
                 self.context.queue.room(&self.line, &what).await?
             }
@@ -489,18 +488,18 @@ impl Reader {
         });
         if self.burst.len() >= BURST {
             self.pass_on().await?;
-            // There may be more for a long time, and others have sent something, too.
+            // A busy connection must not starve the others.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// Gives what came to the engine.
+    /// Hands the current burst to the engine.
     pub async fn pass_on(&mut self) -> Result<(), Gone> {
         pass_on(&self.context, &mut self.burst).await
     }
 
-    /// Asks the rules who this is.
+    /// Passes a handshake to the rules and returns the session or DataNode ID.
     async fn greet(
         &mut self,
         rel: RelId,
@@ -634,7 +633,7 @@ impl Reader {
         Ok(())
     }
 
-    /// What clients and observers may send.
+    /// Handles the messages that both clients and observers may send.
     async fn reading(&mut self, message: ToNameNode, who: &'static str) -> Result<(), Gone> {
         match message {
             ToNameNode::Read { req, caller, op } => self.read(req, caller, op).await,
@@ -649,8 +648,8 @@ impl Reader {
                 .push(Item::message(FromNameNode::ReadAnswered { req, result }));
             return Ok(());
         }
-        let number = i64::try_from(req)
-            .map_err(|_| Gone::Unexpected("peer that numbers its questions from 0"))?;
+        let number =
+            i64::try_from(req).map_err(|_| Gone::Unexpected("client (request ID out of range)"))?;
         let asks: &[(i64, &ReadOp)] = match &op {
             // The rules answer it in two halves; the writer puts them together.
             ReadOp::Status => &[(number, &ReadOp::Status), (!number, &ReadOp::StatFs)],
@@ -691,7 +690,7 @@ impl Reader {
         let id = self.conn.id;
         let mut period = None;
         while let Some(message) = self.next(IDLE_DEADLINE, ended).await? {
-            // It says something every second.
+            // Heartbeats arrive every second, so key rotation needs no timer.
             if let Some(grants) = &self.context.grants {
                 let now_ns = self.context.io.now_ns();
                 let now = Some(grants.period(now_ns));
@@ -717,7 +716,7 @@ impl Reader {
                     last,
                 } => self.report(node, &replicas, first, last).await?,
                 ToNameNode::Received { replicas, gone } => {
-                    // In pieces, as a report.
+                    // Split like a full report.
                     for some in replicas.chunks(REPORT_PIECE) {
                         let row = input::received(id, node, some, []).map_err(Gone::Refused)?;
                         self.queue(What::Event(inputs.received, row)).await?;
@@ -746,7 +745,7 @@ impl Reader {
         }
     }
 
-    /// A report in pieces, so that a long one does not hold up a run.
+    /// Splits a block report, so that a long one does not hold up a run.
     async fn report(
         &mut self,
         node: u64,
