@@ -293,7 +293,7 @@ fn answer_for(payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, B
             _ => decode(xattr).map(|(name, acl)| (name, Xattr::Acl(acl))),
         })?),
         (b"status", [nodes, rest @ ..]) => {
-            let (under_replicated, missing, sessions, starting, namenodes, ballot, lost) =
+            let (under_replicated, missing, sessions, starting, namenodes, ballot, lost, space) =
                 from_fields(rest, None)?;
             Answer::Status(Status {
                 nodes: each(nodes, node_status)?,
@@ -304,7 +304,8 @@ fn answer_for(payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, B
                 starting,
                 namenodes,
                 ballot,
-                ..Status::default()
+                space,
+                applied_slot: 0,
             })
         }
         _ => from_fields(items, inodes)?,

@@ -524,7 +524,8 @@ fn payloads_become_answers() {
             live: false,
         }],
         ballot: Some((5, NodeId(1))),
-        ..Status::default()
+        space: space.clone(),
+        applied_slot: 0,
     };
     let tagged = |tag: &str, items: &[Value]| Value::list([&[tag.into()], items].concat());
     let cases = [
@@ -613,6 +614,7 @@ fn payloads_become_answers() {
                     ])]),
                     Value::list([ints(&[5, 1])]),
                     4.into(),
+                    ints(&[1, 2, 3, 4, 5, 6, 7]),
                 ],
             ),
             Answer::Status(status),

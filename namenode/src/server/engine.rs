@@ -374,7 +374,7 @@ impl Engine {
             );
         }
         for (conn, req) in reads {
-            let req = (if *req < 0 { !*req } else { *req }).cast_unsigned();
+            let req = req.cast_unsigned();
             self.send(
                 *conn,
                 FromNameNode::ReadAnswered {

@@ -641,44 +641,28 @@ impl Reader {
         }
     }
 
-    async fn read(&mut self, req: u64, caller: Caller, op: ReadOp) -> Result<(), Gone> {
-        if matches!(op, ReadOp::Identify) {
-            let result = Ok(Answer::Identity(self.identity()));
-            self.conn
-                .push(Item::message(FromNameNode::ReadAnswered { req, result }));
-            return Ok(());
-        }
-        let number =
-            i64::try_from(req).map_err(|_| Gone::Unexpected("client (request ID out of range)"))?;
-        let asks: &[(i64, &ReadOp)] = match &op {
-            // The rules answer it in two halves; the writer puts them together.
-            ReadOp::Status => &[(number, &ReadOp::Status), (!number, &ReadOp::StatFs)],
-            op => &[(number, op)],
-        };
-        for (number, op) in asks {
-            let (principal, mut caller) = (self.principal(), caller.clone());
-            let allowed = principal.read(op).and_then(|call| {
-                principal.authorize(&call, &mut caller)?;
-                Ok((call.ask(self.conn.id, *number, &caller)?, call.cost()))
+    async fn read(&mut self, req: u64, mut caller: Caller, op: ReadOp) -> Result<(), Gone> {
+        let result = if op == ReadOp::Identify {
+            Ok(Answer::Identity(self.identity()))
+        } else {
+            let req = i64::try_from(req)
+                .map_err(|_| Gone::Unexpected("client (request ID out of range)"))?;
+            let allowed = self.principal().read(&op).and_then(|call| {
+                self.principal().authorize(&call, &mut caller)?;
+                Ok(What::Read {
+                    req,
+                    stale: self.stale,
+                    steps: call.cost(),
+                    row: call.ask(self.conn.id, req, &caller)?,
+                })
             });
             match allowed {
-                Ok((row, steps)) => {
-                    let what = What::Read {
-                        req: *number,
-                        stale: self.stale,
-                        steps,
-                        row,
-                    };
-                    self.queue(what).await?;
-                }
-                Err(failure) => {
-                    self.conn.push(Item::message(FromNameNode::ReadAnswered {
-                        req,
-                        result: Err(failure),
-                    }));
-                }
+                Ok(read) => return self.queue(read).await,
+                Err(failure) => Err(failure),
             }
-        }
+        };
+        self.conn
+            .push(Item::message(FromNameNode::ReadAnswered { req, result }));
         Ok(())
     }
 

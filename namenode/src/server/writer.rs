@@ -8,9 +8,8 @@ use crate::codec::errno;
 use crate::codec::output::{self, Sent};
 use crate::metrics::Metrics;
 use boomfs_io::{Met, WriteHalf};
-use boomfs_wire::{Answer, Failure, FromNameNode, Ino, Status, encode_message, part};
+use boomfs_wire::{Answer, FromNameNode, Ino, encode_message, part};
 use overlog::Row;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,16 +21,12 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 /// Target size of a coalesced write, in bytes.
 const WRITE_SIZE: usize = 256 << 10;
 
-/// Maximum partly answered status requests per connection.
-const MAX_PARTIAL: usize = 64;
-
 /// Writes queued messages until the connection ends. `met` is the peer's identity.
 pub async fn write(context: Arc<Context>, conn: Arc<Conn>, mut half: WriteHalf, met: Met) {
     let mut encoder = Encoder {
         context: context.clone(),
         conn: conn.clone(),
         met,
-        partial: BTreeMap::new(),
     };
     let mut buffer = Vec::with_capacity(4096);
     'all: loop {
@@ -90,14 +85,11 @@ struct Encoder {
     conn: Arc<Conn>,
     /// The peer's identity.
     met: Met,
-    /// Status requests for which one of the two replies has arrived.
-    partial: BTreeMap<i64, Answer>,
 }
 
 impl Encoder {
     fn encode(&mut self, item: Item, buffer: &mut Vec<u8>) {
         let message = match item {
-            Item::Rule(Sent::ReadReply, row) => self.read_reply(&row),
             Item::Rule(Sent::Bind, row) => {
                 self.bind(&row);
                 None
@@ -169,14 +161,21 @@ impl Encoder {
 
     fn rule(&mut self, sent: Sent, row: &Row) -> Option<FromNameNode> {
         let cluster = *self.context.about();
-        let message = match output::message_for(sent, row, &cluster, Some(&|ino| self.shown(ino))) {
-            Ok(message) => message,
-            Err(e) => {
-                self.bad(&e);
-                return None;
+        let mut message =
+            match output::message_for(sent, row, &cluster, Some(&|ino| self.shown(ino))) {
+                Ok(message) => message,
+                Err(e) => {
+                    self.bad(&e);
+                    return None;
+                }
+            };
+        match &mut message {
+            FromNameNode::ReadAnswered {
+                result: Ok(Answer::Status(status)),
+                ..
+            } => {
+                status.applied_slot = self.context.metrics.applied_slot.load(Ordering::Relaxed);
             }
-        };
-        match &message {
             FromNameNode::Welcome { .. } if self.is_unbound() => {
                 // This NameNode has not yet applied the slot that admitted the certificate.
                 self.conn.push(Item::Close);
@@ -255,58 +254,5 @@ impl Encoder {
             "the rules produced an invalid message for connection {}: {e}",
             self.conn.id
         );
-    }
-
-    /// Negative request IDs are internal: they fetch the space figures of a status request.
-    fn read_reply(&mut self, row: &Row) -> Option<FromNameNode> {
-        let (req, result) = match output::read_reply_for(row, Some(&|ino| self.shown(ino))) {
-            Ok(read) => read,
-            Err(e) => {
-                self.bad(&e);
-                return None;
-            }
-        };
-        let asked = if req < 0 { !req } else { req };
-        let result = match result {
-            Ok(answer @ (Answer::Status(_) | Answer::StatFs(_)))
-                if req < 0 || matches!(answer, Answer::Status(_)) =>
-            {
-                self.status(asked, answer)?
-            }
-            Err(failure) if req < 0 => {
-                self.partial.remove(&asked);
-                Err(failure)
-            }
-            other => other,
-        };
-        Some(FromNameNode::ReadAnswered {
-            req: asked.cast_unsigned(),
-            result,
-        })
-    }
-
-    fn status(&mut self, asked: i64, answer: Answer) -> Option<Result<Answer, Failure>> {
-        let Some(other) = self.partial.remove(&asked) else {
-            if self.partial.len() >= MAX_PARTIAL {
-                self.partial.clear();
-            }
-            self.partial.insert(asked, answer);
-            return None;
-        };
-        let (Answer::Status(status), Answer::StatFs(space)) = (match (answer, other) {
-            (s @ Answer::StatFs(_), a) => (a, s),
-            pair => pair,
-        }) else {
-            return Some(Err(errno::failure(
-                errno::EIO,
-                "internal error: duplicate partial reply to a status request",
-            )));
-        };
-        let applied_slot = self.context.metrics.applied_slot.load(Ordering::Relaxed);
-        Some(Ok(Answer::Status(Status {
-            space,
-            applied_slot,
-            ..status
-        })))
     }
 }
