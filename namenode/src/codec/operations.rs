@@ -170,9 +170,8 @@ impl Call {
     fn bind(mut wire: Encoder<'_>, restricted: bool) -> Result<Call, Failure> {
         let (all, name) = (Operations::get().map_err(internal)?, word(wire.variant));
         let Some(declaration) = all.declarations.get(&name) else {
-            let errno = errno::number(b"EOPNOTSUPP").unwrap_or(errno::EINVAL);
             return Err(errno::failure(
-                errno,
+                errno::EOPNOTSUPP,
                 format!("operation {name} is not supported"),
             ));
         };
@@ -263,8 +262,7 @@ fn check_path(path: &Value) -> Result<(), Failure> {
     }
     if length > MAX_PATH {
         let why = format!("the path is {length} bytes long; the limit is {MAX_PATH}");
-        let errno = errno::number(b"ENAMETOOLONG").unwrap_or(errno::EINVAL);
-        return Err(errno::failure(errno, why));
+        return Err(errno::failure(errno::ENAMETOOLONG, why));
     }
     Ok(())
 }

@@ -154,12 +154,12 @@ impl Conn {
         self.newcomer.get()
     }
 
-    /// Its certificate does not speak for everybody. Said once, before it is welcome.
+    /// Sets the limits of a restricted certificate, once, before the welcome.
     pub fn set_restriction(&self, restriction: Restriction) {
         let _ = self.restriction.set(restriction);
     }
 
-    /// What its messages are held to, if its certificate does not speak for everybody.
+    /// The limits of the peer's certificate, if it is restricted.
     pub fn restriction(&self) -> Option<&Restriction> {
         self.restriction.get()
     }

@@ -418,10 +418,7 @@ impl Reader {
         let sent = transfer::send(&context.folder, slot, &self.conn).await;
         if let Err(e) = sent {
             tracing::warn!("cannot send a checkpoint to another NameNode: {e}");
-            let failure = errno::failure(
-                errno::number(b"EAGAIN").unwrap_or(errno::EIO),
-                e.to_string(),
-            );
+            let failure = errno::failure(errno::EAGAIN, e.to_string());
             self.conn
                 .push(Item::message(FromNameNode::Refused { failure }));
             self.conn.push(Item::Close);

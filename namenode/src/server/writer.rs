@@ -180,7 +180,7 @@ impl Encoder {
                 // This NameNode has not yet applied the slot that admitted the certificate.
                 self.conn.push(Item::Close);
                 let why = "this NameNode does not know the certificate yet; try again";
-                let failure = errno::failure(errno::number(b"EAGAIN").unwrap_or(errno::EIO), why);
+                let failure = errno::failure(errno::EAGAIN, why);
                 return Some(FromNameNode::Refused { failure });
             }
             FromNameNode::Welcome { session, node, .. } => self.conn.welcome(session.0.max(node.0)),
