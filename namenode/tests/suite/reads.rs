@@ -524,7 +524,8 @@ fn status_tells_of_nodes_and_replicas() {
             b(true),
             none(),
             list([list([i(1), i(2)])]),
-            i(0)
+            i(0),
+            list([0, 0, 1, 0, 3, 65536, 0].map(i))
         ],
         "starting"
     );
