@@ -157,7 +157,7 @@ async fn enter(io: &Io, find: &Find, token: &Token) -> anyhow::Result<Credential
 /// Spawns a task that checks daily whether the certificates need renewal.
 pub fn spawn_renewal(io: &Io, files: Vec<PathBuf>, namenodes: Vec<String>) {
     let io = io.clone();
-    tokio::spawn(async move {
+    boomfs_io::spawn(async move {
         let mut may_be_newer = false;
         loop {
             if let Err(why) = renew(&io, &files, &namenodes, may_be_newer).await {

@@ -205,7 +205,7 @@ async fn start(
             let io = issuer.member(&config.data, part::DATANODE)?;
             cluster::restrict_to_owner(&config.data, &cluster::WITH_BYTES);
             keys::spawn_renewal(&io, vec![config.data.join(CERTIFICATE)], namenodes.clone());
-            Ok(tokio::spawn(DataNode::start(io, config)))
+            Ok(boomfs_io::spawn(DataNode::start(io, config)))
         })
         .collect::<anyhow::Result<_>>()?;
     let mut failed = None;

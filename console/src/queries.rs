@@ -77,7 +77,9 @@ async fn respond(State(cluster): State<Cluster>, Json(batch): Json<Batch>) -> Re
     let (sender, lines) = mpsc::channel(1);
     let mut tasks = JoinSet::new();
     for query in batch.queries {
-        tasks.spawn(query.serve(cluster.clone(), sender.clone()));
+        tasks.spawn(boomfs_io::boxed(
+            query.serve(cluster.clone(), sender.clone()),
+        ));
     }
     // The body owns the tasks, so closing the connection cancels the queries.
     let body = futures_util::stream::unfold((lines, tasks), |(mut lines, tasks)| async move {

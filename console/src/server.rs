@@ -134,7 +134,7 @@ impl Server {
             if let Some((directory, interval)) = config.saved_queries {
                 let saved = SavedQueries::open(directory)?;
                 sources.push(saved.source());
-                tasks.spawn(saved.run(cluster.clone(), interval));
+                tasks.spawn(boomfs_io::boxed(saved.run(cluster.clone(), interval)));
             }
         }
         let cluster = config.cluster;
@@ -142,11 +142,11 @@ impl Server {
         let router = router
             .merge(metrics.route_layer(from_fn_with_state(metrics_tokens, authorize)))
             .layer(map_response(add_security_headers));
-        tasks.spawn(async move {
+        tasks.spawn(boomfs_io::boxed(async move {
             if let Err(error) = axum::serve(listener, router).await {
                 tracing::error!("the HTTP server stopped: {error}");
             }
-        });
+        }));
         Ok(Server {
             url,
             login_link,

@@ -140,7 +140,7 @@ impl Context {
             }
         }
         let context = self.clone();
-        tokio::spawn(async move {
+        boomfs_io::spawn(async move {
             if let Ok(replica) = context.store.get(block)
                 && let Err(e) = replica.verify().await
             {

@@ -165,8 +165,8 @@ impl Link {
         }
         let (orders, received) = mpsc::channel(MAX_ORDERS);
         let (context, namenode) = (self.context.clone(), self.namenode.clone());
-        let mut reading = tokio::spawn(read_orders(context, namenode, reader, orders));
-        let obeying = tokio::spawn(self.clone_for_orders().obey_all(received));
+        let mut reading = boomfs_io::spawn(read_orders(context, namenode, reader, orders));
+        let obeying = boomfs_io::spawn(self.clone_for_orders().obey_all(received));
         let ended = tokio::select! {
             biased;
             read = &mut reading => match read {

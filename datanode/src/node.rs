@@ -116,29 +116,34 @@ impl DataNode {
         ));
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
-        tasks.spawn(server::serve(context.clone(), listener, stop.subscribe()));
-        tasks.spawn(every_second(
+        tasks.spawn(boomfs_io::boxed(server::serve(
+            context.clone(),
+            listener,
+            stop.subscribe(),
+        )));
+        tasks.spawn(boomfs_io::boxed(every_second(
             context.clone(),
             stop.subscribe(),
             async |context: &Context| context.store.tick().await,
-        ));
+        )));
         // A separate task, so that emptying a large trash does not delay flushes.
-        tasks.spawn(every_second(
+        tasks.spawn(boomfs_io::boxed(every_second(
             context.clone(),
             stop.subscribe(),
             async |context: &Context| context.store.shared().room.tidy().await,
-        ));
-        tasks.spawn(every_second(
+        )));
+        tasks.spawn(boomfs_io::boxed(every_second(
             context.clone(),
             stop.subscribe(),
             async |context: &Context| context.store.recheck().await,
-        ));
+        )));
         let (scrubbed, stopped) = (context.clone(), stop.subscribe());
-        tasks
-            .spawn(async move { scrub::scrub(&scrubbed.scrubber, &scrubbed.store, stopped).await });
+        tasks.spawn(boomfs_io::boxed(async move {
+            scrub::scrub(&scrubbed.scrubber, &scrubbed.store, stopped).await
+        }));
         for (at, namenode) in config.namenodes.iter().enumerate() {
             let link = link::Link::new(context.clone(), namenode.clone(), at, about.clone());
-            tasks.spawn(link.run(stop.subscribe()));
+            tasks.spawn(boomfs_io::boxed(link.run(stop.subscribe())));
         }
         Ok(DataNode {
             addr,

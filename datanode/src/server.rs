@@ -67,7 +67,7 @@ pub(crate) async fn serve(
         let mut stranger = strangers.take(&peer);
         let (context, mut stop) = (context.clone(), stop.clone());
         let (places, known, budgets) = (places.clone(), known.clone(), budgets.clone());
-        tokio::spawn(async move {
+        boomfs_io::spawn(async move {
             let greeting = context.io.greet(stream, HANDSHAKE_TIMEOUT);
             let stream = match stranger.during(greeting).await.unwrap_or_else(Err) {
                 Ok(stream) if context.lets_in(stream.met()) => stream,

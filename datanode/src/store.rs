@@ -82,7 +82,7 @@ pub(crate) struct Writer {
 pub(crate) async fn detached<T: Send + 'static>(
     work: impl Future<Output = Res<T>> + Send + 'static,
 ) -> Res<T> {
-    match tokio::spawn(work).await {
+    match boomfs_io::spawn(work).await {
         Ok(result) => result,
         Err(e) => Err(fail(EIO, format!("the DataNode is stopping: {e}"))),
     }

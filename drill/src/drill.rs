@@ -118,7 +118,7 @@ async fn drive(
                 0 => Habit::Reads,
                 _ => Habit::Changes,
             };
-            tokio::spawn(work(shared.clone(), addrs.clone(), number, habit))
+            boomfs_io::spawn(work(shared.clone(), addrs.clone(), number, habit))
         })
         .collect();
     let mounted = match settings.mount {

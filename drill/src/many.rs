@@ -54,7 +54,7 @@ impl Many {
                     next.clone(),
                     files,
                 );
-                tokio::spawn(work)
+                boomfs_io::spawn(work)
             })
             .collect();
         for worker in workers {

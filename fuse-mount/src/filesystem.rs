@@ -75,7 +75,7 @@ impl Kernel {
     /// Serves a request on the FUSE thread if it completes without waiting, and on the runtime otherwise.
     fn serve<F: Future<Output = ()> + Send + 'static>(&self, call: Call, work: F) {
         let serving = self.state.running.enter(call);
-        let mut work = Box::pin(async move {
+        let mut work = boomfs_io::boxed(async move {
             work.await;
             drop(serving);
         });

@@ -237,10 +237,10 @@ impl Mount {
                 }
                 state.end();
                 let runtime = state.runtime.clone();
-                runtime.spawn(async move {
+                runtime.spawn(boomfs_io::boxed(async move {
                     close_all(&state).await;
                     sender.set(true);
-                });
+                }));
             })?;
         Ok(())
     }

@@ -41,6 +41,18 @@ use trust::Keys;
 /// widely used functions return this instead to save build time.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// Starts a task, like [`tokio::spawn`]. Erasing its type avoids compiling tokio's task code again for every call site.
+pub fn spawn<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    tokio::spawn(boxed(task))
+}
+
+/// Erases the type of a future.
+pub fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Boxed<'a, T> {
+    Box::pin(future)
+}
+
 /// An operation timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timed out after {0:?}")]
@@ -172,6 +184,7 @@ impl Io {
         name: &str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
+        let task = boxed(task);
         match &self.inner {
             Inner::Real(_) => real::spawn_apart(name, task),
             Inner::Sim(_) => {

@@ -147,6 +147,7 @@ async fn blocking<T: Send + 'static>(
     if APART.get() {
         return call();
     }
+    let call: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(call);
     match tokio::task::spawn_blocking(call).await {
         Ok(result) => result,
         Err(e) => Err(io::Error::other(e)),

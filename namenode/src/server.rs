@@ -519,7 +519,7 @@ async fn serve(
             nonce: context.peers.me().nonce,
             metrics: metrics.clone(),
         };
-        let accepting = tokio::spawn(accept::accept(context.clone(), listener.clone()));
+        let accepting = boomfs_io::spawn(accept::accept(context.clone(), listener.clone()));
         let running = engine.run(&mut stopped);
         let told = async {
             if serves.await.is_ok()

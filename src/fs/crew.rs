@@ -19,7 +19,7 @@ impl Crew {
         while self.jobs.len() >= MAX_JOBS {
             self.one().await;
         }
-        self.jobs.spawn(job);
+        self.jobs.spawn(boomfs_io::boxed(job));
     }
 
     /// Records the result of an operation that did not run as a job, and returns its value.

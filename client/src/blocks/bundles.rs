@@ -103,7 +103,7 @@ impl Bundles {
         };
         if starts {
             let (bundles, pool) = (Arc::clone(self), Arc::clone(pool));
-            tokio::spawn(async move {
+            boomfs_io::spawn(async move {
                 // Lets blocks that were allocated in the same batch join the bundle.
                 tokio::task::yield_now().await;
                 loop {

@@ -106,7 +106,7 @@ impl FileWriter {
         };
         *self.open.pinned.lock() = Some(pinned);
         let open = Arc::downgrade(&self.open);
-        tokio::spawn(async move {
+        boomfs_io::spawn(async move {
             for asked in 1..=limits::APPEND_POLLS {
                 io.sleep(limits::APPEND_POLL).await;
                 let Some(open) = open.upgrade() else { return };
@@ -132,33 +132,35 @@ impl FileWriter {
     }
 
     /// The current writer and its gate. Acquires the lease if necessary.
-    pub(super) async fn acquire(&self) -> Result<(Arc<Writer>, Gate), Error> {
-        let open = &self.open;
-        let files = &open.files;
-        let mut deadline = files.meta.deadline();
-        loop {
-            if let Some(turn) = deadline.suspended(&files.meta.io, self.turn()).await? {
-                return Ok(turn);
+    pub(super) fn acquire(&self) -> boomfs_io::Boxed<'_, Result<(Arc<Writer>, Gate), Error>> {
+        Box::pin(async move {
+            let open = &self.open;
+            let files = &open.files;
+            let mut deadline = files.meta.deadline();
+            loop {
+                if let Some(turn) = deadline.suspended(&files.meta.io, self.turn()).await? {
+                    return Ok(turn);
+                }
+                let _guard = open.slot.lock_lease(&files.meta.io, deadline).await?;
+                if open.slot.current().is_some() {
+                    continue;
+                }
+                let (attr, epoch) = files.meta.take_lease(open.ino, deadline).await?;
+                let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
+                let writer = Arc::new(writer);
+                let gate = Arc::clone(&writer.gate).read_owned().await;
+                open.slot.enter(&writer);
+                files.blocks.changed(open.ino);
+                if open.opens.is_open() {
+                    return Ok((writer, gate));
+                }
+                // The file was closed meanwhile, so no close will release this lease.
+                drop(gate);
+                open.slot.end(&writer).await?;
+                let what = Subject::ino("write", open.ino);
+                return Err(Error::invalid(errno::EBADF, what, "the file is closed"));
             }
-            let _guard = open.slot.lock_lease(&files.meta.io, deadline).await?;
-            if open.slot.current().is_some() {
-                continue;
-            }
-            let (attr, epoch) = files.meta.take_lease(open.ino, deadline).await?;
-            let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
-            let writer = Arc::new(writer);
-            let gate = Arc::clone(&writer.gate).read_owned().await;
-            open.slot.enter(&writer);
-            files.blocks.changed(open.ino);
-            if open.opens.is_open() {
-                return Ok((writer, gate));
-            }
-            // The file was closed meanwhile, so no close will release this lease.
-            drop(gate);
-            open.slot.end(&writer).await?;
-            let what = Subject::ino("write", open.ino);
-            return Err(Error::invalid(errno::EBADF, what, "the file is closed"));
-        }
+        })
     }
 
     /// Like [`FileWriter::acquire`], but excludes all other operations on the writer.
@@ -219,10 +221,10 @@ impl Drop for OpenWriter {
             tracing::warn!(%ino, "writer dropped outside the runtime; its lease expires with the session");
             return;
         };
-        runtime.spawn(async move {
+        runtime.spawn(boomfs_io::boxed(async move {
             if let Err(error) = close(handle).await {
                 tracing::warn!(%ino, "close of a dropped writer failed: {error}");
             }
-        });
+        }));
     }
 }

@@ -42,8 +42,8 @@ impl Files {
             recalled: AtomicU64::new(0),
         });
         let (session, io) = (Arc::clone(&meta.session), meta.io.clone());
-        tokio::spawn(maintain(Arc::downgrade(&files), io.clone()));
-        tokio::spawn(serve_recalls(Arc::downgrade(&files), session, io));
+        boomfs_io::spawn(maintain(Arc::downgrade(&files), io.clone()));
+        boomfs_io::spawn(serve_recalls(Arc::downgrade(&files), session, io));
         files
     }
 
@@ -89,12 +89,12 @@ async fn maintain(files: Weak<Files>, io: Io) {
         files.writeback.schedule();
         files.blocks.prune();
         files.table.prune();
-        tokio::spawn(Arc::clone(&files.locks).maintain());
+        boomfs_io::spawn(Arc::clone(&files.locks).maintain());
         let now_ns = io.mono_ns();
         let again_ns = now_ns + nanos(limits::UNSYNCED_AGAIN);
         let due = files.blocks.closed.lock().due(now_ns, again_ns);
         if !due.is_empty() {
-            tokio::spawn(Arc::clone(&files.blocks).forget_synced(due));
+            boomfs_io::spawn(Arc::clone(&files.blocks).forget_synced(due));
         }
     }
 }
@@ -107,7 +107,7 @@ async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io)
             Recall::Locks { ino, are_wanted } => {
                 files.locks.changed_elsewhere(ino);
                 if are_wanted {
-                    tokio::spawn(async move {
+                    boomfs_io::spawn(async move {
                         files.meta.set_returning_locks(ino, true);
                         files.locks.recall(ino).await;
                         files.meta.set_returning_locks(ino, false);
@@ -115,13 +115,13 @@ async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io)
                 }
             }
             Recall::Flush => {
-                tokio::spawn(async move {
+                boomfs_io::spawn(async move {
                     files.closings.flush().await;
                     files.meta.flushed();
                 });
             }
             Recall::Inode(ino) => {
-                tokio::spawn(async move {
+                boomfs_io::spawn(async move {
                     files.release(ino).await;
                     files.meta.finish_recall(ino);
                 });

@@ -251,7 +251,7 @@ impl Reader {
         let budget = &self.files.blocks.pool.budgets.readahead;
         let mut memory = budget.try_take(usize::try_from(limits::WINDOW).ok()?)?;
         if !std::mem::replace(&mut ahead.is_watched, true) {
-            tokio::spawn(expire_windows(
+            boomfs_io::spawn(expire_windows(
                 Arc::downgrade(self),
                 self.files.meta.io.clone(),
             ));
@@ -259,7 +259,7 @@ impl Reader {
         let (sender, fetched) = watch::channel(None);
         let reader = Arc::clone(self);
         let end = start.saturating_add(limits::WINDOW).min(limits::FILE_SIZE);
-        tokio::spawn(async move {
+        boomfs_io::spawn(async move {
             let bytes = reader.fetch(start..end).await.unwrap_or_default();
             memory.shrink_to(bytes.len());
             sender.set(Some(Arc::new((bytes, memory))));

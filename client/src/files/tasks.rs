@@ -15,7 +15,7 @@ pub fn run_detached<T: Send + 'static>(
     ino: Ino,
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Boxed<'static, Result<T, Error>> {
-    let task = tokio::spawn(work);
+    let task = boomfs_io::spawn(work);
     Box::pin(async move {
         task.await.unwrap_or_else(|e| {
             let what = Subject::ino(what, ino).to_string();

@@ -72,7 +72,7 @@ impl Writeback {
         };
         for _ in 0..missing {
             let this = Arc::clone(self);
-            tokio::spawn(async move {
+            boomfs_io::spawn(async move {
                 while let Some(writer) = this.next() {
                     if let Some(writer) = writer.upgrade() {
                         writer.write_back().await;
@@ -89,7 +89,7 @@ impl Writeback {
             return;
         }
         let this = Arc::clone(self);
-        tokio::spawn(async move {
+        boomfs_io::spawn(async move {
             while this.is_low_on_memory() {
                 this.schedule();
                 this.pool.io.sleep(limits::RECLAIM_INTERVAL).await;

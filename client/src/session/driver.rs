@@ -57,7 +57,7 @@ impl<H: Hooks> Session<H> {
                 "at least one NameNode address must be configured",
             ));
         }
-        tokio::spawn(Arc::clone(&session).run());
+        boomfs_io::spawn(Arc::clone(&session).run());
         let mut phase = session.phase.subscribe();
         let connected = phase.wait_for(|phase| *phase != Phase::Connecting);
         let connected = session.within(deadline, connected).await;
@@ -186,7 +186,7 @@ impl<H: Hooks> Session<H> {
         let (gone, mut ended) = oneshot::channel();
         let number = self.state().connection;
         let listening = Arc::clone(self).listen(reader, number, Arc::clone(&heard));
-        let _listener = Abort(tokio::spawn(async move {
+        let _listener = Abort(boomfs_io::spawn(async move {
             let _ = gone.send(listening.await);
         }));
         let mut silence = Silence::default();

@@ -53,7 +53,7 @@ impl Copier {
             }
         }
         let copier = self.clone();
-        tokio::spawn(async move {
+        boomfs_io::spawn(async move {
             if let Ok(_place) = copier.running.clone().acquire_owned().await {
                 match copier.copy(block, generation, length, &target, grant).await {
                     Ok(()) => count(&copier.context.metrics.copies_sent),

@@ -82,7 +82,7 @@ impl Store {
         let due = self.flushing.try_lock();
         if due.is_ok_and(|mut pending| pending.is_due(bytes, now)) {
             let store = self.clone();
-            tokio::spawn(async move { store.checkpoint_or_warn().await });
+            boomfs_io::spawn(async move { store.checkpoint_or_warn().await });
         }
         let handles = self.shared.handles.load(Ordering::Relaxed);
         // The descriptor limit can be lowered while the process runs.

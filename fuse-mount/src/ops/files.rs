@@ -382,10 +382,10 @@ impl State {
             *file.closing.lock().unwrap_or_else(PoisonError::into_inner) = Some(closing);
             self.changed();
             let state = self.clone();
-            self.runtime.spawn(async move {
+            self.runtime.spawn(boomfs_io::boxed(async move {
                 tokio::time::sleep(RELEASE_SOON).await;
                 state.flush_deferred(&file).await;
-            });
+            }));
             return Ok(());
         }
         self.flush_now(writer).await
@@ -565,10 +565,10 @@ impl State {
                 closes.join_next().await;
             }
             let state = self.clone();
-            closes.spawn(async move {
+            closes.spawn(boomfs_io::boxed(async move {
                 state.client.unlock_handle(file.ino, handle).await;
                 state.end_open(&file).await;
-            });
+            }));
         }
         while closes.join_next().await.is_some() {}
     }

@@ -34,7 +34,7 @@ pub async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
                 last += 1;
                 Metrics::add(&context.metrics.connections_total, 1);
                 let stranger = strangers.take(&peer);
-                tokio::spawn(serve(
+                boomfs_io::spawn(serve(
                     context.clone(),
                     ConnId(last),
                     stream,
@@ -116,7 +116,7 @@ async fn serve(
         .fetch_add(1, Ordering::Relaxed);
     let (read, write) = stream.into_split();
     let writing = writer::write(context.clone(), conn.clone(), write, met.clone());
-    let writing = tokio::spawn(writing);
+    let writing = boomfs_io::spawn(writing);
     let mut reader = Reader::new(
         context.clone(),
         conn.clone(),

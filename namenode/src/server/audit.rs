@@ -140,7 +140,7 @@ impl Audit {
         let (lines, to_write) = mpsc::channel(WAITING);
         let audit = Audit::new(lines);
         let waiting = Arc::clone(&audit.waiting);
-        tokio::spawn(write(io.clone(), path.to_path_buf(), to_write, waiting));
+        boomfs_io::spawn(write(io.clone(), path.to_path_buf(), to_write, waiting));
         audit
     }
 

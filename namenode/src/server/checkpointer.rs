@@ -146,7 +146,7 @@ impl Checkpointer {
             store.checkpoint(Part::State, slot, state.to_vec()),
             store.checkpoint(Part::Local, entry, local.to_vec()),
         ];
-        let task = tokio::spawn(write(
+        let task = boomfs_io::spawn(write(
             writers,
             self.replicated,
             store.log.clone(),

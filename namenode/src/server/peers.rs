@@ -246,7 +246,7 @@ impl Peers {
         );
         Link {
             queue,
-            task: tokio::spawn(run),
+            task: boomfs_io::spawn(run),
         }
     }
 }

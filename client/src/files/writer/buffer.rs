@@ -80,7 +80,7 @@ impl Writer {
         if send && !state.sender_runs {
             state.sender_runs = true;
             let sender = Arc::clone(self);
-            tokio::spawn(async move { sender.send_full().await });
+            boomfs_io::spawn(async move { sender.send_full().await });
         }
         fits
     }

@@ -79,7 +79,7 @@ impl Writer {
                 .saturating_sub(nanos(limits::PIPELINE_IDLE)),
         };
         if used_ns < before_ns {
-            tokio::spawn(async move {
+            boomfs_io::spawn(async move {
                 if let Ok(mut sender) = self.sender.try_lock() {
                     self.close_pipelines(&mut sender, before_ns).await;
                 }

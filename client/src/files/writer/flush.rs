@@ -58,7 +58,7 @@ impl Writer {
         state.mtime_deferred |= only_time;
         if only_time && !std::mem::replace(&mut state.mtime_task_runs, true) {
             let writer = Arc::clone(self);
-            tokio::spawn(async move { writer.commit_deferred_mtime().await });
+            boomfs_io::spawn(async move { writer.commit_deferred_mtime().await });
         }
         only_time
     }

@@ -120,61 +120,63 @@ impl Writer {
     }
 
     /// Sends a packet with block-relative offsets, rebuilding the pipeline until all its members acknowledge.
-    async fn on_block(
-        &self,
-        sender: &mut Sender,
+    fn on_block<'a>(
+        &'a self,
+        sender: &'a mut Sender,
         block_start: u64,
-        packet: &[(u64, Bytes)],
+        packet: &'a [(u64, Bytes)],
         how: PacketFlags,
-    ) -> Result<(), Error> {
-        let (io, pool) = (&self.io, &self.pool);
-        let cached = sender.take_cached(|cached| cached.pipeline.block_start == block_start);
-        let (mut open, slot) = match cached {
-            Some(cached) => (Some(cached.pipeline), Some(cached.slot)),
-            None if how.close => (None, None),
-            None => (None, self.cache_slot(sender).await),
-        };
-        let how = PacketFlags {
-            close: how.close || slot.is_none(),
-            ..how
-        };
-        // A small file's only block is created, written and closed with one message.
-        let whole = match packet {
-            [(0, bytes)] if how.close && !bytes.is_empty() => Some((bytes.clone(), how.sync)),
-            _ => None,
-        };
-        let route = self.route(block_start, whole.is_some());
-        let mut attempt = Attempt::start(&self.pool, route, self.deadline()).await;
-        // A pipeline with an unresponsive member is abandoned; the other members get a new one.
-        open.take_if(|pipeline| !pool.excluded_among(&pipeline.members).is_empty());
-        loop {
-            if open.is_none() {
-                open = self
-                    .open_pipeline(block_start, whole.as_ref(), &mut attempt)
-                    .await?;
-            }
-            let Some(mut pipeline) = open.take() else {
-                return Ok(());
+    ) -> boomfs_io::Boxed<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (io, pool) = (&self.io, &self.pool);
+            let cached = sender.take_cached(|cached| cached.pipeline.block_start == block_start);
+            let (mut open, slot) = match cached {
+                Some(cached) => (Some(cached.pipeline), Some(cached.slot)),
+                None if how.close => (None, None),
+                None => (None, self.cache_slot(sender).await),
             };
-            match pipeline.packet(packet, how, attempt.deadline).await {
-                Ok(()) => {
-                    match slot.filter(|_| !how.close) {
-                        Some(slot) => sender.pipelines.push(Cached {
-                            used_ns: io.mono_ns(),
-                            pipeline,
-                            slot,
-                        }),
-                        None => pool.put_back(pipeline.into_conn()),
-                    }
-                    return Ok(());
-                }
-                Err(failed) => {
-                    let members = std::mem::take(&mut pipeline.members);
-                    drop(pipeline);
-                    self.members_failed(block_start, &members, failed, &mut attempt)
+            let how = PacketFlags {
+                close: how.close || slot.is_none(),
+                ..how
+            };
+            // A small file's only block is created, written and closed with one message.
+            let whole = match packet {
+                [(0, bytes)] if how.close && !bytes.is_empty() => Some((bytes.clone(), how.sync)),
+                _ => None,
+            };
+            let route = self.route(block_start, whole.is_some());
+            let mut attempt = Attempt::start(&self.pool, route, self.deadline()).await;
+            // A pipeline with an unresponsive member is abandoned; the other members get a new one.
+            open.take_if(|pipeline| !pool.excluded_among(&pipeline.members).is_empty());
+            loop {
+                if open.is_none() {
+                    open = self
+                        .open_pipeline(block_start, whole.as_ref(), &mut attempt)
                         .await?;
                 }
+                let Some(mut pipeline) = open.take() else {
+                    return Ok(());
+                };
+                match pipeline.packet(packet, how, attempt.deadline).await {
+                    Ok(()) => {
+                        match slot.filter(|_| !how.close) {
+                            Some(slot) => sender.pipelines.push(Cached {
+                                used_ns: io.mono_ns(),
+                                pipeline,
+                                slot,
+                            }),
+                            None => pool.put_back(pipeline.into_conn()),
+                        }
+                        return Ok(());
+                    }
+                    Err(failed) => {
+                        let members = std::mem::take(&mut pipeline.members);
+                        drop(pipeline);
+                        self.members_failed(block_start, &members, failed, &mut attempt)
+                            .await?;
+                    }
+                }
             }
-        }
+        })
     }
 }

@@ -154,7 +154,7 @@ impl Engine {
         );
         let (io, me) = (self.io.clone(), self.context.peers.me().clone());
         let folder = self.store.shared();
-        self.transfer = Some(tokio::spawn(async move {
+        self.transfer = Some(boomfs_io::spawn(async move {
             let fetched = transfer::fetch(&io, &me, nonce, &host, slot, folder).await;
             if fetched.is_err() {
                 // Throttle retries, which the rules request on every heartbeat.
