@@ -9,7 +9,7 @@ use overlog::expr::{Env, NoVars, eval};
 use overlog::functions::Function;
 use overlog::ir::{Expr, HeadArg, Rule, Type, VarId};
 use overlog::{CompileOptions, Value, compile};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// The longest path in bytes, as on Linux.
@@ -58,7 +58,7 @@ impl Declaration {
 /// The declarations of the built-in rules.
 pub struct Operations {
     /// By the name of the wire variant, in snake case.
-    declarations: BTreeMap<String, Declaration>,
+    declarations: HashMap<String, Declaration>,
     functions: Vec<Function>,
 }
 
@@ -74,7 +74,7 @@ impl Operations {
 
     /// Functions exist only inlined into rules, so this compiles one rule that calls each `declare_` function.
     fn load() -> Result<Operations, Misfit> {
-        let (mut records, mut functions) = (BTreeMap::new(), Vec::new());
+        let (mut records, mut functions) = (HashMap::new(), Vec::new());
         let files = crate::rules::FILES.iter();
         for item in files.flat_map(|(_, text)| overlog::parser::parse(0, text).items) {
             match item {
@@ -101,7 +101,7 @@ impl Operations {
         sources.add("declared.olg", text);
         let (program, _) = compile("declared.olg", &sources, &[], CompileOptions::default())
             .map_err(|errors| Misfit(errors.to_string()))?;
-        let mut declarations = BTreeMap::new();
+        let mut declarations = HashMap::new();
         for rule in &program.rules {
             let Some(name) = rule.name.strip_prefix("declare_") else {
                 continue;
@@ -142,8 +142,7 @@ pub(crate) struct Call {
 
 impl Env for Call {
     fn get(&self, var: VarId) -> Option<Value> {
-        let position = self.declaration.variables.as_slice().get(var.0 as usize)?;
-        self.parameters.get((*position)?).cloned()
+        self.stored(&Expr::Var(var)).cloned()
     }
 }
 
@@ -203,8 +202,38 @@ impl Call {
         })
     }
 
+    /// The value of a constant, parameter or field. Most of a declaration is these, and they need no copy.
+    fn stored<'a>(&'a self, expr: &'a Expr) -> Option<&'a Value> {
+        match expr {
+            Expr::Const(constant) => Some(constant.value()),
+            Expr::Var(var) => {
+                let position = self.declaration.variables.as_slice().get(var.0 as usize)?;
+                self.parameters.get((*position)?)
+            }
+            Expr::Index(list, at) => {
+                let at = usize::try_from(self.stored(at)?.as_int()?).ok()?;
+                self.stored(list)?.as_list()?.get(at)
+            }
+            _ => None,
+        }
+    }
+
     fn eval(&self, expr: &Expr) -> Result<Value, Failure> {
         eval(expr, self, self.functions).map_err(|error| internal(error.0))
+    }
+
+    /// Appends the value of an expression without building its lists.
+    fn append(&self, expr: &Expr, row: &mut Packer) -> Result<(), Failure> {
+        match (expr, self.stored(expr)) {
+            (_, Some(value)) => row.values(std::slice::from_ref(value)),
+            (Expr::List(items), None) => {
+                row.open();
+                items.iter().try_for_each(|item| self.append(item, row))?;
+                row.close()
+            }
+            _ => row.values(&[self.eval(expr)?]),
+        };
+        Ok(())
     }
 
     /// The privilege that `rules/access.olg` checks.
@@ -234,17 +263,16 @@ impl Call {
         if self.out_of_range {
             return Err(out_of_range());
         }
-        let op = self.eval(&self.declaration.op)?;
-        let args = self.eval(&self.declaration.args)?;
+        let Declaration { op, args, .. } = self.declaration;
         let [at, ..] = &self.parameters;
         let at = at.as_list().unwrap_or_default();
-        match at_ns {
-            None => row.values(&[op]).values(at).values(&[args]),
-            Some(at_ns) => {
-                row.text(b"dated").values(at);
-                row.open().int(at_ns).values(&[op, args]).close()
-            }
+        let Some(at_ns) = at_ns else {
+            self.append(op, row)?;
+            return self.append(args, row.values(at));
         };
+        self.append(op, row.text(b"dated").values(at).open().int(at_ns))?;
+        self.append(args, row)?;
+        row.close();
         Ok(())
     }
 }
