@@ -268,9 +268,12 @@ def overhead(cluster: Cluster, rounds: int) -> None:
     for _ in range(rounds):
         for name, observer in observers.items():
             with observer():
-                rates[name].append(int(cluster.populate("churn", 4)))
+                rates[name].append(int(cluster.populate("churn", 2)))
     for name, runs in rates.items():
-        print(f"commands/s, {name}: {median(runs):.0f} of {runs}", flush=True)
+        # Comparing within a round cancels drift in the machine's speed.
+        ratios = [a / b for a, b in zip(runs, rates["no observer"], strict=True)]
+        print(f"commands/s, {name}: {median(runs):.0f} of {runs}")
+        print(f"  median ratio to no observer: {median(ratios):.2f}", flush=True)
 
 
 def main() -> None:
