@@ -1,6 +1,7 @@
 //! Writers wait out a shortage of descriptors or memory without losing bytes, replicas or their session (S39).
 
 use crate::cluster::Cluster;
+use crate::seeds::scaled;
 use crate::user::{User, pattern};
 use anyhow::{Result, ensure};
 use boomfs_client::FileWriter;
@@ -112,7 +113,7 @@ fn writes_continue_without_a_datanode_that_stays_short() -> Result<()> {
 
 #[test]
 fn a_shortage_in_the_client_is_blamed_on_no_datanode() -> Result<()> {
-    for seed in 1..=4 {
+    for seed in 1..=scaled(4)? {
         let injection = Injection::always(Shortage::Descriptors).percent(15);
         let (_, short) = flush_during(seed, &["user"], &injection, 2)?;
         assert_eq!(short, 0, "seed {seed}");

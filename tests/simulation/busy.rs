@@ -2,6 +2,7 @@
 
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::seeds::scaled;
 use anyhow::{Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_io::sim::{Unsynced, World};
@@ -75,7 +76,7 @@ async fn outage(world: &World) -> Result<[Duration; 2]> {
 
 #[test]
 fn a_busy_machine_serves_soon_after_an_outage() -> Result<()> {
-    for seed in 1..=12 {
+    for seed in 1..=scaled(12)? {
         let world = World::new(seed);
         let [written, read] = world.run(outage(&world))?;
         ensure!(

@@ -2,6 +2,7 @@
 
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId, errno};
 use boomfs_io::sim::World;
@@ -78,15 +79,6 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
     Ok(missed.iter().filter(|begun| **begun > acked).count())
 }
 
-fn in_all(reads: Reads) -> Result<usize> {
-    (1..=SEEDS)
-        .map(|seed| {
-            let world = World::new(seed);
-            world.run(stale_reads(&world, reads))
-        })
-        .sum()
-}
-
 #[test]
 fn one_namenode_confirms_its_reads_itself() -> Result<()> {
     let world = World::new(1);
@@ -103,9 +95,20 @@ fn one_namenode_confirms_its_reads_itself() -> Result<()> {
 
 #[test]
 fn confirmed_reads_are_right_whatever_the_clocks_do() -> Result<()> {
-    assert_eq!(in_all(Reads::Confirm)?, 0);
-    // What they are held against does happen.
-    assert!(in_all(Reads::Lease)? > 0);
+    let stale = |seed, reads| {
+        let world = World::new(seed);
+        world.run(stale_reads(&world, reads))
+    };
+    // Go on past the requested seeds until the scenario has broken a lease, which shows that it can detect stale reads.
+    let (requested, mut under_lease) = (scaled(SEEDS)?, 0);
+    for seed in 1..=requested.max(SEEDS) {
+        assert_eq!(stale(seed, Reads::Confirm)?, 0, "seed {seed}");
+        under_lease += stale(seed, Reads::Lease)?;
+        if seed >= requested && under_lease > 0 {
+            break;
+        }
+    }
+    assert!(under_lease > 0);
     Ok(())
 }
 

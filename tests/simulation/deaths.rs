@@ -1,9 +1,9 @@
 //! A client that works in lent directories dies while other things go wrong: what is left is what there was after some
 //! step of its work (S32), and whoever looks before that finds all that was done by then (S31).
 
-use crate::failover::{first, number};
 use crate::faults::{DRIFT, Fault, Planned, plan};
 use crate::group::Group;
+use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{
     At, Attr, Caller, Client, Config, CreateFile, Error, Ino, Kind, SetAttr, errno,
@@ -357,7 +357,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
 #[test]
 fn a_client_that_dies_leaves_a_state_that_was() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
-    let count = number("BOOMFS_SIM_SEEDS", 60)?;
+    let count = number("BOOMFS_SIM_SEEDS", scaled(60)?)?;
     let fails = |seed| {
         let world = World::new(seed);
         let done = world.run(death(&world, seed));

@@ -13,6 +13,7 @@ mod mistakes;
 
 use crate::faults::{self, Planned, kept};
 use crate::group::Group;
+use crate::seeds::{first, number, scaled};
 use crate::trace;
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
@@ -24,9 +25,8 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
-use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -156,42 +156,6 @@ pub async fn check_histories(world: &World, shared: &Arc<Shared>, group: &Group)
     Ok(())
 }
 
-/// Tries seeds in as many threads as there are processors, until one gives something.
-pub fn first<T: Send>(
-    seeds: RangeInclusive<u64>,
-    of: impl Fn(u64) -> Option<T> + Sync,
-) -> Option<T> {
-    let next = AtomicU64::new(*seeds.start());
-    let over = AtomicBool::new(false);
-    let workers = std::thread::available_parallelism().map_or(1, usize::from);
-    let work = || {
-        while !over.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if !seeds.contains(&seed) {
-                break;
-            }
-            let found = of(seed);
-            if found.is_some() {
-                over.store(true, Ordering::Relaxed);
-                return found;
-            }
-        }
-        None
-    };
-    std::thread::scope(|scope| {
-        let all: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
-        let ended = all.into_iter().filter_map(|worker| worker.join().ok());
-        ended.flatten().next()
-    })
-}
-
-pub fn number(name: &str, otherwise: u64) -> Result<u64> {
-    match std::env::var(name) {
-        Ok(text) => text.parse().with_context(|| name.to_owned()),
-        Err(_) => Ok(otherwise),
-    }
-}
-
 /// Why a run fails, if it does; a panic is a failure too.
 fn failure(run: &Run) -> Option<String> {
     match catch_unwind(AssertUnwindSafe(|| run.done())) {
@@ -255,7 +219,7 @@ fn note_sum(mut to: &File, trace: &str, seed: u64) -> std::io::Result<()> {
 #[test]
 fn nothing_is_lost_whatever_goes_wrong() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
-    let count = number("BOOMFS_SIM_SEEDS", 100)?;
+    let count = number("BOOMFS_SIM_SEEDS", scaled(100)?)?;
     let kept = kept(std::env::var("BOOMFS_SIM_FAULTS").ok().as_deref())?;
     let sums = sums()?;
     let unseen = Mutex::new(WORTH_SEEING.to_vec());

@@ -10,6 +10,7 @@
 
 use crate::changed::{arrives, change, frames};
 use crate::cluster::Cluster;
+use crate::seeds::scaled;
 use crate::user::{User, pattern};
 use boomfs_client::{At, Caller, Client, Config, Ino, errno};
 use boomfs_datanode::DataNode;
@@ -34,15 +35,14 @@ use std::time::{Duration, Instant};
 type Stored = (PathBuf, Vec<u8>);
 
 /// Tries something with numbers that say what is changed, again and again.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how long is tried is a matter of real time"
-)]
+#[expect(clippy::disallowed_methods, reason = "the fuzzing budget is real time")]
 fn try_out(test: impl Fn(&mut dyn FnMut() -> u64)) {
-    let seconds = std::env::var("BOOMFS_FUZZ_SECONDS").ok();
-    let seconds = seconds.map_or(12, |text| text.parse().expect("BOOMFS_FUZZ_SECONDS"));
+    let budget = match std::env::var("BOOMFS_FUZZ_SECONDS") {
+        Ok(text) => Duration::from_secs(text.parse().expect("BOOMFS_FUZZ_SECONDS")),
+        Err(_) => Duration::from_millis(scaled(12_000).unwrap()),
+    };
     let (begin, mut rounds) = (Instant::now(), 0);
-    while begin.elapsed() < Duration::from_secs(seconds) {
+    while begin.elapsed() < budget {
         let cases = Cases {
             cases: 16,
             failure_persistence: None,

@@ -4,6 +4,7 @@
 
 use crate::changed::{arrives, change, frames};
 use crate::group::Group;
+use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino, ask_admission};
 use boomfs_io::trust::{Badge, Keys};
@@ -393,7 +394,7 @@ async fn attack(world: &World) -> Result<()> {
 /// T1, T3, T4, T9, T11.
 #[test]
 fn who_means_no_good_changes_nothing_and_keeps_nobody_waiting() -> Result<()> {
-    for seed in 1..=4 {
+    for seed in 1..=scaled(4)? {
         let world = World::new(seed);
         let done = world.run(attack(&world));
         done.with_context(|| format!("with seed {seed}"))?;

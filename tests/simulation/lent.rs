@@ -2,6 +2,7 @@
 //! finds.
 
 use crate::cluster::Cluster;
+use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, SetAttr, SetTime};
 use boomfs_io::Io;
@@ -388,7 +389,7 @@ fn what_is_cut_off_before_it_left_is_written_again() -> Result<()> {
 
 #[test]
 fn who_goes_on_making_directories_does_not_keep_them_from_others() -> Result<()> {
-    for seed in 1..=3 {
+    for seed in 1..=scaled(3)? {
         let world = World::new(seed);
         let done = world.run(set_quota_meanwhile(&world));
         done.with_context(|| format!("with seed {seed}"))?;
@@ -398,7 +399,7 @@ fn who_goes_on_making_directories_does_not_keep_them_from_others() -> Result<()>
 
 #[test]
 fn what_is_answered_in_lent_directories_is_what_is_decided() -> Result<()> {
-    for seed in 1..=20 {
+    for seed in 1..=scaled(20)? {
         let run = |delegated| {
             let world = World::new(seed);
             let done = world.run(work(&world, seed, delegated));

@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, FileLock, Ino, Locker, Locking};
 use boomfs_io::Io;
@@ -91,7 +92,7 @@ async fn work(world: &World) -> Result<()> {
 
 #[test]
 fn what_is_locked_stays_locked_and_everybody_gets_a_turn() -> Result<()> {
-    for seed in 1..=20 {
+    for seed in 1..=scaled(20)? {
         let world = World::new(seed);
         let done = world.run(work(&world));
         done.with_context(|| format!("with seed {seed}"))?;

@@ -19,6 +19,7 @@ mod locks;
 mod losses;
 mod members;
 mod queries;
+mod seeds;
 mod shortage;
 mod smoke;
 mod space;

@@ -1,6 +1,7 @@
 //! NameNodes that have just been admitted, and members that nobody can reach.
 
 use crate::group::Group;
+use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_io::sim::World;
@@ -32,7 +33,7 @@ async fn admit_one_that_is_cut_off(world: &World) -> Result<()> {
 
 #[test]
 fn a_new_member_that_is_cut_off_learns_of_itself() -> Result<()> {
-    for seed in 1..=40 {
+    for seed in 1..=scaled(40)? {
         let world = World::new(seed);
         let done = world.run(admit_one_that_is_cut_off(&world));
         done.with_context(|| format!("with seed {seed}"))?;
@@ -43,7 +44,7 @@ fn a_new_member_that_is_cut_off_learns_of_itself() -> Result<()> {
 /// One of five hears nobody, and is heard. Then the leader is gone as well.
 #[test]
 fn a_member_that_cannot_be_reached_keeps_nobody_from_leading() -> Result<()> {
-    for seed in 1..=5 {
+    for seed in 1..=scaled(5)? {
         let world = World::new(seed);
         let done = world.run(async {
             let group = Group::start(&world, 5, 0).await?;

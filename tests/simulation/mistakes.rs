@@ -1,8 +1,9 @@
 //! Mistakes planted in the shell and in the rules of the log: trouble must show each of them. Those of the Paxos rules
 //! are found faster by the rules alone (`namenode/tests/suite/mistakes.rs`).
 
-use super::{Run, failure, first};
+use super::{Run, failure};
 use crate::group::Group;
+use crate::seeds::first;
 use anyhow::{Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_io::sim::World;
@@ -12,38 +13,46 @@ use boomfs_namenode::planted::{Mistake, plant};
 const SEEDS: u64 = 500;
 
 /// What somebody could do wrong, and whether whoever loses its disk is made again as it was.
-const MISTAKES: &[(&str, Option<Mistake>)] = &[
+const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     (
         "promises and votes are told before they are stored",
+        179,
         Some(Mistake::TellsBeforeStored),
     ),
     (
         "a checkpoint lacks the last slot",
+        2,
         Some(Mistake::CheckpointLacksLastSlot),
     ),
     (
         "a checkpoint lacks some rows",
+        2,
         Some(Mistake::CheckpointLacksRows),
     ),
     (
         "votes are dropped that no checkpoint holds",
+        1,
         Some(Mistake::TruncatesTooFar),
     ),
     (
         "an old leader still answers reads",
+        98,
         Some(Mistake::ReadsWithoutLease),
     ),
     (
         "the last slot is not applied again after a start",
+        4,
         Some(Mistake::ReplayLeavesOutLast),
     ),
     (
         "a slot is noted as decided before it is",
+        3,
         Some(Mistake::NotesAppliedTooSoon),
     ),
-    ("one that lost its disk votes as before", None),
+    ("one that lost its disk votes as before", 6, None),
     (
         "a retry is applied twice",
+        4,
         Some(Mistake::Rule(
             "expects(Session, max(Next, Ack + 1), Ack, Old)",
             "expects(Session, Ack + 1, Ack, Old)",
@@ -93,13 +102,13 @@ fn who_has_another_state_than_the_leader_stops() -> Result<()> {
 fn mistakes_in_the_shell_are_found() -> Result<()> {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
     ensure!(
-        MISTAKES.iter().any(|(name, _)| name.contains(&only)),
+        MISTAKES.iter().any(|(name, ..)| name.contains(&only)),
         "BOOMFS_MISTAKE={only} matches nothing"
     );
     let mut missed = Vec::new();
-    for (name, mistake) in MISTAKES.iter().filter(|(name, _)| name.contains(&only)) {
+    for (name, known, mistake) in MISTAKES.iter().filter(|(name, ..)| name.contains(&only)) {
         let how = |seed| shows(*mistake, seed).map(|why| (seed, why));
-        match first(1..=SEEDS, how) {
+        match how(*known).or_else(|| first(1..=SEEDS, how)) {
             Some((seed, why)) => {
                 let line = why.lines().next().unwrap_or_default();
                 println!("found with seed {seed}: {name}: {line:.200}");

@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
     At, Caller, Client, Config, CreateFile, Error, Ino, QueryMode, QueryPage, QueryRequest,
@@ -207,7 +208,7 @@ async fn write_behind(client: &Client, dir: Ino, name: &str) -> Result<()> {
 /// S31.
 #[test]
 fn a_query_sees_the_closed_files_of_a_busy_holder() -> Result<()> {
-    for seed in 1..=4 {
+    for seed in 1..=scaled(4)? {
         let world = World::new(seed);
         world.run(async {
             let mut cluster = Cluster::start(&world, 3).await?;

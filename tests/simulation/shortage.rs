@@ -1,10 +1,11 @@
 //! Whole clusters whose servers run out of descriptors, memory and space at random file and socket calls.
 //!
-//! `BOOMFS_SHORTAGE_SEEDS` is the number of seeds (default 6) and `BOOMFS_SIM_SEED` the first one.
+//! `BOOMFS_SHORTAGE_SEEDS` is the number of seeds (3 by default, 6 in CI) and `BOOMFS_SIM_SEED` the first one.
 
-use crate::failover::{check_histories, first, number};
+use crate::failover::check_histories;
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Client, Config, Ino};
 use boomfs_drill::workload::{Habit, Shared, work};
@@ -90,7 +91,8 @@ async fn run(world: &World, namenodes: usize) -> Result<()> {
 #[test]
 fn shortages_lose_nothing_and_stop_no_server() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
-    let count = number("BOOMFS_SHORTAGE_SEEDS", 6)?;
+    // Every third seed has a single NameNode.
+    let count = number("BOOMFS_SHORTAGE_SEEDS", scaled(6)?.max(3))?;
     let failure = first(from..=from + count - 1, |seed| {
         let outcome = std::panic::catch_unwind(|| {
             let world = World::new(seed);

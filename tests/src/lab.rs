@@ -12,8 +12,8 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Labs that work at the same time: more only wait for one another's processors.
-const LABS: usize = 2;
+/// Concurrent labs per core. Tests mostly wait, but an overloaded machine causes spurious elections and timeouts.
+const LABS_PER_CORE: usize = 3;
 /// How long one command may take.
 const COMMAND: Duration = Duration::from_secs(120);
 
@@ -68,8 +68,9 @@ impl Lab {
     /// # Errors
     /// No temporary folder can be made.
     pub fn new(binary: &str) -> Result<Lab> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
-        while *open >= LABS {
+        while *open >= LABS_PER_CORE * cores {
             open = CLOSED.wait(open).unwrap_or_else(PoisonError::into_inner);
         }
         *open += 1;

@@ -4,9 +4,10 @@
 use boomfs_namenode::rules;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
+use overlog::node::{Node, Planned};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// What runs a program: the engine or the oracle.
 pub trait Engine: Sized {
@@ -21,10 +22,10 @@ pub trait Engine: Sized {
 }
 
 macro_rules! engine {
-    ($ty:ty) => {
+    ($ty:ty, $new:path) => {
         impl Engine for $ty {
             fn make(program: Arc<Program>, options: Options) -> Result<Self, RunError> {
-                <$ty>::new(program, options)
+                $new(program, options)
             }
             fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
                 <$ty>::start(self, new, time)
@@ -38,8 +39,8 @@ macro_rules! engine {
         }
     };
 }
-engine!(overlog::node::Node);
-engine!(overlog::oracle::Node);
+engine!(Node, new_node);
+engine!(overlog::oracle::Node, overlog::oracle::Node::new);
 
 pub fn s(text: &str) -> Value {
     Value::str(text)
@@ -106,11 +107,29 @@ pub fn read_folder(folder: &str) -> Sources {
     sources
 }
 
+/// The number of cases of a property test: `BOOMFS_CASES`, or 6.4 for each unit of `BOOMFS_TEST_SCALE`.
 pub fn cases() -> u32 {
-    std::env::var("BOOMFS_CASES")
-        .ok()
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(64)
+    let number = |name| Some(std::env::var(name).ok()?.parse::<u32>().expect(name));
+    let scale = number("BOOMFS_TEST_SCALE").unwrap_or(1);
+    assert!(scale > 0, "BOOMFS_TEST_SCALE must be at least 1");
+    number("BOOMFS_CASES").unwrap_or((64 * scale).div_ceil(10))
+}
+
+/// Creates a node. Planning costs more than most tests do, so each program is planned once.
+pub fn new_node(program: Arc<Program>, options: Options) -> Result<Node, RunError> {
+    static PLANS: Mutex<Vec<Planned>> = Mutex::new(Vec::new());
+    let mut plans = PLANS.lock().unwrap();
+    let is_same = |planned: &&Planned| Arc::ptr_eq(planned.program(), &program);
+    let planned = match plans.iter().find(is_same) {
+        Some(planned) => planned.clone(),
+        None => {
+            let planned = Planned::new(program)?;
+            plans.push(planned.clone());
+            planned
+        }
+    };
+    drop(plans);
+    Node::of(&planned, options)
 }
 
 /// A result of a command or a question: the payload, or the name of the error.

@@ -4,7 +4,6 @@ use crate::driver::*;
 use boomfs_namenode::rules::FILES;
 use overlog::api::{Options, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
-use overlog::node::Node;
 use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::sync::Arc;
 
@@ -110,7 +109,7 @@ impl Real {
         let mut options = Options::new(Value::addr("nn"));
         options.observe = vec![program.find("propose").unwrap()];
         options.max_rows = max_rows;
-        let mut node = Node::new(Arc::clone(&program), options).unwrap();
+        let mut node = crate::driver::new_node(Arc::clone(&program), options).unwrap();
         for id in durable {
             let mut rows = self.node.rows(id).unwrap();
             change(&program.relation(id).name, &mut rows);

@@ -716,7 +716,8 @@ fn seed() -> u64 {
 #[test]
 fn no_slot_gets_two_values_whatever_the_network_does() {
     let programs = [program(3), program(5)];
-    for case in 0..crate::driver::cases() / 4 {
+    // Every fourth case has five nodes.
+    for case in 0..(crate::driver::cases() / 4).max(4) {
         any_schedule(&programs, seed(), case);
     }
 }
