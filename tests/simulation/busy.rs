@@ -1,4 +1,4 @@
-//! A busy machine: every NameNode runs for some milliseconds, and then waits for a processor.
+//! An overloaded machine: each NameNode runs for a few milliseconds and then waits for a CPU.
 
 use crate::faults::Fault;
 use crate::group::Group;
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// Longest time that a NameNode runs at a stretch, ms.
 const RUNS: u64 = 20;
-/// It waits for less than this, ms: longer than a lease lasts.
+/// Longest wait for a CPU, ms. It exceeds the leader lease.
 const WAITS: u64 = 600;
-/// How long two of three are dead, ms.
+/// Duration of the outage, ms.
 const DEAD: u64 = 10_000;
 
 fn place(name: &str) -> At {
@@ -23,8 +23,8 @@ fn place(name: &str) -> At {
     }
 }
 
-/// Two of three NameNodes are dead for a while. Gives how long after their start a write was acknowledged, and how long
-/// after that a read was answered.
+/// Kills two of three NameNodes. Returns the time from their restart to the first write, and from there to the first
+/// read.
 async fn outage(world: &World) -> Result<[Duration; 2]> {
     let group = Group::start_with(world, 3, 0, Reads::Lease).await?;
     let io = group.user("user")?;

@@ -1,11 +1,11 @@
-//! Bytes and texts that are changed by chance, and the frames of every message to begin with.
+//! Random mutation of bytes, and a corpus with one frame of each message.
 
 use boomfs_wire::frame::PREFIX;
 
-/// Every message, as the tests of the protocol keep them: its name and its frame.
+/// The name and encoding of every message, from the protocol's golden test.
 const GOLDEN: &str = include_str!("../../wire/tests/golden.txt");
 
-/// Numbers at which something ends.
+/// Boundary values.
 const LIMITS: [u64; 8] = [
     0,
     1,
@@ -17,7 +17,7 @@ const LIMITS: [u64; 8] = [
     4096,
 ];
 
-/// The frames whose names begin so.
+/// The frames whose names start with one of these prefixes.
 pub fn frames(begin: &[&str]) -> Vec<Vec<u8>> {
     let of_line = |line: &str| {
         let (name, digits) = line.split_once(' ')?;
@@ -29,7 +29,7 @@ pub fn frames(begin: &[&str]) -> Vec<Vec<u8>> {
     GOLDEN.lines().filter_map(of_line).collect()
 }
 
-/// Makes a frame that was changed one that arrives: with the right lengths, and the right checksum.
+/// Repairs the lengths and checksum of a mutated frame, so that it reaches the decoder.
 pub fn arrives(frame: &mut Vec<u8>) {
     frame.resize(frame.len().max(PREFIX), 0);
     let header = u32::try_from(frame.len() - PREFIX).unwrap_or(u32::MAX);
@@ -39,7 +39,7 @@ pub fn arrives(frame: &mut Vec<u8>) {
     frame.splice(16..PREFIX, crc32c::crc32c(&covered).to_le_bytes());
 }
 
-/// Changes some bytes as the numbers say that are drawn.
+/// Applies one to four mutations chosen by `draw`.
 pub fn change(bytes: &mut Vec<u8>, mut draw: impl FnMut() -> u64) {
     let mut index = |most: usize| usize::try_from(draw() % (most as u64 + 1)).unwrap_or(0);
     for _ in 0..=index(3) {

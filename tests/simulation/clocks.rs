@@ -1,4 +1,4 @@
-//! Clocks that differ by more than leases allow for: reads that are confirmed do not mind.
+//! Clock drift beyond the lease's tolerance, and wrong wall clocks.
 
 use crate::faults::Fault;
 use crate::group::Group;
@@ -9,9 +9,9 @@ use boomfs_io::sim::World;
 use boomfs_namenode::Reads;
 use std::time::Duration;
 
-/// How many seeds are tried.
+/// Seeds in CI.
 const SEEDS: u64 = 30;
-/// How far the leader's clock is behind, and the others' ahead, millionths.
+/// How slow the leader's clock runs and how fast the others do, ppm.
 const APART: i64 = 400_000;
 
 fn place() -> At {
@@ -28,8 +28,8 @@ fn config(addrs: Vec<String>, name: &str) -> Config {
     }
 }
 
-/// A leader is cut off from the other NameNodes, but not from one who reads. What another one acknowledges meanwhile must
-/// be seen by who begins to read after that. Gives how many reads did not see it.
+/// Isolates the leader from its peers but not from a reader, then writes through the new leader. Returns the number of
+/// reads that started after the write was acknowledged and missed it.
 async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
     let group = Group::start_with(world, 3, 0, reads).await?;
     let io = group.user("user")?;
@@ -51,7 +51,7 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
                 let begun = io.mono_ns();
                 match reader.lookup(&Caller::default(), &place(), true).await {
                     Err(e) if e.errno() == errno::ENOENT => missed.push(begun),
-                    // It is seen, or who was asked leads no more.
+                    // The write is visible, or the old leader has stepped down.
                     Ok(_) | Err(_) => break,
                 }
                 io.sleep(Duration::from_millis(2)).await;
@@ -112,7 +112,7 @@ fn confirmed_reads_are_right_whatever_the_clocks_do() -> Result<()> {
     Ok(())
 }
 
-/// Whoever leads, one wrong clock does not take the times of files along.
+/// A single wrong clock does not affect file timestamps, even on the leader.
 #[test]
 fn one_clock_in_the_future_moves_nothing() -> Result<()> {
     let years = 70 * 365 * 24 * 3600 * 1_000_000_000;
@@ -124,7 +124,7 @@ fn one_clock_in_the_future_moves_nothing() -> Result<()> {
         let root = Caller::default();
         let mut last = 0;
         for at in 0..3 {
-            // Before it leads, and while it does.
+            // The clock is wrong both before and during the node's leadership.
             for (when, offset) in [("before", years), ("while", -years), ("after", 0)] {
                 world.set_clock_offset_ns(&group.host(at), offset);
                 let node = NodeId(at as u64 + 1);

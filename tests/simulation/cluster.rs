@@ -18,13 +18,10 @@ pub const BLOCK: usize = 64 << 10;
 
 pub const NAMENODE: &str = "nn:9000";
 
-/// How long something that was set going may take, in virtual time.
+/// Deadline for background work, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Founds a cluster with this block size, unless the folder was made before.
-///
-/// # Errors
-/// It cannot be made.
+/// Formats a new cluster, unless the data directory is already initialized.
 pub async fn found_at_first(io: &Io, data: &Path, block_size: u64) -> Result<()> {
     if !Folder::is_made(io, data).await {
         let founding = Founding {
@@ -36,7 +33,7 @@ pub async fn found_at_first(io: &Io, data: &Path, block_size: u64) -> Result<()>
     Ok(())
 }
 
-/// A cluster in a world. Dropping it ends its nodes.
+/// A simulated cluster. Dropping it stops its nodes.
 pub struct Cluster {
     world: World,
     namenode: Option<Server>,
@@ -44,10 +41,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a NameNode and so many DataNodes, counted from 1, and waits until it knows them.
-    ///
-    /// # Errors
-    /// A part does not start.
+    /// Starts a NameNode and DataNodes numbered from 1, and waits until they have registered.
     pub async fn start(world: &World, datanodes: u32) -> Result<Cluster> {
         let mut cluster = Cluster {
             world: world.clone(),
@@ -61,10 +55,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the NameNode, anew or on the disk that it had.
-    ///
-    /// # Errors
-    /// It does not start.
+    /// Starts or restarts the NameNode.
     pub async fn start_namenode(&mut self) -> Result<()> {
         let io = self.world.node("nn");
         let config = boomfs_namenode::Config {
@@ -77,18 +68,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a DataNode, anew or on the disk that it had, and waits until a NameNode knows it.
-    ///
-    /// # Errors
-    /// It does not start, or is not known in time.
+    /// Starts or restarts a DataNode and waits until it has registered.
     pub async fn start_datanode(&mut self, number: u32) -> Result<()> {
         self.start_datanode_on(&datanode(number), number).await
     }
 
-    /// The same, on a host that may have several.
-    ///
-    /// # Errors
-    /// As [`Cluster::start_datanode`].
+    /// Like [`Cluster::start_datanode`], with a host name for replica placement.
     pub async fn start_datanode_on(&mut self, host: &str, number: u32) -> Result<()> {
         let name = datanode(number);
         let listen = format!("{name}:9100");
@@ -107,7 +92,7 @@ impl Cluster {
         self.namenode = None;
     }
 
-    /// Cuts the power of a DataNode; chance decides about what it had not synced.
+    /// Cuts the power of a DataNode. A random part of its unsynced data survives.
     pub fn crash_datanode(&mut self, number: u32) {
         self.crash_datanode_with(number, Unsynced::Random);
     }
@@ -119,18 +104,12 @@ impl Cluster {
     }
 
     /// A client with a session, on a node of its own.
-    ///
-    /// # Errors
-    /// It cannot connect.
     pub async fn client(&self, name: &str) -> Result<Client> {
         let config = boomfs_client::Config::new(vec![NAMENODE.to_owned()], name);
         Ok(Client::connect(self.world.node(name), config).await?)
     }
 
     /// Stops everything cleanly.
-    ///
-    /// # Errors
-    /// The NameNode does not stop cleanly.
     pub async fn stop(mut self) -> Result<()> {
         for (_, node) in std::mem::take(&mut self.datanodes) {
             node.shutdown().await;
@@ -145,10 +124,7 @@ fn datanode(number: u32) -> String {
     format!("dn{number}")
 }
 
-/// Awaits what somebody does, and notes in the world's trace what came of it.
-///
-/// # Errors
-/// What it gives itself.
+/// Awaits an operation and records its outcome in the trace.
 pub async fn noted<T: Debug, E: Debug>(
     world: &World,
     what: &str,
@@ -159,10 +135,7 @@ pub async fn noted<T: Debug, E: Debug>(
     outcome
 }
 
-/// Waits until the rows of a query are as wanted.
-///
-/// # Errors
-/// It fails, or has others at the deadline, which are named.
+/// Polls a query until its rows satisfy `wanted`.
 pub async fn until(
     io: &Io,
     client: &Client,

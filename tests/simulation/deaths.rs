@@ -1,5 +1,5 @@
-//! A client that works in lent directories dies while other things go wrong: what is left is what there was after some
-//! step of its work (S32), and whoever looks before that finds all that was done by then (S31).
+//! A client crashes while it works in delegated directories under faults. The surviving tree must match a prefix of its
+//! operations (S32), and other clients must see all completed operations before the crash (S31).
 
 use crate::faults::{DRIFT, Fault, Planned, plan};
 use crate::group::Group;
@@ -36,7 +36,7 @@ enum Step {
     Sync,
 }
 
-/// A file or directory, as far as a step decides it.
+/// The attributes that the model tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Node {
     ino: Ino,
@@ -44,16 +44,16 @@ struct Node {
     mode: u32,
 }
 
-/// What is below the directory of the work, by path.
+/// The contents of the working directory, by path.
 type Tree = BTreeMap<String, Node>;
 
 /// The work of a client until it died.
 struct Work {
-    /// What there was before each step, and now.
+    /// The initial tree, followed by the tree after each step.
     trees: Vec<Tree>,
-    /// What the step that is under way may make of it.
+    /// The tree if the step in progress succeeds.
     pending: Option<Tree>,
-    /// So many steps cannot be lost.
+    /// The length of the prefix of `trees` that is known to be durable.
     certain: usize,
     over: bool,
 }
@@ -66,7 +66,7 @@ impl Step {
     fn draw(io: &Io, tree: &Tree) -> Step {
         let below = |n: usize| usize::try_from(io.random_u64() % n.max(1) as u64).unwrap_or(0);
         let directories = tree.iter().filter(|(path, node)| {
-            // Deep enough for a rename that would make a circle.
+            // Deep enough for a rename that would create a cycle.
             node.directory && path.matches('/').count() < 3
         });
         let mut places = vec![String::new()];
@@ -87,7 +87,7 @@ impl Step {
         }
     }
 
-    /// What a tree is after this step, if nothing is in its way.
+    /// The tree after this step succeeds.
     fn of(&self, tree: &Tree, made: Ino) -> Tree {
         let mut tree = tree.clone();
         let node = |directory, mode| Node {
@@ -125,7 +125,7 @@ impl Step {
         tree
     }
 
-    /// Takes it. Answers the inode that was made.
+    /// Executes the step. Returns the new inode, if it creates one.
     async fn take(&self, client: &Client, root: Ino, tree: &Tree) -> Result<Ino, Error> {
         let caller = Caller::default();
         let at = |path: &str| {
@@ -179,7 +179,7 @@ impl Step {
     }
 }
 
-/// Takes steps until it dies. A file that is written counts as two: it is there before it is closed.
+/// Executes random steps until the client crashes.
 async fn steps(io: Io, client: Client, root: Ino, work: Rc<RefCell<Work>>) -> Result<()> {
     const REASONS: [i32; 6] = [
         errno::ENOENT,
@@ -246,13 +246,13 @@ fn is(left: &BTreeMap<String, Attr>, was: &Tree) -> bool {
         })
 }
 
-/// The names of the directory itself.
+/// The top-level names.
 fn names(tree: &Tree) -> Vec<&str> {
     let paths = tree.keys().map(String::as_str);
     paths.filter(|path| !path.contains('/')).collect()
 }
 
-/// Another client lists the directory: it must find what was there at some moment of its look.
+/// Lists the directory from another client. The result must match a state that existed during the call.
 async fn look(client: &Client, root: Ino, work: &RefCell<Work>) -> Result<()> {
     let from = work.borrow().trees.len() - 1;
     let listed = client.readdir(&Caller::default(), root, 0, 1_024).await?;
@@ -296,7 +296,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
     }));
     let program = tokio::task::spawn_local(steps(io, client, root, work.clone()));
     let began = fate.mono_ns();
-    // A third of all die in a calm but for those who look, a third of these with all NameNodes.
+    // A third of the seeds have a concurrent reader instead of faults. A third of those also crash all NameNodes.
     let calm = seed.is_multiple_of(3);
     let trouble = trouble
         .into_iter()
@@ -316,7 +316,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
             .await;
     }
     if !calm {
-        // What it does now nobody hears.
+        // The client's last operations never reach a NameNode.
         for at in 0..NAMENODES {
             world.partition(&group.host(at), "user", true);
         }

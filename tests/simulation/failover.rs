@@ -1,12 +1,11 @@
-//! NameNodes, DataNodes and their clients in one world, in which everything goes wrong for a while, and then nothing.
+//! Runs clients against a replicated cluster during a period of random faults, followed by recovery.
 //!
-//! What goes wrong is in [`Fault`](crate::faults::Fault). In the calm after it the cluster must serve again, every file
-//! that was synced must be there, all NameNodes must have applied the same slots to the same state, and what the clients
-//! saw must be linearizable.
+//! [`Fault`](crate::faults::Fault) lists the faults. After recovery the cluster must serve requests, every synced file
+//! must be intact, all NameNodes must have the same state, and the client history must be linearizable.
 //!
-//! `BOOMFS_SIM_SEEDS` is how many seeds are run (default 100), `BOOMFS_SIM_SEED` where they start. A failure prints the
-//! command that runs its seed alone, with as few faults as still make it fail: `BOOMFS_SIM_FAULTS` says which of them.
-//! `BOOMFS_SIM_TRACES` names a file for a checksum of each seed's trace.
+//! `BOOMFS_SIM_SEEDS` is the number of seeds (10 by default, 100 in CI) and `BOOMFS_SIM_SEED` the first one. A failure
+//! prints a command that reproduces it with a reduced list of faults in `BOOMFS_SIM_FAULTS`. `BOOMFS_SIM_TRACES` names
+//! a file that receives a checksum of each seed's trace.
 
 #[path = "mistakes.rs"]
 mod mistakes;
@@ -30,24 +29,22 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long things go wrong, in virtual time, ms.
+/// Duration of the fault period in virtual time, ms.
 const TROUBLE_MS: u64 = 4_000;
-/// Runs that may be spent on finding which faults matter.
+/// Maximum number of runs spent on shrinking a failure.
 const SHRINK_TRIES: usize = 60;
-/// NameNodes of most seeds.
 const NAMENODES: usize = 3;
-/// DataNodes.
 const DATANODES: usize = 3;
-/// What the clients do.
+/// The workload of each client.
 const HABITS: [Habit; 3] = [Habit::Changes, Habit::Changes, Habit::Reads];
 
-/// One run: a world, and what happens in it.
+/// The configuration of one seed.
 struct Run {
     world: World,
     /// Which of the planned faults happen; `None`: all.
     kept: Option<BTreeSet<usize>>,
     datanodes: usize,
-    /// Whoever loses its disk comes back under its old identity.
+    /// See [`Group::made_again`].
     made_again: bool,
     reads: Reads,
 }
@@ -114,7 +111,7 @@ impl Run {
         }
         group.calm().await?;
         io.sleep(Duration::from_secs(2)).await;
-        // It serves again.
+        // The cluster must accept writes again.
         let client = Client::connect(io.clone(), Config::new(group.addrs(), "after")).await?;
         let place = At {
             base: Ino::ROOT,
@@ -156,7 +153,7 @@ pub async fn check_histories(world: &World, shared: &Arc<Shared>, group: &Group)
     Ok(())
 }
 
-/// Why a run fails, if it does; a panic is a failure too.
+/// Executes a run and returns its error or panic message, if any.
 fn failure(run: &Run) -> Option<String> {
     match catch_unwind(AssertUnwindSafe(|| run.done())) {
         Ok(Ok(())) => None,
@@ -169,7 +166,7 @@ fn failure(run: &Run) -> Option<String> {
     }
 }
 
-/// Which faults of a failing seed matter, and the command that runs it with these alone.
+/// Shrinks the faults of a failing seed and formats the command that reproduces it.
 fn report(seed: u64, why: &str) -> String {
     let all: BTreeSet<usize> = (0..Run::new(seed, None).plan().len()).collect();
     let few = faults::shrink(all, SHRINK_TRIES, |kept| {
@@ -198,8 +195,8 @@ fn sums() -> Result<Option<File>> {
     file.transpose().context("BOOMFS_SIM_TRACES")
 }
 
-/// What happens in some of a hundred runs. What rots is chosen by what is there at the time, so that it might come to
-/// nothing in every one.
+/// Trace lines that must occur within 100 seeds. Corruption picks among the files that exist at the time, so without
+/// this check it could silently never happen.
 const WORTH_SEEING: &[&str] = &[
     "rot /namenode/log",
     "rot /namenode/checkpoints",
@@ -208,7 +205,7 @@ const WORTH_SEEING: &[&str] = &[
     " refuses: ",
 ];
 
-/// Adds a checksum of a run's trace to a file: two programs that should do the same can be compared.
+/// Appends a checksum of the trace, for comparing two builds that should behave identically.
 fn note_sum(mut to: &File, trace: &str, seed: u64) -> std::io::Result<()> {
     let mut sum = DefaultHasher::new();
     trace.hash(&mut sum);

@@ -1,63 +1,62 @@
-//! What goes wrong in a world, and when: drawn from a seed before anything happens, so that a part of it can be left out
-//! and the rest stays as it was.
+//! Fault schedules. A schedule is drawn before the run starts, so omitting one fault does not change the others.
 
 use anyhow::{Context, Result};
 use boomfs_io::Io;
 use boomfs_io::sim::Unsynced;
 use std::collections::BTreeSet;
 
-/// One thing that goes wrong, or is mended. Nodes are numbers: NameNodes first, then DataNodes.
+/// A fault or a repair. Nodes are numbered from 0, NameNodes first. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A node loses its power, and starts again after so many ms.
+    /// A node crashes and restarts after the given time.
     Crash(usize, Unsynced, u64),
-    /// A NameNode loses its disk, and takes its own place with a new one.
+    /// A NameNode loses its disk and is replaced at the same address.
     LoseDisk(usize),
-    /// A NameNode is removed from the cluster, and another one with a new disk added where it was.
+    /// A NameNode is removed from the cluster, then a new one is added at its address.
     Rejoin(usize),
-    /// Bits flip on a disk; the number says which. A NameNode's, in anything that it has stored, and as often as not it is
-    /// started again at once; a DataNode's, in some replicas of closed files that another DataNode has too.
+    /// Flips bits chosen by the given seed. On a NameNode any file may be hit, and half of the time the node restarts
+    /// immediately. On a DataNode only replicas of closed files with a good copy elsewhere are hit.
     Rot(usize, u64),
-    /// What the first sends does not reach the second.
+    /// A one-way partition from the first node to the second.
     Cut(usize, usize),
-    /// Two do not reach one another.
+    /// A partition between two nodes.
     Part(usize, usize),
-    /// One reaches nobody, and nobody reaches it.
+    /// Isolates a node from all nodes and clients.
     Alone(usize),
-    /// A NameNode does not reach the other NameNodes.
+    /// Isolates a NameNode from the other NameNodes.
     Apart(usize),
-    /// A NameNode and the clients do not reach one another.
+    /// Isolates a NameNode from the clients.
     PartUsers(usize),
-    /// All cuts are mended.
+    /// Heals all partitions.
     Join,
-    /// The connections between two break.
+    /// Resets the connections between two nodes.
     Reset(usize, usize),
-    /// A node pauses for so many ms.
+    /// Pauses a node for the given time.
     Pause(usize, u64),
-    /// Its syncs take up to so many ms.
+    /// Sets a node's maximum sync latency.
     SlowDisk(usize, u64),
-    /// Its next sync fails.
+    /// Fails a node's next sync.
     FailSync(usize),
-    /// Its disk is full for so many ms.
+    /// Fills a node's disk for the given time.
     FillDisk(usize, u64),
-    /// Its wall clock jumps, to so many ms ahead.
+    /// Sets the offset of a node's wall clock.
     Jump(usize, i64),
-    /// Its clocks run so many millionths too fast.
+    /// Sets the drift of a node's clocks, ppm.
     Drift(usize, i64),
-    /// Messages take up to so many ms.
+    /// Sets the maximum network latency.
     Latency(u64),
 }
 
-/// A fault and its time, ms from the beginning of the trouble.
+/// A fault and its time from the start of the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Planned {
     pub at_ms: u64,
     pub fault: Fault,
 }
 
-/// So far clocks may run too fast or too slow, millionths, where reads rest on a lease: two differ by less than a tenth.
+/// Maximum clock drift with lease reads, ppm. Any two clocks differ by less than 10%.
 pub const DRIFT: u64 = 40_000;
-/// The same where reads are confirmed.
+/// Maximum clock drift with quorum-confirmed reads, ppm.
 pub const WILD_DRIFT: u64 = 400_000;
 
 struct Draw<'a> {
@@ -111,7 +110,7 @@ impl Draw<'_> {
     }
 }
 
-/// What goes wrong in so many ms, with clocks that drift by so many millionths at most.
+/// Draws a schedule of `span_ms` with clock drift of at most `drift` ppm.
 pub fn plan(io: &Io, namenodes: usize, datanodes: usize, span_ms: u64, drift: u64) -> Vec<Planned> {
     let draw = Draw { io, drift };
     let pause = [60, 200, 500];
@@ -124,19 +123,19 @@ pub fn plan(io: &Io, namenodes: usize, datanodes: usize, span_ms: u64, drift: u6
         at_ms += 20 + draw.below(2 * pause);
     }
     let mut losses = Vec::new();
-    // One NameNode at most: of three, two have what was acknowledged.
+    // At most one NameNode loses data, because only two of three are sure to hold an acknowledged write.
     if draw.below(3) == 0 {
         losses.push(Fault::LoseDisk(draw.node(namenodes)));
     } else if draw.below(3) == 0 {
         losses.push(Fault::Rot(draw.node(namenodes), io.random_u64()));
     }
-    // While one has left, the others have what was acknowledged, and neither loses it.
+    // Removing a member is safe only if neither of the others loses data.
     let all_keep = losses.is_empty();
     for fault in losses {
         let at_ms = draw.below(span_ms);
         all.push(Planned { at_ms, fault });
     }
-    // Late, when there are files that rot.
+    // Corrupt replicas late in the run, when closed files exist.
     for _ in 0..draw.below(3) {
         if datanodes > 0 {
             let fault = Fault::Rot(namenodes + draw.node(datanodes), io.random_u64());
@@ -153,10 +152,7 @@ pub fn plan(io: &Io, namenodes: usize, datanodes: usize, span_ms: u64, drift: u6
     all
 }
 
-/// Which of the planned faults are to happen, as `3,17,20`; `None`: all.
-///
-/// # Errors
-/// It is no list of numbers.
+/// Parses a selection of faults such as `3,17,20`. `None` selects all.
 pub fn kept(text: Option<&str>) -> Result<Option<BTreeSet<usize>>> {
     let Some(text) = text else {
         return Ok(None);
@@ -169,8 +165,8 @@ pub fn kept(text: Option<&str>) -> Result<Option<BTreeSet<usize>>> {
     numbers.collect::<Result<_>>().map(Some)
 }
 
-/// A small part of what goes wrong that still `fails`: pieces are left out, half of all at first and one at a time in
-/// the end, as long as it does (Zeller and Hildebrandt's ddmin, without its complements), within so many tries.
+/// Finds a small subset of faults that still `fails`, in at most `tries` runs. It removes chunks of decreasing size, a
+/// simplified form of Zeller and Hildebrandt's ddmin.
 pub fn shrink(
     all: BTreeSet<usize>,
     tries: usize,
@@ -205,7 +201,7 @@ fn what_does_not_matter_is_left_out() {
     let fails = |faults: &BTreeSet<usize>| faults.contains(&7) && faults.contains(&23);
     let left = shrink((0..40).collect(), 1_000, fails);
     assert_eq!(left, BTreeSet::from([7, 23]));
-    // One that fails without any trouble needs none.
+    // A failure that needs no fault shrinks to the empty set.
     assert!(shrink((0..40).collect(), 1_000, |_| true).is_empty());
     // Tries are limited; what is left still fails.
     let left = shrink((0..40).collect(), 3, fails);

@@ -1,4 +1,4 @@
-//! A DataNode that takes connections and messages and answers nothing, as a stopped process does.
+//! A DataNode that accepts connections but never responds, like a stopped process.
 
 use crate::cluster::{BLOCK, Cluster};
 use crate::user::{User, pattern};
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 const HOSTS: [&str; 3] = ["dn1", "dn2", "dn3"];
 
-/// Writes a new file, and sees that its block is on all DataNodes but the frozen one. After 10 s of silence the NameNode
-/// leaves that one out by itself: this shows that no other is left out.
+/// Checks that a new block is placed on every DataNode except the frozen one. The NameNode excludes that one anyway
+/// after 10 s, so the point is that no healthy node is excluded.
 async fn next_block_avoids(user: &mut User, frozen: Option<&str>) -> Result<()> {
     let name = format!("f{}", user.files.len());
     user.create(&name).await?;
@@ -25,7 +25,7 @@ async fn next_block_avoids(user: &mut User, frozen: Option<&str>) -> Result<()> 
     Ok(())
 }
 
-/// S28. Wherever it is in the pipelines of a file, only the first of them waits for it.
+/// S28. Only the first pipeline of a file waits for the frozen DataNode, whatever its position.
 #[test]
 fn a_frozen_datanode_holds_up_an_fsync_once() -> Result<()> {
     let world = World::new(16);
@@ -57,7 +57,7 @@ fn a_frozen_datanode_holds_up_an_fsync_once() -> Result<()> {
             user.files.insert("f".to_owned(), contents.clone());
             user.check().await?;
             world.pause(host, false);
-            // Until it has all replicas again, and takes part in what is written.
+            // Wait until the DataNode is repaired and eligible for writes again.
             user.io.sleep(Duration::from_secs(60)).await;
             user.repaired().await?;
             next_block_avoids(&mut user, None).await?;
@@ -67,7 +67,7 @@ fn a_frozen_datanode_holds_up_an_fsync_once() -> Result<()> {
     })
 }
 
-/// S28. Who waits in vain for the next member of a pipeline is not taken for frozen.
+/// S28. A pipeline member that times out on its successor is not blamed.
 #[test]
 fn only_the_frozen_datanode_is_left_out() -> Result<()> {
     for host in HOSTS {
@@ -104,8 +104,8 @@ async fn write_small_file(client: Client, number: u64) -> Result<()> {
     Ok(())
 }
 
-/// S28. Small files that are closed at the same time leave in a dozen messages, two at a time: if each waited for it, the
-/// last ones would fail.
+/// S28. Small files closed together are sent in a dozen messages, two at a time. If each message waited for the frozen
+/// DataNode, the last ones would time out.
 #[test]
 fn a_frozen_datanode_holds_up_small_files_once() -> Result<()> {
     let world = World::new(18);

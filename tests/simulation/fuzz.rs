@@ -1,6 +1,5 @@
-//! What comes from strangers and from disks that rot, changed by chance: frames, the files of DataNodes and NameNodes,
-//! rules and queries. Each is tried for BOOMFS_FUZZ_SECONDS, 12 if nothing else is said; what fails is made as small as it
-//! can be and printed.
+//! Fuzzes frames, the files of DataNodes and NameNodes, rules and queries. Each target runs for `BOOMFS_FUZZ_SECONDS`
+//! (1.2 s by default, 12 s in CI). A failing input is shrunk and printed.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -34,7 +33,7 @@ use std::time::{Duration, Instant};
 /// A file of a simulated disk.
 type Stored = (PathBuf, Vec<u8>);
 
-/// Tries something with numbers that say what is changed, again and again.
+/// Calls `test` with a source of random choices until the time budget is spent.
 #[expect(clippy::disallowed_methods, reason = "the fuzzing budget is real time")]
 fn try_out(test: impl Fn(&mut dyn FnMut() -> u64)) {
     let budget = match std::env::var("BOOMFS_FUZZ_SECONDS") {
@@ -63,7 +62,7 @@ fn pick<'a, T>(all: &'a [T], draw: &mut dyn FnMut() -> u64) -> &'a T {
     &all[usize::try_from(draw()).unwrap_or(0) % all.len()]
 }
 
-/// Reads a frame as this message. What is understood says the same when it is sent on.
+/// Decodes a frame as `M`. A message that decodes must survive a round trip.
 fn reads<M>(runtime: &tokio::runtime::Runtime, frame: &[u8]) -> Option<M>
 where
     M: serde::Serialize
@@ -107,7 +106,7 @@ fn frames_are_understood_or_refused() {
         reads::<FromNameNode>(&runtime, &frame);
         reads::<FromDataNode>(&runtime, &frame);
         reads::<ToDataNode>(&runtime, &frame);
-        // What a NameNode makes of it fits its rules.
+        // The resulting row must match the schema of the rules.
         match reads::<ToNameNode>(&runtime, &frame) {
             Some(ToNameNode::Command {
                 caller, op, at_ns, ..
@@ -134,7 +133,7 @@ async fn put(io: &Io, files: &[Stored]) {
     }
 }
 
-/// Some files as they were, one of them changed.
+/// Copies the files and mutates one of them.
 fn one_changed(files: &[Stored], draw: &mut dyn FnMut() -> u64) -> Vec<Stored> {
     let mut files = files.to_vec();
     let at = usize::try_from(draw()).unwrap_or(0) % files.len();
@@ -142,7 +141,7 @@ fn one_changed(files: &[Stored], draw: &mut dyn FnMut() -> u64) -> Vec<Stored> {
     files
 }
 
-/// A cluster that did some work and was stopped: the disks of its NameNode and of a DataNode.
+/// The disks of a NameNode and a DataNode after a short workload and a clean shutdown.
 fn disks() -> (Vec<Stored>, Vec<Stored>) {
     let world = World::new(5);
     world.run(async {
@@ -159,7 +158,7 @@ fn disks() -> (Vec<Stored>, Vec<Stored>) {
     (world.stored("nn"), world.stored("dn1"))
 }
 
-/// What a DataNode gives of a block, as far as it does.
+/// Reads a replica. Returns `None` if the DataNode does not serve it.
 async fn block(io: &Io, addr: &str, cluster: ClusterId, replica: ReplicaInfo) -> Option<Vec<u8>> {
     let read = ToDataNode::Read {
         cluster,
@@ -190,7 +189,7 @@ fn a_datanode_gives_the_right_bytes_or_none() {
             let io = world.node("dn1");
             put(&io, &files).await;
             let config = boomfs_datanode::Config::new("/datanode", "dn1:9100", Vec::new());
-            // It may refuse what it finds.
+            // Refusing to start on a corrupt disk is allowed.
             let Ok(node) = DataNode::start(io.clone(), config).await else {
                 return;
             };
@@ -250,7 +249,7 @@ fn rules_are_understood_or_refused() {
         if let Err(why) = compile(name, &sources, &[], CompileOptions::default()) {
             assert!(!why.render().is_empty());
         }
-        // What can be laid out is laid out for good.
+        // Formatting is idempotent.
         if let Ok(once) = overlog::format(&text) {
             assert_eq!(overlog::format(&once).ok(), Some(once));
         }
@@ -304,7 +303,7 @@ fn queries_are_answered_or_refused() {
                 Progress::Failed(_) => return,
             }
         };
-        // Kept, it has the same answer.
+        // A subscription returns the same rows.
         if let Ok(kept) = node.subscribe(&query.rule, &query.functions) {
             if let Ok((rows, _)) = node.changes(kept) {
                 assert_eq!(rows, answer, "{text}");
@@ -314,7 +313,7 @@ fn queries_are_answered_or_refused() {
     });
 }
 
-/// The paths that the disks are taken from are those that nodes are started with.
+/// The fuzzed files must be in the data directories that the nodes read.
 #[test]
 fn disks_have_what_is_changed() {
     let (namenode, datanode) = disks();

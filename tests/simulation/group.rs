@@ -1,4 +1,4 @@
-//! NameNodes and DataNodes in a world in which things go wrong.
+//! A replicated, authenticated cluster into which tests inject faults.
 
 #[path = "rot.rs"]
 mod rot;
@@ -21,27 +21,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// How long the cluster may take to be whole again.
+/// Deadline for recovery.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// How often DataNodes read all that they have: often enough to find what rotted before the end.
+/// The scrub interval: short enough to find corruption before the run ends.
 const ROUND: Duration = Duration::from_secs(5);
-/// Numbers of certificates are as far from one another as chance would have them, for not all of their bits are looked at.
+/// Spacing of certificate IDs. Some bits of an ID are ignored, so consecutive IDs could collide.
 const APART: u64 = 1_000;
-/// How long grants are good, at least: short enough that some expire while they are used.
+/// Minimum lifetime of block access tokens: short enough that some expire in use.
 const GRANT_PERIOD: Duration = Duration::from_secs(5);
 /// Space on a disk that is not full, bytes.
 const CAPACITY: u64 = 64 << 30;
 /// Hosts of clients.
 const USERS: [&str; 2] = ["user", "look"];
 
-/// A NameNode that gets another disk, and so is another one from then on.
+/// The progress of replacing a NameNode, which gets a new disk and a new identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Renewed {
-    /// Its disk is gone: it is admitted in its own place.
+    /// The disk is lost, and the new node replaces the old member.
     Lost(usize),
-    /// It is to be removed from the cluster first.
+    /// The old member must be removed first.
     Leaves(usize),
-    /// It was removed, and its disk is gone: it is admitted like any other.
+    /// The old member was removed, and the new node joins as an additional member.
     Left(usize),
 }
 
@@ -51,45 +51,37 @@ enum Running {
     DataNode(DataNode),
 }
 
-/// See the module. Clones are the same cluster.
+/// A handle to the cluster. Clones share it.
 #[derive(Clone)]
 pub struct Group {
     world: World,
     io: Io,
     namenodes: usize,
     renewed: Rc<Cell<Option<Renewed>>>,
-    /// What is being done about it.
+    /// The task that performs the replacement.
     renewing: Rc<Cell<Option<JoinHandle<()>>>>,
-    /// What rotted.
     rotten: Rc<RefCell<rot::Rotten>>,
-    /// Whoever loses its disk comes back under its old identity, which is a mistake.
+    /// A mutant: a NameNode that loses its disk returns under its old identity.
     pub made_again: bool,
-    /// How a leader knows that it leads.
     reads: Reads,
     nodes: Rc<RefCell<Vec<Option<Running>>>>,
     authority: Rc<Authority>,
-    /// The numbers in the nodes' certificates: a data folder has the same.
+    /// The certificate ID of each node, which is also the nonce of its data directory.
     numbers: Rc<RefCell<Vec<u64>>>,
 }
 
-/// What a NameNode is called in the log until it is renewed.
+/// The ID of a NameNode until it is replaced.
 fn first_id(at: usize) -> NodeId {
     NodeId(at as u64 + 1)
 }
 
 impl Group {
-    /// Starts a cluster: the first NameNode founds it, the others join and are admitted.
-    ///
-    /// # Errors
-    /// A part does not start.
+    /// Bootstraps a cluster on the first NameNode and adds the other nodes.
     pub async fn start(world: &World, namenodes: usize, datanodes: usize) -> Result<Group> {
         Group::start_with(world, namenodes, datanodes, Reads::Lease).await
     }
 
-    /// The same; leaders know in this way that they lead.
-    ///
-    /// # Errors
-    /// A part does not start.
+    /// Like [`Group::start`], with a read mode.
     pub async fn start_with(
         world: &World,
         namenodes: usize,
@@ -121,7 +113,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Where a node is.
+    /// The host name of a node.
     pub fn host(&self, at: usize) -> String {
         if at < self.namenodes {
             format!("nn{at}")
@@ -149,25 +141,25 @@ impl Group {
         self.with_badge(&self.host(at), part, number.context("no such node")?)
     }
 
-    /// The node of somebody who uses the cluster, with a certificate.
+    /// A client host with a mount certificate.
     pub fn user(&self, host: &str) -> Result<Io> {
         self.with_badge(host, part::ADMIN, 1)
     }
 
-    /// Somebody who has no certificate yet, and knows the cluster's authority.
+    /// A host that knows the CA's fingerprint but has no certificate.
     pub fn newcomer(&self, host: &str) -> Result<Io> {
         let keys = Keys::newcomer(self.authority.fingerprint())?;
         Ok(self.world.node(host).with_keys(Arc::new(keys)))
     }
 
-    /// A node with a certificate that says this.
+    /// A host with a certificate for this role and ID.
     pub fn with_badge(&self, host: &str, part: &str, number: u64) -> Result<Io> {
         let (io, part) = (self.world.node(host), part.to_owned());
         let own = self.authority.credentials(&io, &Badge { part, number })?;
         Ok(io.with_keys(Arc::new(Keys::new(&[own])?)))
     }
 
-    /// A node's disk is gone, and with it who it was.
+    /// Assigns a new identity after the loss of a disk.
     fn renew_number(&self, at: usize) {
         let mut numbers = self.numbers.borrow_mut();
         let next = numbers.iter().max().map_or(APART, |most| most + APART);
@@ -185,7 +177,7 @@ impl Group {
     }
 
     fn set(&self, at: usize, running: Option<Running>) {
-        // Dropped after the borrow: it may do something on its way.
+        // Drop the old node after the borrow ends, because dropping it runs other code.
         let before = match self.nodes.borrow_mut().get_mut(at) {
             Some(place) => std::mem::replace(place, running),
             None => running,
@@ -193,7 +185,7 @@ impl Group {
         drop(before);
     }
 
-    /// Starts a node again. One that refuses what is on its disk after that has rotted is given another.
+    /// Restarts a node. If it rejects a corrupted disk, it is replaced.
     async fn start_again(&self, at: usize) -> Result<()> {
         match self.start_one(at).await {
             Err(why) if self.is_rotten(at) => {
@@ -210,7 +202,7 @@ impl Group {
     async fn start_one(&self, at: usize) -> Result<()> {
         let io = self.member(at)?;
         let running = if at < self.namenodes {
-            // The founder needs nobody, unless its folder is gone.
+            // The bootstrap node joins the others only after losing its disk.
             let join = match at {
                 0 if !self.has_new_disk(at) => Vec::new(),
                 _ => (0..self.namenodes)
@@ -255,7 +247,7 @@ impl Group {
         Ok(())
     }
 
-    /// What tells the data folder of a NameNode from others.
+    /// The nonce that identifies a NameNode's data directory.
     pub fn nonce(&self, at: usize) -> Option<u64> {
         match self.nodes.borrow().get(at) {
             Some(Some(Running::NameNode(server))) => Some(server.nonce()),
@@ -279,7 +271,7 @@ impl Group {
         Ok(client.close().await?)
     }
 
-    /// The node in whose place one is admitted.
+    /// The member that this node replaces, or 0.
     fn replaces(&self, at: usize) -> NodeId {
         match self.renewed.get() == Some(Renewed::Lost(at)) {
             true => first_id(at),
@@ -299,7 +291,7 @@ impl Group {
         Ok(Client::connect(io, config).await?)
     }
 
-    /// A NameNode is removed from the cluster; tried before, it may be gone already.
+    /// Removes a NameNode from the cluster. Safe to retry.
     async fn remove(&self, at: usize) -> Result<()> {
         let (client, node) = (self.admin().await?, first_id(at));
         loop {
@@ -326,7 +318,7 @@ impl Group {
         Ok(client.close().await?)
     }
 
-    /// Brings the NameNode that is to be renewed as far as it goes.
+    /// Completes the pending replacement, if any.
     async fn renew(&self) -> Result<()> {
         match self.renewed.get() {
             None => Ok(()),
@@ -344,8 +336,7 @@ impl Group {
         }
     }
 
-    /// A NameNode is removed, and another one added where it was. In the midst of trouble that may come to nothing: the
-    /// calm sees to it then.
+    /// Removes a NameNode and adds a new one at its address. If faults prevent that, [`Group::calm`] completes it.
     async fn rejoin(&self, at: usize) {
         self.renewed.set(Some(Renewed::Leaves(at)));
         if let Err(why) = self.renew().await {
@@ -354,8 +345,7 @@ impl Group {
         }
     }
 
-    /// A NameNode loses its disk, and takes its own place with another: under a new identity, as whoever loses what it
-    /// promised must.
+    /// Replaces a NameNode's disk. The node needs a new identity because it has lost its Paxos promises.
     async fn lose_disk(&self, at: usize) {
         let nonce = self.nonce(at);
         self.world.crash_and_lose_disk(&self.host(at));
@@ -387,7 +377,6 @@ impl Group {
         self.set(at, None);
     }
 
-    /// Does something after a while.
     fn later(&self, ms: u64, act: impl AsyncFnOnce(Group) + 'static) -> JoinHandle<()> {
         let group = self.clone();
         tokio::task::spawn_local(async move {
@@ -416,14 +405,14 @@ impl Group {
         }
     }
 
-    /// Something goes wrong, or is mended. What does not fit the moment does nothing.
+    /// Injects a fault. A fault that does not apply, such as crashing a stopped node, is ignored.
     pub fn harm(&self, fault: Fault) {
         let world = &self.world;
         match fault {
             Fault::Crash(at, unsynced, down_ms) if self.runs(at) => {
                 self.crash(at, unsynced);
                 self.later(down_ms, async move |group| {
-                    // A start in the midst of trouble may fail: the calm starts it again.
+                    // Other faults may fail the start. `calm` retries it.
                     if !group.runs(at)
                         && let Err(why) = group.start_again(at).await
                     {
@@ -483,7 +472,7 @@ impl Group {
         }
     }
 
-    /// Nodes that do not run, or no longer.
+    /// The nodes that are not running.
     pub async fn ended(&self) -> Result<Vec<usize>> {
         let asked = (0..self.count()).map(|at| {
             let group = self.clone();
@@ -503,7 +492,7 @@ impl Group {
             None => None,
         };
         let ended = match &running {
-            // One that failed a sync has ended; it may be doing so now.
+            // A node exits after a failed sync, and may still be shutting down.
             Some(Running::NameNode(server)) => {
                 let end = self.io.timeout(Duration::from_millis(300), server.ended());
                 end.await.is_ok()
@@ -518,10 +507,7 @@ impl Group {
         ended
     }
 
-    /// Why a NameNode has ended by itself.
-    ///
-    /// # Errors
-    /// It runs.
+    /// The error with which a NameNode exited.
     pub async fn why_ended(&self, at: usize) -> Result<String> {
         let running = match self.nodes.borrow_mut().get_mut(at) {
             Some(place) => place.take(),
@@ -540,10 +526,7 @@ impl Group {
         }
     }
 
-    /// Everything is mended, and who does not run is started.
-    ///
-    /// # Errors
-    /// One does not start.
+    /// Heals the network and the disks, and restarts stopped nodes.
     pub async fn calm(&self) -> Result<()> {
         self.join_all();
         self.world.set_latency_ms(0, 2);
@@ -552,15 +535,15 @@ impl Group {
             self.world.pause(&host, false);
             self.world.mend_disk(&host);
         }
-        // What was to happen later has happened.
+        // Let delayed actions finish.
         self.io.sleep(Duration::from_secs(2)).await;
         if let Some(task) = self.renewing.take() {
             task.abort();
-            // What it has not done is done below.
+            // `renew` below completes the aborted work.
             let _ = task.await;
         }
         let mut ended = self.ended().await?;
-        // One without a disk asks the others who they are: they come first.
+        // A node with a new disk must contact the others, so it starts last.
         ended.sort_by_key(|at| self.has_new_disk(*at) || self.is_rotten(*at));
         for at in ended {
             self.crash(at, Unsynced::Random);
@@ -569,10 +552,7 @@ impl Group {
         self.renew().await
     }
 
-    /// Waits until all NameNodes have applied the same slots, and compares what they have then.
-    ///
-    /// # Errors
-    /// They do not come to the same state.
+    /// Waits until all NameNodes have the same replicated state.
     pub async fn settle(&self) -> Result<()> {
         let started = self.io.mono_ns();
         let mut last = String::new();

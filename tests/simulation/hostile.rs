@@ -1,6 +1,5 @@
-//! Somebody who speaks the protocol and means no good: in clear, without a certificate, with one of an ordinary user and
-//! with that of a DataNode. It sends every message wherever it can, in any order, twice and cut short, with numbers at
-//! their limits, and opens connections by the thousand on which it says nothing.
+//! A malicious peer: in plaintext, without a certificate, with a user certificate, and with a DataNode certificate. It
+//! sends reordered, repeated, truncated and mutated messages to every server, and opens thousands of idle connections.
 
 use crate::changed::{arrives, change, frames};
 use crate::group::Group;
@@ -17,14 +16,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const SOON: Duration = Duration::from_secs(2);
-/// Visits in one run.
+/// Connections per seed.
 const VISITS: usize = 150;
-/// Messages in one visit.
+/// Messages per connection.
 const SAID: usize = 30;
-/// Connections that say nothing, at a time.
+/// Concurrent idle connections.
 const CROWD: usize = 1_500;
 
-/// What the cluster knows, but for who is connected.
+/// The relations that must not change.
 const TABLES: [&str; 9] = [
     "inode(I, K, M, U, G, S, A, N, R)",
     "dentry(I, K, M)",
@@ -64,7 +63,7 @@ async fn make(client: &Client, path: &str, mode: u32) -> Result<()> {
     Ok(writer.close().await?)
 }
 
-/// A user's certificate, as its token gives it.
+/// Obtains a user certificate with a join token.
 async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
     let root = Caller::default();
     let limits = Limits {
@@ -88,7 +87,7 @@ async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
     Ok(newcomer.with_keys(Arc::new(Keys::new(&[given.credentials])?)))
 }
 
-/// Greets as a client; the session, if it has one.
+/// Performs the client handshake. Returns the session if it is accepted.
 async fn greet(io: &Io, stream: &mut Stream) -> Option<u64> {
     let hello = ToNameNode::Hello {
         cluster: None,
@@ -106,7 +105,7 @@ async fn greet(io: &Io, stream: &mut Stream) -> Option<u64> {
     }
 }
 
-/// A message with something else in it than was meant, which is understood in most cases.
+/// Picks a frame and mutates it half of the time, preferring results that still decode.
 async fn next_frame(io: &Io, part: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<u8> {
     let mut frame = Vec::new();
     for _ in 0..20 {
@@ -124,7 +123,7 @@ async fn next_frame(io: &Io, part: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<
         } else if let Ok(Some((mut message, _))) =
             read_message::<ToNameNode, _>(&mut frame.as_slice()).await
         {
-            // Commands run in turn only, so theirs is the next.
+            // A command runs only with the next sequence number.
             if let ToNameNode::Command { seq: its, ack, .. } = &mut message {
                 *seq += 1;
                 (*its, *ack) = (*seq, *seq - 1);
@@ -135,7 +134,7 @@ async fn next_frame(io: &Io, part: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<
     frame
 }
 
-/// Says this and that on one connection, until it is closed. Answers how much was heard.
+/// Sends random messages on one connection. Returns the number of responses.
 async fn visit(io: &Io, addr: &str, part: &str, strange: &[Vec<u8>], fit: &[Vec<u8>]) -> usize {
     let Ok(mut stream) = io.connect(addr, part, SOON).await else {
         return 0;
@@ -172,7 +171,7 @@ async fn visit(io: &Io, addr: &str, part: &str, strange: &[Vec<u8>], fit: &[Vec<
     answers
 }
 
-/// Commands and questions about what is there, as whoever may do everything would say them.
+/// Destructive commands on existing objects that claim to come from root.
 fn aimed_at_names(inodes: &[u64]) -> Vec<ToNameNode> {
     let mut ops = Vec::new();
     for path in ["private/f", "public/f", "public/g", "public"] {
@@ -253,7 +252,7 @@ fn aimed_at_names(inodes: &[u64]) -> Vec<ToNameNode> {
     ops.into_iter().map(command).collect()
 }
 
-/// Writes and reads of blocks that are there, without a grant, and with one that nobody gave.
+/// Writes to existing blocks with a missing or forged block access token.
 fn aimed_at_blocks(cluster: ClusterId, blocks: &[u64]) -> Vec<ToDataNode> {
     let grant = |holder| Grant {
         holder,
@@ -351,7 +350,7 @@ async fn attack(world: &World) -> Result<()> {
             0 => (part::NAMENODE, &of_client),
             _ => (part::DATANODE, &to_datanode),
         };
-        // Whoever belongs here is served all the while.
+        // A legitimate client must be served throughout.
         let work = async {
             let file = format!("public/mine{visited}");
             make(&owner, &file, 0o600).await?;
@@ -376,7 +375,7 @@ async fn attack(world: &World) -> Result<()> {
         let bytes = owner.open_read(ino).await?.read_at(0, 100).await?;
         ensure!(bytes == "as it was", "{path}: {bytes:?}");
     }
-    // What was removed may still be on its way out.
+    // Wait until unlinked files are reclaimed.
     io.sleep(Duration::from_secs(60)).await;
     let after = tables(&owner).await?;
     for ((table, before), after) in TABLES.iter().zip(before).zip(after) {
@@ -402,7 +401,7 @@ fn who_means_no_good_changes_nothing_and_keeps_nobody_waiting() -> Result<()> {
     Ok(())
 }
 
-/// Whether a connection on which nothing is said stands for a second.
+/// Whether an idle connection stays open for a second.
 async fn stands(io: Io, addr: String) -> bool {
     let Ok(mut stream) = io.connect(&addr, part::NAMENODE, SOON).await else {
         return false;
@@ -435,7 +434,7 @@ fn who_is_silent_makes_room_for_who_says_who_it_is() -> Result<()> {
     world.run(async {
         let group = Group::start(&world, 1, 1).await?;
         let known = group.user("user")?;
-        // All of them come before the first has been silent for too long.
+        // All connections must arrive before the first one times out.
         world.set_latency_ms(0, 0);
         for (at, part) in [(0, part::NAMENODE), (1, part::DATANODE)] {
             let addr = group.addr(at);
@@ -454,7 +453,7 @@ fn who_is_silent_makes_room_for_who_says_who_it_is() -> Result<()> {
     })
 }
 
-/// Greets as somebody who looks on, and may be silent for long.
+/// Connects as an observer, which may stay idle.
 async fn look_on(io: &Io, addr: &str) -> Result<Stream> {
     let mut stream = io.connect(addr, part::NAMENODE, SOON).await?;
     let hello = ToNameNode::Hello {
@@ -482,7 +481,7 @@ fn one_certificate_sends_few_large_messages_at_a_time() -> Result<()> {
             watch: false,
         };
         let mut frame = encode_message(&query, 0)?;
-        // It never ends.
+        // The frame stays incomplete.
         frame.pop();
         let (mut all, mut taken) = (Vec::new(), 0);
         for _ in 0..6 {
@@ -491,7 +490,7 @@ fn one_certificate_sends_few_large_messages_at_a_time() -> Result<()> {
             taken += usize::from(matches!(sent, Ok(Ok(()))));
             all.push(stream);
         }
-        // 64 MiB.
+        // Four frames fill the budget of 64 MiB.
         ensure!(taken == 4, "{taken}");
         Ok(())
     })
@@ -529,7 +528,7 @@ fn one_certificate_has_few_queries_at_a_time() -> Result<()> {
     })
 }
 
-/// Asks on a connection that has greeted where the blocks of a file are.
+/// Requests a file's block locations on an established connection.
 async fn locate(io: &Io, stream: &mut Stream, ino: Ino) -> Result<Vec<LocatedBlock>> {
     let ask = ToNameNode::Read {
         req: 1,
@@ -551,7 +550,7 @@ async fn locate(io: &Io, stream: &mut Stream, ino: Ino) -> Result<Vec<LocatedBlo
     }
 }
 
-/// How a DataNode answers somebody who shows what it was granted once.
+/// Reads a block with a previously issued access token. Returns the errno, if any.
 async fn reads(io: &Io, cluster: ClusterId, at: &LocatedBlock) -> Result<Option<i32>> {
     let node = at.nodes.first().context("nobody has it")?;
     let mut stream = io.connect(&node.addr, part::DATANODE, SOON).await?;
@@ -608,7 +607,7 @@ fn who_is_revoked_reads_nothing_soon_after() -> Result<()> {
         owner.revoke(&Caller::default(), 70_001).await?;
         let mut next = io.connect(&group.addr(0), part::NAMENODE, SOON).await?;
         ensure!(greet(&io, &mut next).await.is_none(), "it is let in again");
-        // The DataNodes hear of it.
+        // Let the revocation reach the DataNodes.
         io.sleep(Duration::from_secs(1)).await;
         let cut = reads(&io, owner.cluster(), at).await;
         ensure!(!matches!(cut, Ok(None)), "{cut:?}");

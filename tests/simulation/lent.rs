@@ -1,5 +1,4 @@
-//! Directories that are lent to a client: what it answers by itself is what the NameNode decides, and what everybody else
-//! finds.
+//! Directory delegations: a client's local results must match the NameNode's decisions and other clients' views.
 
 use crate::cluster::Cluster;
 use crate::seeds::scaled;
@@ -23,7 +22,7 @@ struct Worker {
     client: Client,
     /// Separate from the randomness of the world, so that the steps do not depend on timing.
     numbers: RefCell<Numbers>,
-    /// Directories that it knows, the first one ordinary.
+    /// Known directories. The first is not delegated.
     dirs: Vec<Ino>,
 }
 
@@ -47,7 +46,7 @@ impl Worker {
         }
     }
 
-    /// Root, a stranger, or a member of a group.
+    /// Root, an unrelated user, or a group member.
     fn caller(&self) -> Caller {
         let (uid, groups) = [(0, vec![]), (0, vec![]), (7, vec![]), (8, vec![9])]
             .into_iter()
@@ -167,7 +166,7 @@ impl Worker {
     }
 }
 
-/// All that is in a tree, by its path.
+/// The attributes of every entry in a tree, by path.
 async fn tree(client: &Client, root: Ino) -> Result<BTreeMap<Vec<u8>, Attr>> {
     let caller = Caller::default();
     let mut all = BTreeMap::new();
@@ -178,7 +177,7 @@ async fn tree(client: &Client, root: Ino) -> Result<BTreeMap<Vec<u8>, Attr>> {
             let mut path = path.clone();
             path.push(b'/');
             path.extend(&entry.name);
-            // A listing of the directory above may show a lent one as it was a moment ago.
+            // The parent's listing may have stale attributes for a delegated directory.
             let attr = client.getattr(&caller, entry.attr.ino).await?;
             if attr.kind == Kind::Dir {
                 left.push((path.clone(), attr.ino));
@@ -191,7 +190,7 @@ async fn tree(client: &Client, root: Ino) -> Result<BTreeMap<Vec<u8>, Attr>> {
 
 /// Runs the steps of a seed. Returns the errno of each step and the trees in between, without inode numbers and times.
 async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> {
-    // Times that the worker gives are behind those of the NameNode by what a message takes.
+    // With latency, the client's timestamps lag behind the NameNode's.
     world.set_latency_ms(1, 3);
     let cluster = Cluster::start(world, 3).await?;
     let mut worker = Worker {
@@ -219,7 +218,7 @@ async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> 
         history.push(format!("step {turn}: {outcome:?}"));
         world.note(&format!("step {turn}: {outcome:?}"));
         if turn % 100 == 50 {
-            // What is moved from one quota to another is not for the mount to decide.
+            // The client must leave renames across quota roots to the NameNode.
             let (root, at) = (Caller::default(), worker.draw(worker.dirs.len()));
             let dir = worker.dirs.get(at).context("no directory")?;
             let outcome = other.set_quota(&root, *dir, 9_000, 0).await;
@@ -267,7 +266,7 @@ fn leased() -> CreateFile {
     }
 }
 
-/// A program that goes on making directories, with a file in each whose bytes are slow to leave.
+/// Creates directories forever, each with a file whose write-back is slow.
 async fn unpack(io: Io, client: Client) -> Result<()> {
     let caller = Caller::default();
     for turn in 0_u64.. {
@@ -314,7 +313,7 @@ async fn set_quota_meanwhile(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Whether a new file may be closed behind its `close`, if this passes between its making and its first bytes.
+/// Whether a new file is closed asynchronously when its first write comes `pause_ms` after its creation.
 async fn is_closed_behind(client: &Client, io: &Io, dir: Ino, pause_ms: u64) -> Result<bool> {
     let caller = Caller::default();
     let at = At {
@@ -343,7 +342,7 @@ fn who_may_be_refused_a_block_is_told_so_by_close() -> Result<()> {
         };
         let dir = client.mkdir(&Caller::default(), &at, 0o755).await?.ino;
         ensure!(is_closed_behind(&client, &io, dir, 0).await?);
-        // It was made without a block, and there may be a quota.
+        // The file was created without a block, and a quota could refuse one.
         ensure!(!is_closed_behind(&client, &io, dir, 100).await?);
         ensure!(client.broken_promises() == 0);
         client.close().await?;
@@ -364,7 +363,7 @@ fn what_is_cut_off_before_it_left_is_written_again() -> Result<()> {
             path: vec![name.as_bytes().to_vec()],
         };
         let dir = client.mkdir(&caller, &at(Ino::ROOT, "d"), 0o755).await?.ino;
-        // Before the file has left, and when it has come with a block.
+        // Truncate both before the create is sent and after it has allocated a block.
         for pause_ms in [0, 100] {
             let file = at(dir, &format!("f{pause_ms}"));
             let ino = client.create(&caller, &file, leased()).await?.ino;

@@ -1,4 +1,4 @@
-//! Locks of files between clients: what is locked stays so, whichever NameNode dies, and everybody gets his turn.
+//! File locks across clients: mutual exclusion and progress while NameNodes crash.
 
 use crate::cluster::Cluster;
 use crate::faults::Fault;
@@ -16,9 +16,9 @@ use std::time::Duration;
 const CLIENTS: usize = 3;
 /// Programs of each client.
 const PROGRAMS: u64 = 2;
-/// How often each of them locks something.
+/// Locks taken by each program.
 const ROUNDS: usize = 15;
-/// What is locked is among the first so many bytes.
+/// All locked ranges lie below this offset.
 const BYTES: u64 = 8;
 
 type Held = Rc<RefCell<Vec<((usize, u64), FileLock)>>>;
@@ -137,7 +137,7 @@ fn who_has_locked_many_parts_has_locked_the_file() -> Result<()> {
     })
 }
 
-/// S25. Who gives locks back brings what was written before, and does not wait for a program that goes on writing.
+/// S25. Returning a lock flushes earlier writes but does not wait for later ones.
 #[test]
 fn a_program_that_writes_without_pause_keeps_no_lock_from_others() -> Result<()> {
     const PART: usize = 64 << 10;
@@ -173,7 +173,7 @@ fn a_program_that_writes_without_pause_keeps_no_lock_from_others() -> Result<()>
         let copy = one.open_write(&caller, large).await?;
         let copying = tokio::spawn(async move {
             let part = Bytes::from(vec![1; PART]);
-            // More than the writer holds, so that it always waits for room.
+            // More than the write buffer holds, so that it is always full.
             for at in (0..32 << 20).step_by(PART).cycle() {
                 copy.write_at(at, part.clone()).await?;
             }

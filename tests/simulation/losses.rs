@@ -1,4 +1,4 @@
-//! What a crash or a cut takes from a replica is never read, nor made up for.
+//! Replicas that lost data in a crash or missed a write never return wrong bytes.
 
 use crate::cluster::{BLOCK, Cluster, until};
 use crate::user::{User, pattern};
@@ -7,7 +7,7 @@ use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Each of three DataNodes alone has everything.
+/// Checks that each of the three DataNodes can serve all files alone.
 pub async fn check_each(user: &User) -> Result<()> {
     let cut = |number: u32, on| user.world.partition("user", &format!("dn{number}"), on);
     for number in 1..=3 {
@@ -20,8 +20,8 @@ pub async fn check_each(user: &User) -> Result<()> {
     Ok(())
 }
 
-/// Two of three DataNodes lose in a power cut what `close` had left in memory. The one that has it makes up for it,
-/// and whoever writes on must not find zeros in its place.
+/// Two of three DataNodes lose unsynced data of a closed file. The third restores it, and a later append must not fill
+/// the gap with zeros.
 #[test]
 fn bytes_that_a_power_cut_took_come_back_from_another_replica() -> Result<()> {
     for writes_first in [false, true] {
@@ -30,7 +30,7 @@ fn bytes_that_a_power_cut_took_come_back_from_another_replica() -> Result<()> {
             let mut cluster = Cluster::start(&world, 3).await?;
             let mut user = User::new(&world, &cluster).await?;
             user.create("f").await?;
-            // With a part on disk, so that the replica is there after the power cut, and short.
+            // Sync a prefix, so that the power cut leaves a short replica instead of none.
             user.append("f", pattern(1, 3_000)).await?;
             user.write("f", 3_000, pattern(3, 2_000)).await?;
             for number in [1, 3] {
@@ -52,15 +52,14 @@ fn bytes_that_a_power_cut_took_come_back_from_another_replica() -> Result<()> {
     Ok(())
 }
 
-/// What was lost, once all of it is known: path, offset, length.
+/// Waits for this many recorded losses and returns their paths, offsets and lengths.
 async fn lost(user: &User, losses: usize) -> Result<Vec<String>> {
     let query = "? lost(P, O, N) :- lost_bytes(P, O, N, _);";
     until(&user.io, &user.client, query, |rows| rows.len() == losses).await?;
     Ok(user.client.query(query, 10).await?.rows)
 }
 
-/// Everything loses its power, and what `close` had left in memory is nowhere: the file ends where the longest replica
-/// does. What was synced is all there.
+/// When all replicas lose unsynced data, the file is truncated to the longest one. Synced data survives.
 #[test]
 fn a_power_cut_of_everything_makes_a_file_shorter_and_says_so() -> Result<()> {
     let world = World::new(14);
@@ -95,7 +94,7 @@ fn a_power_cut_of_everything_makes_a_file_shorter_and_says_so() -> Result<()> {
     })
 }
 
-/// The same where other bytes of the file follow: nobody reads zeros in their place before somebody has seen the loss.
+/// A loss in the middle of a file reads as EIO until an operator acknowledges it.
 #[test]
 fn bytes_lost_in_the_middle_of_a_file_are_not_read_as_zeros() -> Result<()> {
     let world = World::new(15);
@@ -104,7 +103,7 @@ fn bytes_lost_in_the_middle_of_a_file_are_not_read_as_zeros() -> Result<()> {
         let mut user = User::new(&world, &cluster).await?;
         user.create("f").await?;
         user.write("f", BLOCK, pattern(1, 3_000)).await?;
-        // DataNodes bring it to their disks by themselves.
+        // Wait for the DataNodes' background sync.
         user.io.sleep(Duration::from_secs(10)).await;
         user.write("f", 0, pattern(2, 2_000)).await?;
         (1..=3).for_each(|number| cluster.crash_datanode_with(number, Unsynced::Lost));
@@ -139,7 +138,7 @@ fn bytes_lost_in_the_middle_of_a_file_are_not_read_as_zeros() -> Result<()> {
     })
 }
 
-/// Three hosts of two DataNodes each: any one of them has all that was synced.
+/// With three hosts of two DataNodes each, every host holds all synced data.
 #[test]
 fn two_of_three_hosts_fail_as_a_whole() -> Result<()> {
     let world = World::new(13);
@@ -170,8 +169,8 @@ fn two_of_three_hosts_fail_as_a_whole() -> Result<()> {
     })
 }
 
-/// A DataNode is cut off from the others, but not from the NameNode, at each moment of an overwrite. Whether it took
-/// part is unknown to the others then: what it has of before must not be read afterwards.
+/// A DataNode is partitioned from its pipeline at each point of an overwrite, but still reaches the NameNode. Its old
+/// contents must never be read afterwards.
 #[test]
 fn a_replica_that_missed_an_overwrite_is_not_read() -> Result<()> {
     let world = World::new(12);
@@ -200,7 +199,7 @@ fn a_replica_that_missed_an_overwrite_is_not_read() -> Result<()> {
             };
             let (closed, ()) = tokio::join!(closing, cutting);
             closed?;
-            // Only the one that was cut off can be reached.
+            // Force the reader to use that DataNode.
             cut(false);
             for other in ["dn1", "dn2"] {
                 world.partition("user", other, true);

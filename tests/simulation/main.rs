@@ -1,6 +1,6 @@
-//! Whole clusters, rules and shells, in one thread, in virtual time, from a seed.
+//! Deterministic simulation: whole clusters run in one thread, in virtual time.
 //!
-//! A run is a function of its seed: what goes wrong once goes wrong again with the same one.
+//! A run depends only on its seed, so every failure can be reproduced.
 
 mod backpressure;
 mod busy;

@@ -1,4 +1,4 @@
-//! NameNodes that have just been admitted, and members that nobody can reach.
+//! Membership under network partitions.
 
 use crate::group::Group;
 use crate::seeds::scaled;
@@ -16,7 +16,7 @@ async fn make(client: &Client, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The second NameNode is cut off for three seconds while it is admitted: perhaps when it is a member and has not heard so.
+/// Partitions the second NameNode for three seconds while it is being added, possibly before it learns the outcome.
 async fn admit_one_that_is_cut_off(world: &World) -> Result<()> {
     let (cutting, io) = (world.clone(), world.node("fate"));
     let cut = tokio::task::spawn_local(async move {
@@ -41,7 +41,7 @@ fn a_new_member_that_is_cut_off_learns_of_itself() -> Result<()> {
     Ok(())
 }
 
-/// One of five hears nobody, and is heard. Then the leader is gone as well.
+/// One of five NameNodes can send but not receive. Then the leader fails too.
 #[test]
 fn a_member_that_cannot_be_reached_keeps_nobody_from_leading() -> Result<()> {
     for seed in 1..=scaled(5)? {

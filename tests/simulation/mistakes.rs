@@ -1,5 +1,5 @@
-//! Mistakes planted in the shell and in the rules of the log: trouble must show each of them. Those of the Paxos rules
-//! are found faster by the rules alone (`namenode/tests/suite/mistakes.rs`).
+//! Mutation tests: the simulation must detect each of these bugs. Mutants of the Paxos rules are tested without a
+//! server, which is faster (`namenode/tests/suite/mistakes.rs`).
 
 use super::{Run, failure};
 use crate::group::Group;
@@ -9,10 +9,11 @@ use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_io::sim::World;
 use boomfs_namenode::planted::{Mistake, plant};
 
-/// Seeds in which a mistake must show.
+/// Each mutant must be killed within this many seeds.
 const SEEDS: u64 = 500;
 
-/// What somebody could do wrong, and whether whoever loses its disk is made again as it was.
+/// The name of each mutant, a seed that kills it, and the mutation (`None` is [`Group::made_again`]). The seed only
+/// saves time: if it is outdated, the test searches, and prints the new one with `--nocapture`.
 const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     (
         "promises and votes are told before they are stored",
@@ -60,7 +61,7 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     ),
 ];
 
-/// How a mistake shows with a seed, if it does.
+/// Runs one seed with a mutant and returns the failure, if any.
 fn shows(mistake: Option<Mistake>, seed: u64) -> Option<String> {
     plant(mistake);
     let run = Run {
@@ -73,7 +74,7 @@ fn shows(mistake: Option<Mistake>, seed: u64) -> Option<String> {
     shows
 }
 
-/// Two NameNodes go on without the one that has made something else of the log.
+/// A NameNode whose state diverges stops, and the other two continue.
 #[test]
 fn who_has_another_state_than_the_leader_stops() -> Result<()> {
     let world = World::new(5);
@@ -97,7 +98,7 @@ fn who_has_another_state_than_the_leader_stops() -> Result<()> {
     Ok(())
 }
 
-/// `BOOMFS_MISTAKE` names one, or those with a word in common.
+/// `BOOMFS_MISTAKE` selects the mutants whose names contain its value.
 #[test]
 fn mistakes_in_the_shell_are_found() -> Result<()> {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();

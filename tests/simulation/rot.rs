@@ -1,5 +1,4 @@
-//! Disks that rot. The last good copy of what was acknowledged never does: of the NameNodes one at most, and no replica
-//! but those of which another is good.
+//! Disk corruption. It spares the last good copy: at most one NameNode and one replica of each block are affected.
 
 use super::Group;
 use anyhow::{Context, Result, bail, ensure};
@@ -9,40 +8,38 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Where a replica tells its generation, bytes (docs/FORMATS.md).
+/// Offset of the generation in a replica file (docs/FORMATS.md).
 const GENERATION_AT: usize = 24;
-/// Where its checksums begin.
+/// Offset of the checksums.
 const SUMS_AT: usize = 128;
-/// Where its data begins, in blocks of the simulation's size.
+/// Offset of the data, for the simulation's block size.
 const DATA_AT: usize = 4096;
-/// Bytes that one checksum is for.
+/// Bytes per checksum.
 const CHUNK: usize = 4096;
-/// How long a NameNode is left alone with what it has stored before it rots: meanwhile the log says that it was synced.
-/// The end of a log of which nothing says so cannot be told from a write that never ended.
+/// Minimum age of NameNode data before it is corrupted. By then a later log entry records that it was synced; otherwise
+/// corruption would look like a torn write.
 const AGE: Duration = Duration::from_millis(150);
 
-/// A file on a disk, and what is in it.
+/// The path and contents of a file.
 type Stored = (PathBuf, Vec<u8>);
 
-/// What rotted so far.
+/// The corruption injected so far.
 #[derive(Default)]
 pub struct Rotten {
-    /// The NameNode whose disk did.
     namenode: Option<usize>,
-    /// Blocks of which a replica did.
     blocks: BTreeSet<u64>,
 }
 
 /// A block of a closed file: its number, its generation and its length.
 type Closed = (u64, u64, usize);
 
-/// Bytes before the zeros with which a file ends.
+/// The length without trailing zeros.
 fn used(bytes: &[u8]) -> usize {
     let last = bytes.iter().rposition(|byte| *byte != 0);
     last.map_or(0, |last| last + 1)
 }
 
-/// One of so many, by a number that the next comes from (Knuth's MMIX generator).
+/// Advances the generator `which` (Knuth's MMIX) and returns a number below `many`.
 fn one_of(which: &mut u64, many: usize) -> usize {
     *which = which
         .wrapping_mul(6_364_136_223_846_793_005)
@@ -50,7 +47,7 @@ fn one_of(which: &mut u64, many: usize) -> usize {
     usize::try_from((*which >> 33) % many.max(1) as u64).unwrap_or(0)
 }
 
-/// One bit.
+/// A mask with one random bit.
 fn bit(which: &mut u64) -> u8 {
     1 << one_of(which, 8)
 }
@@ -67,7 +64,7 @@ fn replica(block: u64) -> PathBuf {
     ))
 }
 
-/// Checksums and data of a replica that has all of a block.
+/// The checksums and data of a replica, if it is complete and current.
 fn contents<'a>(disk: &'a [Stored], closed: &Closed) -> Option<(&'a [u8], &'a [u8])> {
     let (block, generation, length) = closed;
     let path = replica(*block);
@@ -79,17 +76,17 @@ fn contents<'a>(disk: &'a [Stored], closed: &Closed) -> Option<(&'a [u8], &'a [u
 }
 
 impl Group {
-    /// It may refuse to start: its disk has rotted.
+    /// Whether this NameNode's disk was corrupted, so that it may refuse to start.
     pub(super) fn is_rotten(&self, at: usize) -> bool {
         self.rotten.borrow().namenode == Some(at)
     }
 
-    /// The NameNode that has rotted gets another disk, once.
+    /// Records that the corrupted disk was replaced.
     pub(super) fn note_replaced(&self) {
         self.rotten.borrow_mut().namenode = None;
     }
 
-    /// A bit flips in something that a NameNode has stored: while it runs, or it is started again on that.
+    /// Flips a bit in one of a NameNode's files, and restarts the node half of the time.
     pub(super) async fn rot_namenode(&self, at: usize, which: u64) {
         let host = self.host(at);
         let mut which = which;
@@ -110,7 +107,7 @@ impl Group {
             return;
         };
         let offset = one_of(&mut which, used(bytes)) as u64;
-        // It may be gone by now.
+        // The file may have been deleted meanwhile.
         if self
             .world
             .corrupt(&host, path, offset, bit(&mut which))
@@ -127,7 +124,7 @@ impl Group {
         }
     }
 
-    /// A bit flips in one of two replicas of closed files, if another DataNode has them too.
+    /// Flips a bit in about half of the replicas of closed files that have a good copy elsewhere.
     pub(super) async fn rot_replicas(&self, at: usize, which: u64) {
         let closed = match self.closed_blocks().await {
             Ok(closed) => closed,
@@ -158,7 +155,7 @@ impl Group {
             1 => SUMS_AT + one_of(which, 4 * length.div_ceil(CHUNK)),
             _ => DATA_AT + one_of(which, length),
         };
-        // One replica of a block, and no second one.
+        // At most one replica per block.
         if self.rotten.borrow_mut().blocks.insert(block)
             && let Err(why) = self
                 .world
@@ -168,10 +165,7 @@ impl Group {
         }
     }
 
-    /// Waits until replicas that rotted are replaced, though nobody reads them.
-    ///
-    /// # Errors
-    /// One is not.
+    /// Waits until scrubbing has replaced all corrupted replicas.
     pub async fn is_mended(&self) -> Result<()> {
         let rotten = self.rotten.borrow().blocks.clone();
         let started = self.io.mono_ns();
@@ -195,7 +189,7 @@ impl Group {
         }
     }
 
-    /// Blocks that nobody writes any more, as some NameNode knows.
+    /// The blocks of closed files, according to the first NameNode that responds.
     async fn closed_blocks(&self) -> Result<Vec<Closed>> {
         for at in 0..self.namenodes {
             if let Ok(rows) = self.ask_for_closed(at).await {

@@ -1,4 +1,4 @@
-//! One NameNode, three DataNodes and a client do ordinary work, and two of them crash on the way.
+//! An ordinary workload on one NameNode and three DataNodes, with crashes in between.
 
 use crate::cluster::{BLOCK, Cluster, noted};
 use crate::trace;
@@ -46,7 +46,7 @@ async fn work(world: &World) -> Result<()> {
     user.short_of_replicas().await?;
     cluster.start_datanode(2).await?;
     user.repaired().await?;
-    // What was repaired is right, too: it alone is left.
+    // Read from the repaired DataNode alone.
     cluster.crash_datanode(1);
     cluster.crash_datanode(3);
     user.check().await?;
@@ -63,12 +63,12 @@ async fn work(world: &World) -> Result<()> {
     user.repaired().await?;
     user.check().await?;
 
-    // Longer than a session lasts that is not renewed, and than a silent DataNode counts as alive.
+    // Longer than the session and DataNode timeouts.
     user.io.sleep(Duration::from_secs(60)).await;
     user.append("d/big2", pattern(11, BLOCK)).await?;
     user.check().await?;
 
-    // Another client, with nothing in its memory, sees the same.
+    // A client with empty caches sees the same files.
     noted(world, "close", user.client.close()).await?;
     user.client = cluster.client("other").await?;
     user.check().await?;
@@ -76,7 +76,7 @@ async fn work(world: &World) -> Result<()> {
     cluster.stop().await
 }
 
-/// A world in which the work was done.
+/// Runs the workload with a seed.
 fn worked(seed: u64) -> Result<World> {
     let world = World::new(seed);
     let done = world.run(work(&world));

@@ -10,7 +10,7 @@ use boomfs_io::sim::World;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Directories that are made while a disk is full: more than fit into what is kept in reserve.
+/// Enough directories to exhaust a NameNode's reserved space.
 const MANY: usize = 1_500;
 
 fn place(name: &str) -> At {
@@ -20,7 +20,7 @@ fn place(name: &str) -> At {
     }
 }
 
-/// The one that leads.
+/// The index of the leader.
 async fn leader(client: &Client) -> Result<usize> {
     let (_, node) = client.status().await?.ballot.context("nobody leads")?;
     Ok(usize::try_from(node.0)? - 1)
@@ -48,7 +48,7 @@ fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
         }
         let second = leader(&client).await?;
         ensure!(second != first, "NameNode {first} leads on");
-        // The others' disks fill up too: what is to be stored is refused, and reading goes on.
+        // With all disks full, writes fail and reads continue.
         for at in 0..3 {
             world.set_capacity(&group.host(at), 0);
         }
@@ -68,7 +68,6 @@ fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
         client
             .lookup(&Caller::default(), &place("before"), true)
             .await?;
-        // There is room again.
         for at in 0..3 {
             world.set_capacity(&group.host(at), 1 << 40);
         }
@@ -96,7 +95,7 @@ fn what_is_lent_comes_back_when_there_is_room_for_that() -> Result<()> {
         let session = holder.session();
         world.set_capacity(&group.host(0), 0);
         let io = group.user("io")?;
-        // A little may fit again once the disk has what is on its way.
+        // Some space may become free when pending writes complete.
         let (mut number, mut refused) = (0, 0);
         while refused < 5 {
             if make(&other, &format!("d{number}")).await.is_ok() {
@@ -154,7 +153,7 @@ fn full_datanodes_keep_what_they_have_and_take_more_when_files_go() -> Result<()
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;
         let mut user = User::new(&world, &cluster).await?;
-        // They are not full at the same moment.
+        // The disks fill up at different times.
         for number in 1..=3 {
             world.set_capacity(&format!("dn{number}"), (24 << 20) + number * 90_000);
         }
@@ -164,7 +163,7 @@ fn full_datanodes_keep_what_they_have_and_take_more_when_files_go() -> Result<()
         }
         fill(&mut user, "last").await?;
         user.check().await?;
-        // A full disk costs no replica of what was there.
+        // A full disk must not lose existing replicas.
         check_each(&user).await?;
         user.unlink("large").await?;
         user.create("new").await?;

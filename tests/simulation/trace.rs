@@ -5,10 +5,7 @@ use anyhow::{Result, bail};
 /// Lines that are shown before the first that differs.
 const BEFORE: usize = 20;
 
-/// That two traces are one.
-///
-/// # Errors
-/// They are not; the first lines that differ are shown, with those before them.
+/// Checks that two traces are equal. The error shows the first difference with its context.
 pub fn same(first: &str, second: &str) -> Result<()> {
     if first == second {
         return Ok(());

@@ -1,4 +1,4 @@
-//! A user of the filesystem.
+//! A client paired with a model of the filesystem.
 
 use crate::cluster::{Cluster, noted, until};
 use anyhow::{Context, Result, ensure};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 const UNDER_REPLICATED: &str = "? short(B, H, W) :- under_replicated(B, H, W);";
 
-/// A user of the filesystem who remembers what must be in it.
+/// Applies each operation to both the cluster and the expected `files`.
 pub struct User {
     pub world: World,
     pub io: Io,
@@ -29,7 +29,7 @@ fn at(path: &str) -> At {
     }
 }
 
-/// Bytes that differ everywhere, and from those of other seeds.
+/// Pseudorandom bytes.
 pub fn pattern(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let bytes = (0..len).map(|_| {
@@ -41,7 +41,7 @@ pub fn pattern(seed: u64, len: usize) -> Vec<u8> {
     bytes.collect()
 }
 
-/// Puts bytes into a file's contents, which grow as far as needed.
+/// Writes into the model of a file, extending it if necessary.
 fn put(contents: &mut Vec<u8>, offset: usize, data: &[u8]) {
     let end = offset + data.len();
     contents.resize(contents.len().max(end), 0);
@@ -49,7 +49,7 @@ fn put(contents: &mut Vec<u8>, offset: usize, data: &[u8]) {
 }
 
 impl User {
-    /// A user on a node of his own, who knows of no files yet.
+    /// Connects a client with an empty model.
     pub async fn new(world: &World, cluster: &Cluster) -> Result<User> {
         Ok(User {
             world: world.clone(),
@@ -87,7 +87,7 @@ impl User {
             .ino)
     }
 
-    /// Writes to a file, closes it, and says so.
+    /// Writes to a file and closes it without syncing.
     pub async fn write(&mut self, path: &str, offset: usize, data: Vec<u8>) -> Result<()> {
         let ino = self.ino(path).await?;
         let writer = self.client.open_write(&self.caller, ino).await?;
@@ -133,16 +133,16 @@ impl User {
         Ok(())
     }
 
-    /// Reads every file and compares; and that no other names are there.
+    /// Compares all file names and contents with the model.
     pub async fn check(&self) -> Result<()> {
         for (path, contents) in &self.files {
             let ino = self.ino(path).await?;
             let reader = self.client.open_read(ino).await?;
-            // One byte more than there is, in pieces that fit no block.
+            // Read to the end in pieces that are not aligned with blocks.
             let mut got = Vec::new();
             loop {
                 let read = reader.read_at(got.len() as u64, 50_001).await;
-                // The bytes are in the trace as they came, by their checksums.
+                // The trace already has checksums of the data.
                 let outcome = read.as_ref().map(Bytes::len);
                 self.world
                     .note(&format!("read {path} at {}: {outcome:?}", got.len()));

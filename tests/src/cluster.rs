@@ -1,4 +1,4 @@
-//! Clusters: one process for all of it, or a process for each part.
+//! Test clusters, in a single process or with one process per node.
 
 use crate::{Lab, Port, Process, eventually};
 use anyhow::{Context, Result, bail};
@@ -6,25 +6,22 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a part may take to start or stop.
+/// Deadline for a process to start or stop.
 const PART: Duration = Duration::from_secs(60);
 
 /// A `boomfs up`.
 pub struct Up<'a> {
     lab: &'a Lab,
-    /// Where it is mounted.
+    /// The mount point.
     pub mount: PathBuf,
-    /// Its data folder.
+    /// The data directory.
     pub data: PathBuf,
     /// The process.
     pub process: Process,
 }
 
 impl<'a> Up<'a> {
-    /// Starts one on the lab's folders `data` and `mnt`, and waits until it is ready.
-    ///
-    /// # Errors
-    /// It does not get ready.
+    /// Starts `boomfs up` on the lab's directories `data` and `mnt`, and waits until it is ready.
     pub fn start(lab: &'a Lab, more: &[&str]) -> Result<Up<'a>> {
         let mount = lab.mountpoint("mnt")?;
         let data = lab.path("data");
@@ -42,25 +39,16 @@ impl<'a> Up<'a> {
     }
 
     /// Stops it cleanly.
-    ///
-    /// # Errors
-    /// It does not stop, or not cleanly.
     pub fn stop(mut self) -> Result<()> {
         self.process.stop(PART)
     }
 
     /// Kills it.
-    ///
-    /// # Errors
-    /// It was gone already.
     pub fn kill(mut self) -> Result<()> {
         self.process.kill()
     }
 
-    /// Runs a command on this cluster: the arguments, and where it is.
-    ///
-    /// # Errors
-    /// It fails.
+    /// Runs a subcommand against this cluster and returns its stdout.
     pub fn boomfs(&self, args: &[&str]) -> Result<String> {
         let data = self.data.display().to_string();
         let mut all = args.to_vec();
@@ -73,16 +61,13 @@ impl<'a> Up<'a> {
         self.lab.boomfs(&all)?.ok()
     }
 
-    /// What `boomfs status --json` says.
-    ///
-    /// # Errors
-    /// It fails.
+    /// The output of `boomfs status --json`.
     pub fn status(&self) -> Result<Value> {
         Ok(serde_json::from_str(&self.boomfs(&["status", "--json"])?)?)
     }
 }
 
-/// A process for each part.
+/// A cluster in which each node and the mount is a separate process.
 pub struct Parts<'a> {
     lab: &'a Lab,
     /// Where the NameNode listens.
@@ -94,15 +79,12 @@ pub struct Parts<'a> {
     pub datanodes: Vec<Process>,
     /// The mount.
     pub mount: Process,
-    /// Where it is mounted.
+    /// The mount point.
     pub mountpoint: PathBuf,
 }
 
 impl<'a> Parts<'a> {
     /// Starts a NameNode, some DataNodes and a mount, with three replicas of each block.
-    ///
-    /// # Errors
-    /// A part does not get ready.
     pub fn start(lab: &'a Lab, datanodes: usize) -> Result<Parts<'a>> {
         let data = lab.path("namenode").display().to_string();
         lab.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
@@ -131,31 +113,22 @@ impl<'a> Parts<'a> {
         Ok(parts)
     }
 
-    /// Starts the NameNode again, where it was.
-    ///
-    /// # Errors
-    /// It does not get ready.
+    /// Restarts the NameNode with the same address and data directory.
     pub fn restart_namenode(&mut self) -> Result<()> {
-        // The port of a process that was killed is free at once; what it held may take a moment.
+        // The killed process may hold its resources for a moment longer.
         let restart = || namenode(self.lab, &self.address);
         self.namenode = eventually(PART, "the NameNode's start", restart)?;
         Ok(())
     }
 
     /// Starts one more DataNode.
-    ///
-    /// # Errors
-    /// It does not get ready.
     pub fn add_datanode(&mut self) -> Result<()> {
         let process = datanode(self.lab, self.datanodes.len() + 1, &self.address)?;
         self.datanodes.push(process);
         Ok(())
     }
 
-    /// Starts a DataNode, counted from 1, on the folder that it had.
-    ///
-    /// # Errors
-    /// It does not get ready.
+    /// Restarts a DataNode, numbered from 1, on its data directory.
     pub fn restart_datanode(&mut self, number: usize) -> Result<()> {
         let process = datanode(self.lab, number, &self.address)?;
         *self
@@ -166,9 +139,6 @@ impl<'a> Parts<'a> {
     }
 
     /// Kills a DataNode, counted from 1.
-    ///
-    /// # Errors
-    /// It was gone already.
     pub fn kill_datanode(&mut self, number: usize) -> Result<()> {
         self.datanodes
             .get_mut(number - 1)
@@ -176,10 +146,7 @@ impl<'a> Parts<'a> {
             .kill()
     }
 
-    /// What `boomfs status --json` says.
-    ///
-    /// # Errors
-    /// It fails.
+    /// The output of `boomfs status --json`.
     pub fn status(&self) -> Result<Value> {
         let ran = self
             .lab
@@ -187,10 +154,7 @@ impl<'a> Parts<'a> {
         Ok(serde_json::from_str(&ran.ok()?)?)
     }
 
-    /// Waits until the status fits.
-    ///
-    /// # Errors
-    /// It does not within the deadline; the last one is named.
+    /// Polls the status until it satisfies `fits`.
     pub fn settled(&self, deadline: Duration, fits: impl Fn(&Value) -> bool) -> Result<Value> {
         eventually(deadline, "the status", || {
             let status = self.status()?;
@@ -221,9 +185,6 @@ fn datanode(lab: &Lab, number: usize, namenode: &str) -> Result<Process> {
 }
 
 /// The last word of a line `ready: .. on 127.0.0.1:4711`.
-///
-/// # Errors
-/// The line is empty.
 pub fn address(ready: &str) -> Result<String> {
     ready
         .rsplit(' ')

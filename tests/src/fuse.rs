@@ -4,19 +4,19 @@ use anyhow::{Result, bail};
 use std::fs::OpenOptions;
 use std::io::Write;
 
-/// Whether a test can go on.
+/// Whether a privileged test should run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fuse {
-    /// It can mount.
+    /// Mounting is possible.
     Works,
-    /// It is to pass without doing anything.
+    /// The user asked to skip privileged tests.
     Skip,
 }
 
-/// What a test that mounts or creates namespaces needs. With `BOOMFS_SKIP_FUSE=1` such tests are skipped.
+/// Checks the requirements of tests that mount or create namespaces. `BOOMFS_SKIP_FUSE=1` skips such tests.
 ///
 /// # Errors
-/// A hint, where it is missing and nobody asked to skip.
+/// The user is not root, or `/dev/fuse` cannot be opened.
 pub fn fuse() -> Result<Fuse> {
     if std::env::var_os("BOOMFS_SKIP_FUSE").is_some_and(|value| value == "1") {
         // Not `eprintln!`: the test runner hides its output for tests that pass.

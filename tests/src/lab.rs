@@ -1,4 +1,4 @@
-//! The folder, the processes and the mounts of one test.
+//! The directory, processes and mounts of one test.
 
 use crate::{Process, eventually};
 use anyhow::{Context, Result, bail};
@@ -20,15 +20,15 @@ const COMMAND: Duration = Duration::from_secs(120);
 static OPEN: Mutex<usize> = Mutex::new(0);
 static CLOSED: Condvar = Condvar::new();
 
-/// The folder of one test. See the crate's documentation for what becomes of it.
+/// The temporary directory of one test. Dropping it unmounts and removes its contents.
 pub struct Lab {
     binary: PathBuf,
-    // In an option, so that it can be left behind with a mount in it.
+    // Taken out to keep the directory if unmounting fails.
     folder: Option<TempDir>,
     mounts: Mutex<Vec<PathBuf>>,
 }
 
-/// What a command did.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ran {
     /// Its exit code; `None`: a signal ended it.
@@ -40,10 +40,7 @@ pub struct Ran {
 }
 
 impl Ran {
-    /// Its stdout, if it succeeded.
-    ///
-    /// # Errors
-    /// It failed; what it said is in the message.
+    /// Returns stdout if the command succeeded, and otherwise an error with all its output.
     pub fn ok(self) -> Result<String> {
         if self.code != Some(0) {
             bail!("{self}");
@@ -64,9 +61,6 @@ impl fmt::Display for Ran {
 
 impl Lab {
     /// A lab for the binary at a path, which is `env!("CARGO_BIN_EXE_boomfs")` in tests of its package.
-    ///
-    /// # Errors
-    /// No temporary folder can be made.
     pub fn new(binary: &str) -> Result<Lab> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -85,7 +79,7 @@ impl Lab {
         Ok(lab)
     }
 
-    /// A cluster of processes of the binary, in its folder.
+    /// The plan of a multi-process cluster in the lab's directory.
     pub fn plan(&self, namenodes: usize, datanodes: usize) -> Plan {
         Plan {
             binary: self.binary.clone(),
@@ -99,21 +93,18 @@ impl Lab {
         }
     }
 
-    /// A path in its folder.
+    /// A path in the lab's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder
             .as_ref()
             .map_or_else(|| PathBuf::from(name), |folder| folder.path().join(name))
     }
 
-    /// A new directory in its folder that will be mounted on, and unmounted at the end.
-    ///
-    /// # Errors
-    /// It cannot be made.
+    /// Creates a mount point that is unmounted when the test ends.
     pub fn mountpoint(&self, name: &str) -> Result<PathBuf> {
         let path = self.path(name);
         self.watch_mount(&path);
-        // It is there already after a kill, perhaps as a dead mount, which cannot even be looked at.
+        // After a kill the path may be a dead mount, on which even `stat` fails.
         match std::fs::create_dir(&path) {
             Err(e) if e.kind() != std::io::ErrorKind::AlreadyExists => {
                 Err(e).with_context(|| path.display().to_string())
@@ -122,10 +113,7 @@ impl Lab {
         }
     }
 
-    /// A new directory in its folder with a disk of its own, in memory, of so many MiB.
-    ///
-    /// # Errors
-    /// It cannot be made.
+    /// Mounts a tmpfs of `mib` MiB in the lab's directory.
     pub fn disk(&self, name: &str, mib: u64) -> Result<PathBuf> {
         let path = self.mountpoint(name)?;
         let size = CString::new(format!("size={mib}m"))?;
@@ -142,7 +130,7 @@ impl Lab {
         }
     }
 
-    /// The binary with arguments, in the lab's folder.
+    /// A `boomfs` command that runs in the lab's directory.
     pub fn command<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Command {
         let mut command = Command::new(&self.binary);
         command
@@ -154,9 +142,6 @@ impl Lab {
     }
 
     /// Starts the binary and leaves it running.
-    ///
-    /// # Errors
-    /// As [`Process::start`].
     pub fn start<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Process> {
         let name = args
             .iter()
@@ -179,26 +164,17 @@ impl Lab {
         command
     }
 
-    /// Runs such a script to its end.
-    ///
-    /// # Errors
-    /// It does not end within two minutes.
+    /// Runs a [`Lab::shell`] script, for at most two minutes.
     pub fn script(&self, script: &str) -> Result<Ran> {
         run(script, &mut self.shell(script), COMMAND)
     }
 
-    /// Runs the binary to its end.
-    ///
-    /// # Errors
-    /// It does not end within two minutes; what it does is in the [`Ran`].
+    /// Runs `boomfs`, for at most two minutes. A nonzero exit code is not an error.
     pub fn boomfs<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Ran> {
         run("boomfs", &mut self.command(args), COMMAND)
     }
 
-    /// Runs a script of the shell in a folder.
-    ///
-    /// # Errors
-    /// It fails, or does not end within two minutes.
+    /// Runs a shell script in a directory and returns its stdout. It must succeed within two minutes.
     pub fn sh(&self, folder: &Path, script: &str) -> Result<String> {
         let mut command = Command::new("sh");
         command
@@ -219,7 +195,7 @@ fn run(name: &str, command: &mut Command, deadline: Duration) -> Result<Ran> {
         std::fs::read(folder.path().join(name))
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     };
-    // Into files: a background process that inherits a pipe would keep it open.
+    // Use files, because a background process would keep an inherited pipe open.
     command
         .stdin(std::process::Stdio::null())
         .stdout(file("out")?)
@@ -260,13 +236,13 @@ impl Drop for Lab {
             std::mem::take(&mut *self.mounts.lock().unwrap_or_else(PoisonError::into_inner));
         let mut left = false;
         for path in mounts {
-            // By force: a process that was killed while the kernel waited for it would never end.
+            // Force the unmount: a killed process cannot exit while it waits for a FUSE request.
             let flags = UnmountFlags::DETACH | UnmountFlags::FORCE;
             while is_mounted(&path) && unmount(&path, flags).is_ok() {}
             left |= is_mounted(&path);
         }
         if left && let Some(folder) = self.folder.take() {
-            // Whoever removes a folder removes what is mounted in it, too.
+            // Removing the directory would also delete the mounted files.
             let kept = folder.keep();
             eprintln!(
                 "something is still mounted in {}; it is left there",

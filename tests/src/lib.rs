@@ -1,9 +1,9 @@
 //! The harness of whole-system tests: clusters of real processes of the `boomfs` binary.
 //!
-//! A [`Lab`] is a temporary folder with the processes and mounts of one test. When it is dropped, the processes
-//! that it started are killed and what is mounted in it is unmounted, whatever became of the test.
+//! A [`Lab`] is the temporary directory of one test. Processes are killed and filesystems unmounted on drop, even if
+//! the test fails.
 //!
-//! **Invariant:** every wait has a deadline, no port is fixed, and nothing but own children is ever killed.
+//! **Invariant:** every wait has a deadline, no port is fixed, and a test kills only its own children.
 #![allow(clippy::disallowed_methods)] // Tests watch real processes, with real clocks and files.
 
 mod cluster;

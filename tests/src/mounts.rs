@@ -7,24 +7,21 @@ use rustix::mount::{UnmountFlags, unmount};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a mount may take to come and go.
+/// Deadline for a mount to start or stop.
 const MOUNT: Duration = Duration::from_secs(60);
 
-/// A cluster with two mounts or more, each part in a process of its own.
+/// A multi-process cluster with at least two mounts.
 pub struct Mounts<'a> {
     lab: &'a Lab,
-    /// What is mounted.
+    /// The servers.
     pub cluster: Cluster,
     places: Vec<PathBuf>,
-    /// Without those that were killed.
+    /// `None` for a mount that was killed.
     processes: Vec<Option<Process>>,
 }
 
 impl<'a> Mounts<'a> {
     /// Starts a cluster and two mounts of it.
-    ///
-    /// # Errors
-    /// A part does not get ready.
     pub fn start(lab: &'a Lab, namenodes: usize, datanodes: usize) -> Result<Mounts<'a>> {
         std::fs::create_dir(lab.path("cluster"))?;
         let mut mounts = Mounts {
@@ -38,10 +35,7 @@ impl<'a> Mounts<'a> {
         Ok(mounts)
     }
 
-    /// One more mount, with more arguments; gives its number.
-    ///
-    /// # Errors
-    /// It does not get ready.
+    /// Adds a mount with extra arguments and returns its index.
     pub fn add(&mut self, more: &[&str]) -> Result<usize> {
         let at = self.places.len();
         let place = self.lab.mountpoint(&format!("mount-{at}"))?;
@@ -56,17 +50,14 @@ impl<'a> Mounts<'a> {
         Ok(at)
     }
 
-    /// Where one of them is mounted, counted from 0.
-    ///
-    /// # Errors
-    /// There are not as many.
+    /// The mount point with this index.
     pub fn place(&self, at: usize) -> Result<&Path> {
         let place = self.places.get(at);
         let place = place.with_context(|| format!("no mount {at}"))?;
         Ok(place)
     }
 
-    /// A file as the first two show it.
+    /// The paths of one file on the first two mounts.
     pub fn files(&self, name: &str) -> [PathBuf; 2] {
         [0, 1].map(|at| {
             let place = self.places.get(at);
@@ -74,10 +65,7 @@ impl<'a> Mounts<'a> {
         })
     }
 
-    /// Ends the NameNode that leads with SIGKILL.
-    ///
-    /// # Errors
-    /// None leads.
+    /// Kills the leader.
     pub fn kill_leader(&mut self) -> Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -86,18 +74,12 @@ impl<'a> Mounts<'a> {
         self.cluster.kill_namenode(leader?)
     }
 
-    /// Ends all DataNodes with SIGKILL.
-    ///
-    /// # Errors
-    /// One does not run.
+    /// Kills all DataNodes.
     pub fn kill_datanodes(&mut self) -> Result<()> {
         (0..self.cluster.datanodes()).try_for_each(|at| self.cluster.kill_datanode(at))
     }
 
-    /// Ends one of the mounts with SIGKILL; nothing is mounted there any more.
-    ///
-    /// # Errors
-    /// It was ended before.
+    /// Kills a mount process and unmounts its mount point.
     pub fn kill(&mut self, at: usize) -> Result<()> {
         let process = self.processes.get_mut(at).and_then(Option::take);
         process.context("it does not run")?.kill()?;
@@ -105,10 +87,7 @@ impl<'a> Mounts<'a> {
         Ok(unmount(self.place(at)?, how)?)
     }
 
-    /// Stops all that still run cleanly.
-    ///
-    /// # Errors
-    /// One does not stop, or not cleanly.
+    /// Stops the remaining mounts cleanly.
     pub fn stop(mut self) -> Result<()> {
         let mut running = self.processes.iter_mut().flatten();
         running.try_for_each(|process| process.stop(MOUNT))

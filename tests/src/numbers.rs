@@ -1,11 +1,11 @@
-//! Numbers that look random and are the same each time.
+//! Reproducible pseudorandom numbers.
 
-/// A small generator (SplitMix64): what it gives must not depend on a library's version.
+/// SplitMix64, implemented here so that the sequence does not depend on a library version.
 #[derive(Clone, Debug)]
 pub struct Numbers(pub u64);
 
 impl Numbers {
-    /// The next one.
+    /// The next number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -14,12 +14,12 @@ impl Numbers {
         z ^ (z >> 31)
     }
 
-    /// One below a bound; 0 if that is 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound.max(1)
     }
 
-    /// So many bytes.
+    /// Random bytes.
     pub fn bytes(&mut self, count: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(count + 8);
         while bytes.len() < count {
@@ -29,7 +29,7 @@ impl Numbers {
         bytes
     }
 
-    /// One of some; `None` if there are none.
+    /// A random element, or `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, some: &'a [T]) -> Option<&'a T> {
         some.get(usize::try_from(self.below(some.len() as u64)).ok()?)
     }

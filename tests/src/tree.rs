@@ -1,4 +1,4 @@
-//! Trees of files to copy about, and whether two are equal.
+//! Generates and compares directory trees.
 
 use crate::Numbers;
 use anyhow::{Context, Result, ensure};
@@ -10,18 +10,14 @@ use std::path::{Path, PathBuf};
 
 /// A generated tree: the same for the same seed.
 pub struct Tree {
-    /// Where it is.
+    /// The root directory.
     pub path: PathBuf,
     /// How many files it has.
     pub files: usize,
 }
 
 impl Tree {
-    /// Makes a tree of about so many files: empty ones, small ones, some of a few chunks and one of 3 MB; links,
-    /// odd names and modes, times of long ago.
-    ///
-    /// # Errors
-    /// The disk says no.
+    /// Generates about `files` files from empty to 3 MB, with links, unusual names and various modes.
     pub fn generate(path: &Path, files: usize, seed: u64) -> Result<Tree> {
         let mut numbers = Numbers(seed);
         fs::create_dir_all(path)?;
@@ -69,7 +65,7 @@ impl Tree {
     }
 }
 
-/// What something in a tree is, as far as a copy keeps it.
+/// The properties of an entry that a copy must preserve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Node {
     Folder {
@@ -88,9 +84,6 @@ enum Node {
 }
 
 /// Everything that differs between two trees: kinds, modes, contents, targets, and times of files.
-///
-/// # Errors
-/// One cannot be read.
 pub fn differences(a: &Path, b: &Path) -> Result<Vec<String>> {
     let (left, right) = (list(a)?, list(b)?);
     let mut all: Vec<&PathBuf> = left.keys().chain(right.keys()).collect();

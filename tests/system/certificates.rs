@@ -1,4 +1,4 @@
-//! Who gets into a cluster, and who does not.
+//! Authentication: certificates, join tokens and roles.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// Another machine: somebody there has no credentials, and keeps what they get in a folder of their own.
+/// Stands in for another machine: a separate, initially empty certificate directory.
 struct Machine {
     config: PathBuf,
 }
@@ -30,14 +30,14 @@ impl Machine {
         Process::start("a command elsewhere", &mut self.command(lab, args))
     }
 
-    /// What a command says that does its work.
+    /// The stdout of a command that must succeed.
     fn ran(&self, lab: &Lab, args: &[&str]) -> Result<String> {
         let ended = self.command(lab, args).output()?;
         ensure!(ended.status.success(), "{args:?}: {ended:?}");
         Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
     }
 
-    /// What a command says that fails.
+    /// The stderr of a command that must fail.
     fn refused(&self, lab: &Lab, args: &[&str]) -> Result<String> {
         let ended = self.command(lab, args).output()?;
         let said = String::from_utf8_lossy(&ended.stderr).into_owned();
@@ -64,7 +64,7 @@ fn a_data_folder_is_closed_to_other_users() -> Result<()> {
     up.stop()?;
     let open = lab.sh(&data, "find . -type f -perm /077")?;
     ensure!(open.is_empty(), "{open}");
-    // So are folders that were made open to others.
+    // A restart tightens permissions that were loosened.
     lab.sh(&data, "chmod 755 namenode/log datanode-1/blocks")?;
     Up::start(&lab, &["--datanodes", "1"])?.stop()?;
     let open = lab.sh(
@@ -106,19 +106,19 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
     let said = there.refused(&lab, &join)?;
     ensure!(said.contains("boomfs token datanode"), "{said}");
     let token = up.boomfs(&["token", "datanode"])?.trim().to_owned();
-    // It is good for nothing else.
+    // The token is valid for one role only.
     let place = lab.mountpoint("far")?.display().to_string();
     let mount = ["mount", &place, "--namenodes", &all];
     let said = there.refused(&lab, &[&mount[..], &["--token", &token]].concat())?;
     ensure!(said.contains("the token is for a datanode"), "{said}");
-    // What was mistyped is nearly the secret.
+    // A mistyped token is close to the secret, so it must not be echoed.
     let mistyped = token.replace('-', "_");
     let said = there.refused(&lab, &[&join[..], &["--token", &mistyped]].concat())?;
     ensure!(
         said.contains("a token is") && !said.contains(&mistyped),
         "{said}"
     );
-    // Nobody sees it in a list of processes.
+    // The environment keeps the token out of process listings.
     let mut datanode = Process::start(
         "a DataNode elsewhere",
         there.command(&lab, &join).env("BOOMFS_TOKEN", &token),
@@ -136,12 +136,12 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
     ];
     let said = there.refused(&lab, &again)?;
     ensure!(said.contains("there is no such token"), "{said}");
-    // Nobody else can read who it is.
+    // The key is private.
     let mode = fs::metadata(lab.path("new").join("certificate.pem"))?
         .permissions()
         .mode();
     ensure!(mode & 0o077 == 0, "{mode:o}");
-    // It comes back without one. Commands that need none leave what is there alone.
+    // A restart needs no token. Commands that have a certificate ignore the variable.
     datanode.stop(MINUTE)?;
     let spare = up.boomfs(&["token", "user", "daemon"])?.trim().to_owned();
     for token in [spare.as_str(), ""] {
@@ -155,7 +155,7 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
     let token = up.boomfs(&["token", "mount"])?.trim().to_owned();
     let mut mounted = there.start(&lab, &[&mount[..], &["--token", &token]].concat())?;
     mounted.ready(MINUTE)?;
-    // It speaks for root, and root has to ask elsewhere to change anything about the cluster.
+    // A mount certificate may act as root on files but may not administer the cluster.
     for command in [
         &["token", "mount"][..],
         &["revoke", "5"],
@@ -171,7 +171,7 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
     let join = ["namenode", "--data", &new, "--join", &all];
     let said = there.refused(&lab, &join)?;
     ensure!(said.contains("boomfs token namenode"), "{said}");
-    // The folder of a NameNode is enough to administer its cluster.
+    // Access to a NameNode's data directory is enough to administer its cluster.
     let folder = up.data.join("namenode").display().to_string();
     there.ran(
         &lab,
@@ -180,7 +180,7 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
     fs::write(up.mount.join("f"), "from here")?;
     let far = PathBuf::from(&place).join("f");
     ensure!(fs::read_to_string(&far)? == "from here");
-    // Who is revoked is cut off, and does not come back.
+    // A revoked client is disconnected and cannot reconnect.
     let own = fs::read_dir(there.config.join("boomfs"))?
         .next()
         .context("no certificate")??;
@@ -219,13 +219,13 @@ fn a_user_is_nobody_else_and_a_guest_stays_in_its_directory() -> Result<()> {
         let mount = ["mount", &shown, "--namenodes", &all, "--token", &token];
         let mut mount = there.start(&lab, &mount)?;
         mount.ready(MINUTE)?;
-        // The token was used, and may still be said.
+        // Passing the used token again is harmless.
         let look = ["fs", "--namenodes", &all, "--token", &token, "stat", "/"];
         let looked = there.command(&lab, &look).output()?;
         ensure!(looked.status.success(), "{looked:?}");
         Ok((there, place, mount))
     };
-    // Root there is the user here.
+    // Root on the client maps to the certificate's user.
     let (there, place, mut mount) = mounted("daemon", &["user", "daemon"])?;
     let script = "cat open/all; echo mine >open/mine; stat -c %U open/mine; \
         cat open/root || echo no; ls secret || echo no; cat secret/file || echo no; \
@@ -240,7 +240,7 @@ fn a_user_is_nobody_else_and_a_guest_stays_in_its_directory() -> Result<()> {
     ensure!(said.contains("administers nothing"), "{said}");
     mount.stop(MINUTE)?;
 
-    // Root there is nobody, and so is who has another number.
+    // Root and IDs outside the range map to nobody.
     let (_, place, mut mount) = mounted("several", &["guest", "--users", "1-2"])?;
     let script = "one() { setpriv --reuid $1 --regid $1 --clear-groups sh -c \"umask 077; $2\"; }; \
         cat open/root || echo no; ls secret || echo no; touch new || echo no; \
@@ -253,7 +253,7 @@ fn a_user_is_nobody_else_and_a_guest_stays_in_its_directory() -> Result<()> {
     ensure!(said == right, "{said}");
     mount.stop(MINUTE)?;
 
-    // Unless it was said that it is root here, too.
+    // `--root` disables root squash.
     let (there, place, mut mount) = mounted("trusted", &["guest", "--root", "--queries"])?;
     let said = lab.sh(&place, "cat secret/file; touch new; stat -c %u new; rm new")?;
     ensure!(said == "hidden\n0\n", "{said}");
@@ -322,7 +322,7 @@ fn an_old_certificate_is_renewed_and_one_that_has_expired_is_worth_nothing() -> 
     let status = ["status", "--namenodes", &all, "--timeout", "5"];
     let said = expired.refused(&lab, &status)?;
     ensure!(said.contains("CertificateExpired"), "{said}");
-    // A good one is shown in its place. It is old, and a command is enough to have it renewed.
+    // The client prefers a valid certificate, and any command renews an old one.
     let path = expired.config.join("boomfs/other.pem");
     let old = made("mount", 5_000_002, 100)?;
     keyring::write(&path, old.to_pem())?;
@@ -337,7 +337,7 @@ fn an_old_certificate_is_renewed_and_one_that_has_expired_is_worth_nothing() -> 
     up.stop()
 }
 
-/// Connections with a certificate that is in a file.
+/// Loads a certificate for outgoing connections.
 fn as_who(file: &std::path::Path) -> Result<(Io, Credentials)> {
     let own = keyring::read(file)?.with_context(|| file.display().to_string())?;
     let keys = Keys::new(std::slice::from_ref(&own))?;
@@ -364,19 +364,19 @@ fn a_certificate_lets_nobody_play_another_part() -> Result<()> {
             Err(other) => Err(other.into()),
             Ok(_) => Err(anyhow::anyhow!("it was let in")),
         };
-        // Who says nothing does not stay.
+        // An idle unauthenticated connection is closed.
         let (io, addr) = (Io::real(), all.first().context("no NameNode")?);
         let mut silent = io.connect(addr, "namenode", MINUTE).await?;
         let mut said = [0; 8];
         let end = io.timeout(MINUTE, silent.read(&mut said)).await?;
         ensure!(end? == 0, "it may stay");
-        // In clear, and with a DataNode's certificate.
+        // Neither plaintext nor a DataNode certificate can open a session.
         let errno = refused(Client::connect(Io::real(), config()).await)?;
         ensure!(errno == errno::EACCES, "{errno}");
         let (datanode, _) = as_who(&up.data.join("datanode-1/certificate.pem"))?;
         let errno = refused(Client::connect(datanode.clone(), config()).await)?;
         ensure!(errno == errno::EACCES, "{errno}");
-        // Nor does it let others in.
+        // A DataNode certificate cannot obtain other certificates.
         let badge = Badge {
             part: "mount".to_owned(),
             number: 5,
@@ -400,7 +400,7 @@ fn a_certificate_lets_nobody_play_another_part() -> Result<()> {
     up.stop()
 }
 
-/// A cluster that is open to everybody says so, and is one.
+/// Both servers and clients of an unauthenticated cluster need `--insecure`.
 #[test]
 fn an_open_cluster_is_one_only_if_it_is_said() -> Result<()> {
     if fuse()? == Fuse::Skip {

@@ -70,7 +70,7 @@ impl Cluster {
         stop(nodes)
     }
 
-    /// Replaces a certificate by one that was issued so many days from now.
+    /// Replaces a certificate with one whose issue date is `days` from now.
     fn redate(&self, file: &Path, days: i64) -> Result<()> {
         let authority = Authority::from_pem(&fs::read(self.lab.path("nn/authority.pem"))?)?;
         let (io, old) = (Io::real(), keyring::read(file)?.context("no certificate")?);

@@ -50,7 +50,7 @@ fn bad_command_lines_have_exit_code_2() -> Result<()> {
             "are for a guest or a user",
         ),
         (&["quota", "/d"], "--files NUMBER"),
-        // It would be added beside the one that is lost.
+        // ID 0 would add a member instead of replacing one.
         (&["namenode", "replace", "0", "h:1"], "0 is not in 1.."),
         (&["fs", "chmod", "rwx", "/f"], "modes look like"),
         (&["fs", "mv", "/f"], "2"),
@@ -82,7 +82,7 @@ fn a_cluster_that_cannot_be_reached_has_exit_code_3() -> Result<()> {
     ] {
         is_told(args)?;
     }
-    // So it is for who has a certificate.
+    // The same applies to a client with a certificate.
     lab.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
     is_told(&["token", "datanode", "--namenodes", "127.0.0.1:1"])
 }

@@ -22,10 +22,10 @@ fn what_was_synced_is_there_after_everything_was_killed() -> Result<()> {
     )?;
     let copy = up.mount.join("tree");
     up.kill()?;
-    // The same command clears the dead mount of before.
+    // Restarting clears the dead mount.
     let up = Up::start(&lab, &[])?;
     assert_eq!(differences(&tree.path, &copy)?, Vec::<String>::new());
-    // And it goes on: what is there can be changed.
+    // The recovered files are writable.
     assert_eq!(
         lab.sh(
             &up.mount,

@@ -1,7 +1,7 @@
-//! A mount that dies leaves the names and attributes after some step of what its program did.
+//! After a mount is killed, names and attributes match a prefix of the operations performed on it.
 //!
-//! The program takes random steps. Afterwards the same steps are taken one by one in a local folder, until that looks like what
-//! is left. Nothing of ours says what a step does.
+//! A program performs random steps. They are then replayed in a local directory until it matches the surviving tree, so
+//! the local filesystem is the oracle.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, bail, ensure};
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Times that steps set lie before this, in seconds since 1970; those of a clock do not.
+/// Explicitly set timestamps are below this Unix time, and clock timestamps above it.
 const SET: i64 = 1_000_000_000;
 /// Errors of a mount whose process has died.
 const DEAD: [i32; 2] = [
@@ -29,7 +29,7 @@ const DEAD: [i32; 2] = [
 #[derive(Clone, Debug)]
 enum Step {
     MakeDirectory(String),
-    /// Makes a file with as many repetitions of its step's number.
+    /// Creates a file that repeats the step's number this many times.
     Write(String, usize),
     Remove(String),
     RemoveDirectory(String),
@@ -42,7 +42,7 @@ enum Step {
     Sync,
 }
 
-/// A path of up to three names, of which there are few.
+/// A path of up to three components, from few names so that steps collide.
 fn path(numbers: &mut Numbers) -> String {
     let names = ["a", "b", "c", "d"];
     let depth = 1 + numbers.below(3);
@@ -73,7 +73,6 @@ impl Step {
         }
     }
 
-    /// Takes the step with a number.
     fn take(&self, number: usize, root: &Path) -> io::Result<()> {
         let at = |path: &String| root.join(path);
         match self {
@@ -98,17 +97,17 @@ impl Step {
     }
 }
 
-/// What a program did until its mount died.
+/// The history of a program up to the death of its mount.
 struct Run {
-    /// Steps, and the errors of those that failed. That of the last one nobody knows.
+    /// Each step and its errno. The outcome of the last step is unknown.
     steps: Vec<(Step, Option<i32>)>,
-    /// So many steps are certain to be there.
+    /// The number of steps that are known to be durable.
     certain: usize,
 }
 
-/// Takes steps in a directory until it is dead. `done`: how many.
+/// Performs steps until the mount dies, counting them in `done`.
 fn work(root: &Path, seed: u64, done: &AtomicUsize) -> Result<Run> {
-    // Through a descriptor: when the dead mount is gone, its path would lead to what is below.
+    // Use a descriptor: after the unmount, the path would lead to the underlying directory.
     let open = File::open(root)?;
     let root = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
     let mut numbers = Numbers(seed);
@@ -132,15 +131,15 @@ fn work(root: &Path, seed: u64, done: &AtomicUsize) -> Result<Run> {
     }
 }
 
-/// What can be seen of a name.
+/// The observable state of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Node {
-    /// Kind and rights.
+    /// File type and permissions.
     mode: u32,
     owner: (u32, u32),
-    /// Names; 0 for a directory.
+    /// The link count, or 0 for a directory.
     names: u64,
-    /// The time of the last change, if a step set it.
+    /// The mtime, if a step set it.
     time: Option<i64>,
     target: Option<PathBuf>,
     bytes: Vec<u8>,
@@ -174,8 +173,7 @@ fn tree(root: &Path) -> Result<BTreeMap<PathBuf, Node>> {
     Ok(nodes)
 }
 
-/// Whether one name is left as it was. Of the bytes of a file that was written after the `certain` steps, the end may be
-/// missing, but for files that were written before.
+/// Whether a surviving entry matches the replay. A file written after the first `certain` steps may lack its tail.
 fn same(left: &Node, was: &Node, certain: usize) -> bool {
     let text = String::from_utf8_lossy(&was.bytes);
     let step = text.split(' ').next().and_then(|word| word.parse().ok());
@@ -191,7 +189,7 @@ fn same(left: &Node, was: &Node, certain: usize) -> bool {
     bytes && but_for_bytes(left) == but_for_bytes(was)
 }
 
-/// After which step a local folder looks like what is left.
+/// Replays the steps locally and returns how many produce the surviving tree.
 fn find(run: &Run, left: &BTreeMap<PathBuf, Node>, local: &Path) -> Result<usize> {
     fs::create_dir(local)?;
     let mut closest = (usize::MAX, String::new());
@@ -250,16 +248,16 @@ fn find(run: &Run, left: &BTreeMap<PathBuf, Node>, local: &Path) -> Result<usize
     )
 }
 
-/// A program at work, and how many steps it has taken.
+/// A running workload.
 struct Program {
     root: PathBuf,
     done: Arc<AtomicUsize>,
-    /// So many somebody else has seen.
+    /// The number of steps that another mount has observed.
     seen: usize,
     thread: JoinHandle<Result<Run>>,
 }
 
-/// Two programs on mounts of their own, which die; a third mount looks at what is left.
+/// Kills two mounts under load and inspects the result through a third.
 fn deaths(lab: &Lab, seed: u64, with_namenodes: bool) -> Result<()> {
     let mut mounts = Mounts::start(lab, 3, 3)?;
     let witness = mounts.add(&[])?;
@@ -280,7 +278,7 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool) -> Result<()> {
     let mut numbers = Numbers(seed);
     for (at, program) in programs.iter_mut().enumerate() {
         thread::sleep(Duration::from_millis(100 + numbers.below(1_500)));
-        // Whoever looks finds all that was done by then.
+        // A read from another mount makes all earlier steps durable.
         if at == 0 {
             let before = program.done.load(Ordering::SeqCst);
             fs::read_dir(mounts.place(witness)?.join("d0"))?.count();

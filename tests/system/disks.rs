@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
 
-/// What the verdict says.
 fn verdict(status: &Value) -> String {
     let verdict = status.get("verdict").and_then(Value::as_str);
     verdict.unwrap_or_default().to_owned()
@@ -25,7 +24,7 @@ fn df(path: &Path) -> Result<(u64, u64)> {
     Ok((mib(space.f_blocks), mib(space.f_bavail)))
 }
 
-/// Writes a new file of so many MiB, closed and synced.
+/// Writes and syncs a new file.
 fn write(path: &Path, mib: usize) -> std::io::Result<()> {
     let mut file = File::create(path)?;
     for n in 0..mib {
@@ -44,7 +43,7 @@ fn has(path: &Path, mib: usize) -> Result<()> {
     Ok(())
 }
 
-/// Writes until nothing fits any more: it fails with ENOSPC, and long before a call gives up.
+/// Writes until the disk is full. ENOSPC must arrive well before the call's timeout.
 fn fill(path: &Path) -> Result<()> {
     let mut file = File::create(path)?;
     let piece = vec![7; MIB];
@@ -62,7 +61,7 @@ fn fill(path: &Path) -> Result<()> {
     }
 }
 
-/// Fills a cluster in which files of 100 MiB in all fit, and frees it again.
+/// Fills a cluster with about 100 MiB of usable space, then frees some.
 fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) -> Result<()> {
     let at = |name: &str| mount.join(name);
     write(&at("kept"), 20)?;
@@ -72,7 +71,7 @@ fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) ->
     ensure!(verdict(&full).contains("no room"), "{full}");
     has(&at("kept"), 20)?;
     has(&at("large"), 40)?;
-    // Whoever frees space can go on at once.
+    // Freed space is usable immediately.
     lab.sh(mount, "rm large")?;
     write(&at("new"), 30)?;
     has(&at("new"), 30)?;
@@ -87,7 +86,7 @@ fn one_full_disk_under_a_whole_cluster() -> Result<()> {
     let lab = lab()?;
     lab.disk("data", 500)?;
     let up = Up::start(&lab, &[])?;
-    // Three DataNodes have one disk, and each file takes it three times.
+    // The three DataNodes share one disk, so each file is stored on it three times.
     let (capacity, free) = df(&up.mount)?;
     ensure!(capacity <= 500 / 3 && free > 80, "{capacity} {free}");
     let file = File::create(up.mount.join("file"))?;
@@ -112,7 +111,7 @@ fn full_disks_of_datanodes() -> Result<()> {
     let capacity = df(&parts.mountpoint)?.0;
     ensure!(capacity == 130, "{capacity}");
     fill_and_free(&lab, &parts.mountpoint, || parts.status())?;
-    // One that had no room for a moment gets its copy.
+    // Replicas skipped for lack of space are restored.
     let whole = |status: &Value| status.get("under_replicated") == Some(&Value::from(0));
     parts.settled(Duration::from_secs(60), whole)?;
     Ok(())

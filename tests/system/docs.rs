@@ -1,4 +1,4 @@
-//! What README.md and docs/OPERATIONS.md show is what works.
+//! Runs the examples in the README and the manual.
 
 use crate::lab;
 use anyhow::{Context, Result, ensure};

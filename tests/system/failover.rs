@@ -1,4 +1,4 @@
-//! Several NameNodes as processes: what a mount notices when they are killed and stopped.
+//! Failover between NameNode processes.
 
 use crate::lab;
 use anyhow::{Context, Result, ensure};
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How long a drill may take to begin, and to end when it is told to.
+/// Deadline for a drill to start or to stop after a signal.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 fn runtime() -> Result<tokio::runtime::Runtime> {
@@ -23,7 +23,7 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
         .build()?)
 }
 
-/// Faults one after the other, clients that work through them, and a history that a single machine could have had.
+/// Runs a drill and checks that its report is clean.
 fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
     let lab = lab()?;
     std::fs::create_dir(lab.path("cluster"))?;
@@ -85,7 +85,7 @@ fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
     drill(Scenario::FillDisk, 3, 1)
 }
 
-/// Faults at certain times, one of them before the cluster is whole again after the one above it.
+/// One of the scheduled faults is due before the cluster has recovered from the previous one.
 #[test]
 fn a_schedule_says_when_what_goes_wrong() -> Result<()> {
     let lab = lab()?;
@@ -127,7 +127,7 @@ fn a_schedule_says_when_what_goes_wrong() -> Result<()> {
     Ok(())
 }
 
-/// What a drill made is gone when it is stopped in its midst.
+/// An interrupted drill removes its files, mounts, network links and processes.
 #[test]
 fn a_drill_that_is_interrupted_clears_away() -> Result<()> {
     let lab = lab()?;
@@ -172,7 +172,7 @@ fn a_drill_that_is_interrupted_clears_away() -> Result<()> {
     Ok(())
 }
 
-/// Command lines of processes with a word in them.
+/// The command lines that contain `word`.
 fn processes_with(word: &str) -> Vec<String> {
     let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let lines = all.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
@@ -180,7 +180,7 @@ fn processes_with(word: &str) -> Vec<String> {
     lines.filter(|line| line.contains(word)).collect()
 }
 
-/// A cluster that a file names, and commands that stop its processes for a while.
+/// A drill on an existing cluster, described by a file with commands that pause its processes.
 #[test]
 fn a_cluster_that_runs_already_is_harmed_by_commands() -> Result<()> {
     let lab = lab()?;
@@ -203,7 +203,7 @@ fn a_cluster_that_runs_already_is_harmed_by_commands() -> Result<()> {
     std::fs::write(&file, text)?;
     let file = file.display().to_string();
     let drill = |scenario: &str| {
-        // It is kept after a drill that failed.
+        // A failed drill keeps its directory, so each needs its own.
         let data = lab.path(scenario).display().to_string();
         let args = [
             "drill",
@@ -226,7 +226,7 @@ fn a_cluster_that_runs_already_is_harmed_by_commands() -> Result<()> {
     let ran = drill("kill-leader")?;
     ensure!(ran.code == Some(1), "{ran:?}");
     ensure!(ran.stderr.contains("a command \"kill\""), "{ran:?}");
-    // What the drill made is gone again.
+    // The drill has removed its files.
     let listed = cluster.boomfs(&["fs", "--namenodes", &cluster.addrs().join(","), "ls", "/"])?;
     ensure!(listed.is_empty(), "{listed}");
     Ok(())
@@ -317,7 +317,7 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     let all = cluster.addrs().join(",");
     let leader = runtime.block_on(cluster.wait_leader())?;
     let node = |at: usize| -> Result<String> {
-        // One that was just admitted may not know its number yet.
+        // A new member may not know its ID yet.
         eventually(PATIENCE, "its number", || {
             let identity = runtime.block_on(cluster.identity(at));
             let node = identity.context("no answer")?.node;
@@ -329,7 +329,7 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     let (next, gone) = (node(next)?, node(lost)?);
     let said = cluster.boomfs(&["namenode", "transfer", &next, "--namenodes", &all])?;
     ensure!(said == format!("NameNode {next} leads"), "{said}");
-    // One loses its folder for good; another one takes its place.
+    // Replace a NameNode that has lost its data directory.
     cluster.kill_namenode(lost)?;
     let data = lab.path("new").display().to_string();
     let mut new = lab.start(&[
@@ -343,7 +343,7 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     ])?;
     let ready = new.ready(Duration::from_secs(60))?;
     let addr = ready.rsplit(' ').next().context("no address")?;
-    // Nobody has admitted it: it says so, and is in nobody's way.
+    // The new node reports that it is not a member yet.
     eventually(Duration::from_secs(60), "its word", || {
         let said = new.stderr();
         ensure!(
@@ -398,7 +398,7 @@ fn a_watched_query_goes_on_at_the_next_leader() -> Result<()> {
         let leader = cluster.wait_leader().await?;
         cluster.kill_namenode(leader)?;
         mkdir(&client, "after").await?;
-        // It says that it starts anew, tells all there is, in any order, and goes on from there.
+        // The subscription announces a restart and sends all rows again, in any order.
         eventually(most, "all names from the next leader", || {
             let lines = watch.stdout();
             let starts = |line: &String| line.contains(r#""change":"start""#);

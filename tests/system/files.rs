@@ -1,4 +1,4 @@
-//! What programs do with files in a mount, and what is there after a restart.
+//! File operations on a mount, and their persistence across a restart.
 
 use crate::lab;
 use anyhow::{Result, ensure};
@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-/// Does a bit of everything.
+/// A mix of common operations.
 const WORK: &str = "
     mkdir -p a/b
     printf 'hello\\n' > a/b/file
@@ -32,7 +32,7 @@ const WORK: &str = "
     sync
 ";
 
-/// Prints all that can be seen of it.
+/// Prints the resulting state.
 const SHOW: &str = "
     find . -mindepth 1 | sort
     stat -c '%n %F %a %u:%g %s %h' a/moved/renamed a/big a/sparse a/hard a/pipe
@@ -149,7 +149,7 @@ fn a_directory_with_a_quota_takes_no_more() -> Result<()> {
     }
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
-    // Made by this mount, so it is lent to it.
+    // The mount holds a delegation for the new directory.
     lab.sh(&up.mount, "mkdir -p work/old; echo old >work/old/file")?;
     let quota = ["quota", "/work", "--files", "8", "--bytes", "3M"];
     up.boomfs(&quota)?;
@@ -162,7 +162,7 @@ fn a_directory_with_a_quota_takes_no_more() -> Result<()> {
     ensure!(said == right, "{said}");
     let shown = up.boomfs(&["quota", "--json"])?;
     ensure!(shown.contains(r#""files":8,"#), "{shown}");
-    // What is not named stays.
+    // An omitted limit stays unchanged.
     let now = up.boomfs(&["quota", "/work", "--bytes", "4M"])?;
     ensure!(now == "/work: files: 8, bytes: 4.0 MiB\n", "{now}");
     let now = up.boomfs(&["quota", "/work", "--files", "0"])?;
@@ -185,7 +185,7 @@ fn bytes_that_were_lost_are_not_read() -> Result<()> {
     lab.sh(&up.mount, "head -c 1M /dev/zero >work/full")?;
     let path = up.mount.join("work/lost");
     let file = File::create(&path)?;
-    // So the file is as long without the bytes.
+    // The length must not depend on the failing write.
     file.set_len(2 << 20)?;
     file.write_all_at(&[1; 8_192], 1 << 20)?;
     let synced = file.sync_all();

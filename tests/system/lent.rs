@@ -1,4 +1,4 @@
-//! Directories that a mount has just made: it answers by itself there, and everybody sees it all the same.
+//! Changes in delegated directories are visible to other clients.
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
@@ -32,16 +32,16 @@ fn what_one_mount_did_the_other_finds_at_once() -> Result<()> {
         }
         fs::rename(here.join("below/f0"), here.join("f"))?;
         fs::remove_file(here.join("below/f1"))?;
-        // Closed a moment ago: the bytes are there, too.
+        // The data of a file that was just closed is visible too.
         let read = fs::read_to_string(there.join("below/f29"))?;
         ensure!(read == "29\n", "{read:?} in round {round}");
         ensure!(fs::read_to_string(there.join("f"))? == "0\n");
         ensure!(names(&there.join("below"))?.len() == 28);
-        // And back: the other mount changes what this one has made.
+        // Changes are also visible in the other direction.
         fs::write(there.join("below/f2"), "theirs\n")?;
         fs::remove_file(there.join("f"))?;
         ensure!(fs::read_to_string(here.join("below/f2"))? == "theirs\n");
-        // The kernel may use a name for a second without asking.
+        // The kernel may cache a name for a second.
         eventually(MINUTE, "the end of the file", || {
             ensure!(!here.join("f").exists(), "it is still there");
             Ok(())

@@ -80,7 +80,7 @@ fn a_lock_is_refused_to_others_and_goes_with_the_mount_that_dies() -> Result<()>
     drop(open(&here)?);
     fcntl_lock(&theirs, FlockOperation::NonBlockingLockExclusive)?;
     fcntl_lock(&theirs, FlockOperation::Unlock)?;
-    // The two kinds do not see one another.
+    // `flock` and `fcntl` locks are independent.
     fcntl_lock(&mine, FlockOperation::NonBlockingLockExclusive)?;
     flock(&theirs, FlockOperation::NonBlockingLockExclusive)?;
     flock(&theirs, FlockOperation::Unlock)?;

@@ -1,4 +1,4 @@
-//! What no DataNode has any more: the file says so, and so does the cluster.
+//! Data lost on all replicas is reported, and the file is truncated.
 
 use crate::lab;
 use crate::placement::{datanode, namenode};
@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Blocks are judged after 30 s with all DataNodes there; the rest is for starting them on a busy machine.
+/// A loss is declared after all DataNodes have been live for 30 s. The rest allows for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(180);
 const CHUNK: u64 = 4096;
 
@@ -21,7 +21,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
     })
 }
 
-/// The only file below a folder.
+/// The only file in a directory tree.
 fn only_file(folder: &Path) -> Result<PathBuf> {
     let mut at = folder.to_owned();
     while at.is_dir() {
@@ -32,7 +32,7 @@ fn only_file(folder: &Path) -> Result<PathBuf> {
     Ok(at)
 }
 
-/// Makes a replica what it would be if a power cut had taken all behind some chunks: docs/FORMATS.md says how it looks.
+/// Truncates a replica to `chunks` chunks, as a power cut could. docs/FORMATS.md has the layout.
 fn lose_behind(replica: &Path, chunks: u64) -> Result<()> {
     let file = std::fs::OpenOptions::new()
         .read(true)
@@ -84,7 +84,7 @@ fn a_file_that_lost_its_end_everywhere_is_shorter_and_named() -> Result<()> {
     }
     for (number, chunks) in [(1, 10), (2, 30), (3, 0)] {
         let data = lab.path(&format!("dn{number}"));
-        // Nor did the journal come to the disk: if it says that more was synced, the replica has rotted.
+        // Remove the journal too: if it recorded a longer synced length, the replica would count as corrupt.
         for item in std::fs::read_dir(&data)? {
             let path = item?.path();
             if path.file_stem().is_some_and(|stem| stem == "journal") {

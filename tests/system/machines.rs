@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Command;
 
-/// The address in the line with which a process says that it is ready.
+/// The address in a process's `ready` line.
 fn address(process: &mut Process, host: &str) -> Result<String> {
     let line = process.ready(MINUTE)?;
     let is_part = |c: char| !(c.is_ascii_digit() || c == '.' || c == ':');
@@ -16,7 +16,7 @@ fn address(process: &mut Process, host: &str) -> Result<String> {
     Ok(found.with_context(|| line.clone())?.to_owned())
 }
 
-/// Starts a command on the second machine, where somebody else has no certificates.
+/// Starts a command on the second machine, which has its own certificate directory.
 fn there(lab: &Lab, namespace: &str, args: &[&str]) -> Result<Process> {
     let command = lab.command(args);
     let mut inside = Command::new("nsenter");
@@ -78,7 +78,7 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
         Ok(())
     })?;
     mount.stop(MINUTE)?;
-    // In clear only where all have agreed to it. The process in the background is told so, and how much to say.
+    // Plaintext data needs the consent of both sides. The background process must inherit that flag and `-v`.
     let place = lab.mountpoint("clear")?;
     let shown = place.display().to_string();
     let clear = ["mount", &shown, "--namenodes", &all, "--clear-data"];
@@ -98,7 +98,7 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
         Ok(())
     })?;
     second.stop(MINUTE)?;
-    // An ordinary user is refused, and that is written down.
+    // A denied request appears in the audit log.
     let made = lab.boomfs(&["token", "user", "daemon", "--namenodes", &all])?;
     let given = made.ok()?.trim().to_owned();
     let ask = ["token", "mount", "--namenodes", &all, "--token", &given];
@@ -112,7 +112,7 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
             parts.iter().all(|part| line.contains(part))
         };
         ensure!(log.lines().any(is_it), "{log}");
-        // Whole paths, also where a mount has answered for the NameNode.
+        // The log has full paths, even for delegated operations.
         for (op, path) in [
             ("create", r#""path":"/deep/er/f""#),
             ("rename", r#""path":"/deep/er/f""#),

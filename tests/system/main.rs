@@ -1,6 +1,6 @@
 //! Tests of the whole system: real processes of the `boomfs` binary, mounted.
 //!
-//! They need root and `/dev/fuse`, and say so where these are missing; `BOOMFS_SKIP_FUSE=1` leaves them out.
+//! Most need root and `/dev/fuse` and fail without them. `BOOMFS_SKIP_FUSE=1` skips those.
 #![allow(clippy::disallowed_methods)] // Tests watch real processes, with real clocks and files.
 
 mod certificates;
@@ -48,7 +48,7 @@ mod xattrs;
 use boomfs_tests::Lab;
 use std::time::Duration;
 
-/// Enough for anything that is no failure.
+/// A deadline that only a failure should reach.
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn lab() -> anyhow::Result<Lab> {

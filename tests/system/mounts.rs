@@ -95,7 +95,7 @@ fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
     let again = lab.boomfs(&["umount", &place])?;
     assert_eq!(again.code, Some(1), "{again}");
     assert!(again.stderr.contains("nothing is mounted there"), "{again}");
-    // Its session ends with it: the process has gone.
+    // The mount process closes its session when it exits.
     eventually(SOON, "the end of its session", || {
         let sessions = up
             .status()?
@@ -107,14 +107,14 @@ fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
     up.stop()
 }
 
-/// Where autofs waits at the place, it lets nobody else through until it is mounted: so it is with `x-systemd.automount`.
+/// autofs blocks other process groups until the mount completes, as with `x-systemd.automount`.
 #[test]
 fn a_mount_in_the_background_is_made_by_the_process_group_of_its_caller() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
     let lab = lab()?;
-    // Nobody answers there, so it comes to look at the place, but not to mount.
+    // No server listens there, so the child creates the mount point and then waits.
     let mount = ["mount", "made", "--background", "--insecure"];
     let nowhere = ["--namenodes", "127.0.0.1:1"];
     let caller = lab.start(&[&mount[..], &nowhere].concat())?;
@@ -128,7 +128,7 @@ fn a_mount_in_the_background_is_made_by_the_process_group_of_its_caller() -> Res
     Ok(())
 }
 
-/// S30. As in a container that has a folder of this machine.
+/// S30. A container volume is such a bind mount.
 #[test]
 fn a_mount_that_is_bound_elsewhere_too_stops_and_loses_nothing() -> Result<()> {
     if fuse()? == Fuse::Skip {

@@ -1,7 +1,7 @@
 //! Files that stay open: many writers, many idle readers, and readers of a file that another mount changes.
 //!
-//! `BOOMFS_TEST_WRITERS` and `BOOMFS_TEST_READERS` set the number of open files, and `BOOMFS_TEST_NOFILE` the descriptor
-//! limit of the process that runs the cluster and the mount.
+//! `BOOMFS_TEST_WRITERS` and `BOOMFS_TEST_READERS` set the number of open files, and `BOOMFS_TEST_NOFILE` the
+//! descriptor limit of the process that runs the cluster and the mount.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};

@@ -1,4 +1,4 @@
-//! NameNode, DataNodes and mount as processes of their own, and what happens when some are killed.
+//! Killing nodes that run as separate processes.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result};
@@ -12,7 +12,7 @@ fn number(status: &Value, name: &str) -> Option<u64> {
     status.get(name).and_then(Value::as_u64)
 }
 
-/// Bytes that differ everywhere.
+/// Pseudorandom bytes.
 fn bytes(count: u32) -> Vec<u8> {
     (0..count)
         .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
@@ -49,7 +49,7 @@ fn a_datanode_killed_during_a_copy_and_during_a_read_is_not_noticed() -> Result<
     parts.settled(MINUTE, |status| {
         number(status, "under_replicated") == Some(0)
     })?;
-    // Now one is killed while it is read, past what the kernel has in its cache.
+    // Kill a DataNode during a read that bypasses the page cache.
     lab.sh(&parts.mountpoint, "touch big")?;
     let mut file = std::fs::File::open(&path)?;
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
@@ -104,7 +104,7 @@ fn a_file_that_stays_open_gets_its_replicas_back() -> Result<()> {
         Ok(had)
     })?;
     parts.kill_datanode(had[1])?;
-    // It is written all the time, and never closed.
+    // The file stays open and keeps growing.
     eventually(2 * MINUTE, "three replicas of an open file", || {
         write()?;
         let status = parts.status()?;
@@ -113,7 +113,7 @@ fn a_file_that_stays_open_gets_its_replicas_back() -> Result<()> {
         anyhow::ensure!(whole, "{status}");
         Ok(())
     })?;
-    // Nobody but the one that got a copy is left.
+    // Leave only the new replica.
     write()?;
     std::fs::File::open(&path)?.sync_all()?;
     parts.kill_datanode(had[0])?;
@@ -145,7 +145,7 @@ fn a_namenode_killed_under_a_live_mount_is_waited_for() -> Result<()> {
     thread::scope(|scope| -> Result<()> {
         let copying = scope.spawn(|| copy(&lab, &from, &to));
         parts.namenode.kill()?;
-        // Both wait for it: the copy, and this call.
+        // Both the copy and this call wait for the restart.
         let mount = parts.mountpoint.clone();
         let asking = scope.spawn(move || {
             within(MINUTE, "a stat", move || {
@@ -180,7 +180,7 @@ fn a_write_waits_for_the_first_datanode() -> Result<()> {
     let path = parts.mountpoint.join("early");
     let mount = parts.mountpoint.clone();
     thread::scope(|scope| -> Result<()> {
-        // Another process writes: one that this one starts must not wait for a file that it has inherited.
+        // Write from another process: a child of the test would block while closing the inherited descriptor.
         let writing = scope.spawn(|| lab.sh(&mount, "printf early > early && sync early"));
         eventually(MINUTE, "the file", || Ok(path.metadata()?))?;
         parts.add_datanode()?;
@@ -208,12 +208,11 @@ fn with_four_datanodes_the_loss_of_one_is_repaired() -> Result<()> {
         number(status, "under_replicated") == Some(0)
     })?;
     parts.kill_datanode(1)?;
-    // What it had lacks a replica from the moment that its death is noticed.
+    // Blocks count as under-replicated as soon as the DataNode is declared dead.
     let healthy = parts.settled(MINUTE, |status| {
         number(status, "live") == Some(3) && number(status, "under_replicated") == Some(0)
     })?;
     assert_eq!(number(&healthy, "missing"), Some(0), "{healthy}");
-    // What the lost one had, another has: with two more gone, everything can still be read.
     assert_eq!(
         differences(&tree.path, &parts.mountpoint.join("tree"))?,
         Vec::<String>::new()

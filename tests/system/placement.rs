@@ -1,11 +1,11 @@
-//! DataNodes on several hosts: replicas are apart, and a host may fail as a whole.
+//! Replica placement across hosts, and the failure of a whole host.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Lab, Process, eventually};
 use serde_json::Value;
 
-/// Starts a NameNode; it, and where it listens.
+/// Starts a NameNode and returns its process and address.
 pub fn namenode(lab: &Lab) -> Result<(Process, String)> {
     let data = lab.path("namenode").display().to_string();
     lab.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
@@ -15,7 +15,7 @@ pub fn namenode(lab: &Lab) -> Result<(Process, String)> {
     Ok((process, address))
 }
 
-/// Starts a DataNode on a folder of the lab.
+/// Starts a DataNode in the lab.
 pub fn datanode(lab: &Lab, name: &str, host: &str, rack: &str, namenode: &str) -> Result<Process> {
     let data = lab.path(name).display().to_string();
     let mut process = lab.start(&[
@@ -39,7 +39,7 @@ fn query(lab: &Lab, namenode: &str, text: &str) -> Result<Vec<String>> {
     Ok(ran.ok()?.lines().map(str::to_owned).collect())
 }
 
-/// Replicas that were all made on one host are moved to others when these come, and then that host is not needed.
+/// Replicas on a single host spread out when other hosts join, and then survive the loss of that host.
 #[test]
 fn replicas_leave_a_host_that_they_share() -> Result<()> {
     let lab = lab()?;

@@ -1,5 +1,5 @@
-//! Promises of docs/SEMANTICS.md that no other test holds a mount to, and that each of them, and of docs/SECURITY.md, has a
-//! test.
+//! Checks that every guarantee in docs/SEMANTICS.md and docs/SECURITY.md has a test, and tests those that belong to no
+//! other module.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
@@ -24,7 +24,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const SEMANTICS: &str = include_str!("../../docs/SEMANTICS.md");
 const SECURITY: &str = include_str!("../../docs/SECURITY.md");
 
-/// Numbers like S17 and T3 in a text.
+/// The guarantee labels in a text, such as S17 and T3.
 fn numbers(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric());
     words.filter(|word| {
@@ -33,7 +33,7 @@ fn numbers(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The numbers that the descriptions of tests in a folder quote, and one of these tests each.
+/// Collects the labels in the doc comments of tests, with one source file for each.
 fn quoted(folder: &Path, found: &mut BTreeMap<String, PathBuf>) -> Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -88,7 +88,7 @@ fn mapper(lab: &Lab) -> Result<PathBuf> {
     Ok(lab.path("mapped"))
 }
 
-/// Starts it, and waits until it has done what it is to do before its input ends.
+/// Starts the mapping program and waits until it holds the file. It exits when its stdin is closed.
 fn holding(mapper: &Path, file: &Path, what: &str) -> Result<Child> {
     let mut holder = Command::new(mapper)
         .arg(file)
@@ -169,7 +169,7 @@ fn a_file_that_is_mapped_and_locked_is_locked_as_a_whole_elsewhere() -> Result<(
     mounts.stop()
 }
 
-/// S2, S4, S8. What was closed, and what was written with `O_SYNC`, is there although the mount dies at once.
+/// S2, S4, S8. Closed files and `O_SYNC` writes survive an immediate kill of the mount.
 #[test]
 fn what_was_closed_outlives_its_mount() -> Result<()> {
     if fuse()? == Fuse::Skip {
@@ -202,7 +202,7 @@ fn what_was_closed_outlives_its_mount() -> Result<()> {
     mounts.stop()
 }
 
-/// S16, S29. Programs on both mounts that read a file which is replaced again and again, in a directory that is, too.
+/// S16, S29. Both mounts read a file that is repeatedly replaced by a rename.
 #[test]
 fn a_name_that_is_replaced_is_never_missing() -> Result<()> {
     const ROUNDS: usize = 150;
@@ -241,7 +241,7 @@ fn a_name_that_is_replaced_is_never_missing() -> Result<()> {
         let reads = reader.join().ok().context("a reader panicked")??;
         ensure!(reads > 0, "{reads} reads in {ROUNDS} rounds");
     }
-    // A directory that is removed and made again: a path leads to the new one at once.
+    // A path resolves to a recreated directory immediately.
     let [here, there] = mounts.files("d");
     for round in 0..50 {
         fs::create_dir(&here)?;
@@ -324,7 +324,7 @@ fn links_pipes_times_and_holes_are_as_on_a_local_disk() -> Result<()> {
     let mut heard = String::new();
     listener.accept()?.0.read_to_string(&mut heard)?;
     ensure!(heard == "hello");
-    // The number of /dev/null; without the option `dev` nobody gets through.
+    // The device number of /dev/null. Opening it requires the mount option `dev`.
     let (kind, mode) = (FileType::CharacterDevice, Mode::from_raw_mode(0o666));
     mknodat(CWD, at("null"), kind, mode, rustix::fs::makedev(1, 3))?;
     ensure!(File::open(at("null")).is_err_and(|e| e.raw_os_error() == Some(13)));
@@ -360,7 +360,7 @@ fn links_pipes_times_and_holes_are_as_on_a_local_disk() -> Result<()> {
     up.stop()
 }
 
-/// Where data are in a file, from and to, as `lseek` finds them.
+/// The data ranges of a file, according to `lseek`.
 fn extents(file: &File) -> Result<Vec<(u64, u64)>> {
     let (mut found, mut at) = (Vec::new(), 0);
     loop {
@@ -415,7 +415,7 @@ fn small_holes_are_found() -> Result<()> {
     mounts.stop()
 }
 
-/// S12. Who keeps a file open reads the change of another mount when it opens the file again.
+/// S12. Reopening a file shows another mount's changes, even through an older descriptor.
 #[test]
 fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
     if fuse()? == Fuse::Skip {
@@ -424,7 +424,7 @@ fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("f");
-    // Whole pages: where their bytes are is known from the last time.
+    // Whole pages, so that the block locations are cached from the previous read.
     let text = |byte: u8| vec![byte; 8_192];
     fs::write(&here, text(0))?;
     let open = File::open(&here)?;
@@ -446,7 +446,7 @@ fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
     mounts.stop()
 }
 
-/// S30. A mount that is asked to stop while programs have files open brings what they wrote.
+/// S30. A mount flushes open files when it stops.
 #[test]
 fn what_is_open_is_there_after_a_stop() -> Result<()> {
     if fuse()? == Fuse::Skip {
@@ -464,7 +464,7 @@ fn what_is_open_is_there_after_a_stop() -> Result<()> {
     up.stop()
 }
 
-/// S3, S11. What another mount has cached does not hide what a mount wrote before it died.
+/// S3, S11. One mount's page cache does not hide data that another synced before it died.
 #[test]
 fn bytes_of_a_dead_mount_are_not_hidden_by_old_pages() -> Result<()> {
     if fuse()? == Fuse::Skip {
@@ -487,7 +487,7 @@ fn bytes_of_a_dead_mount_are_not_hidden_by_old_pages() -> Result<()> {
     mounts.stop()
 }
 
-/// S3, S11. Others see what `fdatasync` has brought, though its program never pauses nor closes the file.
+/// S3, S11. Other mounts see data after `fdatasync`, even if the writer never pauses or closes the file.
 #[test]
 fn others_see_what_is_synced_again_and_again() -> Result<()> {
     if fuse()? == Fuse::Skip {

@@ -51,7 +51,7 @@ fn the_metadata_answers_queries() -> Result<()> {
             .any(|row| row.contains(r#""Path":"/a/b""#) && row.contains('3')),
         "{counts:?}"
     );
-    // As a table for people.
+    // The default format is a table.
     let table = up.boomfs(&[
         "query",
         r#"? s(Name, Size) :- file(Name, _, Size), Size == 1;"#,

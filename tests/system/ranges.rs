@@ -1,5 +1,4 @@
-//! Files without names, holes, ranges that are zeroed, and copies that DataNodes make: beside a local file that had the same
-//! done to it.
+//! `O_TMPFILE`, `fallocate` and `copy_file_range`.
 
 use crate::lab;
 use anyhow::{Context, Result, ensure};
@@ -43,7 +42,7 @@ fn a_file_without_a_name_goes_with_its_program_or_gets_one() -> Result<()> {
     let there = fs::metadata(&name)?;
     assert_eq!((there.nlink(), there.mode() & 0o777), (1, 0o640));
     assert_eq!(fs::read(&name)?, b"secret until it is complete");
-    // Only the inodes of the two directories and of the file stay. It is looked at every second who has what open.
+    // Orphans are reclaimed by a check that runs every second.
     let left = || up.boomfs(&["query", "--json", "? orphan(I, S);"]);
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while !left()?.trim().is_empty() {
@@ -53,7 +52,7 @@ fn a_file_without_a_name_goes_with_its_program_or_gets_one() -> Result<()> {
     up.stop()
 }
 
-/// What a step does to a file.
+/// Applies the operation selected by `what`.
 fn step(file: &File, what: u64, offset: u64, length: u64, byte: u8) -> Result<()> {
     let keep = FallocateFlags::KEEP_SIZE;
     match what {
@@ -122,7 +121,7 @@ fn holes_and_zeros_are_as_in_a_local_file() -> Result<()> {
         }
         ensure!(whole(&places[0])? == whole(&places[1])?, "seed {seed}");
     }
-    // What is punched out has no blocks any more.
+    // Punching a hole frees whole blocks.
     let file = File::create(up.mount.join("punched"))?;
     file.write_all_at(&vec![1; 4 << 20], 0)?;
     file.sync_all()?;
@@ -172,7 +171,7 @@ fn a_copy_is_made_by_the_datanodes() -> Result<()> {
         "{after:?}"
     );
     lab.sh(&up.mount, "cmp original copy")?;
-    // They are two files.
+    // The copy is independent of the original.
     lab.sh(
         &up.mount,
         "printf XYZ | dd of=copy bs=1 seek=2000000 conv=notrunc status=none

@@ -1,4 +1,4 @@
-//! What rots on a disk where nobody reads.
+//! Scrubbing finds and repairs corruption in unread data.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, bail, ensure};
@@ -8,7 +8,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Files below a folder.
+/// All files in a directory tree.
 fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     for item in fs::read_dir(folder)? {

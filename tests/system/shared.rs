@@ -21,7 +21,7 @@ fn log(path: &Path) -> Result<File> {
         .with_context(|| path.display().to_string())
 }
 
-/// A log whose lines are on disk when they are written.
+/// Opens a log with `O_SYNC`.
 fn synced_log(path: &Path) -> Result<File> {
     OpenOptions::new()
         .append(true)
@@ -58,7 +58,7 @@ fn a_log_that_stays_open_is_appended_to_on_another_mount() -> Result<()> {
         echo(&there, &theirs)?;
         lines += &mine;
         lines += &theirs;
-        // Whoever opens the file now reads all of it, on either mount.
+        // A new open sees all lines on either mount.
         for path in [&here, &there] {
             let read = std::fs::read_to_string(path)?;
             ensure!(read == lines, "{} has {read:?}", path.display());
@@ -69,7 +69,7 @@ fn a_log_that_stays_open_is_appended_to_on_another_mount() -> Result<()> {
     ensure!(std::fs::read_to_string(&there)? == lines + "end\n");
     drop(open);
 
-    // Both write the same file anew: whose bytes are there in the end, nobody can say.
+    // Both mounts overwrite one file concurrently. Either may win, so they write the same bytes.
     let files = mounts.files("f");
     let writers = files.clone().map(|path| {
         thread::spawn(move || {
@@ -90,7 +90,7 @@ fn a_log_that_stays_open_is_appended_to_on_another_mount() -> Result<()> {
 /// S7, S9.
 #[test]
 fn programs_that_append_on_two_mounts_lose_no_line_and_none_starves() -> Result<()> {
-    // Long enough to go over the end of a page now and then, where the kernel parts a write.
+    // Lines sometimes cross a page boundary, where the kernel splits a write.
     append_on_two_mounts(log, 700, 100)
 }
 
@@ -100,8 +100,8 @@ fn lines_that_are_synced_on_two_mounts_stay_together() -> Result<()> {
     append_on_two_mounts(synced_log, 3_000, 30)
 }
 
-/// Four programs, two on each mount; one of them keeps the log open, the other opens it for each line. Each goes on
-/// until all have written enough lines of so many dots, so one that starved would keep them all at it.
+/// Runs two writers on each mount: one keeps the log open and one reopens it for each line. All continue until each has
+/// written `enough` lines, so starvation causes a timeout.
 fn append_on_two_mounts(open: fn(&Path) -> Result<File>, dots: usize, enough: usize) -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());

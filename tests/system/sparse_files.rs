@@ -19,7 +19,8 @@ fn open(path: &Path) -> std::io::Result<File> {
         .open(path)
 }
 
-/// S23, S38: random writes and punched holes take the same space as on tmpfs, under a quota far below the file's length.
+/// S23, S38: random writes and punched holes take the same space as on tmpfs, under a quota far below the file's
+/// length.
 #[test]
 fn holes_count_neither_in_du_nor_against_a_quota() -> Result<()> {
     if fuse()? == Fuse::Skip {

@@ -1,5 +1,4 @@
-//! Data folders that are not there, and clusters that meet: nothing is founded by the way, and nobody takes a stranger
-//! for his own.
+//! A missing data directory never bootstraps a new cluster, and nodes reject peers from other clusters.
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
@@ -18,7 +17,7 @@ fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_w
     let path = parts.mountpoint.join("kept");
     lab.sh(&parts.mountpoint, "printf kept > kept && sync kept")?;
     parts.namenode.kill()?;
-    // Its disk is not mounted.
+    // Simulate an unmounted disk.
     let (data, away) = (lab.path("namenode"), lab.path("unmounted"));
     fs::rename(&data, &away)?;
     fs::create_dir(&data)?;
@@ -27,7 +26,7 @@ fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_w
     ensure!(ran.code == Some(1), "{ran}");
     ensure!(ran.stderr.contains("its disk is not mounted"), "{ran}");
     ensure!(fs::read_dir(&data)?.next().is_none(), "{ran}");
-    // Somebody founds another cluster at its address.
+    // Start another cluster at the same address.
     let other = lab.path("other").display().to_string();
     lab.boomfs(&["namenode", "format", "--data", &other])?
         .ok()?;
@@ -51,7 +50,7 @@ fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_w
         })?;
     }
     stranger.stop(MINUTE)?;
-    // The disk is back. DataNode and mount are the processes of before.
+    // Restore the disk. The DataNode and the mount must recover without a restart.
     fs::remove_dir(&data)?;
     fs::rename(&away, &data)?;
     parts.restart_namenode()?;
@@ -93,7 +92,7 @@ fn up_founds_no_cluster_beside_blocks() -> Result<()> {
     up.stop()
 }
 
-/// The numbers of the DataNodes that are live, or not.
+/// The IDs of the live or the dead DataNodes.
 fn numbers(status: &Value, live: bool) -> Vec<u64> {
     let nodes = status.get("datanodes").and_then(Value::as_array);
     let nodes = nodes.into_iter().flatten();
@@ -140,7 +139,7 @@ fn a_datanode_with_a_new_folder_waits_until_the_old_one_is_removed() -> Result<(
         lab.start(&args)
     };
     parts.kill_datanode(1)?;
-    // Its disk is not mounted, it seems.
+    // An empty directory at the same address looks like an unmounted disk.
     let mut new = start("new", &listen)?;
     says(&new, "was at this address with another folder")?;
     let status = parts.settled(MINUTE, |status| numbers(status, true).len() == 1)?;
@@ -151,7 +150,7 @@ fn a_datanode_with_a_new_folder_waits_until_the_old_one_is_removed() -> Result<(
     lab.boomfs(&["datanode", "remove", &number, "--namenodes", &namenode])?
         .ok()?;
     new.ready(MINUTE)?;
-    // The old one comes back.
+    // The removed DataNode is rejected but keeps its blocks.
     let blocks = lab.path("datanode-1").join("blocks");
     let before = lab.sh(&blocks, "find . -type f | wc -l")?;
     let back = start("datanode-1", "127.0.0.1:0")?;

@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// For so long the kernel goes by a name and its attributes without asking (S13).
+/// How long the kernel caches names and attributes (S13).
 const REMEMBERED: Duration = Duration::from_secs(1);
-/// All programs go on to a new directory after so long.
+/// The time that the programs spend in each directory.
 const TURN: Duration = Duration::from_millis(150);
 const TURNS: u64 = 80;
-/// Steps of a search for an order.
+/// Step limit of the linearizability check.
 const SEARCH: u64 = 2_000_000;
 
 fn act(directory: &Path, op: &Op) -> io::Result<Answer> {
@@ -60,7 +60,7 @@ fn ns(began: Instant) -> u64 {
     u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// One program: in each turn it makes the turn's directory, if nobody has yet, and works there.
+/// Performs random operations in the current turn's directory, creating it if necessary.
 fn work(
     mount: &Path,
     process: u64,
@@ -79,7 +79,7 @@ fn work(
             _ => {}
         }
         let one = format!("f{}", numbers.below(4));
-        // Nobody else's: where two names are one file, the kernel takes a rename for done.
+        // A private name: the kernel skips a rename if both names appear to be the same file.
         let own = format!("own-{process}");
         let op = match numbers.below(10) {
             0..=3 => Op::Create(one),
@@ -100,8 +100,8 @@ fn work(
     }
 }
 
-/// S16, S31. Three mounts with two programs each, which ask for every name afresh. Each directory is lent to who makes it,
-/// and called back by the others.
+/// S16, S31. Three mounts without attribute caching run two programs each. Each directory is delegated to its creator
+/// and recalled by the others.
 #[test]
 fn what_three_mounts_do_in_one_directory_has_an_order() -> Result<()> {
     if fuse()? == Fuse::Skip {
@@ -164,14 +164,14 @@ fn what_three_mounts_do_in_one_directory_has_an_order() -> Result<()> {
     mounts.stop()
 }
 
-/// How the directory and its file `f` are on the mount that made them, while another one does something there.
+/// The state of a directory and its file `f` on the mount that created them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Nobody else has looked yet.
+    /// Delegated: no other mount has accessed the directory.
     Lent,
-    /// Everybody has.
+    /// The delegation has been recalled.
     Settled,
-    /// It has read the file and keeps its pages.
+    /// The file is in the page cache.
     Cached,
     /// A program has it open and goes on writing afterwards.
     Written,
@@ -205,7 +205,7 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
-/// What somebody else does in the directory.
+/// The operations of the other mount.
 const ACTS: [(&str, Act); 24] = [
     ("read", |d| fs::read_to_string(d.join("f"))),
     ("look", |d| {
@@ -279,7 +279,7 @@ const ACTS: [(&str, Act); 24] = [
     }),
 ];
 
-/// One state and one act: the directory of both.
+/// A combination of a state and an operation, in its own directory.
 struct Pair {
     state: State,
     name: &'static str,
@@ -288,7 +288,7 @@ struct Pair {
     open: Option<File>,
 }
 
-/// Does all pairs. `here` has the states, `there` acts; gives what the acts said.
+/// Sets up every state in `here`, applies every operation in `there`, and returns the results.
 fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
     let mut pairs = Vec::new();
     for state in STATES {
@@ -343,8 +343,8 @@ fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
     Ok(said)
 }
 
-/// S11, S13, S17, S25, S31. Everything that can be done beside every state on another mount, and once more by one program on
-/// a local disk: the same answers, and the same trees.
+/// S11, S13, S17, S25, S31. Every operation, against every state on another mount, gives the same result and tree as on
+/// a local disk.
 #[test]
 fn every_act_beside_every_state_on_another_mount_is_as_on_one_disk() -> Result<()> {
     if fuse()? == Fuse::Skip {

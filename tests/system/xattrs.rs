@@ -1,4 +1,4 @@
-//! Extended attributes and access lists, as the kernel hands them on between two mounts.
+//! Extended attributes and POSIX ACLs across two mounts.
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
@@ -16,7 +16,7 @@ const ACCESS: &str = "system.posix_acl_access";
 const USER: u32 = 4711;
 const DEFAULT: &str = "system.posix_acl_default";
 
-/// An access list as Linux has it: `u::rwx, u:id:bits, g::r-x, m::rwx, o::---`.
+/// The Linux encoding of the ACL `u::rwx, u:id:bits, g::r-x, m::rwx, o::---`.
 fn list_for(id: u32, bits: u8) -> Vec<u8> {
     let entry = |tag: u8, bits: u8, id: u32| [&[tag, 0, bits, 0][..], &id.to_le_bytes()].concat();
     [
@@ -45,7 +45,7 @@ fn runs(uid: u32, script: &str, path: &Path) -> Result<bool> {
     Ok(ran.status().context("sh")?.success())
 }
 
-/// Lets others come near a file: the lab's folder is for its owner alone.
+/// Makes a path's ancestors searchable by other users.
 fn let_in(path: &Path) -> Result<()> {
     let above = path.ancestors().skip(1);
     for folder in above.take_while(|folder| folder.parent().is_some()) {
@@ -108,7 +108,7 @@ fn access_lists_let_in_whom_they_name() -> Result<()> {
     ensure!(runs(USER, makes, &there)?, "on the other mount, too");
     ensure!(!runs(USER + 1, makes, &there)?, "and nobody else is");
     for entry in fs::read_dir(&there)? {
-        // The default list takes the place of the umask.
+        // The default ACL replaces the umask.
         let path = entry?.path();
         let mode = fs::metadata(&path)?.mode();
         let (wanted, inherits) = if path.is_dir() {
@@ -120,7 +120,7 @@ fn access_lists_let_in_whom_they_name() -> Result<()> {
         ensure!(get(&path, DEFAULT).is_ok() == inherits);
     }
     removexattr(&here, ACCESS)?;
-    // The kernel may go by the old list for a second.
+    // The kernel may cache the old ACL for a second.
     eventually(MINUTE, "the end of the list", || {
         ensure!(get(&there, ACCESS) == Err(Errno::NODATA));
         Ok(())

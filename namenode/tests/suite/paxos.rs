@@ -1,8 +1,8 @@
-//! The Paxos rules by themselves: nodes with clocks that drift and disks that lose what was not synced, over a network
-//! that loses, repeats and reorders. They stop, and start again with what they stored.
+//! The Paxos rules in isolation. Nodes crash and restart, clocks drift, disks lose unsynced data, and the network
+//! drops, duplicates and reorders messages.
 //!
-//! What is checked at every step: no slot gets two values; of two nodes never both govern with a lease; and who governs
-//! with one has applied all that was ever acknowledged; what a node says that it promised or voted for is stored.
+//! Every step checks that no slot has two values, that at most one leader holds a lease, that this leader has applied
+//! all acknowledged slots, and that promises and votes are durable before they are sent.
 
 mod batch;
 mod between;
@@ -23,7 +23,7 @@ fn program(count: usize) -> Planned {
     changed_program(count, None)
 }
 
-/// The rules, with a mistake in them if one is given.
+/// The rules for `count` nodes, optionally with a mutation.
 fn changed_program(count: usize, mistake: Option<&Mistake>) -> Planned {
     let mut sources = Sources::new();
     let mut found = 0;
@@ -59,7 +59,7 @@ fn changed_program(count: usize, mistake: Option<&Mistake>) -> Planned {
     }
 }
 
-/// Numbers by chance from a seed (Steele, Lea and Flood's SplitMix64).
+/// Steele, Lea and Flood's SplitMix64 generator.
 struct Dice(u64);
 
 impl Dice {
@@ -92,15 +92,15 @@ fn int(value: &Value) -> i64 {
     value.as_int().unwrap()
 }
 
-/// A run whose changes are not on the disk yet, and what waits for them.
+/// The unsynced changes of a run, and the messages that wait for them.
 struct Unsynced {
     changes: Vec<Change>,
     held: Vec<Message>,
-    /// What this node had applied by then.
+    /// The last applied slot at that time.
     applied: i64,
 }
 
-/// One node, and what it has on its disk.
+/// A node and its disk.
 struct Peer {
     node: Option<Node>,
     /// Rows of local tables.
@@ -110,17 +110,17 @@ struct Peer {
     /// Slots up to here are known to be chosen.
     mark: i64,
     unsynced: VecDeque<Unsynced>,
-    /// Its clock runs at this many parts of 1,000 of the true one, from this.
+    /// Clock speed in thousandths of true time.
     rate: i64,
     offset: i64,
     beaten: i64,
     governs: bool,
     leased_until: i64,
-    /// It starts from a state that it took from another.
+    /// The node is starting from another node's checkpoint.
     takes_over: bool,
-    /// What it has promised, stored or not.
+    /// The promised ballot, which may not be durable yet.
     promised: Vec<i64>,
-    /// It does nothing until then (true time), as if it got no processor.
+    /// In true time.
     paused_until: i64,
 }
 
@@ -131,7 +131,7 @@ struct Flying {
     to: usize,
     rel: RelId,
     row: Row,
-    /// When it comes, where time runs on.
+    /// The delivery time in timed schedules.
     due: i64,
 }
 
@@ -140,11 +140,11 @@ struct Flying {
 enum Link {
     /// Messages take some fifty milliseconds, and some take much longer.
     Slow,
-    /// What is sent is lost.
+    /// All messages are lost.
     Cut,
-    /// Half of what is sent is lost.
+    /// Half of the messages are lost.
     Lossy,
-    /// What is sent comes once the link is mended.
+    /// Messages are delayed until the link heals.
     Held,
 }
 
@@ -152,13 +152,13 @@ struct Net {
     planned: Planned,
     peers: Vec<Peer>,
     flying: Vec<Flying>,
-    /// Links that are not as they should be, by sender and receiver.
+    /// Faulty links, by sender and receiver.
     links: BTreeMap<(usize, usize), Link>,
     /// True time, ns.
     now: i64,
     /// Every value that some node knew to be chosen, by slot.
     decided: BTreeMap<i64, Value>,
-    /// The last slot that a governing node has applied: clients have heard of it.
+    /// The last slot that an active leader has applied, and so acknowledged to clients.
     acknowledged: i64,
     proposed: i64,
     /// Draws how long messages take.
@@ -221,7 +221,7 @@ impl Net {
         peer.node = Some(node);
         (peer.governs, peer.leased_until) = (false, 0);
         peer.promised.clear();
-        // A state of another's: votes for the slots before it are dropped before they are said to be known.
+        // After a state transfer, older votes must be dropped before their slots are marked as chosen.
         let taken_over = self.applied(at) > self.peers[at].mark;
         self.peers[at].takes_over = taken_over;
         let time = Time {
@@ -235,7 +235,7 @@ impl Net {
             .start(fresh, time)
             .unwrap();
         self.take(at, out);
-        // What it knew to be chosen is applied again.
+        // Replay the slots that were known to be chosen.
         let accepted = self.rel("accepted");
         let votes: BTreeMap<i64, Value> = self.peers[at]
             .stored
@@ -256,7 +256,7 @@ impl Net {
         self.tell(at, "be", &[addr(at), Value::Bool(false)]);
     }
 
-    /// It stops; of what it had not synced, the first runs may have got to the disk.
+    /// Crashes a node. A random prefix of its unsynced runs survives.
     fn stop(&mut self, at: usize, dice: &mut Dice) {
         let kept = dice.below(self.peers[at].unsynced.len() + 1);
         self.sync(at, kept, false);
@@ -364,7 +364,7 @@ impl Net {
         }
     }
 
-    /// The first of the runs that are not synced are; what waited for them leaves, if there still is somebody to say it.
+    /// Syncs the oldest `runs` runs and, if the node is `alive`, sends the messages that waited for them.
     fn sync(&mut self, at: usize, runs: usize, alive: bool) {
         for _ in 0..runs {
             let Some(run) = self.peers[at].unsynced.pop_front() else {
@@ -383,7 +383,7 @@ impl Net {
             if !alive {
                 continue;
             }
-            // What it says to itself by way of its disk is never lost.
+            // Sync notifications to the node itself are never lost.
             let (own, others): (Vec<_>, Vec<_>) = run
                 .held
                 .into_iter()
@@ -396,7 +396,7 @@ impl Net {
         }
     }
 
-    /// The node takes a checkpoint of a slot it has applied some time ago, and drops the votes before the last one.
+    /// Takes a checkpoint and drops the votes that the previous checkpoint covers.
     fn checkpoint(&mut self, at: usize) {
         if self.peers[at].node.is_none() {
             return;
@@ -419,7 +419,7 @@ impl Net {
             .collect()
     }
 
-    /// It is too far behind to learn slot by slot: it takes the state of the one that said so, and starts anew.
+    /// State transfer: restarts a lagging node from the state of `from`.
     fn catch_up(&mut self, at: usize, from: &Value) {
         let from = (0..self.peers.len()).find(|n| addr(*n) == *from).unwrap();
         if self.peers[from].node.is_none() || self.applied(from) <= self.applied(at) {
@@ -440,7 +440,7 @@ impl Net {
             .map_or(0, |row| int(&row.values()[0]))
     }
 
-    /// See the module.
+    /// Checks the lease invariants.
     fn check(&mut self, at: usize) {
         if self.peers[at].node.is_none() || !self.peers[at].governs {
             return;
@@ -472,7 +472,7 @@ impl Net {
         self.tell(at, "propose", &[batch]);
     }
 
-    /// Something happens by chance.
+    /// Performs one random event, weighted by `chances`.
     fn step(&mut self, dice: &mut Dice, chances: &[usize]) {
         let at = dice.below(self.peers.len());
         let mut left = dice.below(chances.iter().sum());
@@ -499,7 +499,7 @@ impl Net {
                 self.pick(dice, None);
             }
             8 => {
-                // It comes, and will come again.
+                // Deliver a duplicate.
                 let at = dice.below(self.flying.len());
                 let Flying { to, rel, row, .. } = self.flying[at].clone();
                 self.give(to, vec![(rel, row)]);
@@ -530,7 +530,7 @@ impl Net {
         Some(self.flying.swap_remove(all[dice.below(all.len())]))
     }
 
-    /// Time goes on, and nothing is in the way of anybody.
+    /// Advances time without faults.
     fn calm(&mut self, span: i64) {
         let end = self.now + span;
         while self.now < end {
@@ -547,7 +547,7 @@ impl Net {
         }
     }
 
-    /// What the nodes know, for a failure.
+    /// Dumps the Paxos tables for a failure message.
     fn show(&mut self) -> String {
         let tables = [
             "clock",
@@ -659,7 +659,7 @@ fn a_calm_cluster_keeps_its_leader_and_stores_nothing() {
     assert_eq!(stored, after);
 }
 
-/// Any schedule of deliveries, losses, repeats, stops, starts, syncs and clocks, and then calm.
+/// A random schedule of deliveries, losses, duplicates, crashes, restarts, syncs and clock steps, then recovery.
 fn any_schedule(programs: &[Planned; 2], seed: u64, case: u32) {
     let mut dice = Dice(seed.wrapping_mul(1_000_003) + u64::from(case));
     let (program, count) = of_case(programs, case);
@@ -667,7 +667,7 @@ fn any_schedule(programs: &[Planned; 2], seed: u64, case: u32) {
     if dice.below(2) == 0 {
         net.calm(2_000 * MS);
     }
-    // Each case has likelihoods of its own: what is rare in one is frequent in another.
+    // Each case draws its own weights, so that every kind of event is frequent in some case.
     let chances = [20, 12, 30, 3, 6, 40, 3, 12, 6, 20, 60, 6, 6].map(|most| dice.below(most) + 1);
     for _ in 0..300 {
         net.step(&mut dice, &chances);
@@ -675,7 +675,7 @@ fn any_schedule(programs: &[Planned; 2], seed: u64, case: u32) {
     settles(&mut net, &format!("case {case}"));
 }
 
-/// In the calm somebody leads, everything that was decided is known to all, and more can be decided.
+/// Once faults end, a leader must emerge, decide a new value and bring all nodes up to date.
 fn settles(net: &mut Net, case: &str) {
     let count = net.peers.len();
     net.mend();

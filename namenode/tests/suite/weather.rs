@@ -1,10 +1,10 @@
-//! Schedules in which time runs on, as it does in a cluster: beats come when they are due, messages take as long as
-//! their link lets them, nodes stop, pause and start, and links break and are mended.
+//! Timed fault schedules for the Paxos rules. Timers fire when due, messages have latency, nodes crash, pause and
+//! restart, and links fail and heal.
 
 use super::{Dice, Link, MS, Net, of_case, program, seed};
 use overlog::node::Planned;
 
-/// When what is on a link comes that is held.
+/// The delivery time of messages on a held link.
 const NEVER: i64 = i64::MAX / 2;
 
 /// How long a message takes, ns; `None`: it is lost.
@@ -19,25 +19,25 @@ pub fn delay(link: Option<Link>, dice: &mut Dice) -> Option<i64> {
     }
 }
 
-/// How often things happen. Each is the mean time between two of its kind, in milliseconds.
+/// Mean intervals between events, in milliseconds.
 pub struct Weather {
-    /// A link breaks, or all are mended.
+    /// A link fails or heals.
     links: usize,
     /// A disk finishes a sync.
     sync: usize,
-    /// Of so many runs at most; `None`: of all that wait for it.
+    /// The maximum number of runs per sync, or `None` for no limit.
     synced: Option<usize>,
-    /// A node stops that has something to sync.
+    /// A node with unsynced changes crashes.
     stop_unsynced: usize,
-    /// A node stops.
+    /// A node crashes.
     stop: usize,
-    /// One that stopped starts.
+    /// A crashed node restarts.
     start: usize,
     /// A node pauses.
     pause: usize,
-    /// For less than so many ms.
+    /// The maximum length of a pause.
     paused: i64,
-    /// The leader is asked for something.
+    /// The leader proposes a value.
     propose: usize,
     /// A node takes a checkpoint.
     checkpoint: usize,
@@ -60,7 +60,7 @@ impl Weather {
         }
     }
 
-    /// A busy machine: nodes run for some ten milliseconds, and then wait for a processor for less than so many.
+    /// An overloaded machine: nodes run for about 10 ms and then wait up to `paused` ms for a CPU.
     fn busy(paused: i64) -> Weather {
         const NEVER: usize = usize::MAX;
         Weather {
@@ -77,7 +77,7 @@ impl Weather {
         }
     }
 
-    /// So much time passes.
+    /// Advances time by `span` nanoseconds.
     pub fn pass(&self, net: &mut Net, dice: &mut Dice, span: i64) {
         let end = net.now + span;
         while net.now < end {
@@ -128,7 +128,7 @@ impl Weather {
 }
 
 impl Net {
-    /// Links break and are mended, one way or both.
+    /// Breaks or heals random links, in one direction or both.
     pub fn change_link(&mut self, dice: &mut Dice) {
         let (mut a, b) = (dice.below(self.peers.len()), dice.below(self.peers.len()));
         if dice.one_in(2) {
@@ -143,7 +143,7 @@ impl Net {
         }
         let link = [Link::Slow, Link::Cut, Link::Lossy, Link::Held][dice.below(4)];
         let others: Vec<usize> = if dice.one_in(3) {
-            // One is alone.
+            // Isolate one node.
             (0..self.peers.len()).filter(|other| *other != a).collect()
         } else {
             vec![b]
@@ -159,18 +159,18 @@ impl Net {
         }
     }
 
-    /// One that believes that it governs.
+    /// A node that considers itself the active leader.
     fn governs(&self) -> Option<usize> {
         self.peers.iter().position(|peer| peer.governs)
     }
 
-    /// All links are as they should be; what was held comes.
+    /// Heals all links.
     pub fn mend(&mut self) {
         self.links.clear();
         self.release();
     }
 
-    /// What was held comes, where the link is mended.
+    /// Schedules the held messages of healed links.
     fn release(&mut self) {
         for message in &mut self.flying {
             let held = self.links.get(&(message.from, message.to)) == Some(&Link::Held);
@@ -180,7 +180,7 @@ impl Net {
         }
     }
 
-    /// What is due comes, alone or together with what else is due there.
+    /// Delivers the messages that are due, one by one or batched per receiver.
     fn deliver_due(&mut self, dice: &mut Dice) {
         let now = self.now;
         let all = std::mem::take(&mut self.flying);
@@ -205,7 +205,7 @@ impl Net {
     }
 }
 
-/// Weather of one kind for some seconds, then of another, and then calm.
+/// Two periods with different fault rates, then recovery.
 pub fn any_weather(programs: &[Planned; 2], case: u32) {
     let mut dice = Dice(seed().wrapping_mul(1_000_033) + u64::from(case));
     let (program, count) = of_case(programs, case);
@@ -226,7 +226,7 @@ fn no_slot_gets_two_values_in_any_weather() {
     }
 }
 
-/// Two of three are dead for ten seconds on a busy machine: gives how long after their start somebody governs, ms.
+/// Stops two of three overloaded nodes for ten seconds. Returns the time from their restart to an active leader, ms.
 fn outage(program: &Planned, case: u64) -> i64 {
     let mut dice = Dice(case);
     let mut net = Net::new(program, 3, &mut dice);
@@ -245,7 +245,7 @@ fn outage(program: &Planned, case: u64) -> i64 {
     (net.now - began) / MS
 }
 
-/// Hardly a beat comes in time there, which must keep nobody from standing.
+/// Late timers must not prevent nodes from starting elections.
 #[test]
 fn a_busy_machine_delays_elections_and_does_not_prevent_them() {
     let program = program(3);
