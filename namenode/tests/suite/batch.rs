@@ -228,7 +228,8 @@ fn votes_and_promises_of_one_tick_that_ignore_one_another_are_noticed() {
         // A case that goes wrong before is none.
         matches!(tried, Ok(Err(_)))
     };
-    let first = (0..2_000).find(noticed);
+    // Start with a case that is known to kill the mutant.
+    let first = std::iter::once(275).chain(0..2_000).find(noticed);
     println!("{first:?}");
     assert!(first.is_some());
 }
