@@ -132,10 +132,22 @@ impl Lab {
 
     /// A `boomfs` command that runs in the lab's directory.
     pub fn command<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = self.isolated(&self.binary);
+        command.args(args);
         command
-            .args(args)
-            .env_remove("BOOMFS_LOG")
+    }
+
+    /// A command that does not see the developer's own cluster, configuration or certificates.
+    fn isolated(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"BOOMFS_") {
+                command.env_remove(name);
+            }
+        }
+        command
+            .env_remove("NOTIFY_SOCKET")
+            .env("BOOMFS_CONFIG", "")
             .env("XDG_CONFIG_HOME", self.path("config"))
             .current_dir(self.path("."));
         command
@@ -153,14 +165,11 @@ impl Lab {
 
     /// A shell script that runs in the lab's directory with the lab's certificates. `$BOOMFS` is the binary.
     pub fn shell(&self, script: &str) -> Command {
-        let mut command = Command::new("sh");
+        let mut command = self.isolated(Path::new("sh"));
         command
             .args(["-euc", script])
-            .env_remove("BOOMFS_LOG")
             .env("BOOMFS", &self.binary)
-            .env("LC_ALL", "C")
-            .env("XDG_CONFIG_HOME", self.path("config"))
-            .current_dir(self.path("."));
+            .env("LC_ALL", "C");
         command
     }
 
