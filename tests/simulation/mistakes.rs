@@ -94,7 +94,7 @@ fn who_has_another_state_than_the_leader_stops() -> Result<()> {
     });
     plant(None);
     let why = why?;
-    ensure!(why.contains("the leader's has"), "{why}");
+    ensure!(why.contains("state diverged"), "{why}");
     Ok(())
 }
 

@@ -115,7 +115,7 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
     let mistyped = token.replace('-', "_");
     let said = there.refused(&lab, &[&join[..], &["--token", &mistyped]].concat())?;
     ensure!(
-        said.contains("a token is") && !said.contains(&mistyped),
+        said.contains("invalid token") && !said.contains(&mistyped),
         "{said}"
     );
     // The environment keeps the token out of process listings.

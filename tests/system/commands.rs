@@ -26,7 +26,7 @@ fn bad_command_lines_have_exit_code_2() -> Result<()> {
         ),
         (
             &["up", "--mount", "mnt", "-o", "fast"],
-            "mount option fast is not known",
+            "mount option fast is unknown",
         ),
         (&["datanode", "--data", "d"], "--namenodes"),
         (
@@ -47,12 +47,12 @@ fn bad_command_lines_have_exit_code_2() -> Result<()> {
         ),
         (
             &["token", "mount", "--read-only"],
-            "are for a guest or a user",
+            "apply only to the roles guest and user",
         ),
         (&["quota", "/d"], "--files NUMBER"),
         // ID 0 would add a member instead of replacing one.
         (&["namenode", "replace", "0", "h:1"], "0 is not in 1.."),
-        (&["fs", "chmod", "rwx", "/f"], "modes look like"),
+        (&["fs", "chmod", "rwx", "/f"], "invalid mode"),
         (&["fs", "mv", "/f"], "2"),
     ] {
         let ran = lab.boomfs(args)?;
@@ -204,7 +204,7 @@ fn files_can_be_worked_with_without_a_mount() -> Result<()> {
         .unwrap_err()
         .to_string();
     assert!(
-        refused.contains("/a/b/local: exists; replace it with -f"),
+        refused.contains("/a/b/local: the destination exists; use -f to overwrite it"),
         "{refused}"
     );
     std::fs::write(&local, "new text")?;
@@ -229,7 +229,7 @@ fn files_can_be_worked_with_without_a_mount() -> Result<()> {
     assert_eq!(up.boomfs(&["fs", "du", "-sb", "/a"])?, "8\t/a\n");
     let refused = up.boomfs(&["fs", "rm", "/a"]).unwrap_err().to_string();
     assert!(
-        refused.contains("/a: is a directory; remove it and all that is in it with -r"),
+        refused.contains("/a: is a directory; use -r to remove it recursively"),
         "{refused}"
     );
     up.boomfs(&["fs", "rm", "-r", "/a"])?;

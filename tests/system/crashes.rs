@@ -91,7 +91,7 @@ fn a_damaged_checkpoint_is_done_without() -> Result<()> {
         );
         ensure!(newest.with_extension("damaged").exists());
         let said = namenode.stderr().join("\n");
-        ensure!(said.contains("which is damaged"), "{said}");
+        ensure!(said.contains("the damaged checkpoint"), "{said}");
         namenode.kill()?;
     }
     Ok(())

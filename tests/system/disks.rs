@@ -68,7 +68,7 @@ fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) ->
     write(&at("large"), 40)?;
     fill(&at("last"))?;
     let full = status()?;
-    ensure!(verdict(&full).contains("no room"), "{full}");
+    ensure!(verdict(&full).contains("no space"), "{full}");
     has(&at("kept"), 20)?;
     has(&at("large"), 40)?;
     // Freed space is usable immediately.

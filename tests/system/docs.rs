@@ -9,6 +9,7 @@ use std::time::Duration;
 const README: &str = include_str!("../../README.md");
 const OPERATIONS: &str = include_str!("../../docs/OPERATIONS.md");
 const PAXOS: &str = include_str!("../../docs/PAXOS.md");
+const SECURITY: &str = include_str!("../../docs/SECURITY.md");
 const CI: &str = include_str!("../../.ci/run");
 
 /// The lines of the blocks of shell commands under a heading.
@@ -36,10 +37,10 @@ fn query(line: &str) -> Option<(&str, bool)> {
 
 #[test]
 fn continuous_integration_runs_the_two_commands() {
-    let shown = commands(README, "## Two commands");
+    let shown = commands(README, "## Run and test");
     assert_eq!(shown.len(), 2, "{shown:?}");
     let run = shown[0].split("&& ").last().unwrap();
-    let run = run.strip_suffix("/mnt/boomfs").unwrap();
+    let (run, _mount_point) = run.rsplit_once(' ').unwrap();
     // CI reuses the binary of the tests instead of making a release build.
     let run = run.replace("cargo run --release --", "target/debug/boomfs");
     assert!(CI.lines().any(|line| line.starts_with(&run)), "{run}");
@@ -62,6 +63,7 @@ fn the_queries_that_are_shown_are_answered() -> Result<()> {
         .lines()
         .chain(OPERATIONS.lines())
         .chain(PAXOS.lines())
+        .chain(SECURITY.lines())
     {
         let Some((query, watched)) = query(line) else {
             continue;
@@ -98,7 +100,7 @@ fn the_queries_that_are_shown_are_answered() -> Result<()> {
 fn the_commands_that_count_lines_count() -> Result<()> {
     let lab = lab()?;
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let heading = "## How much of it is rules";
+    let heading = "## Code size";
     let (_, section) = README.split_once(heading).context(heading)?;
     let (prose, _) = section.split_once("```").context("no commands")?;
     let number = |word: &str| word.replace([',', '.'], "").parse().ok();

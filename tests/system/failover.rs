@@ -121,7 +121,10 @@ fn a_schedule_says_when_what_goes_wrong() -> Result<()> {
     std::fs::write(lab.path("schedule"), "1 kill")?;
     let ran = lab.boomfs(&["drill", "--schedule", &file])?;
     ensure!(
-        ran.code == Some(1) && ran.stderr.contains("line 1, \"1 kill\": the scenarios are"),
+        ran.code == Some(1)
+            && ran
+                .stderr
+                .contains("line 1, \"1 kill\": the scenario must be one of"),
         "{ran:?}"
     );
     Ok(())
@@ -225,7 +228,7 @@ fn a_cluster_that_runs_already_is_harmed_by_commands() -> Result<()> {
     );
     let ran = drill("kill-leader")?;
     ensure!(ran.code == Some(1), "{ran:?}");
-    ensure!(ran.stderr.contains("a command \"kill\""), "{ran:?}");
+    ensure!(ran.stderr.contains("a \"kill\" command"), "{ran:?}");
     // The drill has removed its files.
     let listed = cluster.boomfs(&["fs", "--namenodes", &cluster.addrs().join(","), "ls", "/"])?;
     ensure!(listed.is_empty(), "{listed}");
@@ -328,7 +331,10 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     let (next, lost) = ((leader + 1) % 3, (leader + 2) % 3);
     let (next, gone) = (node(next)?, node(lost)?);
     let said = cluster.boomfs(&["namenode", "transfer", &next, "--namenodes", &all])?;
-    ensure!(said == format!("NameNode {next} leads"), "{said}");
+    ensure!(
+        said == format!("NameNode {next} is now the leader"),
+        "{said}"
+    );
     // Replace a NameNode that has lost its data directory.
     cluster.kill_namenode(lost)?;
     let data = lab.path("new").display().to_string();
@@ -354,7 +360,7 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     })?;
     let said = cluster.boomfs(&["namenode", "replace", &gone, addr, "--namenodes", &all])?;
     ensure!(
-        said.ends_with(&format!("in the place of NameNode {gone}")),
+        said.ends_with(&format!("replaced NameNode {gone} as a voting member")),
         "{said}"
     );
     let status = cluster.boomfs(&["status", "--json", "--namenodes", &all])?;

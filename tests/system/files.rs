@@ -166,7 +166,7 @@ fn a_directory_with_a_quota_takes_no_more() -> Result<()> {
     let now = up.boomfs(&["quota", "/work", "--bytes", "4M"])?;
     ensure!(now == "/work: files: 8, bytes: 4.0 MiB\n", "{now}");
     let now = up.boomfs(&["quota", "/work", "--files", "0"])?;
-    ensure!(now == "/work: files: any, bytes: 4.0 MiB\n", "{now}");
+    ensure!(now == "/work: files: unlimited, bytes: 4.0 MiB\n", "{now}");
     up.boomfs(&["quota", "/work", "--none"])?;
     lab.sh(&up.mount, "mkdir work/9 && mv work/far .")?;
     up.stop()

@@ -98,9 +98,9 @@ fn a_file_that_lost_its_end_everywhere_is_shorter_and_named() -> Result<()> {
         }
     }
     let _first = [start(1)?, start(3)?];
-    eventually(DEADLINE, "a word of who is waited for", || {
+    eventually(DEADLINE, "a verdict that names the absent DataNode", || {
         let verdict = status()?["verdict"].to_string();
-        ensure!(verdict.contains("waited for"), "{verdict}");
+        ensure!(verdict.contains("waiting for"), "{verdict}");
         Ok(())
     })?;
     let _second = start(2)?;

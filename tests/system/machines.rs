@@ -91,7 +91,7 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
     kill_process(process.context("no process")?, Signal::TERM)?;
     eventually(MINUTE, "the end of the mount", || {
         let log = fs::read_to_string(lab.path("clear.log"))?;
-        for words in ["sends nothing in clear", "unmounting"] {
+        for words in ["does not accept plaintext", "unmounting"] {
             ensure!(log.contains(words), "{words}: {log}");
         }
         ensure!(fs::read_dir(&place)?.next().is_none(), "it is mounted");

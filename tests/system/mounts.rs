@@ -22,10 +22,10 @@ fn a_mount_point_that_cannot_be_used_is_named() -> Result<()> {
     for (mount, said) in [
         (
             lab.path("no/such/place"),
-            "there is no such directory; make it with: mkdir -p",
+            "no such directory; create it with: mkdir -p",
         ),
-        (lab.path("file"), "it is not a directory"),
-        ("/proc".into(), "is mounted there already"),
+        (lab.path("file"), "not a directory"),
+        ("/proc".into(), "is already mounted there"),
     ] {
         let ran = lab.boomfs(&["up", "--mount", &mount.display().to_string()])?;
         assert_eq!(ran.code, Some(1), "{ran}");
@@ -60,7 +60,7 @@ fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
     assert_eq!(ran.code, Some(1), "{ran}");
     assert!(
         ran.stderr
-            .contains("boomfs (fuse.boomfs) is mounted there already"),
+            .contains("boomfs (fuse.boomfs) is already mounted there"),
         "{ran}"
     );
     process.stop(SOON)?;
@@ -175,7 +175,7 @@ fn under_the_name_mount_boomfs_it_mounts_and_changes_options() -> Result<()> {
     );
     assert!(mounts(&first)?);
     std::fs::write(place.join("f"), "x")?;
-    assert!(!mounts("rw")?, "it is mounted there already");
+    assert!(!mounts("rw")?, "it is already mounted there");
     assert!(mounts("ro,remount")?);
     assert!(std::fs::write(place.join("f"), "y").is_err());
     let shown = place.display().to_string();

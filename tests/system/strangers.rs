@@ -32,7 +32,7 @@ fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_w
         .ok()?;
     let again = lab.boomfs(&["namenode", "format", "--data", &other])?;
     ensure!(
-        again.code == Some(1) && again.stderr.contains("is a NameNode's already"),
+        again.code == Some(1) && again.stderr.contains("is already formatted"),
         "{again}"
     );
     let mut stranger = eventually(MINUTE, "the stranger", || {
@@ -44,7 +44,9 @@ fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_w
     for (who, process) in [("DataNode", &parts.datanodes[0]), ("mount", &parts.mount)] {
         eventually(MINUTE, who, || {
             let said = process.stderr();
-            let warned = said.iter().any(|line| line.contains("of another cluster"));
+            let warned = said
+                .iter()
+                .any(|line| line.contains("belongs to another cluster"));
             ensure!(warned, "{said:?}");
             Ok(())
         })?;
@@ -81,7 +83,7 @@ fn up_founds_no_cluster_beside_blocks() -> Result<()> {
         let place = [mount.display().to_string(), data.display().to_string()];
         let ran = lab.boomfs(&["up", "--mount", &place[0], "--data", &place[1]])?;
         ensure!(ran.code == Some(1), "{ran}");
-        ensure!(ran.stderr.contains("no new cluster is founded"), "{ran}");
+        ensure!(ran.stderr.contains("has no namenode directory"), "{ran}");
         if empty {
             fs::remove_dir(data.join("namenode"))?;
         }
@@ -141,7 +143,7 @@ fn a_datanode_with_a_new_folder_waits_until_the_old_one_is_removed() -> Result<(
     parts.kill_datanode(1)?;
     // An empty directory at the same address looks like an unmounted disk.
     let mut new = start("new", &listen)?;
-    says(&new, "was at this address with another folder")?;
+    says(&new, "at this address with a different data directory")?;
     let status = parts.settled(MINUTE, |status| numbers(status, true).len() == 1)?;
     let [old] = numbers(&status, false)[..] else {
         anyhow::bail!("{status}");

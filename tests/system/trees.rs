@@ -50,7 +50,7 @@ fn put_and_get_keep_a_tree_and_ask_before_they_replace() -> Result<()> {
     );
     let refused = up.boomfs(&["fs", "put", &format!("{here}/plain0"), "/copy/plain0"]);
     assert!(
-        format!("{refused:?}").contains("replace it with -f"),
+        format!("{refused:?}").contains("use -f to overwrite it"),
         "{refused:?}"
     );
     up.stop()

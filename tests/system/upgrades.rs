@@ -23,8 +23,10 @@ fn unpack(fixture: &str) -> Result<Lab> {
 /// Runs `contents.sh` or `commands.sh`, and compares its output with that of the fixture's release.
 fn compare(lab: &Lab, fixture: &str, script: &str) -> Result<()> {
     let binary = env!("CARGO_BIN_EXE_boomfs");
+    // Keys may be added to JSON output.
+    let without_new_keys = r#"sed -E 's/"max_(files|bytes)":[0-9]+,//g'"#;
     let diff = format!(
-        "BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | diff '{FIXTURES}/{fixture}.{script}' -"
+        "BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {without_new_keys} | diff '{FIXTURES}/{fixture}.{script}' -"
     );
     lab.sh(&lab.path("."), &diff).map(drop)
 }
