@@ -1,5 +1,7 @@
 //! Reading and writing.
 
+mod reads;
+
 use super::*;
 use crate::fake::NAMENODE;
 use crate::{Config, Error, Ino, Op, SetAttr, SetTime, errno, limits};
@@ -426,125 +428,6 @@ fn fsync_covers_blocks_whose_pipelines_are_closed() {
         let commands = fake.state().log.len();
         client.sync_file(&root(), writer.ino()).await.unwrap();
         assert_eq!(fake.state().log.len(), commands);
-    });
-}
-
-/// S15.
-#[test]
-fn reader_takes_another_replica_when_a_chunk_is_rotten() {
-    writing(19, 3, 1 << 20, async |fake, client, writer| {
-        let bytes = pattern(1, 3_000_000);
-        writer.write_at(0, bytes.clone()).await.unwrap();
-        writer.close().await.unwrap();
-        for node in [1, 2] {
-            fake.state().nodes.get_mut(&NodeId(node)).unwrap().rotten = true;
-        }
-        // Replica order is random, so with many readers each replica is tried first.
-        for _ in 0..20 {
-            let reader = client.open_read(writer.ino()).await.unwrap();
-            assert!(reader.read_at(1000, 2_000_000).await.unwrap() == bytes.slice(1000..2_001_000));
-            fake.world.node("client").sleep(limits::DEMOTION).await;
-        }
-        let suspected = |node| fake.state().nodes[&NodeId(node)].suspected.len();
-        assert!(suspected(1) > 0 && suspected(2) > 0 && suspected(3) == 0);
-        // Without a valid replica, the read fails.
-        fake.state().nodes.get_mut(&NodeId(3)).unwrap().rotten = true;
-        let error = client
-            .open_read(writer.ino())
-            .await
-            .unwrap()
-            .read_at(0, 10)
-            .await
-            .unwrap_err();
-        assert_eq!(error.errno(), errno::EIO);
-        assert!(
-            error.to_string().contains("does not match its checksum"),
-            "{error}"
-        );
-    });
-}
-
-#[test]
-fn lost_bytes_are_not_read_and_those_around_them_are() {
-    writing(22, 3, 1 << 20, async |fake, client, writer| {
-        let bytes = pattern(1, 300_000);
-        writer.write_at(0, bytes.clone()).await.unwrap();
-        writer.close().await.unwrap();
-        let ino = writer.ino();
-        fake.state().files.get_mut(&ino).unwrap().lost = vec![(100_000, 50_000)];
-        let reader = client.open_read(ino).await.unwrap();
-        for (from, to) in [(0, 100_001), (149_999, 150_001), (120_000, 120_001)] {
-            let error = reader.read_at(from, to - from as usize).await.unwrap_err();
-            assert_eq!(error.errno(), errno::EIO);
-            assert!(error.to_string().contains("boomfs lost"), "{error}");
-        }
-        let (before, behind) = (
-            reader.read_at(0, 100_000).await.unwrap(),
-            reader.read_at(150_000, 1 << 20).await.unwrap(),
-        );
-        assert!(before == bytes.slice(..100_000) && behind == bytes.slice(150_000..));
-    });
-}
-
-#[test]
-fn reader_passes_a_dead_and_a_silent_replica() {
-    writing(20, 3, 1 << 20, async |fake, client, writer| {
-        let bytes = pattern(1, 100_000);
-        writer.write_at(0, bytes.clone()).await.unwrap();
-        writer.close().await.unwrap();
-        fake.state().nodes.get_mut(&NodeId(1)).unwrap().dead = true;
-        fake.state().nodes.get_mut(&NodeId(2)).unwrap().mute = true;
-        for _ in 0..8 {
-            let reader = client.open_read(writer.ino()).await.unwrap();
-            assert!(reader.read_at(0, 1 << 20).await.unwrap() == bytes);
-        }
-        fake.state().nodes.get_mut(&NodeId(3)).unwrap().dead = true;
-        let error = client
-            .open_read(writer.ino())
-            .await
-            .unwrap()
-            .read_at(0, 10)
-            .await
-            .unwrap_err();
-        assert_eq!(error.errno(), errno::ETIMEDOUT);
-        let text = error.to_string();
-        assert!(
-            text.contains("DataNode 1 at dn1:9000") && text.contains("DataNode 3 at dn3:9000"),
-            "{text}"
-        );
-    });
-}
-
-#[test]
-fn sequential_reader_reads_ahead_and_sees_every_byte() {
-    writing(21, 3, 3 << 20, async |fake, client, writer| {
-        let bytes = pattern(1, 9_999_999);
-        writer.write_at(0, bytes.clone()).await.unwrap();
-        writer.close().await.unwrap();
-        let reader = client.open_read(writer.ino()).await.unwrap();
-        let mut read = Vec::new();
-        loop {
-            let part = reader.read_at(read.len() as u64, 131_072).await.unwrap();
-            if part.is_empty() {
-                break;
-            }
-            read.extend_from_slice(&part);
-        }
-        assert!(read == bytes);
-        let reads: u64 = fake.state().nodes.values().map(|node| node.reads).sum();
-        assert!(reads < 20, "{reads} reads for 10 windows");
-        // The file changes under the open reader.
-        let writer = client.open_write(&root(), writer.ino()).await.unwrap();
-        writer.write_at(9_000_000, pattern(2, 10)).await.unwrap();
-        assert_eq!(reader.read_at(9_000_000, 10).await.unwrap(), pattern(2, 10));
-        writer.close().await.unwrap();
-        assert_eq!(reader.read_at(9_000_000, 10).await.unwrap(), pattern(2, 10));
-        let set = SetAttr {
-            size: Some(5),
-            ..SetAttr::default()
-        };
-        set_attr(client, writer.ino(), set).await;
-        assert_eq!(reader.read_at(0, 100).await.unwrap(), bytes.slice(0..5));
     });
 }
 
