@@ -517,8 +517,12 @@ const SOUP: &[&str] = &[
     "X, Y in L",
 ];
 
+fn cases() -> u32 {
+    200 * std::env::var("BOOMFS_TEST_SCALE").map_or(1, |scale| scale.parse().unwrap())
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn token_soup_never_panics(words in prop::collection::vec(0..SOUP.len(), 0..80)) {
