@@ -157,7 +157,8 @@ fn many_writers_lose_nothing() -> Result<()> {
         );
     }
     let mut failures = up.stderr();
-    failures.retain(|line| line.contains("failed") || line.contains("session lost"));
+    let signs = ["failed", "rejected by the NameNode", "session lost"];
+    failures.retain(|line| signs.iter().any(|sign| line.contains(sign)));
     ensure!(failures.is_empty(), "{failures:?}");
     other.stop(MINUTE)?;
     up.stop(deadline)
