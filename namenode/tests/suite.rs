@@ -107,3 +107,7 @@ mod holes;
 
 #[path = "suite/levels.rs"]
 mod levels;
+
+/// The allocator of the binary. The engine allocates heavily.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
