@@ -141,7 +141,7 @@ impl Group {
         self.with_badge(&self.host(at), part, number.context("no such node")?)
     }
 
-    /// A client host with a mount certificate.
+    /// A client host with an admin certificate.
     pub fn user(&self, host: &str) -> Result<Io> {
         self.with_badge(host, part::ADMIN, 1)
     }

@@ -135,7 +135,7 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
         &token,
     ];
     let said = there.refused(&lab, &again)?;
-    ensure!(said.contains("there is no such token"), "{said}");
+    ensure!(said.contains("no such token"), "{said}");
     // The key is private.
     let mode = fs::metadata(lab.path("new").join("certificate.pem"))?
         .permissions()
@@ -165,7 +165,10 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
         &["lost", "--forget", "1"],
     ] {
         let said = there.refused(&lab, &[command, &["--namenodes", &all]].concat())?;
-        ensure!(said.contains("administers nothing"), "{command:?}: {said}");
+        ensure!(
+            said.contains("cannot administer the cluster"),
+            "{command:?}: {said}"
+        );
     }
     let new = lab.path("another").display().to_string();
     let join = ["namenode", "--data", &new, "--join", &all];
@@ -235,9 +238,9 @@ fn a_user_is_nobody_else_and_a_guest_stays_in_its_directory() -> Result<()> {
     ensure!(said == right, "{said}");
     let query = ["query", "? names(N) :- dentry(_, N);", "--namenodes", &all];
     let said = there.refused(&lab, &query)?;
-    ensure!(said.contains("not good for queries"), "{said}");
+    ensure!(said.contains("does not allow queries"), "{said}");
     let said = there.refused(&lab, &["token", "mount", "--namenodes", &all])?;
-    ensure!(said.contains("administers nothing"), "{said}");
+    ensure!(said.contains("cannot administer the cluster"), "{said}");
     mount.stop(MINUTE)?;
 
     // Root and IDs outside the range map to nobody.
