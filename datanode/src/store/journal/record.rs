@@ -266,7 +266,13 @@ pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
     }
     let unproven = (unproven.front().map_or(at, |(_, from)| *from), at);
     let mut behind = at;
-    while behind + RECORD_HEADER <= bytes.len() {
+    // No record starts in the preallocated zeros at the end, which can be most of the file.
+    const ZEROS: &[u8] = &[0; 4096];
+    let last_used = bytes
+        .chunks(ZEROS.len())
+        .rposition(|page| !ZEROS.starts_with(page));
+    let used = last_used.map_or(0, |page| (page + 1) * ZEROS.len());
+    while behind < used {
         // User data may resemble a record. A real record's LSN is bounded by the number of records that fit in the gap,
         // and exceeds its own durable LSN.
         let between = (behind - at) / (RECORD_HEADER + FIXED);
