@@ -489,10 +489,11 @@ fn a_stale_replica_never_passes_for_the_copy_that_takes_its_place() {
 }
 
 fn cases() -> u32 {
+    let scale: u32 = std::env::var("BOOMFS_TEST_SCALE").map_or(1, |n| n.parse().unwrap());
     std::env::var("PROPTEST_CASES")
         .ok()
         .and_then(|n| n.parse().ok())
-        .unwrap_or(64)
+        .unwrap_or((64 * scale).div_ceil(10))
 }
 
 proptest! {
