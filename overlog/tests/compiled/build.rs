@@ -21,6 +21,8 @@ use std::fmt::Write;
 
 /// Random programs at `BOOMFS_TEST_SCALE=10`, as in CI. Each compiles to about 1,000 lines of Rust.
 const PROGRAMS: u64 = 48;
+/// Enough programs that some rule fails at run time, which the tests require.
+const MIN_PROGRAMS: u64 = 12;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -31,7 +33,7 @@ fn main() {
     let scale: u64 = std::env::var("BOOMFS_TEST_SCALE").map_or(1, |n| {
         n.parse().expect("BOOMFS_TEST_SCALE must be an integer")
     });
-    let random = (0..(PROGRAMS * scale).div_ceil(10)).map(|number| {
+    let random = (0..(PROGRAMS * scale).div_ceil(10).max(MIN_PROGRAMS)).map(|number| {
         let mut dice = StdRng::seed_from_u64(number);
         let mut bytes = |count| (&mut dice).random_iter().take(count).collect::<Vec<u8>>();
         let keys = bytes(40);
