@@ -74,6 +74,17 @@ fn locks_behave_as_on_a_local_disk_in_any_pid_namespace() -> Result<()> {
     up.stop()
 }
 
+/// SIGSTOP is asynchronous: on a busy machine, threads may still serve requests after it was sent.
+fn await_stopped(pid: u32) -> Result<()> {
+    eventually(MINUTE, "all threads to stop", || {
+        for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+            let status = fs::read_to_string(thread?.path().join("status"))?;
+            ensure!(status.contains("T (stopped)"), "{status}");
+        }
+        Ok(())
+    })
+}
+
 /// S28.
 #[test]
 fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Result<()> {
@@ -108,6 +119,7 @@ fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Re
     };
     waiting(0)?;
     mounts.cluster.pause_namenode(0, true)?;
+    await_stopped(mounts.cluster.pids()[0])?;
     for process in victims.iter().chain([&survivor]) {
         process.signal(Signal::USR1)?;
     }
