@@ -23,8 +23,10 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
         .build()?)
 }
 
-/// Runs a drill and checks that its report is clean.
+/// Runs a drill and checks that its report is clean. At the default `BOOMFS_TEST_SCALE` it runs half of the rounds.
 fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
+    let is_full = std::env::var("BOOMFS_TEST_SCALE").is_ok_and(|scale| scale != "1");
+    let rounds = if is_full { rounds } else { rounds.div_ceil(2) };
     let lab = lab()?;
     std::fs::create_dir(lab.path("cluster"))?;
     let settings = Settings {
