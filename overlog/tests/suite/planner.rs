@@ -40,9 +40,6 @@ const QUERIES: &[&str] = &[
     "? r(top<3, [S, P]>) :- file(P, _, S);",
     "? r(U, count<I>, sum<S>, argmax<S, P>, avg<float(S) / 3.0>) :- file(P, I, S), inode(I, U, _);",
     "? r(D, count<N>) :- entry(D, N, _);",
-    "? r(U, count<I>, sum<S>, max<S>) :- inode(I, U, S), S != 1, I != U;",
-    "? r(U % 2, S, sum<I / S>) :- inode(I, U, S), I / S > 1, S > 0;",
-    "? r(count<I>) :- inode(I, U, U);",
     "? r(P) :- dir(D), notin entry(D, _, _), path(P, D);",
     "? r(I) :- inode(I, _, _), notin path(_, I);",
     "? r(P, Q) :- entry(_, N, A), entry(_, N, B), A < B, file(P, A, S), file(Q, B, S);",
@@ -56,6 +53,9 @@ const QUERIES: &[&str] = &[
     "reach(U, S) :- inode(I, U, S), notin entry(0, _, I); reach(A, C) :- reach(A, B), reach(B, C); ? reach(A, B);",
     "even(0); odd(I) :- even(D), entry(D, _, I); even(I) :- odd(D), entry(D, _, I); ? odd(I);",
     "? dir(D), L := least<2, [S, U]> { inode(_, U, S), S > D };",
+    "? r(U, count<I>, sum<S>, max<S>) :- inode(I, U, S), S != 1, I != U;",
+    "? r(U % 2, S, sum<I / S>) :- inode(I, U, S), I / S > 1, S > 0;",
+    "? r(count<I>) :- inode(I, U, U);",
 ];
 
 #[derive(Clone, Default)]
