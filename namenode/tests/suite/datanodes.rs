@@ -39,10 +39,18 @@ pub fn file(c: &mut Real, a: &mut Client, name: &str, nodes: &[(String, i64)]) -
 pub fn pass(c: &mut Real, a: &Client, alive: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
         c.pass(1);
-        for (conn, node) in alive {
-            c.beat(conn, *node);
-        }
-        c.renew(a, &[]);
+        // One run for all heartbeats, because checking the invariants makes every run expensive.
+        let heartbeats = alive
+            .iter()
+            .map(|(conn, node)| c.row("heartbeat", beat(conn, *node, 1 << 40)));
+        let renewal = vec![
+            Value::addr(&a.conn),
+            i(a.session),
+            none(),
+            i(c.mono),
+            b(true),
+        ];
+        c.run(heartbeats.chain([c.row("renew", renewal)]).collect());
     }
 }
 
