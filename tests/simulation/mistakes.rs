@@ -37,7 +37,7 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     ),
     (
         "an old leader still answers reads",
-        98,
+        166,
         Some(Mistake::ReadsWithoutLease),
     ),
     (
@@ -50,10 +50,10 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
         3,
         Some(Mistake::NotesAppliedTooSoon),
     ),
-    ("one that lost its disk votes as before", 6, None),
+    ("one that lost its disk votes as before", 114, None),
     (
         "a retry is applied twice",
-        4,
+        3,
         Some(Mistake::Rule(
             "expects(Session, max(Next, Ack + 1), Ack, Old)",
             "expects(Session, Ack + 1, Ack, Old)",
