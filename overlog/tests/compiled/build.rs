@@ -21,8 +21,6 @@ use std::fmt::Write;
 
 /// Random programs at `BOOMFS_TEST_SCALE=10`, as in CI. Each compiles to about 1,000 lines of Rust.
 const PROGRAMS: u64 = 48;
-/// Enough programs that some rule fails at run time, which the tests require.
-const MIN_PROGRAMS: u64 = 12;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -33,16 +31,19 @@ fn main() {
     let scale: u64 = std::env::var("BOOMFS_TEST_SCALE").map_or(1, |n| {
         n.parse().expect("BOOMFS_TEST_SCALE must be an integer")
     });
-    let random = (0..(PROGRAMS * scale).div_ceil(10).max(MIN_PROGRAMS)).map(|number| {
+    let random = (0..(PROGRAMS * scale).div_ceil(10)).map(|number| {
         let mut dice = StdRng::seed_from_u64(number);
         let mut bytes = |count| (&mut dice).random_iter().take(count).collect::<Vec<u8>>();
         let keys = bytes(40);
         let rules: Vec<Vec<u8>> = (0..4 + number % 12).map(|_| bytes(100)).collect();
         suite::generator::program(&keys, &rules).join("\n")
     });
+    // Few random programs fail at run time, so one fixed program divides by its input.
+    let failing =
+        "event e1(A: int); event e0(A: int, B: int); divides: e0(X, 6 / X) :- e1(X);".to_owned();
     let own = include_str!("views.olg").to_owned();
     let (mut modules, mut list) = (String::new(), String::new());
-    for (number, text) in random.chain([own]).enumerate() {
+    for (number, text) in random.chain([failing, own]).enumerate() {
         let mut sources = Sources::new();
         sources.add("test.olg", text.as_str());
         let (program, _) =
