@@ -41,7 +41,9 @@ impl Subject {
             }
             Op::SetAttr { at, .. } => Subject::at("set attributes", at),
             Op::SetXattr { ino, .. } => Subject::ino("set extended attribute", *ino),
-            Op::AcquireLease { ino } => Subject::ino("acquire write lease", *ino),
+            Op::AcquireLease { ino } | Op::AcquireStreamLease { ino, .. } => {
+                Subject::ino("acquire write lease", *ino)
+            }
             Op::ReleaseLease { ino } => Subject::ino("release write lease", *ino),
             Op::AddBlock { ino, .. } => Subject::ino("allocate block", *ino),
             Op::ReserveGeneration { ino, .. } => Subject::ino("reserve generation", *ino),

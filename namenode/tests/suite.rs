@@ -105,6 +105,15 @@ mod xattrs;
 #[path = "suite/holes.rs"]
 mod holes;
 
+#[path = "suite/streams.rs"]
+mod streams;
+
+#[path = "suite/sweep.rs"]
+mod sweep;
+
+#[path = "suite/accounts.rs"]
+mod accounts;
+
 #[path = "suite/levels.rs"]
 mod levels;
 

@@ -297,7 +297,7 @@ fn within(part: &'static str, len: u64, max: usize) -> Result<usize, FrameError>
     }
 }
 
-fn codec() -> impl Options {
+pub(crate) fn codec() -> impl Options {
     bincode::DefaultOptions::new()
         .with_fixint_encoding()
         .with_limit(MAX_HEADER as u64)

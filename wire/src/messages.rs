@@ -2,6 +2,7 @@
 
 mod caller;
 mod datanode;
+mod gateway;
 mod grant;
 mod namenode;
 mod query;
@@ -10,6 +11,7 @@ pub use caller::{Caller, Limits, Whom};
 pub use datanode::{
     FromDataNode, MAX_PARTS, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock, Part, Seek, ToDataNode,
 };
+pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId};
 pub use grant::{GRANT_EXPIRED, Grant, GrantKeys};
 pub use namenode::{
     DiskState, FromNameNode, OTHER_CLUSTER, Order, Peer, PeerRow, ReplicaInfo, ToNameNode, part,
@@ -225,7 +227,8 @@ pub enum Op {
         /// The name.
         at: At,
     },
-    /// Reserved for removing a subtree; fails with EOPNOTSUPP.
+    /// Removes a directory's name at once, and its contents in the background. A directory inside it that the caller
+    /// may not empty ends up in `/lost+found`. Answer: [`Answer::Done`].
     RemoveTree {
         /// The name.
         at: At,
@@ -447,6 +450,114 @@ pub enum Op {
         /// Bytes of holes in those of `blocks` that have any; see [`ToDataNode::CountHoles`].
         holes: Vec<(BlockId, u64)>,
     },
+    /// Sets the replication factor of a file. Answer: [`Answer::Attr`].
+    SetReplication {
+        /// The file.
+        ino: Ino,
+        /// The new factor, from 1 to 16.
+        replication: u32,
+    },
+    /// Runs a command at most once per caller and key, in any session; see [`Op::once`]. Answer: that of the first
+    /// successful attempt.
+    Once {
+        /// At most 64 bytes.
+        key: Vec<u8>,
+        /// The encoded command.
+        command: Vec<u8>,
+    },
+    /// Creates a file and opens a stream on it: an HDFS lease, which excludes all other writers. The stream's first
+    /// epoch is the inode number. Answer: [`Answer::Attr`].
+    CreateStream {
+        /// Its name.
+        at: At,
+        /// Permission bits.
+        mode: Mode,
+        /// The HDFS client's name. The caller's UID and this name identify the holder.
+        client: String,
+        /// Replace an existing file instead of failing with EEXIST.
+        overwrite: bool,
+        /// Block size in bytes (a multiple of [`CHUNK`]), or 0 for the cluster's default.
+        block_size: u64,
+        /// Replication factor, or 0 for the cluster's default.
+        replication: u32,
+    },
+    /// Opens a stream on an existing file. Fails with EBUSY if it has one that was renewed in the last 60 s. Answer:
+    /// [`Answer::Stream`].
+    OpenStream {
+        /// The file.
+        ino: Ino,
+        /// The HDFS client's name.
+        client: String,
+    },
+    /// Starts a new epoch of the holder's stream, which stops writes under earlier ones. Fails with ENOLCK for anyone
+    /// else. Answer: [`Answer::Stream`].
+    FenceStream {
+        /// The file.
+        ino: Ino,
+        /// The HDFS client's name.
+        client: String,
+    },
+    /// [`Op::AcquireLease`] for a stream's data. Fails with ENOLCK once the epoch has ended.
+    AcquireStreamLease {
+        /// The file.
+        ino: Ino,
+        /// The stream's epoch.
+        epoch: u64,
+    },
+    /// Ends the holder's stream. Answer: [`Answer::Done`].
+    CloseStream {
+        /// The file.
+        ino: Ino,
+        /// The HDFS client's name.
+        client: String,
+        /// Fail with ENOLCK unless the file has this length.
+        size: Option<u64>,
+    },
+    /// Ends a file's stream, whoever holds it. Requires write permission. Answer: [`Answer::Done`].
+    RecoverStream {
+        /// The file.
+        ino: Ino,
+    },
+    /// Renews all streams of a holder. Answer: [`Answer::Done`].
+    RenewStreams {
+        /// The HDFS client's name.
+        client: String,
+    },
+    /// Announces this session as an HDFS gateway. Answer: [`Answer::Done`].
+    RegisterGateway {
+        /// See [`GatewayInfo::addr`].
+        addr: String,
+        /// See [`GatewayInfo::host`].
+        host: String,
+        /// See [`GatewayInfo::simple`].
+        simple: bool,
+    },
+    /// Names a user for HDFS clients. Requires UID 0. Answer: [`Answer::Done`].
+    SetAccount {
+        /// The user name.
+        name: String,
+        /// `None` removes the account and revokes its credentials.
+        identity: Option<Caller>,
+    },
+    /// Names a group for HDFS clients. Requires UID 0. Answer: [`Answer::Done`].
+    SetGroup {
+        /// The group name.
+        name: String,
+        /// `None` removes the name.
+        gid: Option<u32>,
+    },
+    /// Issues a credential for HDFS clients. Requires UID 0. Answer: [`Answer::Credential`].
+    IssueCredential {
+        /// The user name.
+        account: String,
+        /// Its lifetime in ns.
+        life_ns: u64,
+    },
+    /// Revokes a credential. Requires UID 0. Answer: [`Answer::Done`].
+    RevokeCredential {
+        /// Its ID.
+        id: u64,
+    },
 }
 
 /// A locked byte range.
@@ -512,6 +623,58 @@ pub enum ReadOp {
     NextCookie {
         /// The directory.
         ino: Ino,
+    },
+    /// A page of a directory, in name order. Answer: [`Answer::Names`].
+    ListNames {
+        /// The directory.
+        ino: Ino,
+        /// Entries after this name; empty for the start.
+        after: Name,
+        /// At most this many (at most 1,024).
+        limit: u32,
+        /// Fail unless the caller may remove these entries.
+        removing: bool,
+    },
+    /// Checks permissions, like access(2). Answer: [`Answer::Done`].
+    Access {
+        /// The inode.
+        ino: Ino,
+        /// A sum of 4 (read), 2 (write) and 1 (execute or search).
+        mode: u32,
+    },
+    /// A directory's own quota. Answer: [`Answer::Quota`].
+    Quota {
+        /// The directory.
+        ino: Ino,
+    },
+    /// A file's stream; see [`Op::CreateStream`]. Answer: [`Answer::Stream`].
+    Stream {
+        /// The file.
+        ino: Ino,
+        /// Fail with ENOLCK unless this client holds the stream, and with EDQUOT if it cannot add a block.
+        client: Option<String>,
+    },
+    /// The answer to an [`Op::Once`] that succeeded in the last 10 minutes, or ENOENT.
+    Outcome {
+        /// Its key.
+        key: Vec<u8>,
+    },
+    /// The live HDFS gateways. Answer: [`Answer::Gateways`].
+    Gateways,
+    /// Looks up a user. Answer: [`Answer::Account`].
+    FindAccount {
+        /// Its name or UID.
+        by: NameOrId,
+    },
+    /// Looks up a group. Answer: [`Answer::Group`].
+    FindGroup {
+        /// Its name or GID.
+        by: NameOrId,
+    },
+    /// A credential that is still valid, or EACCES. Answer: [`Answer::Credential`].
+    Credential {
+        /// Its ID.
+        id: u64,
     },
 }
 
@@ -725,6 +888,40 @@ pub enum Answer {
     Unlent(Attr),
     /// A position in a directory.
     Cookie(u64),
+    /// A page of a directory in name order.
+    Names {
+        /// The name, readdir cookie and attributes of each entry.
+        entries: Vec<(Name, u64, Attr)>,
+        /// No more after these.
+        end: bool,
+    },
+    /// The limits of a quota; 0 means unlimited.
+    Quota {
+        /// Maximum inodes.
+        files: u64,
+        /// Maximum bytes before replication.
+        bytes: u64,
+    },
+    /// A file's stream.
+    Stream {
+        /// The file.
+        attr: Attr,
+        /// The current epoch, or 0 if the file has no stream.
+        epoch: u64,
+    },
+    /// Where gateways and DataNodes run.
+    Gateways {
+        /// The gateways.
+        gateways: Vec<GatewayInfo>,
+        /// The DataNodes.
+        sites: Vec<(NodeId, Site)>,
+    },
+    /// A user, if it exists.
+    Account(Option<Account>),
+    /// A group's name and GID, if it exists.
+    Group(Option<(String, u32)>),
+    /// A credential.
+    Credential(Credential),
 }
 
 /// A POSIX error with a human-readable message.

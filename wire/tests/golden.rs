@@ -18,6 +18,8 @@ use std::fmt::{Debug, Write};
 /// Name and bytes of each message, in hex.
 const GOLDEN: &str = include_str!("golden.txt");
 
+#[path = "golden/gateways.rs"]
+mod gateways;
 #[path = "golden/level1.rs"]
 mod level1;
 #[path = "golden/queries.rs"]
@@ -670,6 +672,7 @@ fn bytes_of_every_message() {
     data_node(&mut book);
     level1::messages(&mut book);
     queries::messages(&mut book);
+    gateways::messages(&mut book);
     let text = book
         .lines
         .iter()

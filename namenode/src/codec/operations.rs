@@ -138,6 +138,8 @@ pub(crate) struct Call {
     /// Every path in the request.
     pub paths: Vec<Value>,
     out_of_range: bool,
+    /// The command that an [`Op::Once`] wraps.
+    pub inner: Option<Box<Call>>,
 }
 
 impl Env for Call {
@@ -156,7 +158,14 @@ pub(crate) fn internal(why: impl std::fmt::Display) -> Failure {
 impl Call {
     /// Binds a command. `inodes` is present if the client has a restricted certificate.
     pub fn command(op: &Op, inodes: Option<InodeMap<'_>>) -> Result<Call, Failure> {
-        Call::bind(Encoder::run(op, inodes)?, inodes.is_some())
+        let bind = |op: &Op| Call::bind(Encoder::run(op, inodes)?, inodes.is_some());
+        let mut call = bind(op)?;
+        if let Op::Once { command, .. } = op {
+            let malformed = || errno::failure(errno::EINVAL, "the wrapped command is malformed");
+            let inner = Op::from_bytes(command).ok_or_else(malformed)?;
+            call.inner = Some(Box::new(bind(&inner)?));
+        }
+        Ok(call)
     }
 
     /// Binds a read request. Its numbers are clamped instead of rejected, because `u64::MAX` asks for everything.
@@ -199,6 +208,7 @@ impl Call {
             parameters: [at, Value::list(wire.values), restricted.into()],
             paths: wire.paths,
             out_of_range: wire.clamped,
+            inner: None,
         })
     }
 
@@ -243,37 +253,63 @@ impl Call {
 
     /// The estimated cost; see [`super::steps`].
     pub fn cost(&self) -> usize {
-        let cost = self.eval(&self.declaration.cost).ok();
+        let call = self.inner.as_deref().unwrap_or(self);
+        let cost = call.eval(&call.declaration.cost).ok();
         let cost = cost.and_then(|cost| usize::try_from(cost.as_int()?).ok());
         cost.unwrap_or(super::steps::MOST)
     }
 
     /// The operation's own fields in the audit log, as `[key, value]` pairs.
     pub fn audit(&self) -> Option<Value> {
-        self.eval(&self.declaration.audit).ok()
+        let call = self.inner.as_deref().unwrap_or(self);
+        call.eval(&call.declaration.audit).ok()
+    }
+
+    fn validate(&self) -> Result<(), Failure> {
+        self.paths.iter().try_for_each(check_path)?;
+        if let Some(why @ [_, ..]) = self.eval(&self.declaration.invalid)?.as_bytes() {
+            return Err(errno::failure(errno::EINVAL, String::from_utf8_lossy(why)));
+        }
+        match self.out_of_range {
+            true => Err(out_of_range()),
+            false => Ok(()),
+        }
+    }
+
+    /// The columns `Base` and `Path`.
+    fn target(&self) -> &[Value] {
+        let [at, ..] = &self.parameters;
+        at.as_list().unwrap_or_default()
+    }
+
+    /// Appends the operation and its arguments to the open argument list of a wrapper, and closes the list.
+    fn wrap(&self, row: &mut Packer) -> Result<(), Failure> {
+        self.append(&self.declaration.op, row)?;
+        self.append(&self.declaration.args, row)?;
+        row.close();
+        Ok(())
     }
 
     /// Validates the request and appends the columns `Op`, `Base`, `Path` and `Args`. A command that completed under a
     /// delegation has a time and is wrapped in `dated`.
     pub(super) fn pack(&self, row: &mut Packer, at_ns: Option<i64>) -> Result<(), Failure> {
-        self.paths.iter().try_for_each(check_path)?;
-        if let Some(why @ [_, ..]) = self.eval(&self.declaration.invalid)?.as_bytes() {
-            return Err(errno::failure(errno::EINVAL, String::from_utf8_lossy(why)));
-        }
-        if self.out_of_range {
-            return Err(out_of_range());
-        }
+        self.validate()?;
         let Declaration { op, args, .. } = self.declaration;
-        let [at, ..] = &self.parameters;
-        let at = at.as_list().unwrap_or_default();
-        let Some(at_ns) = at_ns else {
-            self.append(op, row)?;
-            return self.append(args, row.values(at));
-        };
-        self.append(op, row.text(b"dated").values(at).open().int(at_ns))?;
-        self.append(args, row)?;
-        row.close();
-        Ok(())
+        match (&self.inner, at_ns) {
+            (Some(inner), _) => {
+                inner.validate()?;
+                self.append(op, row)?;
+                self.append(args, row.values(inner.target()).open())?;
+                inner.wrap(row)
+            }
+            (None, Some(at_ns)) => {
+                self.wrap(row.text(b"dated").values(self.target()).open().int(at_ns))
+            }
+            (None, None) => {
+                self.append(op, row)?;
+                self.append(args, row.values(self.target()))
+            }
+        }
     }
 }
 

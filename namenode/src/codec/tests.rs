@@ -277,7 +277,6 @@ fn what_no_row_can_hold_is_refused() {
         errno(Op::AcquireLease { ino: Ino(u64::MAX) }),
         errno::EINVAL
     );
-    assert_eq!(errno(Op::RemoveTree { at: at(1, &["a"]) }), 95);
     assert_eq!(
         errno(Op::ReserveGeneration {
             ino: Ino(1),

@@ -7,7 +7,7 @@ use crate::codec::decode::from_fields;
 use crate::codec::operations::{Call, internal};
 use crate::codec::{encode, errno, event};
 use boomfs_io::seal::SealingKey;
-use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Ino, Limits, Op, ReadOp};
+use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Ino, Limits, Op, ReadOp, part};
 use overlog::api::{Options, Time};
 use overlog::ir::RelId;
 use overlog::node::Node;
@@ -86,7 +86,11 @@ impl Principal<'_> {
 
     /// Checks a request. `caller` becomes the effective identity even if the request is denied.
     pub fn authorize(self, call: &Call, caller: &mut Caller) -> Result<(), Failure> {
-        self.check(call.privilege()?, &call.paths, caller)
+        self.check(call.privilege()?, &call.paths, caller)?;
+        match &call.inner {
+            Some(inner) => self.authorize(inner, caller),
+            None => Ok(()),
+        }
     }
 
     pub fn authorize_query(self) -> Result<(), Failure> {
@@ -95,7 +99,12 @@ impl Principal<'_> {
 
     fn check(self, privilege: Value, paths: &[Value], caller: &mut Caller) -> Result<(), Failure> {
         // The common case skips the policy, which would only apply `trusts_caller`.
-        if self.restriction.is_none() && privilege.as_bytes() != Some(b"admin") {
+        let needs_policy = match privilege.as_bytes() {
+            Some(b"admin" | b"quota") => true,
+            Some(b"gateway") => ![part::GATEWAY, part::ADMIN].contains(&self.role),
+            _ => false,
+        };
+        if self.restriction.is_none() && !needs_policy {
             if *caller == Caller::CHECKED {
                 *caller = Caller::default();
             }

@@ -172,8 +172,8 @@ impl Audit {
         let [_, _, session, seq, _, uid, gid, _, op, base, path, args] = values.as_slice() else {
             return;
         };
-        // A delegated command is wrapped in `dated`.
-        let inner = (op.as_bytes() == Some(b"dated")).then(|| args.as_list());
+        // These operations wrap the one that is recorded.
+        let inner = matches!(op.as_bytes(), Some(b"dated" | b"once")).then(|| args.as_list());
         let op = match inner.flatten() {
             Some([_, op, _]) => op,
             _ => op,

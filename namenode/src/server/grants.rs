@@ -7,8 +7,8 @@
 use boomfs_io::seal::SealingKey;
 use boomfs_io::trust::Authority;
 use boomfs_wire::{
-    Answer, BlockId, FromNameNode, Generation, Grant, GrantKeys, LocatedBlock, NodeAddr, NodeId,
-    Order,
+    Answer, BlockId, CredentialSecrets, FromNameNode, Generation, Grant, GrantKeys, LocatedBlock,
+    NodeAddr, NodeId, Order,
 };
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -99,7 +99,16 @@ impl Grants {
         at.grant = Some(grant);
     }
 
-    /// Attaches a token to every block location in a message.
+    /// The secrets of a credential for HDFS clients (`rules/ops/issue_credential.olg`).
+    fn secrets(&self, id: u64) -> CredentialSecrets {
+        let derive = |purpose: &str| self.root.derive(format!("{purpose} {id}").as_bytes());
+        CredentialSecrets {
+            password: derive("credential password"),
+            block_key: derive("credential block key"),
+        }
+    }
+
+    /// Attaches a token to every block location in a message, and the secrets to a credential.
     pub fn add_to(&self, holder: Holder, message: &mut FromNameNode) {
         match message {
             FromNameNode::Answered { result, .. } | FromNameNode::ReadAnswered { result, .. } => {
@@ -108,6 +117,9 @@ impl Grants {
                     Ok(Answer::Block(at) | Answer::Made(_, at)) => self.add(holder, at, true),
                     Ok(Answer::Blocks { blocks, .. }) => {
                         blocks.iter_mut().for_each(|at| self.add(holder, at, false));
+                    }
+                    Ok(Answer::Credential(credential)) => {
+                        credential.secrets = Some(self.secrets(credential.id));
                     }
                     _ => {}
                 }

@@ -136,7 +136,8 @@ fn is_who(met: &Met, peer: &Peer) -> bool {
         // A joining NameNode connects as an observer to learn the cluster ID.
         Peer::Observer { .. } => badge.part != part::DATANODE,
         Peer::Client { .. } => {
-            [part::ADMIN, part::MOUNT].contains(&badge.part.as_str()) || is_limited(badge)
+            [part::ADMIN, part::MOUNT, part::GATEWAY].contains(&badge.part.as_str())
+                || is_limited(badge)
         }
         Peer::DataNode { nonce, .. } => badge.part == part::DATANODE && badge.number == *nonce,
         Peer::NameNode { nonce, .. } => badge.part == part::NAMENODE && badge.number == *nonce,

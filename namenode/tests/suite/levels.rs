@@ -1,7 +1,7 @@
 //! Rule levels: a log entry means to today's rules what it meant to the release that wrote it.
 
 use crate::driver::*;
-use crate::order::{draw, seed, stage};
+use crate::order::{LEVEL_0_OPS, draw, seed, stage};
 use overlog::ir::{Program, RelKind};
 use overlog::{CompileOptions, Row, Value, compile};
 use proptest::prelude::*;
@@ -69,7 +69,7 @@ fn random_logs_of_level_0_keep_their_meaning() {
     };
     let mut runner =
         TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &seed()));
-    let batches = prop::collection::vec(prop::collection::vec(draw(), 1..12), 40);
+    let batches = prop::collection::vec(prop::collection::vec(draw(LEVEL_0_OPS), 1..12), 40);
     let check = |batches: Vec<Vec<_>>| {
         let mut stage = stage(old_store().configured(2));
         let mut log = stage.cluster.log.clone();
@@ -129,6 +129,11 @@ fn new_behaviour_starts_when_the_level_is_decided() {
     c.govern();
     c.datanode("d", 1);
     assert_eq!(probe(&mut c, "a"), (0o666, 0o2666, false, false, 9000));
+    let mut gateway = c.client("g");
+    assert_eq!(
+        c.err(&mut gateway, create_stream(1, "s", "job", false)),
+        "EOPNOTSUPP"
+    );
     // The old rules agree with everything that was proposed so far.
     log.append(&mut c.log);
     replay(&log);

@@ -82,10 +82,14 @@ pub struct Draw {
     again: usize,
 }
 
-pub fn draw() -> impl Strategy<Value = Draw> {
+/// The number of choices of an operation at rule level 0, and in total.
+pub const LEVEL_0_OPS: usize = 31;
+const ALL_OPS: usize = 43;
+
+pub fn draw(ops: usize) -> impl Strategy<Value = Draw> {
     let short = || prop_oneof![6 => prop::collection::vec(0..7_usize, 1), 2 => prop::collection::vec(0..7_usize, 2..4)];
     (
-        (0..3_usize, 0..31_usize, 0..9_usize),
+        (0..3_usize, 0..ops, 0..9_usize),
         (short(), 0..9_usize, short()),
         0..8_usize,
         0..3_usize,
@@ -118,6 +122,7 @@ impl Stage {
         let number = if pick < 3 { own } else { 0 };
         let size = i64::try_from(pick).unwrap() * 40;
         let file = [self.inos[4], self.inos[5], base][pick % 3];
+        let holder = ["one", "two"][pick % 2];
         let command = match draw.op {
             0 | 1 => cmd("mkdir", base, &path, [i(0o777), i(number)]),
             2..=5 => create_with(base, &path, flag, pick % 3 == 0, number),
@@ -183,6 +188,16 @@ impl Stage {
                     ..Set::default()
                 },
             ),
+            31 | 32 => create_stream(base, &path, holder, pick < 6),
+            33 => once(holder, create_stream(base, &path, holder, true)),
+            34 => once(holder, rename(base, &path, to, &to_path)),
+            35 | 36 => by_holder("open_stream", file, holder),
+            37 if pick < 4 => by_holder("fence_stream", file, holder),
+            37 => by_holder("renew_streams", 0, holder),
+            38 if pick < 4 => close_stream(file, holder, None),
+            38 => cmd("recover_stream", file, "", []),
+            39 => cmd("set_replication", file, "", [i(size / 40)]),
+            40..=42 => remove_tree(base, &path),
             _ if pick == 0 => cmd("close_session", 0, "", []),
             _ if pick < 4 => cmd("reserve", 0, "", [i(2)]),
             _ => setattr(
@@ -283,7 +298,7 @@ fn a_batch_is_as_its_commands_one_by_one() {
         ),
     );
     runner
-        .run(&prop::collection::vec(draw(), 2..24), |draws| {
+        .run(&prop::collection::vec(draw(ALL_OPS), 2..24), |draws| {
             compare(&draws)
         })
         .unwrap();

@@ -75,6 +75,8 @@ pub mod part {
     pub const ADMIN: &str = "admin";
     /// Acts for all users of a machine.
     pub const MOUNT: &str = "mount";
+    /// Serves HDFS clients, and acts for all of their users.
+    pub const GATEWAY: &str = "gateway";
     /// A restricted mount, for example limited to a subtree or read-only.
     pub const GUEST: &str = "guest";
     /// Acts as one user.

@@ -97,18 +97,24 @@ fn each_operation_needs_its_privilege() {
         (
             "ok ok ok ok ok",
             "CloseSession ReturnLoans SetLocks ReleaseLease Lookup ReadDir NextCookie ReadLink Xattrs Locate \
-             StatFs Status",
+             StatFs Status ListNames Access Quota Gateways",
         ),
         (
             "ok ok ok ok EROFS",
             "Mkdir Create Symlink TmpFile Link Unlink Rmdir Rename RenameWhiteout SetAttr SetXattr AcquireLease \
-             AddBlock CopyBlock ReserveGeneration CommitGeneration Commit CommitSparse Punch",
+             AddBlock CopyBlock ReserveGeneration CommitGeneration Commit CommitSparse Punch SetReplication",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
-        ("ok ok ok EPERM EROFS", "ReserveInodes"),
+        ("ok ok ok EPERM EROFS", "ReserveInodes RemoveTree"),
+        (
+            "ok ok EPERM EPERM EROFS",
+            "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
+             RegisterGateway Stream Outcome FindAccount FindGroup Credential",
+        ),
         (
             "ok EPERM EPERM EPERM EROFS",
-            "AddNameNode RemoveNameNode Transfer RemoveDataNode ForgetLoss Revoke SetQuota MakeToken",
+            "AddNameNode RemoveNameNode Transfer RemoveDataNode ForgetLoss Revoke SetQuota MakeToken SetAccount \
+             SetGroup IssueCredential RevokeCredential",
         ),
     ] {
         for variant in variants.split(' ') {
@@ -121,6 +127,37 @@ fn each_operation_needs_its_privilege() {
     let mut analyst = reader.clone();
     analyst.limits.queries = true;
     assert_eq!(guest(&analyst).authorize_query(), Ok(()));
+}
+
+/// T13.
+#[test]
+fn a_gateway_sets_quotas_as_root_but_administers_nothing_else() {
+    let gateway = Principal {
+        role: "gateway",
+        restriction: None,
+    };
+    let result = |uid, variant| {
+        send(gateway, user(uid, 0, &[]), sample(variant))
+            .err()
+            .unwrap_or("ok")
+    };
+    assert_eq!(
+        [
+            result(0, "SetQuota"),
+            result(7, "SetQuota"),
+            result(7, "Once")
+        ],
+        ["ok", "EPERM", "ok"]
+    );
+    for variant in ["MakeToken", "Revoke", "SetAccount", "IssueCredential"] {
+        assert_eq!(result(0, variant), "EPERM", "{variant}");
+    }
+    let revoke = Op::Revoke { number: 1 }.once(Vec::new()).unwrap();
+    let wrapped = serde_json::to_string(&revoke).unwrap();
+    assert_eq!(
+        send(gateway, user(0, 0, &[]), &wrapped).err(),
+        Some("EPERM")
+    );
 }
 
 #[test]

@@ -128,17 +128,13 @@ fn a_session_goes_on_behind_commands_that_the_shell_refused() {
         let io = world.node("client");
         let mut raw = Raw::client(&io, server.addr(), None).await;
         assert_eq!(raw.call(1, mkdir("a/b")).await.unwrap_err().errno, 22);
+        let (key, command) = (Vec::new(), Vec::new());
         assert_eq!(
-            raw.call(
-                2,
-                Op::RemoveTree {
-                    at: at(Ino::ROOT, "d")
-                }
-            )
-            .await
-            .unwrap_err()
-            .errno,
-            95
+            raw.call(2, Op::Once { key, command })
+                .await
+                .unwrap_err()
+                .errno,
+            22
         );
         assert!(raw.call(3, mkdir("d")).await.is_ok());
         // And when those behind have come before the refusal has left.

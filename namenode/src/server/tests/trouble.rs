@@ -113,12 +113,13 @@ fn commands_that_make_no_sense_are_answered_and_the_session_goes_on() {
         let io = world.node("client");
         let mut raw = Raw::client(&io, server.addr(), None).await;
         assert_eq!(raw.create(1, "a/b").await.unwrap_err().errno, 22);
+        let (key, command) = (Vec::new(), Vec::new());
         assert_eq!(
-            raw.call(2, Op::RemoveTree { at: at("a") })
+            raw.call(2, Op::Once { key, command })
                 .await
                 .unwrap_err()
                 .errno,
-            95
+            22
         );
         let failure = raw.call(3, Op::Rmdir { at: at("a") }).await.unwrap_err();
         assert_eq!(failure.errno, 5);

@@ -192,3 +192,35 @@ pub fn setattr(base: i64, names: &str, set: Set) -> Command {
     ];
     cmd("setattr", base, names, args)
 }
+
+pub fn remove_tree(base: i64, names: &str) -> Command {
+    cmd("remove_tree", base, names, [])
+}
+
+/// Wraps a command for the retry cache.
+pub fn once(key: &str, c: Command) -> Command {
+    let args = vec![list([s(key)]), s(c.op), list(c.args.clone())];
+    Command {
+        op: "once",
+        args,
+        ..c
+    }
+}
+
+pub fn create_stream(base: i64, names: &str, client: &str, overwrite: bool) -> Command {
+    let args = [list([i(0o666), i(0)]), s(client), b(overwrite), i(0), i(0)];
+    cmd("create_stream", base, names, args)
+}
+
+/// `open_stream`, `fence_stream` or `renew_streams`.
+pub fn by_holder(op: &'static str, ino: i64, client: &str) -> Command {
+    cmd(op, ino, "", [s(client)])
+}
+
+pub fn close_stream(ino: i64, client: &str, size: Option<i64>) -> Command {
+    cmd("close_stream", ino, "", [s(client), list(size.map(i))])
+}
+
+pub fn stream_lease(ino: i64, epoch: i64) -> Command {
+    cmd("acquire_stream_lease", ino, "", [i(epoch)])
+}

@@ -1,0 +1,105 @@
+//! Removing a tree in bounded steps.
+
+use crate::driver::*;
+
+fn chmod(ino: i64, mode: i64) -> Command {
+    setattr(
+        ino,
+        "",
+        Set {
+            mode: Some(mode),
+            ..Set::default()
+        },
+    )
+}
+
+#[test]
+fn a_tree_vanishes_at_once_and_is_deleted_in_steps() {
+    let mut c = Real::new(1);
+    let a = &mut c.client("a");
+    let top = c.attr(a, mkdir(1, "top")).ino;
+    c.ok(a, cmd("set_quota", top, "", [i(100_000), i(0)]));
+    let tree = c.attr(a, mkdir(top, "tree")).ino;
+    let below = c.attr(a, mkdir(tree, "below")).ino;
+    c.ok(a, mkdir(below, "empty"));
+    let [linked, kept] = ["linked", "kept"].map(|name| c.attr(a, create(below, name)).ino);
+    c.ok(a, link(linked, below, "twice"));
+    c.ok(a, link(kept, top, "outside"));
+    for chunk in 0..5 {
+        let creates: Vec<_> = (0..1000)
+            .map(|n| create(tree, &format!("f{chunk}-{n}")))
+            .collect();
+        c.batch(a, &creates);
+    }
+    c.ok(a, remove_tree(top, "tree"));
+    assert_eq!(c.lookup(top, "tree", false), Err("ENOENT".to_owned()));
+    assert_eq!(c.lookup(tree, "..", false), Err("ENOENT".to_owned()));
+    c.pass(1);
+    // The step also detached one directory.
+    assert_eq!(c.rows("orphan").len(), 4095);
+    c.pass(4);
+    assert_eq!(c.rows("detached").len(), 0);
+    assert_eq!(c.column("dirstat", 0), [1, top]);
+    assert_eq!(c.rows("orphan").len(), 5001);
+    assert_eq!(c.look(kept).unwrap().nlink, 1);
+    assert_eq!(c.column("quota", 3), [2]);
+}
+
+#[test]
+fn a_directory_that_the_remover_may_not_empty_is_rescued() {
+    let mut c = Real::new(1);
+    let a = &mut c.client("a");
+    c.ok(a, chmod(1, 0o777));
+    let tree = c.attr(a, mkdir(1, "tree").by(7, 7, &[])).ino;
+    let [private, sticky] = [("private", 0o755), ("sticky", 0o1777)].map(|(name, mode)| {
+        let dir = c.attr(a, mkdir_mode(tree, name, mode)).ino;
+        c.ok(a, create(dir, "secret"));
+        dir
+    });
+    let check = |c: &mut Real, dir| {
+        c.ask_as(7, "list_names", dir, "", vec![s(""), i(10), b(true)])
+            .unwrap()
+            .err()
+    };
+    assert_eq!(
+        [tree, private, sticky].map(|dir| check(&mut c, dir)),
+        [None, Some("EACCES".into()), Some("EPERM".into())]
+    );
+    assert_eq!(
+        c.err(a, remove_tree(tree, "private").by(7, 7, &[])),
+        "EACCES"
+    );
+    assert_eq!(c.err(a, remove_tree(private, "secret")), "ENOTDIR");
+    c.ok(a, remove_tree(1, "tree").by(7, 7, &[]));
+    c.pass(5);
+    let found = c.lookup(1, "lost+found", false).unwrap();
+    assert_eq!((found.mode, found.uid, found.nlink), (0o700, 0, 4));
+    assert_eq!(c.column("dirstat", 0), [1, private, sticky, found.ino]);
+    assert_eq!((c.rows("detached").len(), c.rows("orphan").len()), (0, 0));
+}
+
+#[test]
+fn a_delegated_directory_is_recalled_before_it_is_swept() {
+    let mut c = Real::new(1);
+    let (mut mount, mut other) = (c.client("mount"), c.client("other"));
+    let tree = c.attr(&mut other, mkdir(1, "tree")).ino;
+    let made = c.ok(
+        &mut mount,
+        cmd("mkdir", tree, "d", [i(0o755), i(0), b(true)]),
+    );
+    let delegated = Attr::from(&made[1]).ino;
+    c.ok(&mut other, remove_tree(1, "tree"));
+    c.pass(2);
+    assert!(
+        c.taken()
+            .iter()
+            .any(|(event, row)| event == "recall" && row[1] == i(delegated))
+    );
+    c.ok(&mut mount, dated(c.wall, create(delegated, "late")));
+    c.ok(&mut mount, cmd("return_loans", 0, "", []));
+    c.pass(1);
+    assert_eq!(
+        (c.column("dirstat", 0), c.rows("orphan").len()),
+        (vec![1], 1)
+    );
+}
