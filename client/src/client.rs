@@ -13,3 +13,4 @@ mod locks;
 pub mod namespace;
 pub mod query;
 mod rename;
+mod trees;

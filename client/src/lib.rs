@@ -44,8 +44,8 @@ pub use session::admission::{Admission, ask_admission};
 pub use traffic::Traffic;
 
 pub use boomfs_wire::{
-    Acl, Answer, At, Attr, Caller, ClusterId, Entry, FileLock, Identity, Ino, Kind, Mode, Name,
-    NameNodeStatus, NodeId, NodeStatus, Op, QueryMode, QueryPage, QueryRequest, ReadOp, Seek,
+    Account, Acl, Answer, At, Attr, Caller, ClusterId, Entry, FileLock, Identity, Ino, Kind, Mode,
+    Name, NameNodeStatus, NodeId, NodeStatus, Op, QueryMode, QueryPage, QueryRequest, ReadOp, Seek,
     SessionId, SetTime, StatFs, Status, Xattr, errno,
 };
 

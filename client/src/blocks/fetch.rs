@@ -249,6 +249,7 @@ impl Fetch<'_> {
                 .rotate_left(29);
             (
                 self.pool.is_demoted(&node.addr),
+                !self.pool.local.lock().contains(&node.node),
                 !is_loopback(&node.addr),
                 shuffled.wrapping_mul(self.seed | 1),
             )

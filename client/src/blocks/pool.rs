@@ -29,6 +29,8 @@ pub struct Pool {
     demoted: Mutex<HashMap<String, u64>>,
     /// DataNodes that are excluded from writes, with the expiry time.
     silent: Mutex<BTreeMap<NodeId, u64>>,
+    /// DataNodes that reads try first.
+    pub local: Mutex<BTreeSet<NodeId>>,
     pub traffic: Arc<Counters>,
 }
 
@@ -43,6 +45,7 @@ impl Pool {
             idle: Mutex::default(),
             demoted: Mutex::default(),
             silent: Mutex::default(),
+            local: Mutex::default(),
             traffic: Arc::default(),
         }
     }

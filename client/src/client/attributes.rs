@@ -3,7 +3,7 @@
 use crate::blocks::layout::check_range;
 use crate::client::layer::Client;
 use crate::describe::at_inode;
-use crate::error::{Error, expect_attr, unexpected};
+use crate::error::{Error, expect_attr, expect_done, unexpected};
 use crate::files::opens::Turn;
 use crate::files::table::Slot;
 use crate::files::tasks::run_detached;
@@ -137,6 +137,26 @@ impl Client {
             Answer::Xattrs(xattrs) => Ok(xattrs),
             other => Err(unexpected("read extended attributes", &other)),
         }
+    }
+
+    /// Sets a file's replication factor. Replicas are added or deleted in the background.
+    pub async fn set_replication(
+        &self,
+        caller: &Caller,
+        ino: Ino,
+        replication: u32,
+    ) -> Result<Attr, Error> {
+        let op = Op::SetReplication { ino, replication };
+        let attr = expect_attr("set replication", self.command(caller, op).await?)?;
+        Ok(self.patched(attr))
+    }
+
+    /// Checks permissions, like access(2). `mode` is a sum of 4 (read), 2 (write) and 1 (execute or search).
+    pub async fn access(&self, caller: &Caller, ino: Ino, mode: u32) -> Result<(), Error> {
+        expect_done(
+            "check access",
+            &self.read(caller, ReadOp::Access { ino, mode }).await?,
+        )
     }
 
     /// Applies this client's uncommitted writes to attributes from the NameNode.

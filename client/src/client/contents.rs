@@ -7,7 +7,8 @@ use crate::files::handle::FileWriter;
 use crate::files::opens::Turn;
 use crate::files::read::FileReader;
 use crate::files::tasks::flush_many;
-use boomfs_wire::{Caller, Ino, Seek};
+use boomfs_wire::{Caller, Ino, NodeId, Seek};
+use std::collections::BTreeSet;
 
 impl Client {
     /// Drops a file's cached block locations and readahead. Call this if another client may have changed the file.
@@ -27,7 +28,29 @@ impl Client {
     /// # Errors
     /// EBUSY if the other client does not release the lease within the deadline.
     pub async fn open_write(&self, caller: &Caller, ino: Ino) -> Result<FileWriter, Error> {
-        FileWriter::open(&self.files, caller, ino).await
+        FileWriter::open(&self.files, caller, ino, None).await
+    }
+
+    /// Like [`Client::open_write`], for the data of a stream ([`Op::CreateStream`](boomfs_wire::Op::CreateStream)).
+    /// Once the stream's epoch has ended, the writer can commit nothing more. The file must have no other open writer
+    /// in this client.
+    ///
+    /// # Errors
+    /// ENOLCK if the epoch has ended.
+    pub async fn open_stream(&self, ino: Ino, epoch: u64) -> Result<FileWriter, Error> {
+        FileWriter::open(&self.files, &Caller::CHECKED, ino, Some(epoch)).await
+    }
+
+    /// Like [`Client::forget_places`], unless this client has already seen the file with this [`Attr::contents`].
+    ///
+    /// [`Attr::contents`]: boomfs_wire::Attr::contents
+    pub fn note_contents(&self, ino: Ino, contents: u64) {
+        self.blocks.observed(ino, contents);
+    }
+
+    /// Names the DataNodes on this machine, which reads then try first.
+    pub fn set_local_nodes(&self, nodes: BTreeSet<NodeId>) {
+        *self.blocks.pool.local.lock() = nodes;
     }
 
     /// The current lease period, if this client holds the file's write lease.

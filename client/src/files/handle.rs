@@ -72,10 +72,16 @@ impl FileWriter {
         FileWriter { open }
     }
 
-    /// Opens a file and acquires its lease.
-    pub(crate) async fn open(files: &Arc<Files>, caller: &Caller, ino: Ino) -> Result<Self, Error> {
+    /// Opens a file and acquires its lease, under the epoch of a stream if there is one.
+    pub(crate) async fn open(
+        files: &Arc<Files>,
+        caller: &Caller,
+        ino: Ino,
+        stream: Option<u64>,
+    ) -> Result<Self, Error> {
         let slot = files.table.slot(ino);
         let opens = slot.open();
+        opens.0.lock().stream = stream;
         let handle = FileWriter::new(files, ino, caller, slot, opens);
         handle.open.counted.store(true, Ordering::Release);
         if let Err(error) = handle.acquire().await.map(drop) {
@@ -145,7 +151,8 @@ impl FileWriter {
                 if open.slot.current().is_some() {
                     continue;
                 }
-                let (attr, epoch) = files.meta.take_lease(open.ino, deadline).await?;
+                let stream = open.opens.0.lock().stream;
+                let (attr, epoch) = files.meta.take_lease(open.ino, stream, deadline).await?;
                 let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
                 let writer = Arc::new(writer);
                 let gate = Arc::clone(&writer.gate).read_owned().await;

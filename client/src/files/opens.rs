@@ -26,6 +26,8 @@ pub(super) struct OpenState {
     pub retired: bool,
     /// The last finished lease period.
     turn: Turn,
+    /// The epoch of the HDFS stream that these opens write.
+    pub stream: Option<u64>,
 }
 
 impl Opens {

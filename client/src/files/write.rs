@@ -28,6 +28,12 @@ impl FileWriter {
         now.map_or_else(|| self.open.opens.last_turn(), |writer| writer.turn())
     }
 
+    /// The file's length in bytes, including buffered writes. Acquires the lease if necessary.
+    pub async fn size(&self) -> Result<u64, Error> {
+        let (writer, _gate) = self.acquire().await?;
+        Ok(writer.state().size)
+    }
+
     /// Writes at an offset and returns once the data is buffered. Data is sent when a packet is full, on
     /// [`flush`](FileWriter::flush), or after 5 s. Waits while another client holds the lease.
     ///

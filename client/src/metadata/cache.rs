@@ -99,7 +99,10 @@ impl Hooks for Cache {
         } else if let Ok(Answer::Attr(attr)) = &result {
             self.leases.refresh(attr);
             match op {
-                Op::AcquireLease { .. } | Op::Create { lease: true, .. } | Op::TmpFile { .. }
+                Op::AcquireLease { .. }
+                | Op::AcquireStreamLease { .. }
+                | Op::Create { lease: true, .. }
+                | Op::TmpFile { .. }
                     if attr.kind == Kind::File =>
                 {
                     self.leases.granted(attr, reply.seq)

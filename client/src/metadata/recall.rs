@@ -22,7 +22,17 @@ pub enum Recall {
 
 impl Metadata {
     /// Acquires a write lease or takes a spare one. Returns the file's attributes and the session's epoch.
-    pub async fn take_lease(&self, ino: Ino, deadline: Deadline) -> Result<(Attr, u64), Error> {
+    /// With `stream`, the lease is granted only while the file's stream has that epoch.
+    pub async fn take_lease(
+        &self,
+        ino: Ino,
+        stream: Option<u64>,
+        deadline: Deadline,
+    ) -> Result<(Attr, u64), Error> {
+        if stream.is_some() {
+            // A spare lease may belong to another epoch.
+            self.state().hooks.leases.take_spare(ino);
+        }
         loop {
             let (epoch, yield_ns) = {
                 let mut state = self.state();
@@ -36,7 +46,10 @@ impl Metadata {
                 self.io.sleep(Duration::from_nanos(yield_ns)).await;
                 continue;
             }
-            let op = Op::AcquireLease { ino };
+            let op = match stream {
+                Some(epoch) => Op::AcquireStreamLease { ino, epoch },
+                None => Op::AcquireLease { ino },
+            };
             // Permissions were checked at open, and later mode changes do not apply.
             let caller = Caller::CHECKED;
             match self
