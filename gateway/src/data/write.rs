@@ -1,0 +1,293 @@
+//! Writing a block. The first gateway of a pipeline receives the data, and acknowledges for all of them.
+//!
+//! `hflush` has no mark on the wire: the client just waits for its acknowledgments. Packets are therefore committed in
+//! groups, while later ones are being received.
+
+use super::packet::Packet;
+use super::{Connection, Failure, STALL};
+use crate::context::Context;
+use crate::proto::data::{
+    Ack, CLOSE_RECOVERY, HEARTBEAT, PacketHeader, Response, WriteBlock, status,
+};
+use boomfs_client::{FileWriter, Ino};
+use boomfs_io::{Io, ReadHalf, WriteHalf};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit, mpsc, oneshot};
+
+/// The most unacknowledged data of all writes, in bytes.
+const BUFFERED: usize = 96 << 20;
+/// The most unacknowledged packets of one write.
+const WINDOW: usize = 256;
+
+impl WriteBlock {
+    /// A client that recovers a pipeline names the new epoch beside the block's old one.
+    pub fn epoch(&self) -> u64 {
+        self.new_generation.max(self.header.base.block.generation)
+    }
+}
+
+/// The writes in progress. A file has one at a time, because all writers of a client share a buffer and a lease.
+pub struct Writers {
+    files: Mutex<BTreeMap<Ino, Latest>>,
+    buffered: Semaphore,
+}
+
+/// The latest write of a file.
+struct Latest {
+    epoch: u64,
+    /// Dropping it tells the write to stop.
+    _running: oneshot::Receiver<()>,
+    lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The right to write a file in this gateway.
+pub struct Turn<'a> {
+    writers: &'a Writers,
+    ino: Ino,
+    /// Closed when a later write wants the file.
+    superseded: oneshot::Sender<()>,
+    _guard: Option<OwnedMutexGuard<()>>,
+}
+
+impl Default for Writers {
+    fn default() -> Writers {
+        Writers {
+            files: Mutex::default(),
+            buffered: Semaphore::new(BUFFERED),
+        }
+    }
+}
+
+impl Writers {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<Ino, Latest>> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stops the file's current write and waits for it to end. `None` if that write has a later epoch.
+    pub async fn turn(&self, ino: Ino, epoch: u64) -> Option<Turn<'_>> {
+        let (superseded, _running) = oneshot::channel();
+        let lock = {
+            let mut files = self.files();
+            let lock = match files.get(&ino) {
+                Some(latest) if latest.epoch > epoch => return None,
+                Some(latest) => Arc::clone(&latest.lock),
+                None => Arc::default(),
+            };
+            files.insert(
+                ino,
+                Latest {
+                    epoch,
+                    _running,
+                    lock: Arc::clone(&lock),
+                },
+            );
+            lock
+        };
+        let mut turn = Turn {
+            writers: self,
+            ino,
+            superseded,
+            _guard: None,
+        };
+        turn._guard = Some(lock.lock_owned().await);
+        Some(turn)
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let mut files = self.writers.files();
+        if !self.superseded.is_closed() {
+            files.remove(&self.ino);
+        }
+    }
+}
+
+/// A packet that is buffered in the writer, or the reason why receiving stopped.
+type Received<'a> = Result<(PacketHeader, SemaphorePermit<'a>), Failure>;
+
+impl Connection<'_> {
+    pub(super) async fn write(&mut self, ino: Ino, request: &WriteBlock) -> Result<(), Failure> {
+        let context = self.context;
+        if !request.checksum.is_supported() {
+            return Err(Failure::Status(
+                status::UNSUPPORTED,
+                "the checksum must be CRC32, CRC32C or NULL".to_owned(),
+            ));
+        }
+        let success = Response {
+            first_bad_link: Some(String::new()),
+            ..Response::default()
+        };
+        if request.stage == CLOSE_RECOVERY {
+            return Ok(self.respond(success).await?);
+        }
+        let stale = || {
+            Failure::Status(
+                status::ERROR,
+                "a later pipeline is writing the file".to_owned(),
+            )
+        };
+        let mut turn = context
+            .writers
+            .turn(ino, request.epoch())
+            .await
+            .ok_or_else(stale)?;
+        let writer = context.client.open_stream(ino, request.epoch()).await?;
+        let written = async {
+            self.respond(success).await?;
+            let (sender, received) = mpsc::channel(WINDOW);
+            let receiver = Receiver {
+                context,
+                writer: &writer,
+                request,
+                has_written: false,
+            };
+            let receiving = receiver.run(&mut self.input, &mut turn, sender);
+            let nodes = 1 + request.targets.len();
+            tokio::join!(
+                receiving,
+                acknowledge(&context.io, &mut self.output, &writer, nodes, received)
+            )
+            .1
+        };
+        let written = written.await;
+        // After a failure the client sends all unacknowledged data again, so an error here loses nothing.
+        let _ = writer.close().await;
+        Ok(written?)
+    }
+}
+
+struct Receiver<'a, 'b> {
+    context: &'a Context,
+    writer: &'b FileWriter,
+    request: &'b WriteBlock,
+    has_written: bool,
+}
+
+impl<'a> Receiver<'a, '_> {
+    /// Buffers packets until the last one or an error.
+    async fn run(
+        mut self,
+        input: &mut BufReader<ReadHalf>,
+        turn: &mut Turn<'_>,
+        sender: mpsc::Sender<Received<'a>>,
+    ) {
+        loop {
+            let packet = tokio::select! {
+                biased;
+                () = turn.superseded.closed() => return,
+                () = sender.closed() => return,
+                packet = self.context.io.timeout(STALL, Packet::read(input)) => packet,
+            };
+            let received = match packet.unwrap_or_else(|late| Err(late.into())) {
+                Ok(packet) => self.buffer(packet).await,
+                Err(error) => Err(error.into()),
+            };
+            let continues = received.as_ref().is_ok_and(|(header, _)| !header.last);
+            if sender.send(received).await.is_err() || !continues {
+                return;
+            }
+        }
+    }
+
+    async fn buffer(&mut self, packet: Packet) -> Received<'a> {
+        if !packet.is_intact(&self.request.checksum) {
+            return Err(Failure::Status(
+                status::BAD_CHECKSUM,
+                "a packet's checksums do not match its data".to_owned(),
+            ));
+        }
+        let Packet { header, data, .. } = packet;
+        let permit = self
+            .context
+            .writers
+            .buffered
+            .acquire_many(data.len() as u32)
+            .await;
+        let permit = permit.map_err(io::Error::other)?;
+        if header.seqno == HEARTBEAT {
+            return Ok((header, permit));
+        }
+        let size = self.writer.size().await?;
+        let offset = self
+            .request
+            .header
+            .base
+            .block
+            .id
+            .saturating_add(header.offset.cast_unsigned());
+        // Clients repeat the last partial chunk after `hflush`, and all unacknowledged data after a failure.
+        let Some(repeated) = size.checked_sub(offset) else {
+            let why =
+                format!("a packet starts at offset {offset}, but the file has only {size} bytes");
+            return Err(Failure::Status(status::INVALID, why));
+        };
+        if repeated < data.len() as u64 {
+            self.writer
+                .write_at(size, data.slice(repeated as usize..))
+                .await?;
+            self.has_written = true;
+        } else if header.sync == Some(true) && !self.has_written && size > 0 {
+            // An earlier pipeline wrote the data. A writer syncs only blocks that it has changed.
+            let last = self.writer.read_at(size - 1, 1).await?;
+            self.writer.write_at(size - 1, last).await?;
+            self.has_written = true;
+        }
+        Ok((header, permit))
+    }
+}
+
+/// Commits the packets that have arrived and acknowledges them, until the last one or an error.
+async fn acknowledge(
+    io: &Io,
+    output: &mut WriteHalf,
+    writer: &FileWriter,
+    nodes: usize,
+    mut received: mpsc::Receiver<Received<'_>>,
+) -> io::Result<()> {
+    let ack = |seqno, first| {
+        let mut replies = vec![status::SUCCESS; nodes];
+        replies.splice(..1, [first]);
+        Ack { seqno, replies }.encode_length_delimited_to_vec()
+    };
+    let mut group = Vec::new();
+    while received.recv_many(&mut group, WINDOW).await > 0 {
+        let (acks, failure) = match commit(writer, std::mem::take(&mut group)).await {
+            Ok(seqnos) => (
+                seqnos
+                    .into_iter()
+                    .flat_map(|seqno| ack(seqno, status::SUCCESS))
+                    .collect(),
+                None,
+            ),
+            Err(Failure::Io(error)) => return Err(error),
+            Err(Failure::Status(status, why)) => (ack(HEARTBEAT - 1, status), Some(why)),
+        };
+        io.timeout(STALL, output.write_all(&acks)).await??;
+        if let Some(why) = failure {
+            // The protocol has no place for the message.
+            tracing::warn!(ino = %writer.ino(), "write for an HDFS client failed: {why}");
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the sequence numbers to acknowledge.
+async fn commit(writer: &FileWriter, group: Vec<Received<'_>>) -> Result<Vec<i64>, Failure> {
+    let group: Vec<_> = group.into_iter().collect::<Result<_, _>>()?;
+    let headers = || group.iter().map(|(header, _)| header);
+    if headers().any(|header| header.sync == Some(true)) {
+        writer.fsync().await?;
+    }
+    match headers().any(|header| header.last) {
+        true => writer.close().await?,
+        false => writer.flush().await?,
+    }
+    Ok(headers().map(|header| header.seqno).collect())
+}

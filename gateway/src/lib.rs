@@ -1,0 +1,25 @@
+//! The HDFS gateway. To Hadoop clients it is an active NameNode (Hadoop RPC version 9) and a DataNode (DataTransfer
+//! version 28), both on one port. It translates their calls to a boomfs [`Client`](boomfs_client::Client).
+//!
+//! **Invariant:** a gateway keeps no state that a client depends on. Leases, the retry cache, accounts and tokens are in
+//! the NameNodes' tables, so a client can continue any call or write through another gateway.
+//!
+//! **Invariant:** a packet is acknowledged only after its data is on all replicas and its length is committed.
+
+mod accounts;
+mod block;
+pub mod client_config;
+mod context;
+mod data;
+mod exception;
+mod namenode;
+pub mod probe;
+mod proto;
+mod rpc;
+mod server;
+mod tokens;
+mod topology;
+
+pub use accounts::LocalAccounts;
+pub use exception::Exception;
+pub use server::{Auth, Config, Gateway, StartError};

@@ -1,0 +1,118 @@
+//! The calls of `ClientProtocol`, the interface of an HDFS NameNode.
+
+mod acl;
+mod attributes;
+mod call;
+mod cluster;
+mod concat;
+mod locations;
+mod namespace;
+mod status;
+mod usage;
+mod writing;
+mod xattr;
+
+pub use call::{Call, User};
+
+use crate::exception::{Exception, Result, class};
+use crate::proto::namenode::{LastPage, Number, Text};
+use crate::rpc::frame::{self, Fatal};
+use boomfs_io::Boxed;
+use bytes::Bytes;
+use prost::Message;
+
+/// A call in progress. Its result is a delimited message.
+type Running<'a> = Boxed<'a, Result<Vec<u8>>>;
+
+/// Decodes a call's arguments and starts it.
+pub fn dispatch<'a>(
+    call: &'a Call<'a>,
+    method: &str,
+    mut arguments: Bytes,
+) -> Result<Running<'a>, Fatal> {
+    macro_rules! run {
+        ($handler:expr $(, $extra:expr)?) => {{
+            let request = frame::take(&mut arguments)?;
+            Box::pin(async move { Ok($handler(call, &request $(, $extra)?).await?.encode_length_delimited_to_vec()) })
+        }};
+    }
+    let constant = |result| -> Running<'a> { Box::pin(std::future::ready(result)) };
+    Ok(match method {
+        "getFileInfo" => run!(status::file_info, true),
+        "getFileLinkInfo" => run!(status::file_info, false),
+        "getLocatedFileInfo" => run!(status::located_file_info),
+        "getLinkTarget" => run!(status::link_target),
+        "getListing" => run!(status::listing),
+        "getPreferredBlockSize" => run!(status::block_size),
+        "checkAccess" => run!(status::check_access),
+        "getBlockLocations" => run!(locations::block_locations),
+
+        "create" => run!(writing::create),
+        "append" => run!(writing::append),
+        "addBlock" => run!(writing::add_block),
+        "updateBlockForPipeline" => run!(writing::update_block),
+        "fsync" => run!(writing::fsync),
+        "complete" => run!(writing::complete),
+        "renewLease" => run!(writing::renew_lease),
+        "recoverLease" => run!(writing::recover_lease),
+        "isFileClosed" => run!(writing::is_closed),
+        "truncate" => run!(writing::truncate),
+        "concat" => run!(concat::concat),
+
+        "mkdirs" => run!(namespace::mkdirs),
+        "delete" => run!(namespace::delete),
+        "rename" => run!(namespace::rename),
+        "rename2" => run!(namespace::rename2),
+        "createSymlink" => run!(namespace::symlink),
+
+        "setPermission" => run!(attributes::set_permission),
+        "setOwner" => run!(attributes::set_owner),
+        "setTimes" => run!(attributes::set_times),
+        "setReplication" => run!(attributes::set_replication),
+        "getAclStatus" => run!(acl::status),
+        "setAcl" => run!(acl::change, acl::Change::Set),
+        "modifyAclEntries" => run!(acl::change, acl::Change::Modify),
+        "removeAclEntries" => run!(acl::change, acl::Change::RemoveEntries),
+        "removeDefaultAcl" => run!(acl::change, acl::Change::RemoveDefault),
+        "removeAcl" => run!(acl::change, acl::Change::RemoveAll),
+        "setXAttr" => run!(xattr::set),
+        "removeXAttr" => run!(xattr::remove),
+        "getXAttrs" => run!(xattr::get),
+        "listXAttrs" => run!(xattr::list),
+
+        "getContentSummary" => run!(usage::content_summary),
+        "getQuotaUsage" => run!(usage::quota_usage),
+        "setQuota" => run!(usage::set_quota),
+        "getServerDefaults" => run!(cluster::server_defaults),
+        "getFsStats" => run!(cluster::stats),
+        "getFsReplicatedBlockStats" => run!(cluster::block_stats),
+        "getDatanodeReport" => run!(cluster::datanode_report),
+        "setSafeMode" => run!(cluster::safe_mode),
+        "getStoragePolicy" | "getStoragePolicies" => run!(cluster::storage_policy),
+
+        // A virtual block has no state to abandon, update or mark as corrupt, and reads are never stale.
+        "abandonBlock" | "updatePipeline" | "reportBadBlocks" | "msync" => {
+            constant(Ok(().encode_length_delimited_to_vec()))
+        }
+        // Clients ask for these in ordinary use. An empty result means that the feature is not in use.
+        "getDelegationToken"
+        | "getDataEncryptionKey"
+        | "getEZForPath"
+        | "getErasureCodingPolicy"
+        | "getErasureCodingPolicies"
+        | "getSnapshottableDirListing" => constant(Ok(().encode_length_delimited_to_vec())),
+        "listEncryptionZones" => constant(Ok(LastPage::default().encode_length_delimited_to_vec())),
+        "getEnclosingRoot" => constant(Ok(Text {
+            text: "/".to_owned(),
+        }
+        .encode_length_delimited_to_vec())),
+        // Every gateway is active.
+        "getHAServiceState" => constant(Ok(Number { value: 1 }.encode_length_delimited_to_vec())),
+        _ => {
+            let why = format!(
+                "Unknown method {method} called on ClientProtocol: boomfs does not support it"
+            );
+            constant(Err(Exception::new(class::NO_SUCH_METHOD, why)))
+        }
+    })
+}

@@ -1,0 +1,194 @@
+//! One call of an HDFS client: its user, paths, and requests to the NameNode.
+
+use crate::context::Context;
+use crate::exception::{Exception, Result, class, unexpected};
+use crate::proto::namenode::Permission;
+use crate::proto::rpc::Token;
+use crate::tokens;
+use boomfs_client::{Answer, At, Attr, Caller, Error, Ino, Kind, Mode, Op, ReadOp};
+use boomfs_wire::{Account, Credential};
+use std::sync::Arc;
+
+/// The user of a connection.
+pub enum User {
+    Claimed(Arc<Account>),
+    Proven(Arc<Credential>),
+}
+
+pub struct Call<'a> {
+    pub context: &'a Context,
+    pub user: User,
+    /// The client's IP address.
+    pub client: &'a str,
+    /// The same for all attempts of this call.
+    pub key: [u8; 16],
+    pub is_retry: bool,
+}
+
+/// Parses an absolute path.
+pub fn parse(path: &str) -> Result<At> {
+    let names = path.split('/').filter(|name| !name.is_empty());
+    if !path.starts_with('/')
+        || path.contains('\0')
+        || names.clone().any(|name| name == "." || name == "..")
+    {
+        let why = format!(
+            "Invalid path name {path}: it must be absolute, and contain neither `.` nor `..`"
+        );
+        return Err(Exception::new(class::INVALID_PATH, why));
+    }
+    Ok(At {
+        base: Ino::ROOT,
+        path: names.map(Vec::from).collect(),
+    })
+}
+
+pub fn at_inode(base: Ino) -> At {
+    At {
+        base,
+        path: Vec::new(),
+    }
+}
+
+/// The bits of a mode that HDFS has: permissions and the sticky bit.
+pub const MODE_BITS: u32 = 0o1777;
+
+/// The mode of a new inode. A default ACL replaces the umask, so clients also send the mode without it.
+pub fn new_mode(masked: &Permission, unmasked: Option<&Permission>) -> Mode {
+    let bits = unmasked.unwrap_or(masked).bits & MODE_BITS;
+    Mode {
+        bits,
+        umask: bits & !masked.bits,
+    }
+}
+
+pub fn attr_of(answer: Answer) -> Result<Attr> {
+    match answer {
+        Answer::Attr(attr) => Ok(attr),
+        _ => Err(unexpected()),
+    }
+}
+
+/// The file and the epoch of its stream.
+pub fn stream_of(answer: Answer) -> Result<(Attr, u64)> {
+    match answer {
+        Answer::Stream { attr, epoch } => Ok((attr, epoch)),
+        _ => Err(unexpected()),
+    }
+}
+
+impl Call<'_> {
+    fn account(&self) -> &Account {
+        match &self.user {
+            User::Claimed(account) => account,
+            User::Proven(credential) => &credential.account,
+        }
+    }
+
+    pub fn caller(&self) -> &Caller {
+        &self.account().identity
+    }
+
+    /// A token to read a file, or with `epoch` to write it.
+    pub fn block_token(&self, ino: Ino, epoch: Option<u64>) -> Token {
+        let credential = match &self.user {
+            User::Claimed(_) => None,
+            User::Proven(credential) => Some(&**credential),
+        };
+        tokens::block_token(credential, ino, epoch, self.context.now_ms())
+    }
+
+    /// Converts the result of a request about `path`.
+    pub fn about<T>(&self, path: &str, result: Result<T, Error>) -> Result<T> {
+        result.map_err(|error| Exception::from(error).at(path, &self.account().name))
+    }
+
+    pub async fn read(&self, path: &str, op: ReadOp) -> Result<Answer> {
+        self.about(path, self.context.reader.read(self.caller(), op).await)
+    }
+
+    pub async fn lookup(&self, path: &str, follow: bool) -> Result<Attr> {
+        let at = parse(path)?;
+        attr_of(self.read(path, ReadOp::Lookup { at, follow }).await?)
+    }
+
+    /// Resolves a path, following symbolic links. HDFS reports a file in the middle of it as a missing path.
+    pub async fn resolve(&self, path: &str) -> Result<Attr> {
+        self.lookup(path, true)
+            .await
+            .map_err(|error| match error.is_missing() {
+                true => error.into_class(class::NOT_FOUND),
+                false => error,
+            })
+    }
+
+    /// Like [`Call::resolve`], for a regular file.
+    pub async fn resolve_file(&self, path: &str) -> Result<Attr> {
+        let attr = self.resolve(path).await?;
+        match attr.kind {
+            Kind::File => Ok(attr),
+            _ => Err(Exception::new(
+                class::NOT_FOUND,
+                format!("Path is not a file: {path}"),
+            )),
+        }
+    }
+
+    pub async fn check_access(&self, path: &str, ino: Ino, mode: u32) -> Result<()> {
+        self.about(
+            path,
+            self.context.reader.access(self.caller(), ino, mode).await,
+        )
+    }
+
+    /// Runs a command that is safe to repeat. It is repeated if the gateway's session had expired.
+    pub async fn command(&self, path: &str, op: Op) -> Result<Answer> {
+        let client = &self.context.client;
+        let result = match client.command(self.caller(), op.clone()).await {
+            Err(Error::SessionLost { .. }) => client.command(self.caller(), op).await,
+            result => result,
+        };
+        self.about(path, result)
+    }
+
+    fn step_key(&self, step: u32) -> Vec<u8> {
+        [self.key.as_slice(), &step.to_be_bytes()].concat()
+    }
+
+    /// Runs a command at most once for all attempts of this call. A call may try several commands in turn, until one
+    /// succeeds.
+    pub async fn once(&self, path: &str, op: Op) -> Result<Answer> {
+        self.step(0, path, op).await
+    }
+
+    /// Like [`Call::once`], for one of several commands that must all succeed.
+    pub async fn step(&self, step: u32, path: &str, op: Op) -> Result<Answer> {
+        let op = op
+            .once(self.step_key(step))
+            .map_err(std::io::Error::other)?;
+        self.command(path, op).await
+    }
+
+    /// The answer to a step that an earlier attempt of this call completed.
+    pub async fn outcome(&self, step: u32) -> Result<Option<Answer>> {
+        if !self.is_retry {
+            return Ok(None);
+        }
+        let key = self.step_key(step);
+        crate::exception::found(self.read("", ReadOp::Outcome { key }).await)
+    }
+
+    /// Runs the lookups and checks in `prepare`, and then its command with [`Call::once`]. The preparation may fail just
+    /// because an earlier attempt has succeeded.
+    pub async fn prepared_once(
+        &self,
+        path: &str,
+        prepare: impl Future<Output = Result<Op>>,
+    ) -> Result<Answer> {
+        match prepare.await {
+            Ok(op) => self.once(path, op).await,
+            Err(error) if error.is_standby() => Err(error),
+            Err(error) => self.outcome(0).await?.ok_or(error),
+        }
+    }
+}

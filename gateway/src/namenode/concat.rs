@@ -1,0 +1,151 @@
+//! `concat`. Blocks start at multiples of the block size and cannot move between files, so the data is copied.
+//!
+//! The call opens a stream on the target, appends the sources, closes the stream and unlinks the sources. Each step is
+//! in the retry cache, so another gateway can continue after any of them.
+
+use super::call::{Call, parse, stream_of};
+use super::writing::{epoch_of, set_size};
+use crate::exception::{Exception, Result, class};
+use crate::proto::namenode::Concat;
+use boomfs_client::{Attr, FileWriter, Op, errno};
+use std::collections::BTreeSet;
+
+const OPEN: u32 = 0;
+const CLOSE: u32 = 1;
+const FIRST_UNLINK: u32 = 2;
+/// The bytes copied at a time.
+const PIECE: usize = 1 << 20;
+/// How often the stream is renewed during the copy.
+const RENEW_NS: u64 = 20_000_000_000;
+
+pub async fn concat(call: &Call<'_>, request: &Concat) -> Result<()> {
+    if call.outcome(CLOSE).await?.is_none() {
+        append_sources(call, request).await?;
+    }
+    for (step, source) in (FIRST_UNLINK..).zip(&request.sources) {
+        call.step(step, source, Op::Unlink { at: parse(source)? })
+            .await?;
+    }
+    Ok(())
+}
+
+/// Applies the preconditions of HDFS. Returns the target and the sources.
+async fn check(call: &Call<'_>, Concat { target, sources }: &Concat) -> Result<(Attr, Vec<Attr>)> {
+    let illegal = |why: String| {
+        Err(Exception::new(
+            class::ILLEGAL_ARGUMENT,
+            format!("concat: {why}"),
+        ))
+    };
+    let parent = |path: &str| {
+        path.rsplit_once('/')
+            .map_or("/".to_owned(), |(dir, _)| format!("{dir}/"))
+    };
+    let target_attr = call.resolve_file(target).await?;
+    if sources.is_empty() {
+        return illegal("no source files are given".to_owned());
+    }
+    let directory = call.resolve(&parent(target)).await?;
+    call.check_access(target, directory.ino, 0o3).await?;
+    let (mut attrs, mut seen) = (Vec::new(), BTreeSet::from([target_attr.ino]));
+    for source in sources {
+        let attr = call.resolve_file(source).await?;
+        call.check_access(source, attr.ino, 0o4).await?;
+        if parent(source) != parent(target) {
+            return illegal(format!(
+                "source file {source} is not in the same directory as the target {target}"
+            ));
+        } else if !seen.insert(attr.ino) {
+            return illegal(format!(
+                "source file {source} is the target or is given twice"
+            ));
+        } else if attr.size == 0 || epoch_of(call, source, attr.ino).await? != 0 {
+            return illegal(format!("source file {source} is empty or open for writing"));
+        }
+        attrs.push(attr);
+    }
+    Ok((target_attr, attrs))
+}
+
+async fn append_sources(call: &Call<'_>, request: &Concat) -> Result<()> {
+    let (context, path) = (call.context, &request.target);
+    let (target, sources) = check(call, request).await?;
+    let client = format!("concat-{:032x}", u128::from_be_bytes(call.key));
+    // The stored answer has the length from before the first attempt.
+    let open = Op::OpenStream {
+        ino: target.ino,
+        client: client.clone(),
+    };
+    let (
+        Attr {
+            ino, size: start, ..
+        },
+        _,
+    ) = stream_of(call.step(OPEN, path, open).await?)?;
+    let fence = Op::FenceStream {
+        ino,
+        client: client.clone(),
+    };
+    let (_, epoch) = stream_of(call.command(path, fence).await?)?;
+    let superseded = || Exception::new(class::STANDBY, "a retry of the call has taken over");
+    let turn = context
+        .writers
+        .turn(ino, epoch)
+        .await
+        .ok_or_else(superseded)?;
+    let writer = call.about(path, context.client.open_stream(ino, epoch).await)?;
+    let copied = copy(call, &writer, &client, start, &sources).await;
+    let copied = call.about(path, copied.and(writer.close().await));
+    drop(turn);
+    let close = Op::CloseStream {
+        ino,
+        client,
+        size: None,
+    };
+    match copied {
+        Ok(()) => call.step(CLOSE, path, close).await.map(drop),
+        // A retry continues the copy, or has already fenced this attempt.
+        Err(error) if error.is_standby() || epoch_of(call, path, ino).await? != epoch => Err(error),
+        Err(error) => {
+            call.command(path, close).await?;
+            call.command(path, set_size(ino, start)).await?;
+            Err(error)
+        }
+    }
+}
+
+/// Appends what earlier attempts have not.
+async fn copy(
+    call: &Call<'_>,
+    writer: &FileWriter,
+    client: &str,
+    start: u64,
+    sources: &[Attr],
+) -> Result<(), boomfs_client::Error> {
+    let context = call.context;
+    let (mut base, mut size, mut renewed_ns) = (start, writer.size().await?, context.io.mono_ns());
+    for source in sources {
+        let reader = context.reader.open_read(source.ino).await?;
+        context.reader.note_contents(source.ino, source.contents);
+        while size < base + source.size {
+            let length = PIECE.min((base + source.size - size) as usize);
+            let data = reader.read_at(size - base, length).await?;
+            if data.len() < length {
+                let why = "a source file was truncated during concat";
+                return Err(errno::failure(errno::EIO, why).into());
+            }
+            writer.write_at(size, data).await?;
+            size += length as u64;
+            if context.io.mono_ns() - renewed_ns > RENEW_NS {
+                let renew = Op::RenewStreams {
+                    client: client.to_owned(),
+                };
+                context.client.command(call.caller(), renew).await?;
+                renewed_ns = context.io.mono_ns();
+            }
+        }
+        base += source.size;
+    }
+    // The sources are about to be deleted.
+    writer.fsync().await
+}

@@ -1,0 +1,249 @@
+//! Creating, renaming and deleting names.
+//!
+//! Each call first tries the command for the common case, and looks at the namespace only if that fails. This saves a
+//! round trip, and lets the retry cache answer a repeated call before anything else happens.
+
+use super::call::{Call, MODE_BITS, new_mode, parse};
+use crate::exception::{Exception, Result, class, found};
+use crate::proto::namenode::{CreateSymlink, Flag, Mkdirs, PathAndFlag, Rename};
+use boomfs_client::{Answer, Ino, Kind, Mode, Op, errno};
+
+/// The mode of missing parent directories. The owner can always write and search them.
+#[derive(Clone, Copy)]
+pub enum Parents {
+    /// That of the nearest existing ancestor.
+    Inherited,
+    With(Mode),
+}
+
+fn split(path: &str) -> (&str, &str) {
+    match path.trim_end_matches('/').rsplit_once('/') {
+        Some(("", name)) => ("/", name),
+        Some(parts) => parts,
+        None => ("/", ""),
+    }
+}
+
+/// Runs a command that creates `path`. If the parent is missing, creates it and runs the command again.
+pub async fn with_parents<F: Future<Output = Result<Answer>>>(
+    call: &Call<'_>,
+    path: &str,
+    parents: Option<Parents>,
+    create: impl Fn() -> F,
+) -> Result<Answer> {
+    let parent = split(path).0;
+    match (create().await, parents) {
+        (Err(error), Some(parents)) if error.errno == errno::ENOENT => {
+            Box::pin(make_parents(call, parent, parents)).await?;
+            create().await
+        }
+        (Err(error), None) if error.errno == errno::ENOENT => Err(Exception::new(
+            class::NOT_FOUND,
+            format!("Parent directory doesn't exist: {parent}"),
+        )),
+        (result, _) => result,
+    }
+}
+
+async fn make_parents(call: &Call<'_>, mut path: &str, parents: Parents) -> Result<()> {
+    let mut missing = Vec::new();
+    let ancestor = loop {
+        match found(call.lookup(path, true).await)? {
+            Some(attr) => break attr,
+            None => missing.push(path),
+        }
+        path = split(path).0;
+    };
+    let Mode { bits, umask } = match parents {
+        Parents::Inherited => (ancestor.mode & 0o777).into(),
+        Parents::With(mode) => mode,
+    };
+    let mode = Mode {
+        bits: bits & 0o777 | 0o300,
+        umask: umask & !0o300,
+    };
+    for path in missing.into_iter().rev() {
+        match mkdir(call, path, mode).await {
+            // Another client was faster.
+            Err(error) if error.errno == errno::EEXIST => {}
+            result => drop(result?),
+        }
+    }
+    Ok(())
+}
+
+async fn mkdir(call: &Call<'_>, path: &str, mode: Mode) -> Result<Answer> {
+    call.command(
+        path,
+        Op::Mkdir {
+            at: parse(path)?,
+            mode,
+            ino: Ino(0),
+            lend: false,
+        },
+    )
+    .await
+}
+
+/// Whether a failed command was refused, so that the namespace may explain why.
+fn is_refusal(error: &Exception) -> bool {
+    error.errno != 0 && !error.is_standby()
+}
+
+async fn kind_of(call: &Call<'_>, path: &str, follow: bool) -> Result<Option<Kind>> {
+    Ok(found(call.lookup(path, follow).await)?.map(|attr| attr.kind))
+}
+
+pub async fn mkdirs(call: &Call<'_>, request: &Mkdirs) -> Result<Flag> {
+    let (path, mode) = (
+        &request.path,
+        new_mode(&request.masked, request.unmasked.as_ref()),
+    );
+    let parents = request.create_parent.then_some(Parents::With(mode));
+    match with_parents(call, path, parents, || mkdir(call, path, mode)).await {
+        Err(error) if is_refusal(&error) => match kind_of(call, path, true).await? {
+            Some(Kind::Dir) => {}
+            Some(_) => {
+                return Err(Exception::new(
+                    class::EXISTS,
+                    format!("Path is not a directory: {path}"),
+                ));
+            }
+            None => return Err(error),
+        },
+        result => drop(result?),
+    }
+    Ok(Flag { value: true })
+}
+
+pub async fn symlink(call: &Call<'_>, request: &CreateSymlink) -> Result<()> {
+    let path = &request.path;
+    let op = Op::Symlink {
+        at: parse(path)?,
+        target: request.target.clone().into(),
+        ino: Ino(0),
+    };
+    let parents = Parents::With((request.parent_permission.bits & MODE_BITS).into());
+    let parents = request.create_parent.then_some(parents);
+    with_parents(call, path, parents, || call.once(path, op.clone()))
+        .await
+        .map(drop)
+}
+
+pub async fn delete(
+    call: &Call<'_>,
+    PathAndFlag {
+        path,
+        flag: recursive,
+    }: &PathAndFlag,
+) -> Result<Flag> {
+    let at = parse(path)?;
+    if at.path.is_empty() {
+        return match *recursive || call.resolve(path).await?.size == 0 {
+            true => Ok(Flag { value: false }),
+            false => Err(not_empty(path)),
+        };
+    }
+    let result = match call.once(path, Op::Unlink { at: at.clone() }).await {
+        Err(error) if error.errno == errno::EISDIR => {
+            let remove = async {
+                if !recursive {
+                    return Ok(Op::Rmdir { at });
+                }
+                let dir = call.lookup(path, false).await?.ino;
+                call.about(
+                    path,
+                    call.context
+                        .reader
+                        .check_removable(call.caller(), dir)
+                        .await,
+                )?;
+                Ok(Op::RemoveTree { at })
+            };
+            call.prepared_once(path, Box::pin(remove)).await
+        }
+        result => result,
+    };
+    match result {
+        Ok(_) => Ok(Flag { value: true }),
+        Err(error) if error.errno == errno::ENOTEMPTY => Err(not_empty(path)),
+        Err(error) if error.is_missing() => Ok(Flag { value: false }),
+        Err(error) => Err(error),
+    }
+}
+
+fn not_empty(path: &str) -> Exception {
+    Exception::new(
+        class::NOT_EMPTY,
+        format!("{path} is non empty: Directory is not empty"),
+    )
+}
+
+async fn move_name(call: &Call<'_>, from: &str, to: &str, overwrite: bool) -> Result<Answer> {
+    let op = Op::Rename {
+        from: parse(from)?,
+        to: parse(to)?,
+        no_replace: !overwrite,
+        exchange: false,
+    };
+    call.once(&format!("{from} to {to}"), op).await
+}
+
+/// The `FileSystem` rename: it moves into an existing directory, never overwrites, and reports most failures as false.
+pub async fn rename(call: &Call<'_>, Rename { from, to, .. }: &Rename) -> Result<Flag> {
+    let (mut to, mut result) = (to.clone(), move_name(call, from, to, false).await);
+    if result.as_ref().is_err_and(is_refusal) && kind_of(call, &to, true).await? == Some(Kind::Dir)
+    {
+        to = format!("{}/{}", to.trim_end_matches('/'), split(from).1);
+        result = move_name(call, from, &to, false).await;
+    }
+    let value = match result {
+        Ok(_) => true,
+        Err(error) => match error.errno {
+            errno::EEXIST => parse(from)? == parse(&to)?,
+            errno::ENOENT | errno::ENOTDIR | errno::EINVAL | errno::EBUSY => false,
+            _ => return Err(error),
+        },
+    };
+    Ok(Flag { value })
+}
+
+/// The `FileContext` rename: it may overwrite, and reports failures as exceptions.
+pub async fn rename2(
+    call: &Call<'_>,
+    Rename {
+        from,
+        to,
+        overwrite,
+    }: &Rename,
+) -> Result<()> {
+    if parse(from)? == parse(to)? {
+        call.lookup(from, false).await?;
+        return Err(Exception::new(
+            class::EXISTS,
+            format!("The source {from} and destination {to} are the same"),
+        ));
+    }
+    match move_name(call, from, to, *overwrite).await {
+        Err(error) if matches!(error.errno, errno::ENOTDIR | errno::EEXIST) => {
+            match kind_of(call, from, false)
+                .await?
+                .zip(kind_of(call, to, false).await?)
+            {
+                Some((old, new)) if (old == Kind::Dir) != (new == Kind::Dir) => {
+                    Err(Exception::new(
+                        class::IO,
+                        format!(
+                            "Source {from} and destination {to} must both be directories or both be files"
+                        ),
+                    ))
+                }
+                _ => Err(error),
+            }
+        }
+        Err(error) if matches!(error.errno, errno::EBUSY | errno::ENOTEMPTY) => {
+            Err(error.into_class(class::IO))
+        }
+        result => result.map(drop),
+    }
+}

@@ -1,0 +1,180 @@
+//! Content summaries and quotas.
+
+use super::call::Call;
+use crate::exception::{Exception, Result, class, found, unexpected};
+use crate::proto::namenode::{
+    ContentSummary, QuotaUsage, SetQuota, SummaryReply, Text, UsageReply,
+};
+use boomfs_client::{Answer, Attr, Caller, Ino, Kind, Name, Op, ReadOp, Xattr};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
+/// An HDFS space quota counts replicas, and a boomfs quota does not. The limit is divided by the cluster's default
+/// replication factor, and this attribute keeps the exact value.
+pub const SPACE_QUOTA: &str = "trusted.hdfs.space_quota";
+/// In requests and replies: no limit.
+const UNLIMITED: i64 = -1;
+/// In requests: keep the limit.
+const UNCHANGED: i64 = i64::MAX;
+/// The most pages that a summary requests at once.
+const CONCURRENT: usize = 8;
+
+/// The limits on inodes and on replicated bytes.
+async fn limits(call: &Call<'_>, path: &str, dir: &Attr) -> Result<[i64; 2]> {
+    let Answer::Quota { files, bytes } = call.read(path, ReadOp::Quota { ino: dir.ino }).await?
+    else {
+        return Err(unexpected());
+    };
+    let (reader, replication) = (
+        &call.context.reader,
+        u64::from(call.context.client.replication().max(1)),
+    );
+    let mut space = bytes.saturating_mul(replication);
+    if bytes > 0 && dir.extended {
+        let xattrs = call.about(path, reader.xattrs(&Caller::CHECKED, dir.ino).await)?;
+        let exact = xattrs.iter().find_map(|(name, value)| match value {
+            Xattr::Bytes(text) if name == SPACE_QUOTA.as_bytes() => {
+                str::from_utf8(text).ok()?.parse::<u64>().ok()
+            }
+            _ => None,
+        });
+        // `boomfs quota` may have changed the limit since.
+        space = exact
+            .filter(|exact| exact.div_ceil(replication).max(1) == bytes)
+            .unwrap_or(space);
+    }
+    let limit = |value: u64, is_set: bool| {
+        if is_set {
+            i64::try_from(value).unwrap_or(i64::MAX)
+        } else {
+            UNLIMITED
+        }
+    };
+    Ok([limit(files, files > 0), limit(space, bytes > 0)])
+}
+
+pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
+    let path = &request.path;
+    if request.storage_type.is_some() {
+        return Err(Exception::new(
+            class::UNSUPPORTED,
+            "boomfs has no quotas by storage type",
+        ));
+    }
+    let dir = call.resolve(path).await?;
+    if dir.kind != Kind::Dir {
+        return Err(Exception::new(
+            class::NOT_A_DIRECTORY,
+            format!("{path}: Is not a directory"),
+        ));
+    }
+    let [old_files, old_space] = limits(call, path, &dir).await?;
+    let chosen = |new, old| u64::try_from(if new == UNCHANGED { old } else { new }).ok();
+    let (files, space) = (
+        chosen(request.files, old_files),
+        chosen(request.space, old_space),
+    );
+    let replication = u64::from(call.context.client.replication().max(1));
+    let bytes = space.map_or(0, |space| space.div_ceil(replication).max(1));
+    call.command(
+        path,
+        Op::SetQuota {
+            dir: dir.ino,
+            files: files.unwrap_or(0),
+            bytes,
+        },
+    )
+    .await?;
+    let value = space.map(|space| Xattr::Bytes(space.to_string().into()));
+    call.command(
+        path,
+        Op::SetXattr {
+            ino: dir.ino,
+            name: SPACE_QUOTA.into(),
+            value,
+            there: None,
+        },
+    )
+    .await
+    .map(drop)
+}
+
+impl ContentSummary {
+    fn add(&mut self, attr: &Attr) {
+        match attr.kind {
+            Kind::Dir => self.directories += 1,
+            _ => self.files += 1,
+        }
+        if attr.kind == Kind::File {
+            self.length = self.length.saturating_add(attr.size);
+            self.space = self
+                .space
+                .saturating_add(attr.allocated.saturating_mul(attr.replication.into()));
+        }
+    }
+}
+
+/// Walks the tree as the user, page by page. The result is not a snapshot.
+pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Result<SummaryReply> {
+    let top = call.resolve(path).await?;
+    let [quota, space_quota] = limits(call, path, &top).await?;
+    let mut summary = ContentSummary {
+        quota,
+        space_quota,
+        ..ContentSummary::default()
+    };
+    summary.add(&top);
+    let page = |(dir, after): (Ino, Name)| async move {
+        let listed = call
+            .context
+            .reader
+            .list_names(call.caller(), dir, &after, 1024)
+            .await;
+        (dir, found(call.about(path, listed)))
+    };
+    let mut left = Vec::from_iter((top.kind == Kind::Dir).then_some((top.ino, Name::new())));
+    let mut running = FuturesUnordered::new();
+    loop {
+        let free = CONCURRENT - running.len();
+        running.extend(
+            left.drain(left.len().saturating_sub(free)..)
+                .map(|next| boomfs_io::boxed(page(next))),
+        );
+        let Some((dir, listed)) = running.next().await else {
+            return Ok(SummaryReply { summary });
+        };
+        let Some((entries, is_last)) = listed? else {
+            continue;
+        };
+        left.extend(
+            entries
+                .last()
+                .filter(|_| !is_last)
+                .map(|last| (dir, last.name.clone())),
+        );
+        for entry in entries {
+            summary.add(&entry.attr);
+            if entry.attr.kind == Kind::Dir && entry.attr.size > 0 {
+                left.push((entry.attr.ino, Name::new()));
+            }
+        }
+    }
+}
+
+pub async fn quota_usage(call: &Call<'_>, path: &Text) -> Result<UsageReply> {
+    let ContentSummary {
+        files,
+        directories,
+        quota,
+        space,
+        space_quota,
+        ..
+    } = content_summary(call, path).await?.summary;
+    Ok(UsageReply {
+        usage: QuotaUsage {
+            inodes: files + directories,
+            quota,
+            space,
+            space_quota,
+        },
+    })
+}

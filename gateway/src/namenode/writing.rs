@@ -1,0 +1,271 @@
+//! Opening, extending and closing files. An HDFS lease is a stream (`namenode/rules/common/streams.olg`).
+
+use super::call::{Call, at_inode, attr_of, new_mode, parse, stream_of};
+use super::namespace::{Parents, with_parents};
+use super::status;
+use crate::exception::{Exception, Result, class, found};
+use crate::proto::namenode::{
+    AddBlock, Append, AppendReply, Block, BlockReply, Complete, Create, Datanode, FileStatus, Flag,
+    Fsync, LocatedBlock, PathAndNumber, StatusReply, Text, UpdateBlock, flag,
+};
+use boomfs_client::{Attr, Ino, Kind, Op, ReadOp, errno};
+use boomfs_wire::CHUNK;
+use std::ops::Range;
+
+/// The largest block size of a file.
+const MAX_BLOCK_SIZE: u64 = 1 << 30;
+
+/// The status for a writer. It reports one replica, so that the client never asks to replace a failed gateway in its
+/// pipeline.
+async fn writer_status(call: &Call<'_>, attr: &Attr) -> Result<FileStatus> {
+    Ok(FileStatus {
+        replication: 1,
+        ..status::of(call, attr, false).await?
+    })
+}
+
+fn for_writing(
+    call: &Call<'_>,
+    ino: Ino,
+    range: Range<u64>,
+    epoch: u64,
+    exclude: &[Datanode],
+) -> LocatedBlock {
+    // All blocks of a file go through the same gateway while it lives, which keeps its DataNode connections.
+    let nodes = call.context.topology().pipeline(
+        call.client,
+        exclude,
+        ino.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32,
+    );
+    Block::new(ino, range, epoch).located(nodes, call.block_token(ino, Some(epoch)))
+}
+
+/// An open file is addressed by its ID, because it may have been renamed. Very old clients send none.
+async fn open_file(call: &Call<'_>, path: &str, file_id: u64) -> Result<Ino> {
+    match file_id {
+        0 => Ok(call.resolve_file(path).await?.ino),
+        id => Ok(Ino(id)),
+    }
+}
+
+pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
+    let path = &request.path;
+    if request
+        .erasure_coding
+        .as_ref()
+        .is_some_and(|policy| policy != "replication")
+    {
+        return Err(Exception::new(
+            class::UNSUPPORTED,
+            format!("{path}: boomfs has no erasure coding"),
+        ));
+    }
+    if request.flags & flag::CREATE == 0 {
+        call.resolve(path).await?;
+    }
+    let op = Op::CreateStream {
+        at: parse(path)?,
+        mode: new_mode(&request.masked, request.unmasked.as_ref()),
+        client: request.client.clone(),
+        overwrite: request.flags & flag::OVERWRITE != 0,
+        block_size: request
+            .block_size
+            .min(MAX_BLOCK_SIZE)
+            .next_multiple_of(CHUNK as u64),
+        replication: request.replication,
+    };
+    let parents = request.create_parent.then_some(Parents::Inherited);
+    let attr = match with_parents(call, path, parents, || call.once(path, op.clone())).await {
+        Err(error) if error.errno == errno::EEXIST => return Err(exists(call, path, error).await?),
+        answer => attr_of(answer?)?,
+    };
+    Ok(StatusReply {
+        status: Some(writer_status(call, &attr).await?),
+    })
+}
+
+/// Refines the error for a name that is taken.
+async fn exists(call: &Call<'_>, path: &str, error: Exception) -> Result<Exception> {
+    let (class, what) = match found(call.lookup(path, false).await)? {
+        Some(attr) if attr.kind == Kind::Dir => (class::EXISTS, "already exists as a directory"),
+        Some(attr) if found(epoch_of(call, path, attr.ino).await)? > Some(0) => {
+            (class::BEING_CREATED, "is already open for writing")
+        }
+        Some(_) => (class::EXISTS, "already exists"),
+        None => return Ok(error),
+    };
+    Ok(Exception::new(class, format!("{path} {what}")))
+}
+
+/// The epoch of a file's stream, or 0 if it is closed.
+pub async fn epoch_of(call: &Call<'_>, path: &str, ino: Ino) -> Result<u64> {
+    let (_, epoch) = stream_of(
+        call.read(path, ReadOp::Stream { ino, client: None })
+            .await?,
+    )?;
+    Ok(epoch)
+}
+
+pub async fn append(call: &Call<'_>, request: &Append) -> Result<AppendReply> {
+    let path = &request.path;
+    let open = async {
+        let attr = call.resolve(path).await?;
+        if attr.kind == Kind::Dir {
+            return Err(Exception::new(
+                class::EXISTS,
+                format!("Cannot append to directory {path}; already exists as a directory."),
+            ));
+        }
+        Ok(Op::OpenStream {
+            ino: attr.ino,
+            client: request.client.clone(),
+        })
+    };
+    let (attr, epoch) = stream_of(call.prepared_once(path, open).await?)?;
+    let used = attr.size % attr.block_size.max(1);
+    let continues = used > 0 && request.flags & flag::NEW_BLOCK == 0;
+    Ok(AppendReply {
+        last: continues
+            .then(|| for_writing(call, attr.ino, attr.size - used..attr.size, epoch, &[])),
+        status: writer_status(call, &attr).await?,
+    })
+}
+
+/// The new block starts at the committed length, because the client has waited for all acknowledgments.
+pub async fn add_block(call: &Call<'_>, request: &AddBlock) -> Result<BlockReply> {
+    let path = &request.path;
+    let ino = open_file(call, path, request.file_id).await?;
+    let op = ReadOp::Stream {
+        ino,
+        client: Some(request.client.clone()),
+    };
+    let (attr, epoch) = match call.read(path, op).await {
+        Err(error) if error.errno == errno::EDQUOT => {
+            return Err(error.into_class(class::SPACE_QUOTA));
+        }
+        answer => stream_of(answer?)?,
+    };
+    if let Some(end) = request
+        .previous
+        .as_ref()
+        .map(Block::end)
+        .filter(|end| *end != attr.size)
+    {
+        let why = format!(
+            "{path}: the client wrote {end} bytes, but the file has {}",
+            attr.size
+        );
+        return Err(Exception::new(class::IO, why));
+    }
+    Ok(BlockReply {
+        block: for_writing(call, ino, attr.size..attr.size, epoch, &request.exclude),
+    })
+}
+
+/// Fences the gateway that was receiving the block.
+pub async fn update_block(
+    call: &Call<'_>,
+    UpdateBlock { block, client }: &UpdateBlock,
+) -> Result<BlockReply> {
+    let foreign = || {
+        Exception::new(
+            class::IO,
+            format!("block pool {} does not belong to boomfs", block.pool),
+        )
+    };
+    let ino = block.ino().ok_or_else(foreign)?;
+    let op = Op::FenceStream {
+        ino,
+        client: client.clone(),
+    };
+    let (_, epoch) = stream_of(call.once(&format!("inode {ino}"), op).await?)?;
+    Ok(BlockReply {
+        block: for_writing(call, ino, block.id..block.end(), epoch, &[]),
+    })
+}
+
+/// The length was committed before the data was acknowledged, so this only checks the lease.
+pub async fn fsync(call: &Call<'_>, request: &Fsync) -> Result<()> {
+    let ino = open_file(call, &request.path, request.file_id).await?;
+    let op = ReadOp::Stream {
+        ino,
+        client: Some(request.client.clone()),
+    };
+    match call.read(&request.path, op).await {
+        Err(error) if error.errno != errno::EDQUOT => Err(error),
+        _ => Ok(()),
+    }
+}
+
+pub async fn complete(call: &Call<'_>, request: &Complete) -> Result<Flag> {
+    let close = async {
+        Ok(Op::CloseStream {
+            ino: open_file(call, &request.path, request.file_id).await?,
+            client: request.client.clone(),
+            size: request.last.as_ref().map(Block::end),
+        })
+    };
+    call.prepared_once(&request.path, close).await?;
+    Ok(Flag { value: true })
+}
+
+pub async fn renew_lease(call: &Call<'_>, Text { text: client }: &Text) -> Result<()> {
+    call.command(
+        client,
+        Op::RenewStreams {
+            client: client.clone(),
+        },
+    )
+    .await
+    .map(drop)
+}
+
+pub async fn recover_lease(call: &Call<'_>, Text { text: path }: &Text) -> Result<Flag> {
+    let recover = async {
+        Ok(Op::RecoverStream {
+            ino: call.resolve_file(path).await?.ino,
+        })
+    };
+    call.prepared_once(path, recover).await?;
+    Ok(Flag { value: true })
+}
+
+pub async fn is_closed(call: &Call<'_>, Text { text: path }: &Text) -> Result<Flag> {
+    let ino = call.resolve_file(path).await?.ino;
+    Ok(Flag {
+        value: epoch_of(call, path, ino).await? == 0,
+    })
+}
+
+pub fn set_size(ino: Ino, size: u64) -> Op {
+    Op::SetAttr {
+        at: at_inode(ino),
+        mode: None,
+        uid: None,
+        gid: None,
+        size: Some(size),
+        atime: None,
+        mtime: None,
+    }
+}
+
+/// Returns true, which tells the client that no block recovery is pending.
+pub async fn truncate(
+    call: &Call<'_>,
+    PathAndNumber { path, number: size }: &PathAndNumber,
+) -> Result<Flag> {
+    let truncate = async {
+        let attr = call.resolve_file(path).await?;
+        call.check_access(path, attr.ino, 0o2).await?;
+        if *size > attr.size {
+            let why = format!(
+                "Cannot truncate to a larger file size. Current size: {}, truncate size: {size}.",
+                attr.size
+            );
+            return Err(Exception::new(class::ILLEGAL_ARGUMENT, why));
+        }
+        Ok(set_size(attr.ino, *size))
+    };
+    call.prepared_once(path, truncate).await?;
+    Ok(Flag { value: true })
+}

@@ -1,0 +1,113 @@
+//! Hadoop RPC frames: a big-endian 32-bit length, then messages that each start with a varint length.
+
+use crate::exception::{Exception, class};
+use crate::proto::rpc::{RequestHeader, ResponseHeader, VERSION, call, detail, status};
+use bytes::Bytes;
+use prost::Message;
+use std::io;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
+
+/// A reason to close the connection.
+#[derive(Debug, thiserror::Error)]
+pub enum Fatal {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The client is sent these bytes first.
+    #[error("{why}")]
+    Reply { bytes: Vec<u8>, why: String },
+}
+
+impl Fatal {
+    pub fn new(detail: i32, error: &Exception) -> Fatal {
+        let header = ResponseHeader {
+            call_id: call::INVALID.cast_unsigned(),
+            ..failure(status::FATAL, detail, error)
+        };
+        Fatal::Reply {
+            bytes: encode(&header, &[]),
+            why: error.message.clone(),
+        }
+    }
+
+    /// Fails one call before closing. After a fatal response, hdfs-native would reconnect without showing the error.
+    pub fn of_call(call: &RequestHeader, error: Exception) -> Fatal {
+        Fatal::Reply {
+            why: error.message.clone(),
+            bytes: response(call, Err(error)),
+        }
+    }
+
+    pub fn malformed(detail: i32, why: impl std::fmt::Display) -> Fatal {
+        Fatal::new(
+            detail,
+            &Exception::new(class::RPC_SERVER, format!("malformed request: {why}")),
+        )
+    }
+}
+
+fn failure(status: i32, detail: i32, error: &Exception) -> ResponseHeader {
+    ResponseHeader {
+        status,
+        version: Some(VERSION.into()),
+        class: Some(error.class.clone()),
+        message: Some(error.message.clone()),
+        detail: Some(detail),
+        ..ResponseHeader::default()
+    }
+}
+
+/// A frame of a header and messages that are already delimited.
+pub fn encode(header: &impl Message, rest: &[u8]) -> Vec<u8> {
+    let header = header.encode_length_delimited_to_vec();
+    let length = (header.len() + rest.len()) as u32;
+    [&length.to_be_bytes(), header.as_slice(), rest].concat()
+}
+
+/// The response to a call. A result is a delimited message.
+pub fn response(request: &RequestHeader, result: Result<Vec<u8>, Exception>) -> Vec<u8> {
+    let header = match &result {
+        Ok(_) => ResponseHeader {
+            status: status::SUCCESS,
+            version: Some(VERSION.into()),
+            ..ResponseHeader::default()
+        },
+        Err(error) => {
+            let detail = match error.class.as_str() {
+                class::NO_SUCH_METHOD => detail::NO_SUCH_METHOD,
+                class::NO_SUCH_PROTOCOL => detail::NO_SUCH_PROTOCOL,
+                _ => detail::APPLICATION,
+            };
+            failure(status::ERROR, detail, error)
+        }
+    };
+    let header = ResponseHeader {
+        call_id: request.call_id.cast_unsigned(),
+        client_id: Some(request.client_id.clone()),
+        retry_count: request.retry_count,
+        ..header
+    };
+    encode(&header, &result.unwrap_or_default())
+}
+
+/// The next frame of at most `limit` bytes, or `None` at the end of the stream.
+pub async fn read(
+    input: &mut (impl AsyncBufRead + Unpin),
+    limit: usize,
+) -> Result<Option<Bytes>, Fatal> {
+    if input.fill_buf().await?.is_empty() {
+        return Ok(None);
+    }
+    let length = input.read_u32().await? as usize;
+    if length > limit {
+        let why = format!("the frame has {length} bytes; the limit is {limit}");
+        return Err(Fatal::malformed(detail::INVALID_HEADER, why));
+    }
+    let mut frame = vec![0; length];
+    input.read_exact(&mut frame).await?;
+    Ok(Some(frame.into()))
+}
+
+/// Takes the next message from a frame.
+pub fn take<M: Message + Default>(frame: &mut Bytes) -> Result<M, Fatal> {
+    M::decode_length_delimited(frame).map_err(|error| Fatal::malformed(detail::UNDECODABLE, error))
+}

@@ -1,0 +1,203 @@
+//! Starting and stopping a gateway, and accepting its connections.
+
+use crate::accounts::{Accounts, LocalAccounts};
+use crate::context::Context;
+use crate::data::Writers;
+use crate::topology::Topology;
+use crate::{data, proto, rpc};
+use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
+use boomfs_io::{Io, Listener, Place, Strangers, Stream, address};
+use boomfs_wire::GatewayInfo;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::task::JoinSet;
+
+/// How often the list of gateways and DataNodes is fetched.
+const REFRESH: Duration = Duration::from_secs(1);
+/// The time for a new connection to authenticate. It includes a failover of the NameNodes.
+pub const HANDSHAKE: Duration = Duration::from_secs(60);
+/// Connections that have not authenticated yet, in total and per address.
+const UNAUTHENTICATED: (usize, usize) = (4096, 1024);
+
+/// How a gateway identifies HDFS clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Auth {
+    /// By delegation tokens, with DIGEST-MD5.
+    Token,
+    /// By the user name that a client claims, as HDFS without Kerberos does. Tokens work too.
+    Simple,
+}
+
+/// The settings of a gateway.
+#[derive(Clone)]
+pub struct Config {
+    /// How to reach the cluster.
+    pub client: boomfs_client::Config,
+    /// The address to listen on, `host:port`; port 0 picks a free one.
+    pub listen: String,
+    /// The address given to clients, `host` or `host:port`, if it is not `listen`.
+    pub advertise: Option<String>,
+    /// This machine, named as its DataNodes name it.
+    pub host: String,
+    /// How clients are identified.
+    pub auth: Auth,
+    /// Resolves the names that the cluster's accounts lack.
+    pub local_accounts: Option<Arc<dyn LocalAccounts>>,
+}
+
+/// Why a gateway did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The address is in use or not local.
+    #[error(transparent)]
+    Listen(#[from] std::io::Error),
+    /// The cluster is unreachable or refused the gateway.
+    #[error(transparent)]
+    Cluster(#[from] boomfs_client::Error),
+}
+
+/// A running gateway. Dropping it closes its connections.
+pub struct Gateway {
+    context: Arc<Context>,
+    tasks: JoinSet<()>,
+}
+
+impl Gateway {
+    /// Connects to the cluster with the certificate in `io`, registers, and starts serving.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn start(io: Io, config: Config) -> Result<Gateway, StartError> {
+        let listener = io.listen(&config.listen).await?;
+        let own = GatewayInfo {
+            addr: address::advertised(
+                &config.listen,
+                config.advertise.as_deref(),
+                &listener.local_addr(),
+            ),
+            host: config.host,
+            simple: config.auth == Auth::Simple,
+        };
+        let client = Client::connect(io.clone(), config.client.clone()).await?;
+        let reader = Client::observer(io.clone(), config.client).await?;
+        let context = Arc::new(Context {
+            accounts: Accounts::new(io.clone(), reader.clone(), config.local_accounts),
+            writers: Writers::default(),
+            topology: Mutex::new(Arc::new(Topology::new(&own, Vec::new(), Vec::new()))),
+            io,
+            own,
+            client,
+            reader,
+        });
+        let mut registered = SessionId(0);
+        // A cluster that was just upgraded activates its rule level within seconds.
+        for attempts_left in (0..10).rev() {
+            match refresh(&context, &mut registered).await {
+                Err(error) if error.errno() == errno::EOPNOTSUPP && attempts_left > 0 => {
+                    context.io.sleep(REFRESH).await
+                }
+                result => {
+                    result?;
+                    break;
+                }
+            }
+        }
+        let mut tasks = JoinSet::new();
+        tasks.spawn(boomfs_io::boxed(keep_registered(
+            Arc::clone(&context),
+            registered,
+        )));
+        tasks.spawn(boomfs_io::boxed(accept(Arc::clone(&context), listener)));
+        Ok(Gateway { context, tasks })
+    }
+
+    /// The address that clients connect to.
+    pub fn addr(&self) -> &str {
+        &self.context.own.addr
+    }
+
+    /// Closes all connections and ends the session. Clients continue through other gateways.
+    ///
+    /// # Errors
+    /// The NameNodes are unreachable.
+    pub async fn shutdown(mut self) -> Result<(), boomfs_client::Error> {
+        self.tasks.shutdown().await;
+        // Unacknowledged data belongs to the clients, which send it again.
+        match self.context.client.close().await {
+            Err(error) if error.errno() == errno::ETIMEDOUT => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Registers the gateway if its session is new, and fetches the topology.
+async fn refresh(
+    context: &Context,
+    registered: &mut SessionId,
+) -> Result<(), boomfs_client::Error> {
+    let session = context.client.session();
+    if session != *registered {
+        let GatewayInfo { addr, host, simple } = context.own.clone();
+        let op = Op::RegisterGateway { addr, host, simple };
+        context.client.command(&Caller::CHECKED, op).await?;
+        *registered = session;
+    }
+    let answer = context
+        .reader
+        .read(&Caller::CHECKED, ReadOp::Gateways)
+        .await?;
+    if let Answer::Gateways { gateways, sites } = answer {
+        context.set_topology(Topology::new(&context.own, gateways, sites));
+    }
+    Ok(())
+}
+
+async fn keep_registered(context: Arc<Context>, mut registered: SessionId) {
+    loop {
+        context.io.sleep(REFRESH).await;
+        if let Err(error) = refresh(&context, &mut registered).await {
+            tracing::warn!("cannot refresh the list of gateways: {error}");
+        }
+    }
+}
+
+async fn accept(context: Arc<Context>, listener: Listener) {
+    let strangers = Strangers::new(UNAUTHENTICATED.0, UNAUTHENTICATED.1);
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::error!("the gateway cannot accept connections: {error}");
+                context.io.sleep(REFRESH).await;
+                continue;
+            }
+        };
+        while connections.try_join_next().is_some() {}
+        let (context, place) = (Arc::clone(&context), strangers.take(&peer));
+        connections.spawn(boomfs_io::boxed(async move {
+            if let Err(error) = serve(&context, stream, &peer, place).await {
+                tracing::debug!(peer, "HDFS connection ended: {error}");
+            }
+        }));
+    }
+}
+
+/// Serves a connection with the protocol that its first byte selects.
+async fn serve(
+    context: &Arc<Context>,
+    stream: Stream,
+    peer: &str,
+    mut place: Place,
+) -> std::io::Result<()> {
+    let (input, output) = stream.into_split();
+    let mut input = BufReader::new(input);
+    let first = context.io.timeout(HANDSHAKE, input.fill_buf());
+    let [high, _] = proto::data::VERSION.to_be_bytes();
+    match place.during(first).await???.first() {
+        None => Ok(()),
+        Some(byte) if *byte == high => data::serve(context, input, output, place).await,
+        Some(_) => rpc::serve(context, input, output, peer, place).await,
+    }
+}

@@ -1,0 +1,174 @@
+//! Which gateways a client is sent to for a block's data.
+
+use crate::proto::namenode::{Datanode, DatanodeId};
+use boomfs_client::NodeId;
+use boomfs_io::address;
+use boomfs_wire::{GatewayInfo, Site};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The gateways in a write pipeline. Only the first receives data; the client falls back to the others in turn.
+const PIPELINE: usize = 3;
+
+/// A snapshot of the cluster's gateways and DataNodes.
+pub struct Topology {
+    /// Never empty: this gateway comes first.
+    gateways: Vec<GatewayInfo>,
+    sites: BTreeMap<NodeId, Site>,
+}
+
+fn datanode(gateway: &GatewayInfo, uuid: String, host: &str, rack: &str) -> Datanode {
+    let (ip, port) = address::split(&gateway.addr);
+    let port = port.and_then(|port| port.parse().ok()).unwrap_or(0);
+    Datanode {
+        id: DatanodeId {
+            ip: ip.to_owned(),
+            host: host.to_owned(),
+            uuid,
+            port,
+            info_port: 0,
+            ipc_port: port,
+        },
+        rack: Some(format!("/{}", rack.trim_start_matches('/'))),
+        ..Datanode::default()
+    }
+}
+
+impl Topology {
+    /// Gateways with another kind of authentication are left out, because they would refuse this one's block tokens.
+    pub fn new(
+        own: &GatewayInfo,
+        mut gateways: Vec<GatewayInfo>,
+        sites: Vec<(NodeId, Site)>,
+    ) -> Topology {
+        gateways.retain(|other| other.addr != own.addr && other.simple == own.simple);
+        gateways.insert(0, own.clone());
+        Topology {
+            gateways,
+            sites: sites.into_iter().collect(),
+        }
+    }
+
+    /// The DataNodes on a host.
+    pub fn nodes_on(&self, host: &str) -> BTreeSet<NodeId> {
+        let on_host = self.sites.iter().filter(|(_, site)| site.host == host);
+        on_host.map(|(node, _)| *node).collect()
+    }
+
+    fn as_datanode(&self, gateway: &GatewayInfo) -> Datanode {
+        let site = self.sites.values().find(|site| site.host == gateway.host);
+        let rack = site.map_or("default-rack", |site| &site.rack);
+        datanode(
+            gateway,
+            format!("gateway-{}", gateway.addr),
+            &gateway.host,
+            rack,
+        )
+    }
+
+    /// A pipeline for a client at the address `client`. It starts with a gateway on the client's machine, or else with
+    /// one that depends on `seed`. Gateways that the client has excluded come last.
+    pub fn pipeline(&self, client: &str, exclude: &[Datanode], seed: u64) -> Vec<Datanode> {
+        let mut gateways: Vec<_> = self.gateways.iter().collect();
+        gateways.rotate_left(seed as usize % self.gateways.len());
+        gateways.sort_by_cached_key(|gateway| {
+            let uuid = format!("gateway-{}", gateway.addr);
+            let is_excluded = exclude.iter().any(|node| node.id.uuid == uuid);
+            (is_excluded, address::split(&gateway.addr).0 != client)
+        });
+        gateways
+            .into_iter()
+            .take(PIPELINE)
+            .map(|gateway| self.as_datanode(gateway))
+            .collect()
+    }
+
+    /// A DataNode under its real host name, with the address of a gateway on that host if there is one.
+    pub fn replica(&self, node: NodeId, seed: usize) -> Option<(bool, Datanode)> {
+        let site = self.sites.get(&node)?;
+        let mut candidates: Vec<_> = self
+            .gateways
+            .iter()
+            .filter(|gateway| gateway.host == site.host)
+            .collect();
+        let is_near = !candidates.is_empty();
+        if !is_near {
+            candidates.extend(&self.gateways);
+        }
+        let gateway = candidates.get(seed % candidates.len())?;
+        Some((
+            is_near,
+            datanode(gateway, format!("datanode-{node}"), &site.host, &site.rack),
+        ))
+    }
+
+    /// One location per replica: first those on the client's machine, then those whose host has a gateway. A range
+    /// without replicas, such as a hole, gets a pipeline's gateways.
+    pub fn locations(&self, client: &str, replicas: &[NodeId], seed: u64) -> Vec<Datanode> {
+        let mut found: Vec<_> = (replicas.iter().zip(seed as usize % 1024..))
+            .filter_map(|(node, seed)| self.replica(*node, seed))
+            .collect();
+        if found.is_empty() {
+            return self.pipeline(client, &[], seed);
+        }
+        let first = (seed >> 10) as usize % found.len();
+        found.rotate_left(first);
+        found.sort_by_key(|(is_near, node)| (!is_near, node.id.ip != client));
+        found.into_iter().map(|(_, node)| node).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Gateways on hosts a, b and c, and one with simple authentication on d. DataNodes 1 to 4 on b, c, d and e.
+    fn topology() -> Topology {
+        let gateway = |host: &str| GatewayInfo {
+            addr: format!("{host}-ip:9000"),
+            host: host.to_owned(),
+            simple: host == "d",
+        };
+        let site = |host: &str| Site {
+            host: host.to_owned(),
+            rack: "r1".to_owned(),
+        };
+        let sites = (1..)
+            .map(NodeId)
+            .zip(["b", "c", "d", "e"].map(site))
+            .collect();
+        Topology::new(
+            &gateway("a"),
+            ["a", "b", "c", "d"].map(gateway).into(),
+            sites,
+        )
+    }
+
+    #[test]
+    fn a_pipeline_starts_on_the_clients_machine_unless_that_gateway_failed() {
+        for seed in 0..4 {
+            let pipeline = topology().pipeline("b-ip", &[], seed);
+            let mut hosts: Vec<_> = pipeline.iter().map(|node| node.id.host.as_str()).collect();
+            assert_eq!(hosts[0], "b");
+            hosts.sort_unstable();
+            assert_eq!(hosts, ["a", "b", "c"]);
+            assert_eq!(
+                topology().pipeline("b-ip", &pipeline[..1], seed)[2],
+                pipeline[0]
+            );
+        }
+    }
+
+    #[test]
+    fn locations_name_real_hosts_and_put_the_clients_first() {
+        for seed in [0, 1, 1024, 2049] {
+            let nodes = topology().locations("c-ip", &[1, 2, 4].map(NodeId), seed);
+            let hosts: Vec<_> = nodes.iter().map(|node| node.id.host.as_str()).collect();
+            assert_eq!(hosts, ["c", "b", "e"]);
+            assert_eq!(
+                (nodes[0].id.ip.as_str(), nodes[1].id.ip.as_str()),
+                ("c-ip", "b-ip")
+            );
+            assert_eq!(nodes[0].rack.as_deref(), Some("/r1"));
+        }
+    }
+}
