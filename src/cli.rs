@@ -47,6 +47,12 @@ pub enum Command {
     Mount(crate::mount::Args),
     /// Unmount a filesystem, even if its mount process has died
     Umount(crate::umount::Args),
+    /// Run a gateway that serves Hadoop clients over hdfs://
+    Gateway(crate::gateway::Args),
+    /// Configure Hadoop clients, or revoke their tokens
+    Hdfs(crate::hdfs::Args),
+    /// Manage the user and group names that Hadoop clients see
+    Account(crate::account::Args),
     /// Benchmark file operations in a directory against a baseline directory
     Bench(crate::bench::Args),
     /// Access files without mounting
@@ -129,11 +135,20 @@ pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
 
 /// Checks that the advertised address of a node is not a wildcard, and warns if its name resolves to loopback.
 pub fn check_advertised(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
+    check_advertised_by("--advertise", listen, advertise)
+}
+
+/// Like [`check_advertised`], for an address that is set by `flag`.
+pub fn check_advertised_by(
+    flag: &str,
+    listen: &str,
+    advertise: Option<&str>,
+) -> anyhow::Result<()> {
     let told = advertise.unwrap_or(listen);
     let addr = address::split(told).0.parse::<IpAddr>();
     if addr.is_ok_and(|addr| addr.is_unspecified()) {
         return Err(usage(format!(
-            "cannot advertise the wildcard address {told}; pass --advertise HOST:PORT with an address that other machines can reach"
+            "cannot advertise the wildcard address {told}; pass {flag} HOST:PORT with an address that other machines can reach"
         )));
     }
     // Debian maps the machine's own name to 127.0.1.1.
@@ -144,7 +159,7 @@ pub fn check_advertised(listen: &str, advertise: Option<&str>) -> anyhow::Result
         && found.next().is_some_and(|first| first.ip().is_loopback())
     {
         tracing::warn!(
-            "{host} resolves to a loopback address here, so other machines cannot connect; to let them, use --listen 0.0.0.0:{} --advertise {host}",
+            "{host} resolves to a loopback address here, so other machines cannot connect; to let them, use --listen 0.0.0.0:{} {flag} {host}",
             port.unwrap_or("0")
         );
     }

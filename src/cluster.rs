@@ -401,14 +401,16 @@ pub async fn observe(find: &Find, purpose: &str, stale: bool) -> anyhow::Result<
     Ok(client)
 }
 
-fn config(find: &Find, purpose: &str) -> anyhow::Result<Config> {
+/// The client settings that the options select.
+pub fn config(find: &Find, purpose: &str) -> anyhow::Result<Config> {
     Ok(Config {
         deadline: find.timeout,
         ..Config::new(self::find(find)?, session_name(purpose))
     })
 }
 
-fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
+/// Adds a remedy to the error of a connection attempt.
+pub fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
     let who = config.namenodes.join(", ");
     move |error| {
         match error {

@@ -98,6 +98,7 @@ impl<'a> Target<'a> {
                 }
                 Some(first)
             }
+            "gateway" => Some(first),
             _ if is_client(command) => None,
             "namenode" | "datanode" => Some(first),
             _ => return None,

@@ -14,6 +14,7 @@ mod path;
 mod progress;
 mod put;
 mod rm;
+mod setrep;
 mod show;
 mod stat;
 
@@ -65,6 +66,8 @@ enum Command {
     Chmod(chmod::Args),
     /// Change owner and group
     Chown(chown::Args),
+    /// Change the replication factor of files
+    Setrep(setrep::Args),
 }
 
 /// Runs a subcommand. An error on one path does not stop the remaining paths.
@@ -98,6 +101,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Du(args) => du::run(&tree, &args).await,
         Command::Chmod(args) => chmod::run(&tree, &args).await,
         Command::Chown(args) => chown::run(&tree, &args).await,
+        Command::Setrep(args) => setrep::run(&tree, &args).await,
     };
     let closed = client.close().await;
     outcome?;

@@ -69,9 +69,9 @@ fn is_valid(io: &Io, own: &Credentials) -> bool {
     own.are_good_for(io, Duration::ZERO).unwrap_or(false)
 }
 
-/// Sorts valid certificates first, and among them the most privileged.
-fn best_first(io: &Io, all: &mut [Credentials]) {
-    let parts = [part::ADMIN, part::MOUNT];
+/// Sorts valid certificates first, and among them those of an administrator and then those of `role`.
+fn best_first(io: &Io, all: &mut [Credentials], role: &str) {
+    let parts = [part::ADMIN, role];
     all.sort_by_cached_key(|own| {
         let place = parts.iter().position(|part| *part == own.badge().part);
         (!is_valid(io, own), place.unwrap_or(parts.len()))
@@ -92,6 +92,11 @@ fn of_folder(data: &Path) -> anyhow::Result<Option<Credentials>> {
 
 /// An [`Io`] with the user's certificates and that of `--data`. Redeems a join token if needed.
 pub async fn client_io(find: &Find) -> anyhow::Result<Io> {
+    client_io_as(find, part::MOUNT).await
+}
+
+/// Like [`client_io`], for a client that needs a certificate for `role`.
+pub async fn client_io_as(find: &Find, role: &str) -> anyhow::Result<Io> {
     let io = Io::real();
     if crate::cluster::is_insecure(find)? {
         return Ok(io);
@@ -106,7 +111,7 @@ pub async fn client_io(find: &Find) -> anyhow::Result<Io> {
             find.data.display()
         ),
     }
-    best_first(&io, &mut all);
+    best_first(&io, &mut all, role);
     let token = match &find.entry.token {
         Some(token) => Some(token.clone()),
         // The variable may be meant for another process.
@@ -129,7 +134,7 @@ pub async fn client_io(find: &Find) -> anyhow::Result<Io> {
     if all.is_empty() {
         crate::cluster::reach(find)?;
         bail!(
-            "you have no certificate for this cluster; have an administrator run `boomfs token mount --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
+            "you have no certificate for this cluster; have an administrator run `boomfs token {role} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
             crate::cluster::find(find)?.join(",")
         );
     }
@@ -343,7 +348,7 @@ pub async fn member(
         return Ok(io);
     }
     let mut known = keyring::read_all(&keyring::folder())?;
-    best_first(&io, &mut known);
+    best_first(&io, &mut known, part::MOUNT);
     let token = match &entry.token {
         Some(token) => Some(token.clone()),
         // If a certificate is available, ignore a token that is meant for another role.

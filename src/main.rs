@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods)] // This crate never runs in the simulator.
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic when the write fails: use `log` and `output`.
 
+mod account;
 mod bench;
 mod check;
 mod cli;
@@ -16,6 +17,8 @@ mod datanode;
 mod drill;
 mod failure;
 mod fs;
+mod gateway;
+mod hdfs;
 mod help;
 mod helper;
 mod http;
@@ -88,7 +91,11 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
     }
     if matches!(
         command,
-        Command::Up(_) | Command::Namenode(_) | Command::Datanode(_) | Command::Mount(_)
+        Command::Up(_)
+            | Command::Namenode(_)
+            | Command::Datanode(_)
+            | Command::Mount(_)
+            | Command::Gateway(_)
     ) {
         log::write_in_background();
     }
@@ -102,6 +109,9 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Up(args) => up::run(args).await,
             Command::Namenode(args) => namenode::run(args).await,
             Command::Datanode(args) => datanode::run(args).await,
+            Command::Gateway(args) => gateway::run(args).await,
+            Command::Hdfs(args) => hdfs::run(args).await,
+            Command::Account(args) => account::run(args).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Mount(args) if args.asks_for_stats() => args.show_stats().await,
             Command::Mount(args) => mount::run(args).await,

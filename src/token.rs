@@ -17,11 +17,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// The roles that a token can grant.
-const ROLES: [&str; 6] = [
+const ROLES: [&str; 7] = [
     part::ADMIN,
     part::DATANODE,
     part::NAMENODE,
     part::MOUNT,
+    part::GATEWAY,
     part::GUEST,
     part::USER,
 ];
@@ -60,7 +61,8 @@ impl Token {
     /// Whether a client with `own` would gain no privilege from this token.
     pub fn adds_nothing_to(&self, own: &Credentials) -> bool {
         let part = own.badge().part.as_str();
-        let speaks_for_all = [part::ADMIN, part::MOUNT].contains(&part);
+        let speaks_for_all =
+            part == part::ADMIN || part == part::MOUNT && self.part != part::GATEWAY;
         own.authority() == self.authority && speaks_for_all && self.part != part::ADMIN
             || self.is_needless_with(own)
             || self.is_for_node()
@@ -73,6 +75,7 @@ impl Token {
         let does = match self.part.as_str() {
             part::ADMIN => badge.part == part::ADMIN,
             part::MOUNT => [part::ADMIN, part::MOUNT].contains(&badge.part.as_str()),
+            part::GATEWAY => [part::ADMIN, part::GATEWAY].contains(&badge.part.as_str()),
             part => badge.part == part && badge.number == self.number(),
         };
         own.authority() == self.authority && does
@@ -147,7 +150,7 @@ impl TypedValueParser for Parser {
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Role of the new certificate: datanode or namenode for a server, mount for a client trusted to act as any user,
-    /// guest for a restricted mount with root squash, user for a single user, admin for full control
+    /// gateway for an HDFS gateway, guest for a restricted mount with root squash, user for a single user, admin for full control
     #[arg(value_name = "ROLE", value_parser = ROLES)]
     part: String,
     /// For role user: the user name or UID, looked up on this machine

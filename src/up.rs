@@ -1,15 +1,17 @@
 //! `boomfs up`: runs a complete cluster in one process and mounts it.
 
+use crate::account::ADMIN;
 use crate::cluster::{self, ClusterFile, DataDir};
 use crate::keys::Issuer;
 use crate::log::note;
 use crate::signals::Signals;
-use crate::{cli, http, keys, members, mountpoint, output};
+use crate::{cli, gateway, http, keys, members, mountpoint, output};
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId, SetAttr, Status};
 use boomfs_console::Cluster;
 use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::Mount;
+use boomfs_gateway::{Auth, Gateway};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::store::Folder as NameNodeFolder;
@@ -31,13 +33,6 @@ const RESERVE: u64 = 64 << 20;
 
 /// Where the console listens by default.
 const CONSOLE: &str = "127.0.0.1:8420";
-
-/// The identity that sets up the cluster. `up` holds the CA key, so it is the administrator whatever its local UID.
-const SUPERUSER: Caller = Caller {
-    uid: 0,
-    gid: 0,
-    groups: Vec::new(),
-};
 
 /// Arguments of `boomfs up`.
 #[derive(clap::Args, Debug)]
@@ -73,11 +68,20 @@ pub struct Args {
     /// Serve neither the web console nor metrics [default: on 127.0.0.1:8420, or on a free port if that is taken]
     #[arg(long, conflicts_with = "http", help_heading = http::HEADING)]
     no_http: bool,
+    /// Serve Hadoop clients on this address, as host or host:port; see docs/HDFS.md
+    #[arg(long, value_name = "ADDR", value_parser = gateway::listen, help_heading = gateway::HEADING)]
+    hdfs: Option<String>,
+    /// Address given to Hadoop clients, host or host:port [default: that of --hdfs]
+    #[arg(long, value_name = "ADDR", requires = "hdfs", help_heading = gateway::HEADING)]
+    hdfs_advertise: Option<String>,
+    #[command(flatten)]
+    hdfs_security: gateway::Security,
 }
 
 /// Runs the cluster until a signal arrives or it is unmounted. If a component fails to start, the others are stopped.
 pub async fn run(mut args: Args) -> anyhow::Result<()> {
     let options = mountpoint::options(&args.options)?;
+    hdfs_auth(&args)?;
     let mut signals = Signals::install()?;
     let io = Io::real();
     if !args.data.exists() {
@@ -128,6 +132,47 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks the HDFS options. `None` if there is to be no gateway.
+fn hdfs_auth(args: &Args) -> anyhow::Result<Option<Auth>> {
+    let Some(listen) = &args.hdfs else {
+        return Ok(None);
+    };
+    let auth = args.hdfs_security.check(listen, args.insecure)?;
+    cli::check_advertised_by("--hdfs-advertise", listen, args.hdfs_advertise.as_deref())?;
+    Ok(Some(auth))
+}
+
+/// Starts the gateway, if there is to be one, and returns its line of the ready message.
+async fn start_gateway(
+    io: Io,
+    args: &Args,
+    client: Config,
+    parts: &mut Parts,
+) -> anyhow::Result<String> {
+    let (Some(listen), Some(auth)) = (args.hdfs.clone(), hdfs_auth(args)?) else {
+        return Ok(String::new());
+    };
+    let config = boomfs_gateway::Config {
+        client: Config {
+            name: cluster::session_name("gateway"),
+            ..client
+        },
+        listen,
+        advertise: args.hdfs_advertise.clone(),
+        host: cluster::host_name(),
+        auth,
+        local_accounts: Some(gateway::local_accounts()),
+    };
+    let gateway = parts
+        .gateway
+        .insert(Gateway::start(io, config).await.context("HDFS gateway")?);
+    let hint = match auth {
+        Auth::Token => " (clients need a token from `boomfs hdfs config DIR`)",
+        Auth::Simple => "",
+    };
+    Ok(format!("\nhdfs: hdfs://{}{hint}", gateway.addr()))
+}
+
 /// The running components.
 #[derive(Default)]
 struct Parts {
@@ -135,6 +180,7 @@ struct Parts {
     datanodes: Vec<DataNode>,
     client: Option<Client>,
     mount: Option<Mount>,
+    gateway: Option<Gateway>,
     http: Option<boomfs_console::Server>,
 }
 
@@ -227,11 +273,11 @@ async fn start(
         clear_data: true,
         ..Config::new(namenodes, name)
     };
-    let client = Client::connect(person, config).await?;
+    let client = Client::connect(person.clone(), config.clone()).await?;
     parts.client = Some(client.clone());
     for namenode in &parts.namenodes {
         let (addr, nonce) = (namenode.addr(), namenode.nonce());
-        members::add(io, &client, &SUPERUSER, addr, nonce, NodeId(0)).await?;
+        members::add(io, &client, &ADMIN, addr, nonce, NodeId(0)).await?;
     }
     claim_root_directory(&client).await?;
     warn_of_defaults(args, &client);
@@ -240,6 +286,7 @@ async fn start(
         why = first_failure(&parts.datanodes) => return Err(why),
         missing = assemble(io, &client, parts) => missing?,
     };
+    let hdfs = start_gateway(person, args, config, parts).await?;
     let flags = mountpoint::flags(&args.options);
     parts.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
     mountpoint::look(path).await?;
@@ -265,7 +312,7 @@ async fn start(
         format!("; missing: {}", missing.join("; "))
     };
     output::ready(&format!(
-        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}",
+        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}{hdfs}",
         path.display(),
         parts.datanodes.len(),
         client.replication(),
@@ -286,13 +333,13 @@ async fn claim_root_directory(client: &Client) -> anyhow::Result<()> {
         base: Ino::ROOT,
         path: Vec::new(),
     };
-    if uid != 0 && client.lookup(&SUPERUSER, &root, false).await?.ctime_ns == 0 {
+    if uid != 0 && client.lookup(&ADMIN, &root, false).await?.ctime_ns == 0 {
         let owner = SetAttr {
             uid: Some(uid),
             gid: Some(gid),
             ..SetAttr::default()
         };
-        let changed = client.setattr(&SUPERUSER, &root, owner).await;
+        let changed = client.setattr(&ADMIN, &root, owner).await;
         changed
             .with_context(|| format!("cannot make UID {uid} the owner of the root directory"))?;
     }
@@ -462,6 +509,10 @@ impl Parts {
     async fn stop(&mut self, io: &Io, signals: &mut Signals) -> bool {
         self.http = None;
         let mut clean = true;
+        if let Some(gateway) = self.gateway.take() {
+            let stopping = async move { gateway.shutdown().await.map_err(Into::into) };
+            clean &= within(io, signals, "stopping the HDFS gateway", stopping).await;
+        }
         if let Some(mount) = self.mount.take() {
             clean &= within(io, signals, "unmounting", async move {
                 mount.unmount().await.map_err(Into::into)

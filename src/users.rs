@@ -2,7 +2,10 @@
 
 use crate::failure::usage;
 use anyhow::Context;
-use boomfs_client::Caller;
+use boomfs_client::{Account, Caller};
+use boomfs_gateway::LocalAccounts;
+use boomfs_io::Boxed;
+use boomfs_wire::NameOrId;
 use nix::unistd::{Gid, Group, Uid, User, getgrouplist};
 use std::ffi::CString;
 
@@ -36,18 +39,66 @@ fn id(
 
 /// The UID and groups of an existing account, given by name or UID.
 pub fn identity(name: &str) -> anyhow::Result<Caller> {
-    let found = match (User::from_name(name), name.parse()) {
-        (Ok(None), Ok(uid)) => User::from_uid(Uid::from_raw(uid)),
+    let found = match (account(&NameOrId::Name(name.to_owned()))?, name.parse()) {
+        (None, Ok(uid)) => account(&NameOrId::Id(uid))?,
         (found, _) => found,
     };
-    let user = found
-        .with_context(|| format!("cannot look up user {name}"))?
-        .with_context(|| format!("no such user on this machine: {name}"))?;
-    let groups = getgrouplist(&CString::new(user.name)?, user.gid)
-        .with_context(|| format!("cannot look up the groups of user {name}"))?;
-    Ok(Caller {
+    Ok(found
+        .with_context(|| format!("no such user on this machine: {name}"))?
+        .identity)
+}
+
+/// Looks up a user and its groups.
+pub fn account(by: &NameOrId) -> anyhow::Result<Option<Account>> {
+    let (found, shown) = match by {
+        NameOrId::Name(name) => (User::from_name(name), name.clone()),
+        NameOrId::Id(uid) => (User::from_uid(Uid::from_raw(*uid)), uid.to_string()),
+    };
+    let Some(user) = found.with_context(|| format!("cannot look up user {shown}"))? else {
+        return Ok(None);
+    };
+    let groups = getgrouplist(&CString::new(user.name.as_str())?, user.gid)
+        .with_context(|| format!("cannot look up the groups of user {shown}"))?;
+    let identity = Caller {
         uid: user.uid.as_raw(),
         gid: user.gid.as_raw(),
         groups: groups.into_iter().map(Gid::as_raw).collect(),
-    })
+    };
+    Ok(Some(Account {
+        name: user.name,
+        identity,
+    }))
+}
+
+/// Looks up a group's name and GID.
+pub fn group(by: &NameOrId) -> anyhow::Result<Option<(String, u32)>> {
+    let (found, shown) = match by {
+        NameOrId::Name(name) => (Group::from_name(name), name.clone()),
+        NameOrId::Id(gid) => (Group::from_gid(Gid::from_raw(*gid)), gid.to_string()),
+    };
+    let found = found.with_context(|| format!("cannot look up group {shown}"))?;
+    Ok(found.map(|group| (group.name, group.gid.as_raw())))
+}
+
+/// Looks names up for a gateway.
+pub struct Local;
+
+/// Runs a lookup on another thread, because a directory service may be slow.
+async fn in_background<T: Send + 'static>(
+    lookup: impl FnOnce() -> anyhow::Result<Option<T>> + Send + 'static,
+) -> Option<T> {
+    let found = tokio::task::spawn_blocking(lookup).await.ok()?;
+    found
+        .inspect_err(|error| tracing::warn!("{error:#}"))
+        .ok()?
+}
+
+impl LocalAccounts for Local {
+    fn account(&self, by: NameOrId) -> Boxed<'_, Option<Account>> {
+        Box::pin(in_background(move || account(&by)))
+    }
+
+    fn group(&self, by: NameOrId) -> Boxed<'_, Option<(String, u32)>> {
+        Box::pin(in_background(move || group(&by)))
+    }
 }

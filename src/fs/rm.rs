@@ -22,6 +22,9 @@ pub struct Args {
     /// Remove empty directories
     #[arg(short, long)]
     dir: bool,
+    /// With -r, remove each directory's name atomically and let the NameNode delete its contents in the background
+    #[arg(long, requires = "recursive")]
+    background: bool,
 }
 
 /// Removes each path.
@@ -49,6 +52,10 @@ async fn remove(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<(
             .await
             .with_context(|| path.to_string())?;
         return Ok(());
+    }
+    if args.background {
+        let removed = tree.client.remove_tree(&tree.caller, &path.at()).await;
+        return removed.with_context(|| path.to_string());
     }
     if args.recursive {
         return remove_tree(tree, path, attr.ino).await;
