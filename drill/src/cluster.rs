@@ -65,7 +65,7 @@ impl Plan {
     }
 }
 
-/// A NameNode or DataNode.
+/// A NameNode, DataNode or gateway.
 struct Node {
     /// `namenode-1`, `datanode-2`, ..
     name: String,
@@ -103,6 +103,7 @@ pub struct Cluster {
     plan: Plan,
     namenodes: Vec<Node>,
     datanodes: Vec<Node>,
+    gateways: Vec<Node>,
     /// Declared after the nodes, so that the network and disks are dropped last.
     network: Option<Network>,
     disks: Vec<Disk>,
@@ -118,6 +119,7 @@ impl Cluster {
             plan: plan.clone(),
             namenodes: Vec::new(),
             datanodes: Vec::new(),
+            gateways: Vec::new(),
             network: match plan.namespaces {
                 true => Some(Network::make()?),
                 false => None,
@@ -155,6 +157,50 @@ impl Cluster {
             cluster.datanodes.push(part);
         }
         Ok(cluster)
+    }
+
+    /// Starts an HDFS gateway with token authentication.
+    ///
+    /// # Errors
+    /// It fails to start.
+    pub fn add_gateway(&mut self) -> Result<()> {
+        let args = vec!["--namenodes".to_owned(), self.addrs().join(",")];
+        let gateway = self.part("gateway", self.gateways.len() + 1, args)?;
+        self.gateways.push(gateway);
+        Ok(())
+    }
+
+    /// The addresses of the gateways.
+    pub fn gateways(&self) -> Vec<String> {
+        self.gateways.iter().map(|n| n.addr.clone()).collect()
+    }
+
+    /// Kills a gateway.
+    ///
+    /// # Errors
+    /// It is not running.
+    pub fn kill_gateway(&mut self, at: usize) -> Result<()> {
+        kill(&mut self.gateways, at)
+    }
+
+    /// Pauses (SIGSTOP) or resumes a gateway.
+    ///
+    /// # Errors
+    /// It is not running.
+    pub fn pause_gateway(&self, at: usize, pause: bool) -> Result<()> {
+        self::pause(&self.gateways, at, pause)
+    }
+
+    /// Restarts a gateway on its previous address.
+    ///
+    /// # Errors
+    /// It fails to start.
+    pub fn start_gateway(&mut self, at: usize) -> Result<()> {
+        let process = self.relaunch(&self.gateways, at)?;
+        if let Some(part) = self.gateways.get_mut(at) {
+            part.process = Some(process);
+        }
+        Ok(())
     }
 
     /// Starts a new node on a port that it keeps across restarts.

@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, Plan};
 use crate::given::Given;
 use crate::ground::Ground;
+use crate::hdfs;
 use crate::history::Operation;
 use crate::linear::{Verdict, check};
 use crate::many::Many;
@@ -29,6 +30,10 @@ const RECOVERY: Duration = Duration::from_secs(60);
 pub const OPERATION: Duration = Duration::from_secs(90);
 /// Duration of a pause, a partition or a DataNode outage.
 const PAUSED: Duration = Duration::from_secs(2);
+/// Duration of a gateway's pause. It exceeds the timeout of the HDFS clients, but not that of the gateway's session.
+const STALLED: Duration = Duration::from_secs(9);
+/// The number of HDFS gateways, for scenarios that need them.
+const GATEWAYS: usize = 3;
 /// Duration of a quorum loss.
 const DEAD: Duration = Duration::from_secs(10);
 /// Maximum delay, in ms, from requesting a membership change to killing the leader. The kill can fall before, during or
@@ -112,7 +117,7 @@ async fn drive(
     })
     .await?;
     let shared = Arc::new(Shared::new(io, settings.pause, live > 0, ground.ino));
-    let clients: Vec<_> = (0..=settings.clients)
+    let mut clients: Vec<_> = (0..=settings.clients)
         .map(|number| {
             let habit = match number {
                 0 => Habit::Reads,
@@ -121,6 +126,19 @@ async fn drive(
             boomfs_io::spawn(work(shared.clone(), addrs.clone(), number, habit))
         })
         .collect();
+    let gateways = target.gateways();
+    if !gateways.is_empty() {
+        let credential = hdfs::credential(&shared.io, addrs.clone()).await?;
+        for number in 1..=settings.clients {
+            let dir = format!("/{}/hdfs-{number}", ground.name);
+            clients.push(boomfs_io::spawn(hdfs::work(
+                shared.clone(),
+                gateways.clone(),
+                credential.clone(),
+                dir,
+            )));
+        }
+    }
     let mounted = match settings.mount {
         true => Some(start_mounted(settings, &shared, addrs.clone(), &ground.name).await?),
         false => None,
@@ -234,7 +252,18 @@ async fn start(settings: &Settings) -> Result<Target> {
         plan.namenodes > 0,
         "a drill must have at least one NameNode"
     );
-    let starting = tokio::task::spawn_blocking(move || Cluster::start(&plan));
+    let needs_gateways = settings
+        .course
+        .scenarios()
+        .iter()
+        .any(|s| s.needs_gateways());
+    let starting = tokio::task::spawn_blocking(move || {
+        let mut cluster = Cluster::start(&plan)?;
+        if needs_gateways {
+            (0..GATEWAYS).try_for_each(|_| cluster.add_gateway())?;
+        }
+        anyhow::Ok(cluster)
+    });
     Ok(Target::Own(
         starting.await.context("cannot start the cluster")??,
     ))
@@ -581,6 +610,29 @@ impl Chaos {
         ))
     }
 
+    async fn kill_gateway(&mut self) -> Result<String> {
+        let gateway = self.draw(GATEWAYS as u64) as usize;
+        let datanode = self.draw(self.target.datanodes() as u64) as usize;
+        self.target.gateway(gateway, Deed::Kill)?;
+        self.target.datanode(datanode, Deed::Kill)?;
+        let leader = self.kill_leader().await?;
+        self.target.datanode(datanode, Deed::Start)?;
+        self.target.gateway(gateway, Deed::Start)?;
+        Ok(format!(
+            "killed gateway {} and DataNode {}; {leader}",
+            gateway + 1,
+            datanode + 1
+        ))
+    }
+
+    async fn pause_gateway(&mut self) -> Result<String> {
+        let gateway = self.draw(GATEWAYS as u64) as usize;
+        self.target.gateway(gateway, Deed::Pause)?;
+        self.shared.io.sleep(STALLED).await;
+        self.target.gateway(gateway, Deed::Resume)?;
+        Ok(format!("paused gateway {} for {STALLED:?}", gateway + 1))
+    }
+
     /// Kills the largest minority, including the leader.
     async fn kill_minority(&mut self) -> Result<String> {
         let leader = self.leader().await?;
@@ -679,6 +731,8 @@ impl Chaos {
                 let number = self.datanode_for_a_while(Deed::Pause, Deed::Resume).await?;
                 format!("paused DataNode {number} for {PAUSED:?}")
             }
+            Scenario::KillGateway => self.kill_gateway().await?,
+            Scenario::PauseGateway => self.pause_gateway().await?,
             Scenario::Random | Scenario::Calm => "no fault".to_owned(),
         })
     }

@@ -14,6 +14,7 @@ mod disk;
 pub mod drill;
 pub mod given;
 mod ground;
+pub mod hdfs;
 pub mod history;
 pub mod linear;
 pub mod log;

@@ -41,6 +41,10 @@ pub enum Scenario {
     Random,
     /// See [`Scenario::about`].
     Calm,
+    /// See [`Scenario::about`].
+    KillGateway,
+    /// See [`Scenario::about`].
+    PauseGateway,
 }
 
 impl Scenario {
@@ -61,6 +65,8 @@ impl Scenario {
         Scenario::ChangeNamenodes,
         Scenario::KillDatanode,
         Scenario::PauseDatanode,
+        Scenario::KillGateway,
+        Scenario::PauseGateway,
         Scenario::Random,
         Scenario::Calm,
     ];
@@ -83,6 +89,8 @@ impl Scenario {
             Scenario::ChangeNamenodes => "change-namenodes",
             Scenario::KillDatanode => "kill-datanode",
             Scenario::PauseDatanode => "pause-datanode",
+            Scenario::KillGateway => "kill-gateway",
+            Scenario::PauseGateway => "pause-gateway",
             Scenario::Random => "random",
             Scenario::Calm => "calm",
         }
@@ -124,6 +132,12 @@ impl Scenario {
             }
             Scenario::KillDatanode => "Kill a random DataNode; restart it after 2 s",
             Scenario::PauseDatanode => "Pause a random DataNode (SIGSTOP) for 2 s",
+            Scenario::KillGateway => {
+                "Kill an HDFS gateway, a DataNode and the leader while HDFS clients write; then restart them"
+            }
+            Scenario::PauseGateway => {
+                "Pause an HDFS gateway (SIGSTOP) for 9 s, until its clients have moved to another"
+            }
             Scenario::Random => "Inject a randomly chosen fault in each round",
             Scenario::Calm => "Inject no faults, as a baseline",
         }
@@ -169,15 +183,22 @@ impl Scenario {
             | Scenario::KillAll
             | Scenario::LoseNamenode
             | Scenario::ChangeNamenodes
+            | Scenario::KillGateway
             | Scenario::KillDatanode => &[Deed::Kill, Deed::Start],
-            Scenario::PauseLeader | Scenario::PauseFollower | Scenario::PauseDatanode => {
-                &[Deed::Pause, Deed::Resume]
-            }
+            Scenario::PauseLeader
+            | Scenario::PauseFollower
+            | Scenario::PauseDatanode
+            | Scenario::PauseGateway => &[Deed::Pause, Deed::Resume],
             Scenario::CutLeader | Scenario::CutFollower => &[Deed::Cut, Deed::Join],
             Scenario::StopLeader => &[Deed::Stop, Deed::Start],
             Scenario::FillDisk => &[Deed::Fill, Deed::Free],
             Scenario::Random | Scenario::Calm => &[],
         }
+    }
+
+    /// Whether the scenario needs HDFS gateways and their clients.
+    pub fn needs_gateways(self) -> bool {
+        matches!(self, Scenario::KillGateway | Scenario::PauseGateway)
     }
 
     /// Whether the scenario partitions NameNodes, which requires network namespaces.

@@ -95,12 +95,45 @@ impl Target {
         }
     }
 
+    /// The addresses of the HDFS gateways that the drill started.
+    pub fn gateways(&self) -> Vec<String> {
+        match self {
+            Target::Own(cluster) => cluster.gateways(),
+            Target::Given(_) => Vec::new(),
+        }
+    }
+
+    /// Kills, starts, pauses or resumes the gateway at index `at`.
+    ///
+    /// # Errors
+    /// The action is unsupported or fails.
+    pub fn gateway(&mut self, at: usize, deed: Deed) -> Result<()> {
+        match (self, deed) {
+            (Target::Own(cluster), Deed::Kill) => cluster.kill_gateway(at),
+            (Target::Own(cluster), Deed::Start) => cluster.start_gateway(at),
+            (Target::Own(cluster), Deed::Pause | Deed::Resume) => {
+                cluster.pause_gateway(at, deed == Deed::Pause)
+            }
+            _ => bail!("the \"{}\" action does not apply to gateways", deed.name()),
+        }
+    }
+
     /// Checks that the cluster supports a scenario.
     ///
     /// # Errors
     /// Names the unmet requirement.
     pub fn can(&self, scenario: Scenario) -> Result<()> {
         let namenodes = self.namenodes();
+        if scenario.needs_gateways() {
+            ensure!(
+                matches!(self, Target::Own(_)),
+                "this scenario starts its own gateways and cannot run on an existing cluster; omit --cluster"
+            );
+            ensure!(
+                !self.gateways().is_empty() && self.datanodes() > 1,
+                "this scenario requires at least 2 DataNodes"
+            );
+        }
         for deed in scenario.deeds() {
             match self {
                 Target::Own(cluster) => match deed {

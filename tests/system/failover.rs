@@ -67,6 +67,11 @@ fn a_leader_that_is_stopped_for_a_while_is_replaced_and_comes_back() -> Result<(
 }
 
 #[test]
+fn hdfs_clients_survive_the_death_of_a_gateway_a_datanode_and_the_leader() -> Result<()> {
+    drill(Scenario::KillGateway, 3, 3)
+}
+
+#[test]
 fn a_leader_that_is_told_to_stop_hands_over() -> Result<()> {
     drill(Scenario::StopLeader, 3, 2)
 }
