@@ -12,6 +12,7 @@ mod failover;
 mod faults;
 mod frozen;
 mod fuzz;
+mod gateways;
 mod group;
 mod hostile;
 mod lent;

@@ -12,6 +12,7 @@ mod disks;
 mod docs;
 mod failover;
 mod files;
+mod hdfs;
 mod host_names;
 mod http;
 mod install;

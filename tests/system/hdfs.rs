@@ -1,0 +1,288 @@
+//! The HDFS gateway with the third-party client hdfs-native. `gateway/tests` has the tests with Hadoop and Spark.
+
+use crate::{MINUTE, lab};
+use anyhow::{Context, Result, ensure};
+use boomfs_tests::{Fuse, Lab, Port, Up, eventually, fuse};
+use bytes::Bytes;
+use hdfs_native::acl::AclEntry;
+use hdfs_native::{Client, ClientBuilder, HdfsError, WriteOptions};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::MetadataExt;
+
+/// Runs a test against `boomfs up` with simple authentication. It gets the gateway's address.
+fn with_gateway(test: impl AsyncFnOnce(&Lab, &Up<'_>, &str) -> Result<()>) -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let (lab, port) = (lab()?, Port::take()?);
+    let up = Up::start(&lab, &["--hdfs", &port.addr(), "--hdfs-auth", "simple"])?;
+    lab.sh(&up.mount, "chmod 1777 .")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()?;
+    runtime
+        .block_on(boomfs_io::Io::real().timeout(2 * MINUTE, test(&lab, &up, &port.addr())))??;
+    up.stop()
+}
+
+fn client(addr: &str, user: &str) -> Result<Client> {
+    Ok(ClientBuilder::new()
+        .with_url(format!("hdfs://{addr}"))
+        .with_user(user)
+        .build()?)
+}
+
+async fn put(client: &Client, path: &str, data: &[u8]) -> Result<(), HdfsError> {
+    let mut file = client
+        .create(path, WriteOptions::default().block_size(1 << 20))
+        .await?;
+    file.write_bytes(Bytes::copy_from_slice(data)).await?;
+    file.close().await
+}
+
+async fn cat(client: &Client, path: &str) -> Result<Bytes, HdfsError> {
+    let file = client.read(path).await?;
+    file.read_range(0, file.file_length()).await
+}
+
+fn fails<T>(result: Result<T, HdfsError>, expected: &str) -> Result<()> {
+    let error = format!(
+        "{:?}",
+        result.err().with_context(|| format!("no {expected}"))?
+    );
+    ensure!(error.contains(expected), "expected {expected}, got {error}");
+    Ok(())
+}
+
+#[test]
+fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
+    with_gateway(async |lab, up, addr| {
+        let hdfs = client(addr, "root")?;
+        let mut data: Vec<u8> = (0..2_500_001_u32)
+            .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
+            .collect();
+        put(&hdfs, "/in/data", &data).await?;
+        ensure!(std::fs::read(up.mount.join("in/data"))? == data);
+
+        let mut file = hdfs.append("/in/data").await?;
+        file.write_bytes(Bytes::from_static(b"synced")).await?;
+        file.hsync().await?;
+        data.extend(b"synced");
+        ensure!(std::fs::read(up.mount.join("in/data"))? == data);
+        let busy = lab.sh(&up.mount, "/bin/echo x 2>&1 >> in/data || true")?;
+        ensure!(busy.contains("Device or resource busy"), "{busy}");
+        fails(
+            hdfs.append("/in/data").await,
+            "open for writing by HDFS client",
+        )?;
+        file.close().await?;
+
+        lab.sh(&up.mount, "printf mount >> in/data; mkdir new; truncate -s 3M new/sparse; ln -s ../in/data new/link")?;
+        data.extend(b"mount");
+        let file = hdfs.read("/new/link").await?;
+        for (offset, length) in [
+            (0, data.len()),
+            (1, 1),
+            (511, 2),
+            ((1 << 20) - 3, 700),
+            (data.len() - 9, 9),
+        ] {
+            ensure!(
+                file.read_range(offset, length).await? == data[offset..offset + length],
+                "{length} bytes at {offset}"
+            );
+        }
+        ensure!(cat(&hdfs, "/new/sparse").await? == vec![0; 3 << 20]);
+        // The gateway must not serve its cached copy after an overwrite in place.
+        lab.sh(
+            &up.mount,
+            "printf X | dd of=in/data conv=notrunc status=none",
+        )?;
+        data[0] = b'X';
+        ensure!(cat(&hdfs, "/in/data").await? == data);
+
+        ensure!(hdfs.set_replication("/in/data", 2).await?);
+        let replicas = || {
+            up.boomfs(&[
+                "query",
+                "--format=csv",
+                "? r(Have, Want) :- replicas(_, Have, Want);",
+            ])
+        };
+        eventually(MINUTE, "fewer replicas", || {
+            Ok(ensure!(replicas()? == "Have,Want\n2,2\n"))
+        })?;
+        up.boomfs(&["fs", "setrep", "-R", "3", "/in"])?;
+        ensure!(hdfs.get_file_info("/in/data").await?.replication == Some(3));
+        eventually(MINUTE, "more replicas", || {
+            Ok(ensure!(replicas()? == "Have,Want\n3,3\n"))
+        })
+    })
+}
+
+#[test]
+fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
+    with_gateway(async |lab, up, addr| {
+        let hdfs = client(addr, "root")?;
+        lab.sh(
+            &up.mount,
+            "mkdir -p a/many b/c; printf 12345 > a/five; cd a/many; seq 2100 | xargs touch",
+        )?;
+        let mut names: Vec<_> = (1..=2100).map(|n| format!("/a/many/{n}")).collect();
+        names.sort();
+        let listed = hdfs.list_status("/a/many", false).await?;
+        ensure!(listed.iter().map(|status| &status.path).eq(&names));
+        let summary = hdfs.get_content_summary("/a").await?;
+        ensure!(
+            (
+                summary.file_count,
+                summary.directory_count,
+                summary.length,
+                summary.space_consumed
+            ) == (2101, 2, 5, 15)
+        );
+        fails(
+            hdfs.delete("/a", false).await,
+            "PathIsNotEmptyDirectoryException",
+        )?;
+        ensure!(hdfs.delete("/a", true).await? && !hdfs.delete("/a", true).await?);
+        up.boomfs(&["fs", "rm", "-r", "--background", "/b"])?;
+        ensure!(hdfs.list_status("/", false).await?.is_empty());
+        let left = || up.boomfs(&["query", "--format=csv", "? r(count<Dir>) :- dirstat(Dir);"]);
+        eventually(MINUTE, "the sweep", || {
+            Ok(ensure!(left()?.ends_with("\n1\n")))
+        })
+    })
+}
+
+#[test]
+fn permissions_and_acls_apply_to_hdfs_users() -> Result<()> {
+    with_gateway(async |lab, up, addr| {
+        let (root, nobody) = (client(addr, "root")?, client(addr, "nobody")?);
+        put(&nobody, "/home/own", b"own").await?;
+        ensure!(up.mount.join("home/own").metadata()?.uid() == 65534);
+        put(&root, "/home/locked/secret", b"secret").await?;
+        root.set_permission("/home/locked", 0o755).await?;
+        root.set_permission("/home/locked/secret", 0o600).await?;
+        fails(
+            cat(&nobody, "/home/locked/secret").await,
+            "AccessControlException",
+        )?;
+        fails(nobody.delete("/home", true).await, "AccessControlException")?;
+        ensure!(cat(&nobody, "/home/own").await? == "own");
+        let entry = AclEntry::new("user", "access", "r--", Some("nobody".to_owned()));
+        root.modify_acl_entries("/home/locked/secret", vec![entry.clone()])
+            .await?;
+        ensure!(
+            root.get_acl_status("/home/locked/secret")
+                .await?
+                .entries
+                .contains(&entry)
+        );
+        ensure!(cat(&nobody, "/home/locked/secret").await? == "secret");
+
+        fails(
+            client(addr, "spark")?.get_file_info("/").await,
+            "unknown user spark",
+        )?;
+        fails(
+            root.set_owner("/home/own", Some("hive"), None).await,
+            "unknown user hive",
+        )?;
+        lab.script("$BOOMFS account add etl --uid 2001 --gid 2000 --data data; $BOOMFS account add-group jobs --gid 2000 --data data")?.ok()?;
+        put(&client(addr, "etl")?, "/etl", b"").await?;
+        let status = root.get_file_info("/etl").await?;
+        ensure!((&*status.owner, &*status.group) == ("etl", "jobs"));
+        Ok(())
+    })
+}
+
+#[test]
+fn malformed_input_gets_an_error_and_harms_nobody() -> Result<()> {
+    with_gateway(async |_, _, addr| {
+        let cases: [(&[u8], &str); 7] = [
+            (b"GET / HTTP/1.1\r\n\r\n", "does not serve HTTP"),
+            (b"hrpc\x08\0\0", "RPC$VersionMismatch"),
+            (b"hrpc\x09\0\x05", "unknown authentication protocol 5"),
+            (b"hrpc\x09\0\0\xff\xff\xff\xff", "the limit is"),
+            (b"hrpc\x09\0\0\0\0\0\x02\x7f\x01", "RpcServerException"),
+            (b"\0\x1c\x63", "operation 99 is not supported"),
+            (b"\0\x1c\x51\0", "not issued by a boomfs gateway"),
+        ];
+        for (request, expected) in cases {
+            let mut socket = TcpStream::connect(addr)?;
+            socket.set_read_timeout(Some(MINUTE))?;
+            socket.write_all(request)?;
+            let mut response = Vec::new();
+            socket.read_to_end(&mut response)?;
+            let response = String::from_utf8_lossy(&response);
+            ensure!(response.contains(expected), "{request:?}: {response:?}");
+        }
+        Ok(put(&client(addr, "root")?, "/f", b"still serving").await?)
+    })
+}
+
+/// T13.
+#[test]
+fn a_gateway_is_secure_by_default() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let (lab, port) = (lab()?, Port::take()?);
+    let up = Up::start(&lab, &[])?;
+    let refused = lab.boomfs(&["gateway", "--data", "data", "--listen", "0.0.0.0:0"])?;
+    ensure!(
+        refused.code == Some(2) && refused.stderr.contains("--hdfs-plaintext"),
+        "{refused}"
+    );
+
+    let namenodes = up.status()?["namenodes"][0]["addr"]
+        .as_str()
+        .context("no address")?
+        .to_owned();
+    let join = |role| -> Result<_> {
+        let token = up.boomfs(&["token", role])?;
+        lab.start(&[
+            "gateway",
+            "--listen",
+            &port.addr(),
+            "--namenodes",
+            &namenodes,
+            "--token",
+            token.trim(),
+        ])
+    };
+    let mut with_mount_role = join("mount")?;
+    ensure!(!with_mount_role.wait(MINUTE)?.success());
+    ensure!(
+        with_mount_role
+            .stderr()
+            .concat()
+            .contains("needs a gateway certificate")
+    );
+    let mut gateway = join("gateway")?;
+    gateway.ready(MINUTE)?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let claimed = runtime
+        .block_on(async { anyhow::Ok(client(&port.addr(), "root")?.get_file_info("/").await) })?;
+    fails(claimed, "SIMPLE authentication is not enabled")?;
+
+    let printed = up.boomfs(&["hdfs", "config", "it's <conf>", "--user", "nobody"])?;
+    ensure!(printed.contains("acts as nobody"), "{printed}");
+    let shown = lab.script(r#". "./it's <conf>/env.sh"; stat -c %a "$HADOOP_TOKEN_FILE_LOCATION"; cat "$HADOOP_CONF_DIR"/*.xml"#)?.ok()?;
+    ensure!(
+        shown.starts_with("600\n")
+            && shown.contains("it's &lt;conf&gt;/boomfs.token")
+            && shown.contains(&port.addr()),
+        "{shown}"
+    );
+    let again = up
+        .boomfs(&["hdfs", "config", "it's <conf>"])
+        .err()
+        .context("overwrote the files")?;
+    ensure!(again.to_string().contains("--force"), "{again}");
+    gateway.stop(MINUTE)?;
+    up.stop()
+}
