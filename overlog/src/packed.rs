@@ -254,9 +254,13 @@ pub fn unpack(bytes: &[u8], depth: usize) -> Option<(Value, &[u8])> {
         return None;
     }
     if let Some((&LIST, mut inner)) = bytes.split_first() {
-        let mut items = Vec::new();
+        // Most lists are short records of integers.
+        let mut items = Vec::with_capacity(inner.len().min(16));
         while inner.first() != Some(&LIST_END) {
-            let (v, after) = unpack(inner, depth + 1)?;
+            let (v, after) = match unpack_int(inner).filter(|_| depth < MAX_DEPTH) {
+                Some(int) => (Value::Int(int), inner.get(skip(inner)..)?),
+                None => unpack(inner, depth + 1)?,
+            };
             items.push(v);
             inner = after;
         }
