@@ -1,6 +1,6 @@
 """Writes a partitioned Parquet table and reads it back.
 
-    spark-submit parquet.py hdfs://boomfs/tables/sales [ROWS]
+spark-submit parquet.py hdfs://boomfs/tables/sales [ROWS]
 """
 
 import sys
