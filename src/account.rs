@@ -161,7 +161,8 @@ pub async fn import(client: &Client, Account { name, identity }: Account) -> any
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     let query = "? r(Name, Uid, Gid, Groups, Tokens) :- account(Name, Uid, Gid, Groups), Tokens := list<Id> { credential(Id, Name) };";
-    let accounts: Vec<(String, u32, u32, Vec<u64>, Vec<u64>)> = rows(client, query).await?;
+    type Row = (String, u32, u32, Vec<u64>, Vec<u64>);
+    let accounts: Vec<Row> = rows(client, query).await?;
     let mut table = output::table(&["NAME", "UID", "GID", "GROUPS", "TOKENS"]);
     let joined = |numbers: &[u64]| Vec::from_iter(numbers.iter().map(u64::to_string)).join(",");
     for (name, uid, gid, groups, tokens) in accounts {

@@ -63,6 +63,7 @@ const NOT_OURS: &str =
     "this scenario deletes a data directory and cannot run on an existing cluster; omit --cluster";
 
 /// The cluster under test.
+#[expect(clippy::large_enum_variant, reason = "a drill has one target")]
 pub enum Target {
     /// A cluster that the drill started.
     Own(Cluster),

@@ -1,4 +1,5 @@
 //! HDFS clients and gateways under faults.
+#![allow(clippy::indexing_slicing, reason = "gateways are numbered as HOSTS is")]
 
 use crate::group::Group;
 use crate::seeds::{first, scaled};

@@ -1,4 +1,5 @@
 //! The HDFS gateway with the third-party client hdfs-native. `gateway/tests` has the tests with Hadoop and Spark.
+#![allow(clippy::disallowed_types, reason = "a client of real processes")]
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
@@ -112,12 +113,14 @@ fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
             ])
         };
         eventually(MINUTE, "fewer replicas", || {
-            Ok(ensure!(replicas()? == "Have,Want\n2,2\n"))
+            ensure!(replicas()? == "Have,Want\n2,2\n");
+            Ok(())
         })?;
         up.boomfs(&["fs", "setrep", "-R", "3", "/in"])?;
         ensure!(hdfs.get_file_info("/in/data").await?.replication == Some(3));
         eventually(MINUTE, "more replicas", || {
-            Ok(ensure!(replicas()? == "Have,Want\n3,3\n"))
+            ensure!(replicas()? == "Have,Want\n3,3\n");
+            Ok(())
         })
     })
 }
@@ -152,7 +155,8 @@ fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
         ensure!(hdfs.list_status("/", false).await?.is_empty());
         let left = || up.boomfs(&["query", "--format=csv", "? r(count<Dir>) :- dirstat(Dir);"]);
         eventually(MINUTE, "the sweep", || {
-            Ok(ensure!(left()?.ends_with("\n1\n")))
+            ensure!(left()?.ends_with("\n1\n"));
+            Ok(())
         })
     })
 }

@@ -9,7 +9,7 @@ use crate::proto::namenode::{
 };
 use boomfs_client::{At, Attr, Caller, Ino, Kind, Name, Xattr};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// The entries in a page of a listing, as in HDFS.
 const PAGE: u32 = 1000;
@@ -28,13 +28,13 @@ struct Owners(BTreeMap<(u32, u32), (String, String)>);
 
 impl Owners {
     async fn add(&mut self, call: &Call<'_>, attr: &Attr) -> Result<()> {
-        if !self.0.contains_key(&(attr.uid, attr.gid)) {
+        if let Entry::Vacant(entry) = self.0.entry((attr.uid, attr.gid)) {
             let accounts = &call.context.accounts;
             let names = (
                 accounts.user_name(attr.uid).await?,
                 accounts.group_name(attr.gid).await?,
             );
-            self.0.insert((attr.uid, attr.gid), names);
+            entry.insert(names);
         }
         Ok(())
     }
