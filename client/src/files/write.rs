@@ -54,8 +54,8 @@ impl FileWriter {
 
     /// Appends one part of a larger write, followed by [`fsync`](FileWriter::fsync) if `sync` is set.
     ///
-    /// With `rest`, the lease stays pinned until the next operation on this open, so no other client can append between
-    /// the parts. The function is polled every second; the pin ends when it returns false, or after 5 s.
+    /// With `rest`, the lease stays pinned until the next write, sync or close of this open, so no other client can
+    /// append between the parts. The function is polled every second; the pin ends when it returns false, or after 5 s.
     pub async fn append_part(
         &self,
         data: Bytes,
@@ -143,7 +143,7 @@ impl FileWriter {
     /// file is clean.
     pub fn flush(&self) -> Boxed<'static, Result<(), Error>> {
         self.detach("flush", |this| async move {
-            drop(this.unpin_lease());
+            // The lease stays pinned: a child process may close its copy of a descriptor between two parts of an append.
             let open = &this.open;
             open.slot.flush_with(&open.opens, Flush::ToMemory).await
         })

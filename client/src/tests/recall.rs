@@ -166,12 +166,16 @@ fn parts_stay_together(sync: bool) {
         let other = tokio::spawn(async move { append(&waiting, 2).await });
         // The other client has requested the lease by now.
         io.sleep(Duration::from_millis(300)).await;
+        // Another process closes its copy of the descriptor.
+        let flushed = tokio::spawn(first.flush());
+        io.sleep(Duration::from_millis(300)).await;
         assert_eq!(part(Some(|| true)).await.unwrap().offset, 200);
         // The machine is busy.
         io.sleep(Duration::from_millis(3_500)).await;
         assert_eq!(part(Some(|| false)).await.unwrap().offset, 300);
         // No further part follows, and the other client does not wait forever.
         assert_eq!(other.await.unwrap(), 400);
+        flushed.await.unwrap().unwrap();
         assert_eq!(part(None).await.unwrap().offset, 500);
         first.close().await.unwrap();
         second.close().await.unwrap();
