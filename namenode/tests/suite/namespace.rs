@@ -475,7 +475,7 @@ fn times_of_a_directory() {
 #[test]
 fn unknown_operations_are_refused() {
     let (mut c, mut a) = cluster();
-    assert_eq!(c.err(&mut a, cmd("remove_tree", 1, "x", [])), "EOPNOTSUPP");
+    assert_eq!(c.err(&mut a, cmd("no_such_op", 1, "x", [])), "EOPNOTSUPP");
 }
 
 #[test]
