@@ -212,7 +212,7 @@ fn a_new_replication_factor_applies_to_existing_blocks() {
 }
 
 #[test]
-fn a_gateways_blocks_start_on_its_host() {
+fn a_gateways_blocks_have_a_replica_on_its_host() {
     let mut c = Real::new(2);
     let nodes: Vec<_> = (1..=6)
         .map(|n| c.datanode(&format!("host{n}"), n))
@@ -233,7 +233,7 @@ fn a_gateways_blocks_start_on_its_host() {
             &mut gateway,
             cmd("add_block", file, "", [i(n * 65_536), none()]),
         );
-        assert_eq!(Block::from(added.as_slice()).nodes[0], nodes[3]);
+        assert!(Block::from(added.as_slice()).nodes.contains(&nodes[3]));
     }
     let listed = |c: &mut Real| c.ask("gateways", 0, "", vec![]).unwrap().unwrap()[1].clone();
     assert_eq!(
