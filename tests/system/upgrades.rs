@@ -89,6 +89,9 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
         return Ok(());
     }
     let lab = unpack("5069369/clean")?;
+    // Another test starts the same fixture, and both would try its recorded ports.
+    let any_port = r#"sed -i -E 's/:[0-9]+"/:0"/' data/cluster.json"#;
+    lab.sh(&lab.path("."), any_port)?;
     let up = Up::start(&lab, &["--insecure"])?;
     compare(&lab, "5069369/clean", "commands")?;
     up.stop()
