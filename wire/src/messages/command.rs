@@ -1,0 +1,411 @@
+//! The commands that clients send to a NameNode.
+
+#[cfg(doc)]
+use super::{Answer, CHUNK, FromNameNode, GatewayInfo, ReadOp, ToDataNode, part};
+use super::{At, Caller, FileLock, Kind, Limits, Mode, Name, SetTime, Xattr};
+use crate::ids::{BlockId, Generation, Ino, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// A command: a logged request that changes replicated state and executes exactly once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Op {
+    /// Ends the session and releases its leases. Answer: [`Answer::Done`].
+    CloseSession,
+    /// Reserves inode numbers for [`Op::Create`], [`Op::Mkdir`] and [`Op::Symlink`]. Answer: [`Answer::Inodes`].
+    ReserveInodes {
+        /// How many; at most 65,536.
+        count: u32,
+    },
+    /// Makes a directory. Answer: [`Answer::Attr`].
+    Mkdir {
+        /// Its name.
+        at: At,
+        /// Permission bits.
+        mode: Mode,
+        /// A number from a reserved range, or 0: the NameNode chooses.
+        ino: Ino,
+        /// Requests a delegation, under which the client completes operations locally until another client needs
+        /// access.
+        lend: bool,
+    },
+    /// Makes a file, pipe, socket or device node. Answer: [`Answer::Attr`].
+    Create {
+        /// Its name.
+        at: At,
+        /// Any type except a directory or symlink.
+        kind: Kind,
+        /// Permission bits.
+        mode: Mode,
+        /// Device number.
+        rdev: u64,
+        /// Fail with EEXIST if the name exists, instead of returning an existing regular file.
+        exclusive: bool,
+        /// Also acquire the write lease.
+        lease: bool,
+        /// Block size in bytes (a multiple of [`CHUNK`]), or 0 for the cluster's default.
+        block_size: u64,
+        /// Replication factor, or 0 for the cluster's default.
+        replication: u32,
+        /// A number from a reserved range, or 0.
+        ino: Ino,
+        /// Also allocate the first block, like [`Op::AddBlock`]. If that succeeds, the answer is [`Answer::Made`].
+        block: bool,
+    },
+    /// Makes a symbolic link. Answer: [`Answer::Attr`].
+    Symlink {
+        /// Its name.
+        at: At,
+        /// Where it points.
+        target: Name,
+        /// A number from a reserved range, or 0.
+        ino: Ino,
+    },
+    /// Creates a hard link. Answer: [`Answer::Attr`].
+    Link {
+        /// The inode.
+        ino: Ino,
+        /// The new name.
+        at: At,
+    },
+    /// Removes a non-directory entry. Answer: the inode's new [`Answer::Attr`].
+    Unlink {
+        /// The name.
+        at: At,
+    },
+    /// Removes an empty directory. Answer: [`Answer::Done`].
+    Rmdir {
+        /// The name.
+        at: At,
+    },
+    /// Removes a directory's name at once, and its contents in the background. A directory inside it that the caller
+    /// may not empty ends up in `/lost+found`. Answer: [`Answer::Done`].
+    RemoveTree {
+        /// The name.
+        at: At,
+    },
+    /// Renames an entry. Answer: [`Answer::Attr`] of the moved inode.
+    Rename {
+        /// The old name.
+        from: At,
+        /// The new name.
+        to: At,
+        /// Fail with EEXIST if the new name exists.
+        no_replace: bool,
+        /// Swap both names.
+        exchange: bool,
+    },
+    /// Changes attributes. Answer: [`Answer::Attr`].
+    SetAttr {
+        /// The inode.
+        at: At,
+        /// New mode bits.
+        mode: Option<u32>,
+        /// New owner.
+        uid: Option<u32>,
+        /// New group.
+        gid: Option<u32>,
+        /// New length: truncates the file or extends it with a hole.
+        size: Option<u64>,
+        /// New access time.
+        atime: Option<SetTime>,
+        /// New modification time.
+        mtime: Option<SetTime>,
+    },
+    /// Sets or removes an extended attribute or ACL. Answer: [`Answer::Attr`].
+    SetXattr {
+        /// The inode.
+        ino: Ino,
+        /// Its name.
+        name: Name,
+        /// `None` removes the attribute.
+        value: Option<Xattr>,
+        /// Whether the attribute must exist (else ENODATA) or must not exist (else EEXIST).
+        there: Option<bool>,
+    },
+    /// Acquires a file's write lease. If another session holds it, the lease is recalled and the command fails with
+    /// EAGAIN; the client must retry, as for any command that needs the lease. Answer: [`Answer::Attr`].
+    AcquireLease {
+        /// The file.
+        ino: Ino,
+    },
+    /// Releases the write lease. Answer: [`Answer::Done`].
+    ReleaseLease {
+        /// The file.
+        ino: Ino,
+    },
+    /// Allocates a block, or returns the existing one at that offset. Requires the write lease. Answer:
+    /// [`Answer::Block`] with the chosen targets as `nodes`.
+    AddBlock {
+        /// The file.
+        ino: Ino,
+        /// Where the block starts, a multiple of the file's block size.
+        offset: u64,
+        /// Nodes that failed.
+        exclude: Vec<NodeId>,
+    },
+    /// Reserves a block's next generation for a new pipeline. Answer: [`Answer::Block`] with that generation, listing
+    /// the requested DataNodes and any others that have the block.
+    ReserveGeneration {
+        /// The file.
+        ino: Ino,
+        /// The block.
+        block: BlockId,
+        /// The DataNodes on which the writer continues. They may not have reported the block yet.
+        nodes: Vec<NodeId>,
+    },
+    /// Commits a reserved generation with the members that adopted it. Answer: [`Answer::Done`].
+    CommitGeneration {
+        /// The file.
+        ino: Ino,
+        /// The block.
+        block: BlockId,
+        /// The generation.
+        generation: Generation,
+        /// The DataNodes that adopted it.
+        members: Vec<NodeId>,
+    },
+    /// Commits lengths at fsync and close. Answer: [`Answer::Attr`].
+    Commit {
+        /// The file.
+        ino: Ino,
+        /// Its length.
+        size: u64,
+        /// Length of each block that changed, with the generation it was written under.
+        blocks: Vec<(BlockId, Generation, u64)>,
+        /// Modification time; `None` leaves it.
+        mtime: Option<SetTime>,
+        /// Also release the write lease.
+        release: bool,
+    },
+    /// Adds a NameNode, which votes once the window of open slots has passed. Requires UID 0. Answer:
+    /// [`Answer::NameNode`].
+    AddNameNode {
+        /// Where it listens, `host:port`.
+        addr: String,
+        /// The nonce of its data directory; see [`ReadOp::Identify`].
+        nonce: u64,
+        /// The NameNode that it replaces, or 0.
+        replaces: NodeId,
+    },
+    /// Removes a NameNode from the members. Requires UID 0. Answer: [`Answer::Done`].
+    RemoveNameNode {
+        /// The NameNode.
+        node: NodeId,
+    },
+    /// Transfers leadership. Requires UID 0. Answer: [`Answer::Done`] when the transfer starts.
+    Transfer {
+        /// The new leader.
+        node: NodeId,
+    },
+    /// Permanently removes a dead DataNode. Requires UID 0. Answer: [`Answer::Done`].
+    RemoveDataNode {
+        /// The DataNode.
+        node: NodeId,
+        /// Remove it even if it may have the last replica of a block.
+        force: bool,
+    },
+    /// Dismisses a recorded data loss. A lost range followed by other data becomes a hole. Requires UID 0. Answer:
+    /// [`Answer::Done`].
+    ForgetLoss {
+        /// Its number.
+        loss: u64,
+    },
+    /// Revokes a certificate and closes its connections. Requires UID 0. Answer: [`Answer::Done`].
+    Revoke {
+        /// The certificate ID.
+        number: u64,
+    },
+    /// Registers a single-use join token. Requires UID 0. Answer: [`Answer::Done`].
+    MakeToken {
+        /// The token's SHA-256 in hexadecimal. NameNodes never store the token itself.
+        digest: String,
+        /// The role of the certificate; see [`part`].
+        part: String,
+        /// The token's lifetime in ns.
+        life_ns: u64,
+        /// The certificate's restrictions, if any.
+        limits: Option<Limits>,
+    },
+    /// Returns all of this session's directory delegations. Answer: [`Answer::Done`].
+    ReturnLoans,
+    /// Replaces all of this session's locks on a file. Fails with EAGAIN while another session holds the lock
+    /// delegation. Answer: [`Answer::Locks`].
+    SetLocks {
+        /// The file.
+        ino: Ino,
+        /// The locked ranges.
+        locks: Vec<FileLock>,
+        /// Requests the lock delegation, which is granted if no other session locks the file.
+        keep: bool,
+        /// On a conflict, requests [`FromNameNode::Unlocked`] when it is worth retrying.
+        waits: bool,
+    },
+    /// Creates an unnamed file and acquires its write lease. The file is deleted after its last close unless
+    /// [`Op::Link`] names it. Answer: [`Answer::Attr`].
+    TmpFile {
+        /// The directory whose permissions, group and default ACL apply.
+        dir: Ino,
+        /// Permission bits.
+        mode: Mode,
+    },
+    /// Punches a hole. Blocks entirely within it are deleted, a block that ends in it is shortened, and others are
+    /// unchanged. Requires the write lease. Answer: [`Answer::Attr`].
+    Punch {
+        /// The file.
+        ino: Ino,
+        /// The first byte.
+        from: u64,
+        /// The end, exclusive.
+        to: u64,
+    },
+    /// Like [`Op::AddBlock`], but places the block on the DataNodes of `original`, so that they can copy it locally.
+    CopyBlock {
+        /// The file that the new block is for.
+        ino: Ino,
+        /// Where the new block starts.
+        offset: u64,
+        /// The block that is to be copied.
+        original: BlockId,
+    },
+    /// Sets a subtree's quota. Requires UID 0. Answer: [`Answer::Done`].
+    SetQuota {
+        /// The directory.
+        dir: Ino,
+        /// Maximum inodes, including the directory; 0 for no limit.
+        files: u64,
+        /// Maximum bytes before replication; 0 for no limit.
+        bytes: u64,
+    },
+    /// Like [`Op::Rename`], and atomically creates a whiteout (a character device 0:0) under the old name.
+    RenameWhiteout {
+        /// The old name.
+        from: At,
+        /// The new name.
+        to: At,
+        /// Fail with EEXIST if the new name exists.
+        no_replace: bool,
+    },
+    /// [`Op::Commit`] for blocks that have holes.
+    CommitSparse {
+        /// The file.
+        ino: Ino,
+        /// Its length.
+        size: u64,
+        /// Length of each block that changed, with the generation it was written under.
+        blocks: Vec<(BlockId, Generation, u64)>,
+        /// Modification time; `None` leaves it.
+        mtime: Option<SetTime>,
+        /// Also release the write lease.
+        release: bool,
+        /// Bytes of holes in those of `blocks` that have any; see [`ToDataNode::CountHoles`].
+        holes: Vec<(BlockId, u64)>,
+    },
+    /// Sets the replication factor of a file. Answer: [`Answer::Attr`].
+    SetReplication {
+        /// The file.
+        ino: Ino,
+        /// The new factor, from 1 to 16.
+        replication: u32,
+    },
+    /// Runs a command at most once per caller and key, in any session; see [`Op::once`]. Answer: that of the first
+    /// successful attempt.
+    Once {
+        /// At most 64 bytes.
+        key: Vec<u8>,
+        /// The encoded command.
+        command: Vec<u8>,
+    },
+    /// Creates a file and opens a stream on it: an HDFS lease, which excludes all other writers. The stream's first
+    /// epoch is the inode number. Answer: [`Answer::Attr`].
+    CreateStream {
+        /// Its name.
+        at: At,
+        /// Permission bits.
+        mode: Mode,
+        /// The HDFS client's name. The caller's UID and this name identify the holder.
+        client: String,
+        /// Replace an existing file instead of failing with EEXIST.
+        overwrite: bool,
+        /// Block size in bytes (a multiple of [`CHUNK`]), or 0 for the cluster's default.
+        block_size: u64,
+        /// Replication factor, or 0 for the cluster's default.
+        replication: u32,
+    },
+    /// Opens a stream on an existing file. Fails with EBUSY if it has one that was renewed in the last 60 s. Answer:
+    /// [`Answer::Stream`].
+    OpenStream {
+        /// The file.
+        ino: Ino,
+        /// The HDFS client's name.
+        client: String,
+    },
+    /// Starts a new epoch of the holder's stream, which stops writes under earlier ones. Fails with ENOLCK for anyone
+    /// else. Answer: [`Answer::Stream`].
+    FenceStream {
+        /// The file.
+        ino: Ino,
+        /// The HDFS client's name.
+        client: String,
+    },
+    /// [`Op::AcquireLease`] for a stream's data. Fails with ENOLCK once the epoch has ended.
+    AcquireStreamLease {
+        /// The file.
+        ino: Ino,
+        /// The stream's epoch.
+        epoch: u64,
+    },
+    /// Ends the holder's stream. Answer: [`Answer::Done`].
+    CloseStream {
+        /// The file.
+        ino: Ino,
+        /// The HDFS client's name.
+        client: String,
+        /// Fail with ENOLCK unless the file has this length.
+        size: Option<u64>,
+    },
+    /// Ends a file's stream, whoever holds it. Requires write permission. Answer: [`Answer::Done`].
+    RecoverStream {
+        /// The file.
+        ino: Ino,
+    },
+    /// Renews all streams of a holder. Answer: [`Answer::Done`].
+    RenewStreams {
+        /// The HDFS client's name.
+        client: String,
+    },
+    /// Announces this session as an HDFS gateway. Answer: [`Answer::Done`].
+    RegisterGateway {
+        /// See [`GatewayInfo::addr`].
+        addr: String,
+        /// See [`GatewayInfo::host`].
+        host: String,
+        /// See [`GatewayInfo::simple`].
+        simple: bool,
+    },
+    /// Names a user for HDFS clients. Requires UID 0. Answer: [`Answer::Done`].
+    SetAccount {
+        /// The user name.
+        name: String,
+        /// `None` removes the account and revokes its credentials.
+        identity: Option<Caller>,
+    },
+    /// Names a group for HDFS clients. Requires UID 0. Answer: [`Answer::Done`].
+    SetGroup {
+        /// The group name.
+        name: String,
+        /// `None` removes the name.
+        gid: Option<u32>,
+    },
+    /// Issues a credential for HDFS clients. Requires UID 0. Answer: [`Answer::Credential`].
+    IssueCredential {
+        /// The user name.
+        account: String,
+        /// Its lifetime in ns.
+        life_ns: u64,
+    },
+    /// Revokes a credential. Requires UID 0. Answer: [`Answer::Done`].
+    RevokeCredential {
+        /// Its ID.
+        id: u64,
+    },
+}

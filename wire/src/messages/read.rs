@@ -1,0 +1,114 @@
+//! The read requests that clients send to a NameNode.
+
+#[cfg(doc)]
+use super::{Answer, Op};
+use super::{At, Name, NameOrId};
+use crate::ids::Ino;
+use serde::{Deserialize, Serialize};
+
+/// A read request, answered from the current state without going through the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadOp {
+    /// The attributes at a path. Answer: [`Answer::Attr`].
+    Lookup {
+        /// The path.
+        at: At,
+        /// Follow a symlink at the end of the path.
+        follow: bool,
+    },
+    /// A page of a directory, in cookie order. Answer: [`Answer::Entries`].
+    ReadDir {
+        /// The directory.
+        ino: Ino,
+        /// Entries after this cookie; 0 is the start.
+        after: u64,
+        /// At most this many (at most 1,024).
+        limit: u32,
+    },
+    /// A symlink's target. Answer: [`Answer::Target`].
+    ReadLink {
+        /// The link.
+        ino: Ino,
+    },
+    /// Extended attributes and ACLs. Answer: [`Answer::Xattrs`].
+    Xattrs {
+        /// The inode.
+        ino: Ino,
+    },
+    /// Space and counts. Answer: [`Answer::StatFs`].
+    StatFs,
+    /// The blocks in a byte range and their replicas. A block that no DataNode has reported since the NameNode started
+    /// is waited for. Answer: [`Answer::Blocks`].
+    Locate {
+        /// The file.
+        ino: Ino,
+        /// Start, bytes.
+        offset: u64,
+        /// Length, bytes.
+        length: u64,
+    },
+    /// The DataNodes and counts. Answer: [`Answer::Status`].
+    Status,
+    /// This NameNode's identity. Non-members answer too. Answer: [`Answer::Identity`].
+    Identify,
+    /// Recalls all directory delegations before a query. Fails with EAGAIN while any remain. Answer: [`Answer::Done`].
+    CallBack,
+    /// A cookie above those of a directory's present entries, and not above that of any future entry.
+    /// Answer: [`Answer::Cookie`].
+    NextCookie {
+        /// The directory.
+        ino: Ino,
+    },
+    /// A page of a directory, in name order. Answer: [`Answer::Names`].
+    ListNames {
+        /// The directory.
+        ino: Ino,
+        /// Entries after this name; empty for the start.
+        after: Name,
+        /// At most this many (at most 1,024).
+        limit: u32,
+        /// Fail unless the caller may remove these entries.
+        removing: bool,
+    },
+    /// Checks permissions, like access(2). Answer: [`Answer::Done`].
+    Access {
+        /// The inode.
+        ino: Ino,
+        /// A sum of 4 (read), 2 (write) and 1 (execute or search).
+        mode: u32,
+    },
+    /// A directory's own quota. Answer: [`Answer::Quota`].
+    Quota {
+        /// The directory.
+        ino: Ino,
+    },
+    /// A file's stream; see [`Op::CreateStream`]. Answer: [`Answer::Stream`].
+    Stream {
+        /// The file.
+        ino: Ino,
+        /// Fail with ENOLCK unless this client holds the stream, and with EDQUOT if it cannot add a block.
+        client: Option<String>,
+    },
+    /// The answer to an [`Op::Once`] that succeeded in the last 10 minutes, or ENOENT.
+    Outcome {
+        /// Its key.
+        key: Vec<u8>,
+    },
+    /// The live HDFS gateways. Answer: [`Answer::Gateways`].
+    Gateways,
+    /// Looks up a user. Answer: [`Answer::Account`].
+    FindAccount {
+        /// Its name or UID.
+        by: NameOrId,
+    },
+    /// Looks up a group. Answer: [`Answer::Group`].
+    FindGroup {
+        /// Its name or GID.
+        by: NameOrId,
+    },
+    /// A credential that is still valid, or EACCES. Answer: [`Answer::Credential`].
+    Credential {
+        /// Its ID.
+        id: u64,
+    },
+}
