@@ -245,6 +245,18 @@ pub fn unpack_int(bytes: &[u8]) -> Option<i64> {
     Some(if negative { !x } else { x })
 }
 
+/// The packed elements of one packed list. Returns `None` for other types.
+#[inline]
+pub fn list_elements(value: &[u8]) -> Option<&[u8]> {
+    value.strip_prefix(&[LIST])?.strip_suffix(&[LIST_END])
+}
+
+/// Decodes one packed string, bytes or addr. Returns `None` for other types.
+pub fn unpack_bytes(value: &[u8]) -> Option<Vec<u8>> {
+    let (tag, body) = value.split_first()?;
+    matches!(*tag, STR | BYTES | ADDR).then(|| unpack_text(body))
+}
+
 /// The nesting limit for decoded lists.
 const MAX_DEPTH: usize = 64;
 

@@ -1,6 +1,6 @@
 //! Converts the rules' outgoing events to wire messages.
 
-use super::decode::from_fields;
+use super::decode::{from_fields, split};
 use super::encode::InodeMap;
 use super::operations::internal;
 use super::{ConnId, Misfit, errno, event};
@@ -9,7 +9,7 @@ use boomfs_wire::{
     SessionId, Site, Status, Whom, Xattr,
 };
 use overlog::ir::{Program, RelId};
-use overlog::{Row, Value};
+use overlog::{Row, Value, packed};
 
 /// A message that the rules send to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,12 +97,20 @@ impl serde::de::Error for BadRow {
     }
 }
 
-fn bad(expected: &str, got: impl std::fmt::Debug) -> BadRow {
-    BadRow(format!("expected {expected}, got {got:?}"))
+fn bad(expected: &str, got: &[u8]) -> BadRow {
+    BadRow(format!(
+        "expected {expected}, got {:?}",
+        packed::unpack_all(got)
+    ))
 }
 
-fn decode<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, BadRow> {
-    from_fields(std::slice::from_ref(value), None).map(|(decoded,)| decoded)
+/// The packed values of a row or list. Large replies are decoded from these without building [`Value`]s.
+fn items(values: &[u8]) -> Vec<&[u8]> {
+    split(values).collect()
+}
+
+fn decode<T: serde::de::DeserializeOwned>(value: &[u8]) -> Result<T, BadRow> {
+    from_fields(value, None).map(|(decoded,)| decoded)
 }
 
 /// Values that the server adds to the rules' messages.
@@ -128,14 +136,9 @@ pub type Read = (i64, Result<Answer, Failure>);
 /// # Errors
 /// The row is malformed.
 pub fn read_reply(row: &Row) -> Result<Read, BadRow> {
-    read_reply_for(row, None)
-}
-
-/// Like [`read_reply`], and translates inode numbers.
-pub(crate) fn read_reply_for(row: &Row, inodes: Option<InodeMap<'_>>) -> Result<Read, BadRow> {
-    match row.values().as_slice() {
-        [_, Value::Int(req), errno, payload] => Ok((*req, result(errno, payload, inodes))),
-        other => Err(bad("a read_reply", other)),
+    match items(row.as_bytes()).as_slice() {
+        [_, req, errno, payload] => Ok((decode(req)?, result(errno, payload, None))),
+        _ => Err(bad("a read_reply", row.as_bytes())),
     }
 }
 
@@ -144,11 +147,11 @@ pub(crate) fn read_reply_for(row: &Row, inodes: Option<InodeMap<'_>>) -> Result<
 /// # Errors
 /// The row is malformed.
 pub fn limits(row: &Row) -> Result<Limits, BadRow> {
-    let values = row.values();
+    let values = items(row.as_bytes());
     let [_, of, dir, read_only, queries] = values.as_slice() else {
-        return Err(bad("a bind of 5 columns", &values));
+        return Err(bad("a bind of 5 columns", row.as_bytes()));
     };
-    let whom = match list(of)? {
+    let whom = match items(list(of)?).as_slice() {
         [] => Whom::Everybody,
         [first, last] => Whom::Among(decode(first)?, decode(last)?),
         _ => Whom::One(decode(of)?),
@@ -177,8 +180,8 @@ pub(crate) fn message_for(
     inodes: Option<InodeMap<'_>>,
 ) -> Result<FromNameNode, BadRow> {
     let inode =
-        |value: &Value| decode(value).map(|ino| inodes.map_or(ino, |translate| translate(ino)));
-    let values = row.values();
+        |value: &[u8]| decode(value).map(|ino| inodes.map_or(ino, |translate| translate(ino)));
+    let values = items(row.as_bytes());
     let welcome = |session: u64, node: u64| FromNameNode::Welcome {
         cluster: cluster.cluster,
         session: SessionId(session),
@@ -218,13 +221,10 @@ pub(crate) fn message_for(
             seq: decode(seq)?,
             result: result(errno, payload, inodes),
         },
-        (Sent::ReadReply, _) => {
-            let (req, result) = read_reply_for(row, inodes)?;
-            FromNameNode::ReadAnswered {
-                req: req.cast_unsigned(),
-                result,
-            }
-        }
+        (Sent::ReadReply, [_, req, errno, payload]) => FromNameNode::ReadAnswered {
+            req: decode::<i64>(req)?.cast_unsigned(),
+            result: result(errno, payload, inodes),
+        },
         (Sent::OrderCopy, [_, block, generation, length, target, addr]) => order(Order::Copy {
             block: decode(block)?,
             generation: decode(generation)?,
@@ -238,7 +238,7 @@ pub(crate) fn message_for(
         (Sent::OrderDelete, [_, blocks]) => order(Order::Delete {
             blocks: decode(blocks)?,
         }),
-        (_, other) => return Err(bad("the columns of a message", other)),
+        _ => return Err(bad("the columns of a message", row.as_bytes())),
     })
 }
 
@@ -250,16 +250,16 @@ pub fn connection(to: &Value) -> Option<ConnId> {
     }
 }
 
-fn result(errno: &Value, payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, Failure> {
-    if errno.as_bytes() == Some(b"") {
+fn result(errno: &[u8], payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<Answer, Failure> {
+    if packed::unpack_bytes(errno).is_some_and(|name| name.is_empty()) {
         return answer_for(payload, inodes).map_err(internal);
     }
     let message: Option<String> = decode(payload).map_err(internal)?;
     Err(failure(errno, message.unwrap_or_default()))
 }
 
-fn failure(name: &Value, message: String) -> Failure {
-    let name = name.as_bytes().unwrap_or_default();
+fn failure(name: &[u8], message: String) -> Failure {
+    let name = &packed::unpack_bytes(name).unwrap_or_default();
     let errno = errno::number(name).unwrap_or_else(|| {
         tracing::error!(
             "the rules returned an unknown errno: {:?}",
@@ -275,24 +275,33 @@ fn failure(name: &Value, message: String) -> Failure {
 /// # Errors
 /// The payload is malformed.
 pub fn answer(payload: &Value) -> Result<Answer, BadRow> {
-    answer_for(payload, None)
+    answer_for(Row::new(std::slice::from_ref(payload)).as_bytes(), None)
 }
 
 /// A payload is the name of a variant of [`Answer`] and its fields. The exceptions here have layouts that tables and
 /// views of a release expose.
-fn answer_for(payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, BadRow> {
-    let items = list(payload)?;
-    let Some((tag, fields)) = items.split_first() else {
-        return Ok(Answer::Done);
-    };
-    let mut answer = match (tag.as_bytes().unwrap_or_default(), fields) {
-        (b"attr", [attr, Value::Str(_)]) => Answer::Unlent(from_fields(list(attr)?, inodes)?),
-        (b"attr", [attr, block]) => Answer::Made(from_fields(list(attr)?, inodes)?, decode(block)?),
-        (b"xattrs", [xattrs]) => Answer::Xattrs(each(xattrs, |xattr| match list(xattr)? {
-            [name, Value::Str(bytes)] => Ok((decode(name)?, Xattr::Bytes(bytes.to_vec()))),
-            _ => decode(xattr).map(|(name, acl)| (name, Xattr::Acl(acl))),
+fn answer_for(payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<Answer, BadRow> {
+    let all = list(payload)?;
+    let (tag, fields) = packed::split_first(all);
+    let mut answer = match packed::unpack_bytes(tag).as_deref() {
+        None if all.is_empty() => Answer::Done,
+        Some(b"attr") if let [attr, more] = items(fields).as_slice() => {
+            let attr = from_fields(list(attr)?, inodes)?;
+            match packed::list_elements(more) {
+                Some(_) => Answer::Made(attr, decode(more)?),
+                None => Answer::Unlent(attr),
+            }
+        }
+        Some(b"xattrs") => Answer::Xattrs(each(fields, |xattr| {
+            match items(list(xattr)?).as_slice() {
+                [name, value] if let Some(bytes) = packed::unpack_bytes(value) => {
+                    Ok((decode(name)?, Xattr::Bytes(bytes)))
+                }
+                _ => decode(xattr).map(|(name, acl)| (name, Xattr::Acl(acl))),
+            }
         })?),
-        (b"status", [nodes, rest @ ..]) => {
+        Some(b"status") => {
+            let (nodes, rest) = packed::split_first(fields);
             let (under_replicated, missing, sessions, starting, namenodes, ballot, lost, space) =
                 from_fields(rest, None)?;
             Answer::Status(Status {
@@ -308,7 +317,7 @@ fn answer_for(payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, B
                 applied_slot: 0,
             })
         }
-        _ => from_fields(items, inodes)?,
+        _ => from_fields(all, inodes)?,
     };
     if let Answer::Blocks { blocks, .. } = &mut answer {
         blocks.sort_unstable_by_key(|block| block.offset);
@@ -316,7 +325,7 @@ fn answer_for(payload: &Value, inodes: Option<InodeMap<'_>>) -> Result<Answer, B
     Ok(answer)
 }
 
-fn node_status(value: &Value) -> Result<NodeStatus, BadRow> {
+fn node_status(value: &[u8]) -> Result<NodeStatus, BadRow> {
     let (node, addr, live, capacity, free, blocks, scrub, site) = decode(value)?;
     // Both are absent until the DataNode has reported.
     let (scrubbed_ns, scrub_percent, bad) = Option::unwrap_or_default(scrub);
@@ -335,10 +344,10 @@ fn node_status(value: &Value) -> Result<NodeStatus, BadRow> {
     })
 }
 
-fn each<T>(value: &Value, f: impl Fn(&Value) -> Result<T, BadRow>) -> Result<Vec<T>, BadRow> {
-    list(value)?.iter().map(f).collect()
+fn each<T>(value: &[u8], f: impl Fn(&[u8]) -> Result<T, BadRow>) -> Result<Vec<T>, BadRow> {
+    split(list(value)?).map(f).collect()
 }
 
-fn list(value: &Value) -> Result<&[Value], BadRow> {
-    value.as_list().ok_or_else(|| bad("a list", value))
+fn list(value: &[u8]) -> Result<&[u8], BadRow> {
+    packed::list_elements(value).ok_or_else(|| bad("a list", value))
 }

@@ -623,9 +623,17 @@ fn payloads_become_answers() {
         assert_eq!(output::answer(&payload).unwrap(), want);
         // Every inode number is translated, and nothing else.
         let reply = row(&[Value::Int(3), "".into(), payload.clone()]);
-        let shown = output::read_reply_for(&reply, Some(&|ino| Ino(ino.0 + 70))).unwrap();
+        let shown = output::message_for(
+            Sent::ReadReply,
+            &reply,
+            &output::Cluster::default(),
+            Some(&|ino| Ino(ino.0 + 70)),
+        );
+        let Ok(FromNameNode::ReadAnswered { result, .. }) = shown else {
+            panic!("{shown:?}")
+        };
         let expected = format!("{want:?}").replace("Ino(", "Ino(7");
-        assert_eq!(format!("{:?}", shown.1.unwrap()), expected);
+        assert_eq!(format!("{:?}", result.unwrap()), expected);
         let reply = message(Sent::Reply, &[Value::Int(3), "".into(), payload.clone()]);
         assert_eq!(
             reply,

@@ -150,7 +150,7 @@ impl Policy {
             return Err(internal(format!("no access verdict: {:?}", output.errors)));
         };
         let denial: Option<(Vec<u8>, String)>;
-        (*caller, denial) = from_fields(&verdict.values(), None).map_err(internal)?;
+        (*caller, denial) = from_fields(verdict.as_bytes(), None).map_err(internal)?;
         denial.map_or(Ok(()), |(name, why)| {
             let errno = errno::number(&name).unwrap_or(errno::EIO);
             Err(errno::failure(errno, why))
