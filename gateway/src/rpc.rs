@@ -15,7 +15,6 @@ use frame::Fatal;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use futures_util::{FutureExt, stream};
 use handshake::Login;
-use md5::{Digest, Md5};
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -124,16 +123,12 @@ impl Connection<'_> {
                 "expected a protobuf call with a non-negative ID",
             ));
         }
-        // Identifies the call and its retries on any gateway.
-        let mut key = Md5::new_with_prefix(&header.client_id);
-        if header.client_id.is_empty() {
-            key.update(self.nonce.to_be_bytes());
-        }
-        let key = key
-            .chain_update(header.call_id.to_be_bytes())
-            .chain_update(&request)
-            .finalize()
-            .into();
+        let (nonce, whole) = (self.nonce.to_be_bytes(), request.clone());
+        let client_id: &[u8] = if header.client_id.is_empty() {
+            &nonce
+        } else {
+            &header.client_id
+        };
         let method: MethodHeader = frame::take(&mut request)?;
         let user = match self.login.user(self.context).await {
             Ok(user) => user,
@@ -151,7 +146,7 @@ impl Connection<'_> {
             context: self.context,
             user,
             client: self.client,
-            key,
+            identity: [client_id, &header.call_id.to_be_bytes(), &whole],
             is_retry: header.retry_count.is_some_and(|count| count > 0),
         };
         let result = namenode::dispatch(&call, &method.method, request)?.await;

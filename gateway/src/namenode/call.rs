@@ -7,6 +7,7 @@ use crate::proto::rpc::Token;
 use crate::tokens;
 use boomfs_client::{Answer, At, Attr, Caller, Error, Ino, Kind, Mode, Op, ReadOp};
 use boomfs_wire::{Account, Credential};
+use md5::{Digest, Md5};
 use std::sync::Arc;
 
 /// The user of a connection.
@@ -20,8 +21,8 @@ pub struct Call<'a> {
     pub user: User,
     /// The client's IP address.
     pub client: &'a str,
-    /// The same for all attempts of this call.
-    pub key: [u8; 16],
+    /// The client's ID, the call's ID and the request, which are the same for all attempts of this call.
+    pub identity: [&'a [u8]; 3],
     pub is_retry: bool,
 }
 
@@ -151,8 +152,17 @@ impl Call<'_> {
         self.about(path, result)
     }
 
+    /// Identifies the call and its retries on any gateway.
+    pub fn key(&self) -> [u8; 16] {
+        self.identity
+            .iter()
+            .fold(Md5::new(), Md5::chain_update)
+            .finalize()
+            .into()
+    }
+
     fn step_key(&self, step: u32) -> Vec<u8> {
-        [self.key.as_slice(), &step.to_be_bytes()].concat()
+        [self.key().as_slice(), &step.to_be_bytes()].concat()
     }
 
     /// Runs a command at most once for all attempts of this call. A call may try several commands in turn, until one

@@ -70,7 +70,7 @@ async fn check(call: &Call<'_>, Concat { target, sources }: &Concat) -> Result<(
 async fn append_sources(call: &Call<'_>, request: &Concat) -> Result<()> {
     let (context, path) = (call.context, &request.target);
     let (target, sources) = check(call, request).await?;
-    let client = format!("concat-{:032x}", u128::from_be_bytes(call.key));
+    let client = format!("concat-{:032x}", u128::from_be_bytes(call.key()));
     // The stored answer has the length from before the first attempt.
     let open = Op::OpenStream {
         ino: target.ino,
