@@ -140,6 +140,9 @@ pub(crate) fn spawn_apart(
     thread.spawn(body).map(|_| ())
 }
 
+/// Bounds the threads that wait for the disk. The runtime would otherwise start up to 512.
+static BLOCKING_CALLS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(48);
+
 /// Runs a blocking call where it may block.
 async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -148,6 +151,11 @@ async fn blocking<T: Send + 'static>(
         return call();
     }
     let call: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(call);
+    let permit = BLOCKING_CALLS.acquire().await.map_err(io::Error::other)?;
+    let call = move || {
+        let _permit = permit;
+        call()
+    };
     match tokio::task::spawn_blocking(call).await {
         Ok(result) => result,
         Err(e) => Err(io::Error::other(e)),

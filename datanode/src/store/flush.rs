@@ -20,8 +20,10 @@ const MAX_JOURNAL_AGE: Duration = Duration::from_secs(60);
 const QUIET: Duration = Duration::from_secs(5);
 /// Idle timeout for cached file handles.
 const MAX_IDLE: Duration = Duration::from_secs(10);
-/// Maximum concurrent replica syncs.
+/// Maximum concurrent replica syncs. Small replicas share one sync of the journal, which needs no thread for each.
 const PARALLEL: usize = 32;
+/// Maximum replica files that a checkpoint writes at once. Each needs a thread, and competes with clients for the CPU.
+const PARALLEL_CHECKPOINTS: usize = 8;
 
 /// Journal files that no longer receive records.
 pub(crate) struct Old {
@@ -246,7 +248,7 @@ impl Store {
         loop {
             // After a failure the rest waits for the next attempt.
             while outcome.is_ok()
-                && running.len() < PARALLEL
+                && running.len() < PARALLEL_CHECKPOINTS
                 && let Some(replica) = waiting.next()
             {
                 running.spawn(async move { replica.checkpoint().await.map(|()| replica) });
