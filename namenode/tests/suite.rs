@@ -45,6 +45,9 @@ mod recalls;
 #[path = "suite/loans.rs"]
 mod loans;
 
+#[path = "suite/existing.rs"]
+mod existing;
+
 #[path = "suite/locks.rs"]
 mod locks;
 

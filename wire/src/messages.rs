@@ -415,6 +415,32 @@ pub enum Answer {
     Group(Option<(String, u32)>),
     /// A credential.
     Credential(Credential),
+    /// The result of [`Op::DelegateExisting`].
+    Delegated {
+        /// The requested directories that the session now holds.
+        dirs: Vec<Ino>,
+        /// The cluster time, in ns since the epoch.
+        now_ns: i64,
+    },
+    /// Entries of a delegated directory.
+    DelegatedPage(Box<DelegatedPage>),
+}
+
+/// The result of [`ReadOp::ReadDelegated`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelegatedPage {
+    /// The directory's attributes.
+    pub dir: Attr,
+    /// Its parent and its name there, unless it is the root or is being deleted.
+    pub place: Option<(Ino, Name)>,
+    /// The quota root that it counts against.
+    pub quota_root: Option<Ino>,
+    /// The entries, in cookie order.
+    pub entries: Vec<Entry>,
+    /// No more after these.
+    pub end: bool,
+    /// The files among the entries whose attributes must not be cached, because they can change without a recall.
+    pub shared: Vec<Ino>,
 }
 
 /// A POSIX error with a human-readable message.

@@ -180,7 +180,7 @@ fn a_query_recalls_only_from_a_mount_that_cannot_flush() {
     for can_flush in [true, false] {
         let (mut c, mut a, _, _) = lent();
         let (conn, session) = (overlog::Value::addr("a"), i(a.session));
-        let ack = |query| vec![conn.clone(), session.clone(), i(query)];
+        let ack = |flush| vec![conn.clone(), session.clone(), i(flush)];
         if can_flush {
             c.feed("flush_ack", ack(0));
         }
@@ -194,7 +194,8 @@ fn a_query_recalls_only_from_a_mount_that_cannot_flush() {
         assert_eq!(c.column("flush_wait", 0), [2, 3]);
         assert_eq!(c.got("a", "recall"), usize::from(!can_flush));
         if can_flush {
-            c.feed("flush_ack", ack(2));
+            // The first query needed no flush.
+            c.feed("flush_ack", ack(1));
             assert_eq!(c.column("flush_wait", 0), [3]);
         }
         c.ok(&mut a, cmd("return_loans", 0, "", []));

@@ -408,4 +408,10 @@ pub enum Op {
         /// Its ID.
         id: u64,
     },
+    /// Requests delegations of existing directories. From then until [`Op::ReturnLoans`], all delegations of the session
+    /// also cover the files in their directories. Answer: [`Answer::Delegated`].
+    DelegateExisting {
+        /// At most 256 inodes. A file stands for the directory that contains it.
+        inodes: Vec<Ino>,
+    },
 }

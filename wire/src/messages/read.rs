@@ -111,4 +111,16 @@ pub enum ReadOp {
         /// Its ID.
         id: u64,
     },
+    /// Entries of a directory that is delegated to this session, for its cache; see [`Op::DelegateExisting`]. Answer:
+    /// [`Answer::DelegatedPage`].
+    ReadDelegated {
+        /// The directory.
+        ino: Ino,
+        /// The only entry to return. If empty, a page is returned as by [`ReadOp::ReadDir`].
+        name: Name,
+        /// Entries after this cookie; 0 is the start.
+        after: u64,
+        /// At most this many (at most 1,024).
+        limit: u32,
+    },
 }
