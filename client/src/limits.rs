@@ -63,6 +63,22 @@ pub const DELEGATION_VALID: Duration = Duration::from_secs(6);
 pub const DELEGATION_PAUSE: Duration = Duration::from_secs(1);
 /// The delegation cache is evicted when it holds this many inodes.
 pub const DELEGATED_INODES: usize = 200_000;
+/// A larger delegated directory is not read whole; only the names that are used are cached.
+pub const DELEGATED_ENTRIES: u64 = 100_000;
+/// A file with more links is not covered by a delegation (`namenode/rules/sessions/covered.olg`).
+pub const DELEGATED_LINKS: u32 = 8;
+/// Entries per read of a delegated directory.
+pub const PAGE_ENTRIES: u32 = 1024;
+/// After a directory is evicted, this many operations go to the NameNode before it is read again, and one more for every
+/// 32 evicted entries.
+pub const RELOAD_DELAY: usize = 4;
+/// How long a read of a delegated directory waits for the commands that change it.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Changes that are at most this far apart form a burst, which makes a delegation worth requesting.
+pub const BURST_GAP: Duration = Duration::from_secs(1);
+/// How long a recalled directory is not requested again, at first and at most.
+pub const RECALL_BACKOFF: Duration = Duration::from_secs(10);
+pub const RECALL_BACKOFF_MAX: Duration = Duration::from_secs(640);
 /// Inode numbers reserved at a time.
 pub const INODE_BATCH: u32 = 65_536;
 /// The usual kernel page size, in bytes.
@@ -110,6 +126,8 @@ pub const APPEND_POLL: Duration = Duration::from_secs(1);
 /// After this many checks, the append no longer pins the lease.
 pub const APPEND_POLLS: u32 = 5;
 
+/// The first flush of a file up to this size sends it in a bundle.
+pub const WHOLE_FILE: u64 = 60 << 10;
 /// Maximum number of blocks per bundle.
 pub const BUNDLE: usize = 128;
 /// Bundles in flight to the same set of DataNodes.

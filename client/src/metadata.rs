@@ -5,12 +5,17 @@
 
 pub mod cache;
 mod delegations;
+mod directory;
+mod existing;
 mod first_blocks;
 mod flushes;
 pub mod layer;
 mod leases;
+mod loading;
 mod local_ops;
+mod policy;
 pub mod query;
+mod races;
 pub mod recall;
 pub mod setattr;
 

@@ -281,12 +281,18 @@ async fn death(world: &World, seed: u64) -> Result<()> {
     let other = Client::connect(group.user("look")?, Config::new(group.addrs(), "look")).await?;
     let io = group.user("user")?;
     let client = Client::connect(io.clone(), Config::new(group.addrs(), "user")).await?;
+    // With odd seeds, the client works in a directory that the other one created.
+    let creator = if seed % 2 == 1 && client.delegate_all() {
+        &other
+    } else {
+        &client
+    };
     client.borrow_directories();
     let place = At {
         base: Ino::ROOT,
         path: vec![b"work".to_vec()],
     };
-    let root = client.mkdir(&Caller::default(), &place, 0o755).await?.ino;
+    let root = creator.mkdir(&Caller::default(), &place, 0o755).await?.ino;
     client.settle().await?;
     let work = Rc::new(RefCell::new(Work {
         trees: vec![Tree::new()],
@@ -353,7 +359,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// S31, S32.
+/// S31, S32, S43.
 #[test]
 fn a_client_that_dies_leaves_a_state_that_was() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;

@@ -61,12 +61,12 @@ impl Worker {
 
     /// Creates two nested directories with some files. A step that the client cannot decide locally ends its use of a
     /// delegation, so new ones are needed often.
-    async fn new_tree(&mut self, turn: u64) -> Result<(), Error> {
+    async fn new_tree(&mut self, client: &Client, turn: u64) -> Result<(), Error> {
         let at = |base, name: &str| At {
             base,
             path: vec![name.into()],
         };
-        let (client, owner) = (&self.client, self.caller());
+        let owner = self.caller();
         let top = at(Ino::ROOT, &format!("d{turn}"));
         let top = client.mkdir(&Caller::default(), &top, 0o777).await?.ino;
         let below = client
@@ -188,8 +188,16 @@ async fn tree(client: &Client, root: Ino) -> Result<BTreeMap<Vec<u8>, Attr>> {
     Ok(all)
 }
 
+/// The directories that the client requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Delegate {
+    Nothing,
+    New,
+    All,
+}
+
 /// Runs the steps of a seed. Returns the errno of each step and the trees in between, without inode numbers and times.
-async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> {
+async fn work(world: &World, seed: u64, delegate: Delegate) -> Result<Vec<String>> {
     // With latency, the client's timestamps lag behind the NameNode's.
     world.set_latency_ms(1, 3);
     let cluster = Cluster::start(world, 3).await?;
@@ -199,9 +207,15 @@ async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> 
         numbers: RefCell::new(Numbers(seed)),
         dirs: vec![Ino::ROOT],
     };
-    if delegated {
-        worker.client.borrow_directories();
+    match delegate {
+        Delegate::Nothing => {}
+        Delegate::New => worker.client.borrow_directories(),
+        Delegate::All => ensure!(worker.client.delegate_all()),
     }
+    let creator = match delegate {
+        Delegate::All => cluster.client("creator").await?,
+        _ => worker.client.clone(),
+    };
     let (mut history, mut local) = (Vec::new(), 0);
     let other = cluster.client("other").await?;
     for turn in 1..=STEPS {
@@ -210,7 +224,7 @@ async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> 
             worker.io.sleep(Duration::from_secs(2)).await;
         }
         if turn % 5 == 1 {
-            worker.new_tree(turn).await?;
+            worker.new_tree(&creator, turn).await?;
         }
         let began_ns = worker.io.mono_ns();
         let outcome = worker.step().await.map_err(|error| error.errno());
@@ -248,10 +262,10 @@ async fn work(world: &World, seed: u64, delegated: bool) -> Result<Vec<String>> 
     worker.client.close().await?;
     cluster.stop().await?;
     ensure!(
-        if delegated {
-            local >= STEPS / 10
-        } else {
-            local == 0
+        match delegate {
+            Delegate::Nothing => local == 0,
+            Delegate::New => local >= STEPS / 10,
+            Delegate::All => local >= STEPS / 20,
         },
         "{local} steps took no round trip"
     );
@@ -399,12 +413,18 @@ fn who_goes_on_making_directories_does_not_keep_them_from_others() -> Result<()>
 #[test]
 fn what_is_answered_in_lent_directories_is_what_is_decided() -> Result<()> {
     for seed in 1..=scaled(20)? {
-        let run = |delegated| {
+        let run = |delegate| {
             let world = World::new(seed);
-            let done = world.run(work(&world, seed, delegated));
-            done.with_context(|| format!("with seed {seed}, delegated: {delegated}"))
+            let done = world.run(work(&world, seed, delegate));
+            done.with_context(|| format!("with seed {seed}, delegate: {delegate:?}"))
         };
-        let (with, without) = (run(true)?, run(false)?);
+        // The two modes take turns, because each run takes a while.
+        let delegate = if seed % 2 == 0 {
+            Delegate::New
+        } else {
+            Delegate::All
+        };
+        let (with, without) = (run(delegate)?, run(Delegate::Nothing)?);
         for (with, without) in with.iter().zip(&without) {
             ensure!(
                 with == without,

@@ -70,6 +70,8 @@ impl Client {
     /// As [`FileWriter::fsync`] and [`Client::open_write`]. After data was lost, the error persists until the file is
     /// no longer open, or until its writers are closed and it is opened for writing again.
     pub async fn sync_file(&self, caller: &Caller, ino: Ino) -> Result<(), Error> {
+        // A background close of the file may be waiting for a batch.
+        let _urgent = self.meta.urgently();
         let slot = self.files.table.slot(ino);
         // Data that was acknowledged before the session expired can be synced without the lease.
         slot.forget_lost();

@@ -10,7 +10,24 @@ impl Client {
     /// complete locally and are committed shortly afterwards, in order; see [`Client::settle`]. Access by another
     /// client recalls the delegation first, so it sees all changes.
     pub fn borrow_directories(&self) {
-        self.meta.enable_delegations();
+        self.meta.enable_delegations(false);
+    }
+
+    /// Like [`Client::borrow_directories`], and also requests existing directories in which this client makes several
+    /// changes in quick succession. Another client's reads then cause only a flush, unless they are frequent. Returns
+    /// false, and has no effect, if the client's certificate is restricted.
+    pub fn delegate_all(&self) -> bool {
+        self.meta.enable_delegations(true)
+    }
+
+    /// Whether this client holds the delegation of a directory.
+    pub fn is_delegated(&self, dir: Ino) -> bool {
+        self.meta.is_delegated(dir)
+    }
+
+    /// Returns all delegations as if `dir` had been recalled. Has no effect unless `dir` is delegated.
+    pub async fn return_delegations(&self, dir: Ino) {
+        self.files.closings.return_delegations(dir).await;
     }
 
     /// Waits until all locally completed operations are committed.

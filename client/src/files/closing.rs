@@ -26,6 +26,8 @@ struct Progress {
     in_flight: BTreeSet<u64>,
     /// Closes are synchronous until this monotonic time.
     pause_until_ns: u64,
+    /// They also are during a flush for another client.
+    flushes: usize,
     /// The last free-space check is valid until this monotonic time.
     has_space_until_ns: u64,
 }
@@ -82,7 +84,7 @@ impl Closings {
 
     fn begin(&self, now_ns: u64) -> Begun {
         let mut state = self.state.lock();
-        if now_ns < state.pause_until_ns {
+        if now_ns < state.pause_until_ns || state.flushes > 0 {
             return Begun::No;
         }
         if state.in_flight.len() >= limits::CLOSING {
@@ -101,6 +103,7 @@ impl Closings {
     /// Waits for the closes that are in progress now.
     pub async fn wait(&self) {
         let last = self.state.lock().last;
+        let _urgent = self.meta.urgently();
         loop {
             let finished = self.finished.notified();
             if self
@@ -139,7 +142,10 @@ impl Closings {
                     return Some(closing);
                 }
                 Begun::No => return None,
-                Begun::Later => finished.await,
+                Begun::Later => {
+                    let _urgent = self.meta.urgently();
+                    finished.await;
+                }
             }
         }
     }
@@ -177,13 +183,23 @@ impl Closings {
         let _ = self.meta.wait_committed().await;
     }
 
+    /// Handles a flush request. The other client may see operations that complete meanwhile, so those must not follow
+    /// a close whose data is still missing.
+    pub async fn flush_for_reader(&self) {
+        self.state.lock().flushes += 1;
+        self.flush().await;
+        self.meta.flushed();
+        self.pause_until(self.meta.io.mono_ns() + nanos(limits::RECALL_GRACE));
+        self.state.lock().flushes -= 1;
+    }
+
     /// Handles a recall of `dir`: waits for background closes, then returns all delegations.
     pub async fn return_delegations(&self, dir: Ino) {
         let _guard = self.returning.lock().await;
         if !self.meta.is_delegated(dir) {
             return;
         }
-        let _pause = self.meta.pause_delegations();
+        let _pause = self.meta.pause_delegations(dir);
         // A longer delay would cost the session, and with it all uncommitted work.
         let _ = self
             .meta

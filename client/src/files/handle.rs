@@ -192,6 +192,15 @@ impl FileWriter {
         }
         run_detached("close", self.open.ino, close(self.clone()))
     }
+
+    /// Like [`close`](FileWriter::close), but if only the lease remains to be released, that command joins the next batch
+    /// and is not awaited. This saves a log entry for each file.
+    pub fn close_lazily(&self) -> Boxed<'static, Result<(), Error>> {
+        if let Some(writer) = self.open.slot.current() {
+            writer.releases_lazily.store(true, Ordering::Relaxed);
+        }
+        self.close()
+    }
 }
 
 async fn close(handle: FileWriter) -> Result<(), Error> {

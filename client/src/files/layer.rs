@@ -115,10 +115,7 @@ async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io)
                 }
             }
             Recall::Flush => {
-                boomfs_io::spawn(async move {
-                    files.closings.flush().await;
-                    files.meta.flushed();
-                });
+                boomfs_io::spawn(async move { files.closings.flush_for_reader().await });
             }
             Recall::Inode(ino) => {
                 boomfs_io::spawn(async move {

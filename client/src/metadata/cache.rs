@@ -6,12 +6,13 @@ use crate::metadata::first_blocks::{First, may_drop_block};
 use crate::metadata::flushes::Flushes;
 use crate::metadata::leases::Leases;
 use crate::metadata::local_ops::Local;
+use crate::metadata::races::Touch;
 use crate::session::hooks::{Command, Hooks, Reply};
 use crate::session::state::State;
 use boomfs_wire::{
     Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, SetTime, ToNameNode,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -63,8 +64,10 @@ pub struct Cache {
     pub(super) lock_notices: BTreeMap<Ino, bool>,
     /// Notified when a recall arrives.
     pub(super) recalled: Arc<Notify>,
-    /// Notified when a locally completed command is committed or lost.
+    /// Notified when a command is committed or lost.
     pub(super) committed: Arc<Notify>,
+    /// The number of tasks that wait for commands which could otherwise be delayed.
+    pub(super) urgent: usize,
     /// The first unreported failure of an operation that had been reported as successful.
     pub(super) deferred_error: Option<String>,
     pub(super) mispredictions: u64,
@@ -80,8 +83,9 @@ impl Hooks for Cache {
 
     fn submitted(&mut self, command: &mut Command<Tag>, mono_ns: u64) {
         command.at_ns = self.delegations.observe(&mut command.op, mono_ns);
-        // The cache already reflects these commands.
-        command.must_send = command.at_ns.is_some() || matches!(command.op, Op::ReturnLoans);
+        // The cache reflects these commands, or waits for their replies.
+        command.must_send = command.at_ns.is_some()
+            || matches!(command.op, Op::ReturnLoans | Op::DelegateExisting { .. });
         command.tag.returns = self.delegations.returns;
     }
 
@@ -91,9 +95,12 @@ impl Hooks for Cache {
             Ok(Answer::Unlent(attr)) => (Ok(Answer::Attr(attr)), true),
             result => (result, false),
         };
+        self.committed.notify_waiters();
         if let Some(prediction) = &tag.prediction {
             self.verify(prediction, op, &result);
-            self.committed.notify_waiters();
+        } else if let Ok(Answer::Delegated { dirs, now_ns }) = &result {
+            self.delegations
+                .granted(dirs, *now_ns, tag.returns, reply.mono_ns);
         } else if let Op::ReleaseLease { ino } = op {
             self.leases.returned(*ino, reply.seq, reply.acked);
         } else if let Ok(Answer::Attr(attr)) = &result {
@@ -149,7 +156,7 @@ impl Hooks for Cache {
     }
 
     fn may_delay(&self, mono_ns: u64) -> bool {
-        !self.delegations.is_paused(mono_ns)
+        self.urgent == 0 && !self.delegations.is_paused(mono_ns)
     }
 
     fn next_message(&mut self) -> Option<ToNameNode> {
@@ -247,7 +254,7 @@ impl State<Cache> {
         }
         let prediction = Prediction {
             answer: answer.clone(),
-            ticket: self.hooks.delegations.issue_ticket(&changes),
+            ticket: self.hooks.delegations.issue_ticket(&op, &changes),
             changes,
         };
         let mut command = Command::<Tag>::new(caller, op, Some(self.epoch));
@@ -255,6 +262,23 @@ impl State<Cache> {
         command.tag.prediction = Some(Box::new(prediction));
         self.enqueue(command, true, mono_ns);
         (Local::Answered(Ok(answer)), true)
+    }
+
+    /// What uncommitted commands may change. The entries of a cached directory already reflect them.
+    pub fn pending_changes(&self, dir: Ino) -> HashSet<Touch> {
+        let mut touched = HashSet::new();
+        for command in self.queue.iter().chain(self.sent.values()) {
+            match &command.tag.prediction {
+                Some(prediction) => {
+                    touched.extend(prediction.changes.iter().copied().map(Touch::Inode))
+                }
+                None => touched.extend(Touch::of(&command.op)),
+            }
+        }
+        if self.hooks.delegations.dirs.contains_key(&dir) {
+            touched.remove(&Touch::Inode(dir));
+        }
+        touched
     }
 
     /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.

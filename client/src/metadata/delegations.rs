@@ -2,28 +2,27 @@
 //!
 //! **Invariant:** the cache equals the NameNode's state after all queued commands have been committed. Every command
 //! passes through here when it is queued. If its effect on a directory cannot be predicted, that directory is evicted
-//! and is served by the NameNode again, although the session still holds its delegation.
+//! and is served by the NameNode again, although the session still holds its delegation. A client that requests existing
+//! directories reads it back later (`loading.rs`).
 
 use crate::limits;
+use crate::metadata::directory::{Dir, Quota, Target};
 use crate::metadata::first_blocks::FirstBlocks;
+use crate::metadata::policy::Policy;
+use crate::metadata::races::{Races, Touch};
 use crate::retry::nanos;
-use boomfs_wire::{Answer, At, Attr, Ino, Kind, Name, Op, ReadOp, SetTime};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use boomfs_wire::{Answer, At, Attr, Caller, Ino, Kind, Name, Op, ReadOp, SetTime};
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-/// The entries of a cached directory.
-#[derive(Debug, Default)]
-pub struct Dir {
-    pub names: HashMap<Name, (Ino, Kind)>,
-    /// Parent and name, if the parent is not cached.
-    pub top: Option<(Ino, Name)>,
-}
+/// Bytes that an entry adds to a directory's size.
+pub const ENTRY: u64 = 32;
 
 /// A cached directory, or a file with all its links in cached directories.
 #[derive(Debug)]
 pub struct CachedInode {
     pub attr: Attr,
-    /// The parent of each link.
+    /// The parent of each link of a file.
     pub dirs: Vec<Ino>,
 }
 
@@ -37,8 +36,13 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Synchronizes with the timestamp of a reply that just arrived.
-    fn observe(&mut self, stamp_ns: i64, mono_ns: u64) {
+    pub fn observe(&mut self, stamp_ns: i64, mono_ns: u64) {
         (self.observed_ns, self.observed_mono_ns) = (stamp_ns, mono_ns);
+        self.reach(stamp_ns);
+    }
+
+    /// Makes all later timestamps exceed a committed one.
+    pub fn reach(&mut self, stamp_ns: i64) {
         self.last_ns = self.last_ns.max(stamp_ns);
     }
 
@@ -55,14 +59,23 @@ impl Clock {
 pub struct Delegations {
     /// Request delegations for new directories.
     pub(super) enabled: bool,
+    /// Request them for existing directories too.
+    pub(super) wants_existing: bool,
+    /// The NameNode has granted such a request since the last return.
+    pub(super) covers_files: bool,
+    pub(super) policy: Policy,
+    pub(super) races: Races,
+    /// An upper bound on the cached names that have no cached inode.
+    pub(super) bare_names: usize,
     /// After a recall, no delegations are requested until this monotonic time.
     pause_until_ns: u64,
     pub(super) dirs: HashMap<Ino, Dir>,
     pub(super) inodes: HashMap<Ino, CachedInode>,
-    /// Cached directories whose parents are not cached, by parent and name.
-    tops: HashMap<(Ino, Name), Ino>,
-    /// The delegations that the session holds, cached or not.
-    pub(super) held: HashSet<Ino>,
+    /// The cached directories, by parent and name.
+    places: HashMap<(Ino, Name), Ino>,
+    /// The delegations that the session holds, cached or not, each with the operations that must pass before it is read
+    /// back into the cache.
+    pub(super) held: HashMap<Ino, usize>,
     /// How often all delegations were returned.
     pub(super) returns: u64,
     /// Reserved inode numbers.
@@ -74,6 +87,8 @@ pub struct Delegations {
     pub(super) replication: u32,
     /// Each locally completed command gets the next ticket.
     tickets: u64,
+    /// The last ticket at the time of the last eviction. The cache can no longer supply the effects of earlier ones.
+    pub(super) evicted: u64,
     /// The tickets of uncommitted commands.
     undecided: BTreeSet<u64>,
     /// For each inode, the last uncommitted ticket that changes it.
@@ -85,23 +100,28 @@ impl Delegations {
         self.free_inodes = first.0..first.0.saturating_add(count);
     }
 
-    /// Replaces attributes in a reply with newer cached ones. If the inode was just evicted, returns the ticket that
-    /// the reply may lack; otherwise 0.
-    pub fn overlay(&self, answer: &mut Answer) -> u64 {
+    /// Replaces attributes in a reply with newer cached ones.
+    pub fn overlay(&self, answer: &mut Answer) {
         let newer = |attr: &mut Attr| {
             if let Some(known) = self.inodes.get(&attr.ino) {
                 attr.clone_from(&known.attr);
             }
         };
         match answer {
-            Answer::Attr(attr) if self.inodes.contains_key(&attr.ino) => newer(attr),
-            Answer::Attr(attr) => return self.changing.get(&attr.ino).copied().unwrap_or(0),
+            Answer::Attr(attr) => newer(attr),
             Answer::Entries { entries, .. } => {
                 entries.iter_mut().for_each(|entry| newer(&mut entry.attr));
             }
             _ => {}
         }
-        0
+    }
+
+    /// The target of a name in a cached directory. `None` if it is unknown.
+    pub fn entry(&self, at: &At) -> Option<Target> {
+        let [name] = at.path.as_slice() else {
+            return None;
+        };
+        self.dirs.get(&at.base)?.get(name)
     }
 
     pub fn attr(&self, ino: Ino) -> Option<&Attr> {
@@ -110,7 +130,7 @@ impl Delegations {
 
     /// Whether the session holds a delegation for the directory, cached or not.
     pub fn is_delegated(&self, dir: Ino) -> bool {
-        self.held.contains(&dir)
+        self.held.contains_key(&dir)
     }
 
     /// Records the delegation of a new directory. `returns` is the count when the `Mkdir` was queued; a later return
@@ -120,27 +140,42 @@ impl Delegations {
         if returns != self.returns {
             return;
         }
-        self.held.insert(attr.ino);
+        self.held.insert(attr.ino, 0);
         // Only the NameNode applies default ACLs. During a pause the delegation is about to be returned.
         if attr.extended || self.is_paused(mono_ns) {
             return;
         }
-        let dirs = vec![place.0];
-        self.tops.insert(place.clone(), attr.ino);
-        let new = Dir {
-            names: HashMap::new(),
-            top: Some(place),
-        };
-        self.dirs.insert(attr.ino, new);
-        let attr = attr.clone();
+        let quota = Quota::SameAs(place.0);
+        self.add_directory(attr.clone(), Dir::empty(place, quota));
+    }
+
+    pub(super) fn add_directory(&mut self, attr: Attr, dir: Dir) {
+        self.places
+            .extend(dir.place.clone().map(|place| (place, attr.ino)));
+        let dirs = Vec::new();
+        self.dirs.insert(attr.ino, dir);
         self.inodes.insert(attr.ino, CachedInode { attr, dirs });
+    }
+
+    pub(super) fn remove_directory(&mut self, ino: Ino) -> Option<Dir> {
+        let dir = self.dirs.remove(&ino)?;
+        if let Some(place) = &dir.place {
+            self.places.remove(place);
+        }
+        self.drop_inode(ino);
+        Some(dir)
+    }
+
+    fn drop_inode(&mut self, ino: Ino) -> Option<CachedInode> {
+        self.races.note(&Touch::Inode(ino));
+        self.inodes.remove(&ino)
     }
 
     /// Updates or evicts the cache for a command that the NameNode will run. Returns the command's timestamp if its
     /// effect was predicted.
     pub fn observe(&mut self, op: &mut Op, mono_ns: u64) -> Option<i64> {
         self.first_blocks.invalidate(op);
-        match op {
+        let predicted = match op {
             Op::Commit {
                 ino,
                 size,
@@ -156,119 +191,91 @@ impl Delegations {
                 ..
             } => {
                 let written = blocks.iter().map(|(_, _, length)| *length).max();
-                return self.predict_commit(*ino, *size, written, *mtime);
+                self.predict_commit(*ino, *size, written, *mtime)
             }
-            Op::SetAttr { at, size, .. } => {
-                let (at, truncates) = (at.clone(), size.is_some());
-                if let ([], Some(known)) = (at.path.as_slice(), self.inodes.get(&at.base)) {
-                    let is_dir = known.attr.kind == Kind::Dir;
-                    if !truncates || !self.predict_truncate(op, mono_ns) {
-                        match is_dir {
-                            true => self.evict(at.base),
-                            false => self.evict_parents(at.base),
-                        }
-                        return None;
-                    }
-                    return Some(self.clock.last_ns);
-                }
-                self.evict_entry(&at);
-            }
+            Op::SetAttr { .. } => self
+                .predict_truncate(op, mono_ns)
+                .then_some(self.clock.last_ns),
             Op::Mkdir { at, lend, .. } => {
                 *lend = self.enabled && !self.is_paused(mono_ns) && at.path.len() == 1;
-                self.evict_entry(at);
-            }
-            Op::Create { at, .. }
-            | Op::Symlink { at, .. }
-            | Op::Unlink { at }
-            | Op::Rmdir { at }
-            | Op::RemoveTree { at } => self.evict_entry(at),
-            // The attribute may be an ACL, which affects permissions.
-            Op::SetXattr { ino, .. } => match self.dirs.contains_key(ino) {
-                true => self.evict(*ino),
-                false => self.evict_parents(*ino),
-            },
-            // Only the NameNode knows the resulting allocation.
-            Op::Punch { ino, .. } => self.evict_parents(*ino),
-            Op::Link { ino, at } => {
-                self.evict_parents(*ino);
-                self.evict_entry(at);
-            }
-            Op::Rename { from, to, .. } | Op::RenameWhiteout { from, to, .. } => {
-                self.evict_entry(from);
-                self.evict_entry(to);
+                None
             }
             Op::ReturnLoans | Op::CloseSession => {
-                self.evict_all();
-                self.held.clear();
-                self.returns += 1;
+                self.forget_delegations();
+                return None;
             }
-            // These change no cached entry or attribute.
-            Op::ReserveInodes { .. }
-            | Op::TmpFile { .. }
-            | Op::AcquireLease { .. }
-            | Op::ReleaseLease { .. }
-            | Op::AddBlock { .. }
-            | Op::CopyBlock { .. }
-            | Op::ReserveGeneration { .. }
-            | Op::CommitGeneration { .. }
-            | Op::SetLocks { .. }
-            | Op::SetQuota { .. } => {}
-            // Any other command might change anything.
-            _ => {
-                self.evict_all();
-                self.first_blocks.0.clear();
+            _ => None,
+        };
+        if predicted.is_none() {
+            for touch in Touch::of(op) {
+                if touch == Touch::Everything {
+                    self.first_blocks.0.clear();
+                }
+                self.evict(touch);
             }
         }
-        None
+        predicted
     }
 
-    /// Evicts an entry and its parent directory.
-    fn evict_entry(&mut self, at: &At) {
-        match at.path.as_slice() {
-            [] => self.evict(at.base),
-            [name] => {
-                // The parent first: that enters its subdirectories in `tops`.
-                self.evict(at.base);
-                if let Some(dir) = self.tops.get(&(at.base, name.clone())) {
-                    self.evict(*dir);
+    /// Evicts what a command may change.
+    fn evict(&mut self, touch: Touch) {
+        self.races.note(&touch);
+        match touch {
+            Touch::Inode(dir) if self.dirs.contains_key(&dir) => self.evict_directory(dir),
+            // A file is evicted with every directory that links to it.
+            Touch::Inode(file) => {
+                let parents = self.inodes.remove(&file).map(|known| known.dirs);
+                parents
+                    .into_iter()
+                    .flatten()
+                    .for_each(|dir| self.evict_directory(dir));
+            }
+            Touch::Entry(parent, name) => {
+                if let Some(dir) = self.places.get(&(parent, name)) {
+                    self.evict_directory(*dir);
                 }
             }
-            // Only the NameNode can resolve a longer path.
-            _ => self.evict_all(),
+            Touch::Everything => self.evict_all(),
         }
     }
 
     /// Evicts a directory and its files. Its subdirectories stay cached.
-    pub fn evict(&mut self, dir: Ino) {
-        let Some(Dir { names, top }) = self.dirs.remove(&dir) else {
+    fn evict_directory(&mut self, ino: Ino) {
+        let Some(dir) = self.remove_directory(ino) else {
             return;
         };
-        if let Some(top) = top {
-            self.tops.remove(&top);
+        self.evicted = self.tickets;
+        for file in dir.files() {
+            self.drop_inode(file);
         }
-        self.inodes.remove(&dir);
-        for (name, (ino, _)) in names {
-            match self.dirs.get_mut(&ino) {
-                Some(below) => {
-                    below.top = Some((dir, name.clone()));
-                    self.tops.insert((dir, name), ino);
-                }
-                None => drop(self.inodes.remove(&ino)),
-            }
-        }
-    }
-
-    /// Evicts a file and every directory that links to it.
-    fn evict_parents(&mut self, ino: Ino) {
-        if let Some(known) = self.inodes.remove(&ino) {
-            known.dirs.into_iter().for_each(|dir| self.evict(dir));
-        }
+        // Bounds the cost of reading the directory back, if every other operation evicts it.
+        let delay = limits::RELOAD_DELAY + dir.recorded() / 32;
+        self.held.entry(ino).and_modify(|left| *left = delay);
     }
 
     pub fn evict_all(&mut self) {
+        self.races.note(&Touch::Everything);
+        self.evicted = self.tickets;
         self.dirs.clear();
         self.inodes.clear();
-        self.tops.clear();
+        self.places.clear();
+        self.bare_names = 0;
+    }
+
+    /// Whether the cache may grow. A full cache is evicted.
+    pub(super) fn has_room(&mut self) -> bool {
+        let is_full = self.inodes.len() + self.bare_names >= limits::DELEGATED_INODES;
+        if is_full {
+            self.evict_all();
+        }
+        !is_full
+    }
+
+    fn forget_delegations(&mut self) {
+        self.evict_all();
+        self.held.clear();
+        self.covers_files = false;
+        self.returns += 1;
     }
 
     /// Whether a recall is in progress or ended recently.
@@ -277,7 +284,8 @@ impl Delegations {
     }
 
     /// Starts a recall: evicts the cache and stops requesting delegations.
-    pub fn pause(&mut self) {
+    pub fn pause(&mut self, recalled: Ino, mono_ns: u64) {
+        self.policy.note_recall(recalled, mono_ns);
         self.evict_all();
         self.pause_until_ns = u64::MAX;
     }
@@ -289,9 +297,7 @@ impl Delegations {
 
     /// Drops the state of an expired session.
     pub fn lose(&mut self) {
-        self.evict_all();
-        self.held.clear();
-        self.returns += 1;
+        self.forget_delegations();
         self.free_inodes = 0..0;
         self.first_blocks.0.clear();
         self.changing.clear();
@@ -299,11 +305,19 @@ impl Delegations {
     }
 
     /// Registers a locally completed command.
-    pub fn issue_ticket(&mut self, changes: &[Ino]) -> u64 {
+    pub fn issue_ticket(&mut self, op: &Op, changes: &[Ino]) -> u64 {
         self.tickets += 1;
         self.undecided.insert(self.tickets);
         for ino in changes {
             self.changing.insert(*ino, self.tickets);
+            if let Some(dir) = self.dirs.get_mut(ino) {
+                if !matches!(op, Op::SetAttr { .. }) {
+                    dir.changed = self.tickets;
+                }
+                if std::mem::take(&mut dir.is_pristine) {
+                    self.policy.note_directory();
+                }
+            }
         }
         self.tickets
     }
@@ -328,25 +342,37 @@ impl Delegations {
         self.tickets
     }
 
+    /// The most recent uncommitted ticket, or 0.
+    pub fn last_undecided(&self) -> u64 {
+        self.undecided.last().copied().unwrap_or(0)
+    }
+
     /// Whether all tickets up to this one are committed.
     pub fn is_committed(&self, upto: u64) -> bool {
         self.undecided.first().is_none_or(|first| *first > upto)
     }
 
     /// The ticket that must be committed before the NameNode can serve a read request, or 0.
-    pub fn dependency(&self, op: &ReadOp) -> u64 {
+    pub fn dependency(&self, caller: &Caller, op: &ReadOp) -> u64 {
         let ticket = match op {
+            // The cache supplies the attributes, and a checked caller does not depend on the directory's mode.
+            ReadOp::ReadDir { ino, .. } | ReadOp::NextCookie { ino }
+                if *caller == Caller::CHECKED
+                    && let Some(dir) = self.dirs.get(ino) =>
+            {
+                Some(&dir.changed)
+            }
             ReadOp::Lookup { at, .. } if at.path.len() <= 1 => self.changing.get(&at.base),
             ReadOp::ReadDir { ino, .. }
             | ReadOp::NextCookie { ino }
             | ReadOp::ReadLink { ino }
             | ReadOp::Xattrs { ino }
             | ReadOp::Locate { ino, .. } => self.changing.get(ino),
-            ReadOp::StatFs | ReadOp::Status | ReadOp::Identify | ReadOp::CallBack => None,
+            ReadOp::StatFs | ReadOp::Status | ReadOp::Identify | ReadOp::CallBack => return 0,
             // Longer paths and unlisted requests may depend on any queued command.
             _ => self.undecided.last(),
         };
-        ticket.copied().unwrap_or(0)
+        ticket.copied().unwrap_or(0).max(self.evicted)
     }
 
     /// Applies a truncation to the cache. Returns false if its effect cannot be predicted.
@@ -363,7 +389,7 @@ impl Delegations {
         else {
             return false;
         };
-        let Some(known) = self.inodes.get_mut(&at.base) else {
+        let Some(known) = self.inodes.get_mut(&at.base).filter(|_| at.path.is_empty()) else {
             return false;
         };
         let attr = &mut known.attr;

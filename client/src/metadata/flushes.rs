@@ -1,4 +1,4 @@
-//! The NameNode's requests to flush delegated operations for a query. No I/O.
+//! The NameNode's requests to flush delegated operations for a query or a read request. No I/O.
 
 use boomfs_wire::ToNameNode;
 

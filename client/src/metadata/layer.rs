@@ -1,7 +1,7 @@
 //! Commands and read requests, served from delegations where possible.
 
 use crate::config::Config;
-use crate::describe::Subject;
+use crate::describe::{Subject, at_inode};
 use crate::error::{Error, unexpected};
 use crate::limits;
 use crate::metadata::cache::Cache;
@@ -25,6 +25,8 @@ pub struct Metadata {
     pub timeout: Duration,
     /// Held while inode numbers are being reserved.
     reserving: tokio::sync::Mutex<()>,
+    /// Held while an existing directory is requested or read into the cache.
+    pub(super) loading: tokio::sync::Mutex<()>,
 }
 
 impl Drop for Metadata {
@@ -45,6 +47,14 @@ impl Drop for Pause<'_> {
     }
 }
 
+struct Urgent<'a>(&'a Metadata);
+
+impl Drop for Urgent<'_> {
+    fn drop(&mut self) {
+        self.0.state().hooks.urgent -= 1;
+    }
+}
+
 /// The error for a recall that did not finish within the deadline.
 fn still_busy(subject: &Subject, deadline: Deadline, busy: &Failure) -> Error {
     let within = deadline.span().as_secs_f64();
@@ -59,6 +69,7 @@ impl Metadata {
             session: Session::start(io.clone(), config, observer).await?,
             io,
             reserving: tokio::sync::Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
         })
     }
 
@@ -89,6 +100,14 @@ impl Metadata {
         epoch: Option<u64>,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
+        if self.may_load() {
+            self.state()
+                .hooks
+                .delegations
+                .policy
+                .note_change(self.io.mono_ns());
+            self.prepare_command(&op, deadline).await;
+        }
         if let Some(answer) = self.apply_locally(caller, &op, epoch, deadline).await {
             return answer;
         }
@@ -118,25 +137,57 @@ impl Metadata {
     async fn read_within(
         &self,
         caller: &Caller,
-        op: ReadOp,
+        mut op: ReadOp,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
+        if let ReadOp::Lookup { at, .. } = &op
+            && self.may_load()
+        {
+            self.prepare_lookup(at, deadline).await;
+        }
         let mut pause = Backoff::for_conflict();
+        // The reply need not reflect operations that complete after this point.
+        let started = self.state().hooks.delegations.last_undecided();
         loop {
-            let before = {
-                let state = self.state();
-                if let ReadOp::Lookup { at, follow } = &op
-                    && state.renewals.is_alive(self.io.mono_ns())
-                    && let Some(found) = state.hooks.delegations.lookup(caller, at, *follow)
+            let (before, loads) = {
+                let (now_ns, mut state) = (self.io.mono_ns(), self.state());
+                let is_alive = state.renewals.is_alive(now_ns);
+                let delegations = &mut state.hooks.delegations;
+                if let ReadOp::Lookup { at, follow } = &mut op
+                    && is_alive
+                    && let Some(found) = delegations.resolve(caller, at, *follow)
                 {
-                    return Ok(found.map(Answer::Attr)?);
+                    let ino = found?;
+                    if let Some(attr) = delegations.attr(ino) {
+                        return Ok(Answer::Attr(attr.clone()));
+                    }
+                    // By number, the request does not depend on queued changes to the directory.
+                    *at = at_inode(ino);
                 }
-                state.hooks.delegations.dependency(&op)
+                let loads = matches!(op, ReadOp::ReadDir { ino, .. }
+                    if *caller == Caller::CHECKED && delegations.wants_entries(ino, now_ns));
+                (delegations.dependency(caller, &op), loads)
             };
             if before > 0 {
                 self.wait_for_ticket(before, deadline).await?;
             }
-            match self.session.ask(caller, op.clone(), deadline).await {
+            let answer = match op {
+                ReadOp::ReadDir { ino, after, limit }
+                    if loads
+                        && let Some(page) = self
+                            .read_delegated(ino, &Vec::new(), after, limit, deadline)
+                            .await =>
+                {
+                    let parent = page.place.map_or(ino, |(parent, _)| parent);
+                    Ok(Answer::Entries {
+                        parent,
+                        entries: page.entries,
+                        end: page.end,
+                    })
+                }
+                _ => self.session.ask(caller, op.clone(), deadline).await,
+            };
+            match answer {
                 Err(Error::Refused(failure)) if failure.errno == errno::EAGAIN => {
                     if !pause.wait_within(&self.io, deadline).await {
                         let subject = Subject::of_read(&op);
@@ -144,11 +195,13 @@ impl Metadata {
                     }
                 }
                 Ok(mut answer) => {
-                    let missing = self.state().hooks.delegations.overlay(&mut answer);
-                    if missing <= before {
+                    let delegations = &self.state().hooks.delegations;
+                    // After an eviction, neither the reply nor the cache may have an earlier change.
+                    let has_attributes = matches!(answer, Answer::Attr(_) | Answer::Entries { .. });
+                    if !has_attributes || delegations.evicted.min(started) <= before {
+                        delegations.overlay(&mut answer);
                         return Ok(answer);
                     }
-                    self.wait_for_ticket(missing, deadline).await?;
                 }
                 answer => return answer,
             }
@@ -172,21 +225,45 @@ impl Metadata {
         }
     }
 
-    /// Requests delegations for new directories, unless the client's certificate is restricted.
-    pub fn enable_delegations(&self) {
+    /// Requests delegations for new directories, and with `existing` for others too. Returns false if the client's
+    /// certificate is restricted.
+    pub fn enable_delegations(&self, existing: bool) -> bool {
         let roles = [part::ADMIN, part::MOUNT];
         let is_unrestricted = |badge: &Badge| roles.contains(&badge.part.as_str());
         if !self.io.badges().iter().all(is_unrestricted) {
-            return;
+            return false;
         }
         self.state().hooks.flushes.enable();
         self.state().hooks.delegations.enabled = true;
+        self.state().hooks.delegations.wants_existing |= existing;
         self.session.work.notify_one();
+        true
+    }
+
+    fn may_load(&self) -> bool {
+        let state = self.state();
+        state.hooks.delegations.wants_existing && state.renewals.is_alive(self.io.mono_ns())
+    }
+
+    /// Sends commands without a batching delay until the returned guard is dropped.
+    pub fn urgently(&self) -> impl Drop {
+        let has_queued = {
+            let mut state = self.state();
+            state.hooks.urgent += 1;
+            !state.queue.is_empty()
+        };
+        if has_queued {
+            self.session.send_now();
+        }
+        Urgent(self)
     }
 
     /// Evicts the cache and requests no delegations until shortly after the returned guard is dropped.
-    pub fn pause_delegations(&self) -> impl Drop {
-        self.state().hooks.delegations.pause();
+    pub fn pause_delegations(&self, recalled: Ino) -> impl Drop {
+        self.state()
+            .hooks
+            .delegations
+            .pause(recalled, self.io.mono_ns());
         Pause(self)
     }
 

@@ -3,7 +3,10 @@
 //! **Invariant:** only cases whose result is certain are handled here. All others go to the NameNode.
 
 use crate::limits;
-use crate::metadata::delegations::{CachedInode, Delegations, Dir, SET_GID, SET_UID, resolve_time};
+use crate::metadata::delegations::{
+    CachedInode, Delegations, ENTRY, SET_GID, SET_UID, resolve_time,
+};
+use crate::metadata::directory::{Dir, Target};
 use boomfs_wire::{Answer, At, Attr, Caller, Failure, Ino, Kind, Name, Op, errno};
 
 /// The outcome of trying a command locally.
@@ -25,11 +28,10 @@ pub enum Local {
 
 const ALL_BITS: u32 = 0o7777;
 
-/// Bytes that an entry adds to a directory's size.
-const ENTRY: u64 = 32;
+const STICKY: u32 = 0o1000;
 
 /// Whether the name is valid for a directory entry.
-fn is_name(name: &Name) -> bool {
+pub fn is_name(name: &Name) -> bool {
     let bad = |byte: &u8| matches!(byte, b'/' | 0);
     let dots: [&[u8]; 3] = [b"", b".", b".."];
     name.len() <= limits::NAME && !dots.contains(&name.as_slice()) && !name.iter().any(bad)
@@ -48,9 +50,15 @@ fn refused(errno: i32, name: &Name, why: &str) -> Local {
     Local::Answered(Err(failure(errno, name, why)))
 }
 
-/// Whether the caller certainly may change the directory: root, or the owner with write and search permission.
+/// Whether the caller certainly has write and search permission. A cached directory has no ACL.
 fn may_change(caller: &Caller, dir: &Attr) -> bool {
-    caller.uid == 0 || (caller.uid == dir.uid && dir.mode & 0o300 == 0o300)
+    let shift = match (caller.uid == dir.uid, in_group(caller, dir.gid)) {
+        (true, _) => 6,
+        (false, true) => 3,
+        (false, false) => 0,
+    };
+    // The NameNode chooses the owner of what a checked caller creates.
+    caller.uid == 0 || *caller != Caller::CHECKED && (dir.mode >> shift) & 0o3 == 0o3
 }
 
 /// Whether the caller certainly has search permission. Other cases are left to the NameNode.
@@ -101,25 +109,24 @@ impl Delegations {
     }
 
     /// Resolves a name from the cache. `None` if the NameNode must be asked.
-    pub fn lookup(&self, caller: &Caller, at: &At, follow: bool) -> Option<Result<Attr, Failure>> {
+    pub fn resolve(&self, caller: &Caller, at: &At, follow: bool) -> Option<Result<Ino, Failure>> {
         let ino = match at.path.as_slice() {
             [] => at.base,
             [_] if !may_search(caller, self.attr(at.base)?) => return None,
-            [name] => match self.dirs.get(&at.base)?.names.get(name) {
+            [name] => match self.entry(at)? {
                 Some((_, Kind::Symlink)) if follow => return None,
-                Some((ino, _)) => *ino,
+                Some((ino, _)) => ino,
                 None if is_name(name) => return Some(Err(no_entry(name))),
                 None => return None,
             },
             _ => return None,
         };
-        Some(Ok(self.inodes.get(&ino)?.attr.clone()))
+        Some(Ok(ino))
     }
 
     /// Applies a command to the cache if its result is certain.
     pub fn apply(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> Local {
-        if self.inodes.len() >= limits::DELEGATED_INODES {
-            self.evict_all();
+        if !self.has_room() {
             return Local::Remote;
         }
         let done = match op {
@@ -154,8 +161,7 @@ impl Delegations {
                 exclusive,
                 ..
             } if !matches!(kind, Kind::Dir | Kind::Symlink) => {
-                let existing = self.entry(at).is_some();
-                if existing && !exclusive {
+                if self.entry(at) != Some(None) && !exclusive {
                     return Local::Remote;
                 }
                 let new = New {
@@ -181,11 +187,21 @@ impl Delegations {
         done.unwrap_or(Local::Remote)
     }
 
-    fn entry(&self, at: &At) -> Option<(Ino, Kind)> {
-        let [name] = at.path.as_slice() else {
-            return None;
-        };
-        self.dirs.get(&at.base)?.names.get(name).copied()
+    /// Changes an entry of a cached directory.
+    fn set_entry(&mut self, at: &At, target: Target) -> Option<()> {
+        let dir = self.dirs.get_mut(&at.base)?;
+        self.bare_names += usize::from(target.is_none() && dir.loaded.is_some());
+        dir.set(at.path.first()?, target);
+        Some(())
+    }
+
+    /// Whether the caller certainly may remove a link to this cached inode from a directory that it may change.
+    fn may_remove(&self, caller: &Caller, dir: Ino, ino: Ino) -> bool {
+        self.attr(dir)
+            .zip(self.attr(ino))
+            .is_some_and(|(dir, file)| {
+                dir.mode & STICKY == 0 || [0, dir.uid, file.uid].contains(&caller.uid)
+            })
     }
 
     /// The name and the parent's attributes, if the parent is cached and the caller may change it.
@@ -198,15 +214,10 @@ impl Delegations {
         (is_delegated && is_name(name) && may_change(caller, dir)).then_some((name, dir))
     }
 
-    /// Cached directories below the same uncached ancestor have the same quota root.
+    /// Whether two cached directories certainly have the same quota root.
     fn share_quota_root(&self, one: Ino, other: Ino) -> bool {
-        let below = |mut dir: Ino| {
-            while self.dirs.contains_key(&dir) {
-                dir = *self.inodes.get(&dir)?.dirs.first()?;
-            }
-            Some(dir)
-        };
-        one == other || below(one).is_some_and(|dir| below(other) == Some(dir))
+        let quota = |dir| self.dirs.get(&dir).map(|dir: &Dir| dir.quota);
+        quota(one).is_some_and(|one| quota(other) == Some(one))
     }
 
     /// Updates a directory's size, link count and times after adding (+1) or removing (-1) an entry.
@@ -237,7 +248,7 @@ impl Delegations {
         if is_device || new.mode & SET_GID != 0 && caller.is_authorized() {
             return None;
         }
-        if self.entry(at).is_some() {
+        if self.entry(at)?.is_some() {
             return Some(refused(errno::EEXIST, name, " exists"));
         }
         let inherits_group = dir.mode & SET_GID != 0;
@@ -277,19 +288,14 @@ impl Delegations {
             contents: at_ns.cast_unsigned(),
             extended: false,
         };
-        let entry = (ino, new.kind);
-        self.dirs
-            .get_mut(&at.base)?
-            .names
-            .insert(name.clone(), entry);
-        let known = CachedInode {
-            attr: attr.clone(),
-            dirs: vec![at.base],
-        };
-        self.inodes.insert(ino, known);
+        self.set_entry(at, Some((ino, new.kind)))?;
         if new.kind == Kind::Dir {
-            self.dirs.insert(ino, Dir::default());
-            self.held.insert(ino);
+            let quota = self.dirs.get(&at.base)?.quota;
+            self.add_directory(attr.clone(), Dir::empty((at.base, name.clone()), quota));
+            self.held.insert(ino, 0);
+        } else {
+            let (attr, dirs) = (attr.clone(), vec![at.base]);
+            self.inodes.insert(ino, CachedInode { attr, dirs });
         }
         self.update_parent(at.base, new.kind, 1, at_ns);
         let mut op = op.clone();
@@ -310,10 +316,8 @@ impl Delegations {
 
     /// Removes an entry and returns the inode's new attributes.
     fn remove_entry(&mut self, at: &At, at_ns: i64) -> Option<Attr> {
-        let [name] = at.path.as_slice() else {
-            return None;
-        };
-        let (ino, kind) = self.dirs.get_mut(&at.base)?.names.remove(name)?;
+        let (ino, kind) = self.entry(at)??;
+        self.set_entry(at, None)?;
         self.update_parent(at.base, kind, -1, at_ns);
         let known = self.inodes.get_mut(&ino)?;
         if let Some(one) = known.dirs.iter().position(|dir| *dir == at.base) {
@@ -333,12 +337,12 @@ impl Delegations {
 
     fn unlink(&mut self, caller: &Caller, at: &At, op: &Op, mono_ns: u64) -> Option<Local> {
         let (name, _) = self.writable_parent(caller, at)?;
-        match self.entry(at) {
+        match self.entry(at)? {
             None => return Some(refused(errno::ENOENT, name, ": no such entry")),
+            Some((ino, _)) if !self.may_remove(caller, at.base, ino) => return None,
             Some((_, Kind::Dir)) => {
                 return Some(refused(errno::EISDIR, name, " is a directory"));
             }
-            Some((ino, _)) if !self.inodes.contains_key(&ino) => return None,
             Some(_) => {}
         }
         let at_ns = self.clock.next(mono_ns);
@@ -360,15 +364,15 @@ impl Delegations {
         }
         // The NameNode applies fs.protected_hardlinks to another user's file.
         let may_link = [0, attr.uid].contains(&caller.uid) || caller.is_authorized();
-        if !may_link || !self.share_quota_root(*dirs.first()?, at.base) {
+        let stays_covered = !self.wants_existing || attr.nlink < limits::DELEGATED_LINKS;
+        if !may_link || !stays_covered || !self.share_quota_root(*dirs.first()?, at.base) {
             return None;
         }
-        if self.entry(at).is_some() {
+        if self.entry(at)?.is_some() {
             return Some(refused(errno::EEXIST, name, " exists"));
         }
         let at_ns = self.clock.next(mono_ns);
-        let dir = self.dirs.get_mut(&at.base)?;
-        dir.names.insert(name.clone(), (ino, kind));
+        self.set_entry(at, Some((ino, kind)))?;
         self.update_parent(at.base, kind, 1, at_ns);
         let known = self.inodes.get_mut(&ino)?;
         known.dirs.push(at.base);
@@ -380,18 +384,19 @@ impl Delegations {
 
     fn rmdir(&mut self, caller: &Caller, at: &At, op: &Op, mono_ns: u64) -> Option<Local> {
         let (name, _) = self.writable_parent(caller, at)?;
-        let gone = match self.entry(at) {
+        let gone = match self.entry(at)? {
             None => return Some(refused(errno::ENOENT, name, ": no such entry")),
+            Some((ino, _)) if !self.may_remove(caller, at.base, ino) => return None,
             Some((ino, Kind::Dir)) => ino,
             Some(_) => return Some(refused(errno::ENOTDIR, name, " is not a directory")),
         };
-        if !self.dirs.get(&gone)?.names.is_empty() {
+        if self.attr(gone)?.size > 0 {
             return Some(refused(errno::ENOTEMPTY, name, " is not empty"));
         }
         let at_ns = self.clock.next(mono_ns);
-        self.dirs.remove(&gone);
-        self.held.remove(&gone);
         self.remove_entry(at, at_ns)?;
+        self.remove_directory(gone);
+        self.held.remove(&gone);
         applied(Answer::Done, op, at_ns, vec![at.base, gone])
     }
 
@@ -406,18 +411,18 @@ impl Delegations {
     ) -> Option<Local> {
         let (old_name, _) = self.writable_parent(caller, from)?;
         let (new_name, _) = self.writable_parent(caller, to)?;
-        let (ino, kind) = match self.entry(from) {
+        let (ino, kind) = match self.entry(from)? {
             None => return Some(refused(errno::ENOENT, old_name, ": no such entry")),
             // Only the NameNode moves directories.
             Some((_, Kind::Dir)) => return None,
             Some(entry) => entry,
         };
-        if !self.inodes.contains_key(&ino) || !self.share_quota_root(from.base, to.base) {
+        if !self.may_remove(caller, from.base, ino) || !self.share_quota_root(from.base, to.base) {
             return None;
         }
         let mut changes = vec![from.base, to.base, ino];
-        match self.entry(to) {
-            Some((existing, _)) if !self.inodes.contains_key(&existing) => return None,
+        match self.entry(to)? {
+            Some((existing, _)) if !self.may_remove(caller, to.base, existing) => return None,
             Some(_) if no_replace => {
                 return Some(refused(errno::EEXIST, new_name, " exists"));
             }
@@ -433,12 +438,9 @@ impl Delegations {
         }
         let at_ns = self.clock.next(mono_ns);
         self.remove_entry(to, at_ns);
-        self.dirs.get_mut(&from.base)?.names.remove(old_name);
+        self.set_entry(from, None)?;
         self.update_parent(from.base, kind, -1, at_ns);
-        self.dirs
-            .get_mut(&to.base)?
-            .names
-            .insert(new_name.clone(), (ino, kind));
+        self.set_entry(to, Some((ino, kind)))?;
         self.update_parent(to.base, kind, 1, at_ns);
         let known = self.inodes.get_mut(&ino)?;
         if let Some(dir) = known.dirs.iter_mut().find(|dir| **dir == from.base) {
@@ -477,7 +479,17 @@ impl Delegations {
             return None;
         }
         let at_ns = self.clock.next(mono_ns);
-        let attr = &mut self.inodes.get_mut(&at.base)?.attr;
+        let known = self.inodes.get_mut(&at.base)?;
+        for dir in &known.dirs {
+            if self
+                .dirs
+                .get_mut(dir)
+                .is_some_and(|dir| std::mem::take(&mut dir.is_pristine))
+            {
+                self.policy.note_directory();
+            }
+        }
+        let attr = &mut known.attr;
         attr.uid = uid.unwrap_or(attr.uid);
         attr.gid = gid.unwrap_or(attr.gid);
         let is_dir = attr.kind == Kind::Dir;

@@ -16,7 +16,7 @@ pub enum Recall {
     Inode(Ino),
     /// Another client wants to lock the file, or has changed its locks.
     Locks { ino: Ino, are_wanted: bool },
-    /// A query waits for delegated operations. [`Metadata::flushed`] must follow.
+    /// A query or a read request waits for delegated operations. [`Metadata::flushed`] must follow.
     Flush,
 }
 
@@ -65,19 +65,36 @@ impl Metadata {
         }
     }
 
-    /// Releases a lease. If the outcome is unknown, the next recall releases it again.
-    pub async fn release_lease(&self, caller: &Caller, ino: Ino, epoch: u64, deadline: Deadline) {
-        let op = Op::ReleaseLease { ino };
-        let answer = match self.session.submit(caller, op, Some(epoch), deadline).await {
-            Ok(pending) => self.session.answer(pending).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = answer {
-            tracing::debug!(%ino, "cannot release the write lease: {error}");
-            let mut state = self.state();
-            if state.epoch == epoch {
-                state.hooks.leases.mark_in_doubt(ino);
+    /// Releases a lease. If the outcome is unknown, the next recall releases it again. With `lazily`, the command only
+    /// joins the next batch, and this call does not wait for it.
+    pub async fn release_lease(
+        &self,
+        caller: &Caller,
+        ino: Ino,
+        epoch: u64,
+        lazily: bool,
+        deadline: Deadline,
+    ) {
+        let (op, session) = (Op::ReleaseLease { ino }, Arc::clone(&self.session));
+        let submitted = session
+            .submit_batched(caller, op, Some(epoch), lazily, deadline)
+            .await;
+        let released = boomfs_io::boxed(async move {
+            let answer = match submitted {
+                Ok(pending) => session.answer(pending).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = answer {
+                tracing::debug!(%ino, "cannot release the write lease: {error}");
+                let mut state = session.state();
+                if state.epoch == epoch {
+                    state.hooks.leases.mark_in_doubt(ino);
+                }
             }
+        });
+        match lazily {
+            true => drop(boomfs_io::spawn(released)),
+            false => released.await,
         }
     }
 
@@ -97,7 +114,7 @@ impl Metadata {
             }
             state.epoch
         };
-        self.release_lease(&Caller::CHECKED, ino, epoch, self.deadline())
+        self.release_lease(&Caller::CHECKED, ino, epoch, false, self.deadline())
             .await;
     }
 
@@ -132,6 +149,9 @@ pub async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
                 return Some(Recall::Flush);
             }
             if let Some(ino) = state.hooks.leases.start_recall(io.mono_ns()) {
+                // The release may be waiting for a batch.
+                state.send_now();
+                session.work.notify_one();
                 return Some(Recall::Inode(ino));
             }
             Arc::clone(&state.hooks.recalled)

@@ -35,7 +35,17 @@ impl Writer {
         let pause = (how == Flush::Before).then(|| self.pause());
         let mut sender = self.sender.lock().await;
         self.check("flush")?;
-        self.drain(&mut sender, PacketFlags::default()).await?;
+        // A small new file is usually flushed by its close. Storing it whole needs one message instead of a pipeline.
+        let is_whole = how == Flush::ToMemory && {
+            let state = self.state();
+            state.blocks.is_empty() && state.size <= limits::WHOLE_FILE
+        };
+        let flags = if is_whole {
+            PacketFlags::CLOSE
+        } else {
+            PacketFlags::default()
+        };
+        self.drain(&mut sender, flags).await?;
         // All replicas have the data in memory, so the commit and the disk sync can overlap.
         let submitted = match how {
             Flush::DataToDisk if self.defer_mtime() => None,
@@ -135,8 +145,9 @@ impl Writer {
             released &= committed.is_ok();
             result = result.and(committed);
             if !released {
+                let lazily = self.releases_lazily.load(Ordering::Relaxed);
                 self.meta
-                    .release_lease(&self.caller, self.ino, self.epoch, deadline)
+                    .release_lease(&self.caller, self.ino, self.epoch, lazily, deadline)
                     .await;
             }
         }

@@ -70,6 +70,8 @@ pub struct Writer {
     pub(super) has_block: AtomicBool,
     /// The file is being closed in the background.
     pub(super) in_background: AtomicBool,
+    /// Finishing does not wait for a command that only releases the lease.
+    pub releases_lazily: AtomicBool,
     state: Mutex<WriterState>,
     pub(super) sender: tokio::sync::Mutex<Sender>,
     /// Held shared by writes, and exclusively to change the length or finish the writer.
@@ -115,6 +117,7 @@ impl Writer {
             is_written: AtomicBool::new(false),
             has_block: AtomicBool::new(attr.allocated > 0),
             in_background: AtomicBool::new(false),
+            releases_lazily: AtomicBool::new(false),
             state: Mutex::new(WriterState::new(attr, unsynced)),
             sender: tokio::sync::Mutex::default(),
             gate: Arc::default(),
