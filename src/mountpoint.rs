@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The options of `-o`, for error messages.
-const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
 
 /// Options that mount(8) interprets itself. It passes the flags that they imply separately.
 const FOR_OTHERS: [&str; 16] = [
@@ -175,6 +175,7 @@ mod tests {
             "threads=x",
             "attr_timeout=-1",
             "fsname=",
+            "delegate=some",
         ] {
             let error = options(&[wrong.into()]).unwrap_err().to_string();
             assert!(

@@ -8,18 +8,23 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use boomfs_client::{Entry, Ino};
+use crate::prefetch::Fetched;
+use boomfs_client::{Attr, Entry, Ino};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 /// `.` and `..` come before the NameNode's entries.
 const DOTS: u64 = 2;
 /// Entries in the first read request. Each later request asks for four times as many.
-const FIRST_PAGE: u32 = 128;
+const FIRST_PAGE: u32 = 256;
 /// Maximum entries per read request.
-const LARGEST_PAGE: u32 = 1024;
-/// Rows prepared per reply; more would not fit in the kernel's usual buffer.
-pub(crate) const ROWS: usize = 256;
+pub(crate) const LARGEST_PAGE: u32 = 1024;
+/// Maximum entries of all remembered listings together, and of one.
+const REMEMBERED: usize = 65_536;
+pub(crate) const LARGEST_LISTING: usize = 16_384;
 /// How long buffered entries remain valid.
 const PAGE_AGE: Duration = Duration::from_secs(1);
 
@@ -72,19 +77,17 @@ impl OpenDir {
     }
 }
 
-/// Prefetched entries. The kernel consumes only about 25 per request.
-#[derive(Debug, Default)]
+/// Buffered entries. The kernel consumes 25 to 1,000 per request.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Page {
     /// The entries follow this cookie.
     after: u64,
-    entries: Vec<Entry>,
+    pub entries: Arc<[Entry]>,
     /// This is the last page.
     end: bool,
     /// The directory's parent.
     pub parent: Ino,
-    /// The mount's change counter before the fetch.
-    changes: u64,
-    fetched: Option<Instant>,
+    pub fetched: Option<Fetched>,
     /// Entries to ask for next.
     limit: u32,
     /// Entries from this cookie on were created after the listing started. `None` before the first page.
@@ -92,26 +95,33 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// The entries after `cookie`, or `None` if they must be fetched. Pass `changes` when attributes are needed: the
-    /// page must then be newer than the mount's last change. The end of the last page never expires, so a directory
-    /// that fits in one page is listed as a snapshot.
+    /// The positions of the entries after `cookie`, or `None` if they must be fetched. With `attributes`, the page must
+    /// be newer than the mount's last change. The end of the last page never expires, so a directory that fits in one
+    /// page is listed as a snapshot.
     pub(crate) fn after(
         &self,
         cookie: u64,
-        changes: Option<u64>,
-        now: Instant,
-    ) -> Option<&[Entry]> {
-        let age = now.saturating_duration_since(self.fetched?);
-        if cookie < self.after {
-            return None;
-        }
-        let from = self.entries.partition_point(|entry| entry.cookie <= cookie);
-        let rest = self.entries.get(from..)?;
+        attributes: bool,
+        now: Fetched,
+    ) -> Option<Range<usize>> {
+        let fetched = self.fetched.filter(|_| cookie >= self.after)?;
+        let rest = self.entries.partition_point(|entry| entry.cookie <= cookie)..self.entries.len();
         if rest.is_empty() {
             return self.end.then_some(rest);
         }
-        let changed = changes.is_some_and(|changes| changes != self.changes);
-        (age <= PAGE_AGE && !changed).then_some(rest)
+        let changes = if attributes {
+            now.changes
+        } else {
+            fetched.changes
+        };
+        fetched
+            .is_valid(Fetched { changes, ..now }, PAGE_AGE)
+            .then_some(rest)
+    }
+
+    /// All positions of a page that was just fetched, however long that took.
+    pub(crate) fn all(&self) -> Range<usize> {
+        0..self.entries.len()
     }
 
     /// How many entries to ask for: few at first, since many listings are short or stop early.
@@ -132,26 +142,85 @@ impl Page {
         parent: Ino,
         mut entries: Vec<Entry>,
         end: bool,
-        changes: u64,
-        now: Instant,
+        fetched: Fetched,
     ) {
         self.after = after;
         self.parent = parent;
-        let fetched = entries.len();
+        let count = entries.len();
         entries.retain(|entry| self.stop.is_none_or(|stop| entry.cookie < stop));
-        self.end = end || entries.is_empty() || entries.len() < fetched;
-        self.entries = entries;
-        self.changes = changes;
-        self.fetched = Some(now);
+        self.end = end || entries.is_empty() || entries.len() < count;
+        self.entries = entries.into();
+        self.fetched = Some(fetched);
+    }
+}
+
+/// The attributes of a directory that change with its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DirVersion(i64, i64, u64);
+
+impl DirVersion {
+    pub(crate) fn of(dir: &Attr) -> DirVersion {
+        DirVersion(dir.ctime_ns, dir.mtime_ns, dir.size)
+    }
+}
+
+/// The directories that were listed recently. One that is listed again is remembered whole, and later listings only
+/// check its version. The kernel's own directory cache is not used, because `rewinddir` would not revalidate it (S18).
+#[derive(Default)]
+pub(crate) struct Listings(std::sync::Mutex<Recent>);
+
+#[derive(Default)]
+struct Recent {
+    dirs: HashMap<Ino, (Instant, Option<(DirVersion, Page)>)>,
+    /// Entries and directories added since the table was last emptied.
+    added: usize,
+}
+
+impl Listings {
+    fn with<T>(&self, added: usize, act: impl FnOnce(&mut Recent) -> T) -> T {
+        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.added += added;
+        if recent.added > REMEMBERED {
+            *recent = Recent {
+                added,
+                ..Recent::default()
+            };
+        }
+        act(&mut recent)
+    }
+
+    /// Records the start of a listing. Returns whether the previous one started within `ttl`.
+    pub(crate) fn is_repeated(&self, dir: Ino, now: Instant, ttl: Duration) -> bool {
+        self.with(1, |recent| match recent.dirs.get_mut(&dir) {
+            Some((last, _)) => now.saturating_duration_since(std::mem::replace(last, now)) < ttl,
+            None => recent.dirs.insert(dir, (now, None)).is_some(),
+        })
+    }
+
+    /// The remembered listing, if its attributes are still valid.
+    pub(crate) fn get(&self, dir: Ino, now: Fetched, ttl: Duration) -> Option<(DirVersion, Page)> {
+        let remembered = self.with(0, |recent| recent.dirs.get(&dir)?.1.clone());
+        remembered.filter(|(_, page)| {
+            page.fetched
+                .is_some_and(|fetched| fetched.is_valid(now, ttl))
+        })
+    }
+
+    /// Remembers a complete listing. The version must have been read first.
+    pub(crate) fn remember(&self, dir: Ino, version: DirVersion, page: &Page) {
+        let listing = (Instant::now(), Some((version, page.clone())));
+        self.with(page.entries.len(), |recent| {
+            recent.dirs.insert(dir, listing)
+        });
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
-    use boomfs_client::{Attr, Kind};
+    use boomfs_client::Kind;
 
-    fn entry(cookie: u64) -> Entry {
+    pub(crate) fn entry(cookie: u64) -> Entry {
         let attr = Attr {
             ino: Ino(cookie + 100),
             kind: Kind::File,
@@ -173,13 +242,9 @@ mod tests {
         };
         Entry {
             cookie,
-            name: b"x".to_vec(),
+            name: cookie.to_string().into_bytes(),
             attr,
         }
-    }
-
-    fn cookies(entries: Option<&[Entry]>) -> Option<Vec<u64>> {
-        entries.map(|entries| entries.iter().map(|entry| entry.cookie).collect())
     }
 
     #[test]
@@ -194,40 +259,36 @@ mod tests {
 
     #[test]
     fn a_page_serves_what_it_has() {
-        let now = Instant::now();
+        let now = Fetched {
+            at: Instant::now(),
+            changes: 5,
+        };
+        let changed = Fetched { changes: 6, ..now };
+        let late = Fetched {
+            at: now.at + PAGE_AGE * 2,
+            ..changed
+        };
         let mut page = Page::default();
-        assert_eq!(page.after(0, None, now), None);
+        assert_eq!(page.after(0, false, now), None);
         page.fill(
             10,
             Ino(1),
             vec![entry(11), entry(15), entry(20)],
             false,
-            5,
             now,
         );
+        assert_eq!(page.after(10, true, now), Some(0..3));
+        assert_eq!(page.after(11, true, now), Some(1..3));
+        assert_eq!(page.after(13, false, changed), Some(1..3));
+        assert_eq!(page.after(20, false, now), None, "more follow: ask");
+        assert_eq!(page.after(9, false, now), None, "before it: ask");
+        assert_eq!(page.after(10, true, changed), None, "changed since: ask");
+        assert_eq!(page.after(10, false, late), None, "old: ask");
+        page.fill(20, Ino(1), vec![entry(25)], true, now);
+        assert_eq!(page.after(20, false, now), Some(0..1));
         assert_eq!(
-            cookies(page.after(10, Some(5), now)),
-            Some(vec![11, 15, 20])
-        );
-        assert_eq!(cookies(page.after(11, Some(5), now)), Some(vec![15, 20]));
-        assert_eq!(cookies(page.after(13, None, now)), Some(vec![15, 20]));
-        assert_eq!(cookies(page.after(20, None, now)), None, "more follow: ask");
-        assert_eq!(cookies(page.after(9, None, now)), None, "before it: ask");
-        assert_eq!(
-            cookies(page.after(10, Some(6), now)),
-            None,
-            "changed since: ask"
-        );
-        assert_eq!(
-            cookies(page.after(10, None, now + PAGE_AGE * 2)),
-            None,
-            "old: ask"
-        );
-        page.fill(20, Ino(1), vec![entry(25)], true, 5, now);
-        assert_eq!(cookies(page.after(20, None, now)), Some(vec![25]));
-        assert_eq!(
-            cookies(page.after(25, Some(6), now + PAGE_AGE * 2)),
-            Some(vec![]),
+            page.after(25, true, late),
+            Some(1..1),
             "the end stays where it was"
         );
     }
@@ -235,10 +296,9 @@ mod tests {
     #[test]
     fn pages_grow() {
         let mut page = Page::default();
-        assert_eq!(page.next_limit(true), 128);
-        assert_eq!(page.next_limit(false), 512);
+        assert_eq!(page.next_limit(true), 256);
         assert_eq!(page.next_limit(false), 1024);
         assert_eq!(page.next_limit(false), 1024);
-        assert_eq!(page.next_limit(true), 128);
+        assert_eq!(page.next_limit(true), 256);
     }
 }

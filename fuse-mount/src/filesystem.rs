@@ -4,7 +4,7 @@ use crate::caller::Requester;
 use crate::convert::{self, Opened};
 use crate::dirs::OpenDir;
 use crate::handles::OpenFile;
-use crate::ops::{Row, locks::LockRequest};
+use crate::ops::locks::LockRequest;
 use crate::requests::Ticket;
 use crate::running::Call;
 use crate::state::{State, name_at};
@@ -119,7 +119,13 @@ macro_rules! answer {
             });
             match $ticket.run(work.as_mut()).await {
                 Some(Ok($value)) => $done,
-                Some(Err(error)) => $reply.error(error),
+                Some(Err(error)) => {
+                    if error == Errno::ESTALE {
+                        // The kernel repeats the lookup, which must not find the same inode among prefetched ones.
+                        $state.changed();
+                    }
+                    $reply.error(error)
+                }
                 None => {
                     $reply.error(Errno::EINTR);
                     let _result = work.await;
@@ -168,8 +174,8 @@ impl Filesystem for Kernel {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let ticket = self.begin(Call::Lookup, request, parent);
-        answer!(self, ticket, reply, |state| state.lookup(at), attr => reply.entry(&state.ttl, &attr, GENERATION),
-            else attr => state.discard_entry(&attr));
+        answer!(self, ticket, reply, |state| state.lookup(at), (attr, ttl) => reply.entry(&ttl, &attr, GENERATION),
+            else (attr, _) => state.discard_entry(&attr));
     }
 
     fn forget(&self, _request: &Request, number: INodeNo, lookups: u64) {
@@ -517,8 +523,7 @@ impl Filesystem for Kernel {
         let dir = or_reply!(self.state.dirs.get(handle.0).ok_or(Errno::EBADF), reply);
         let ticket = self.begin(Call::Readdir, request, number);
         answer!(self, ticket, reply, |state| state.list(&dir, offset, false), rows => {
-            let full = |row: &Row| reply.add(INodeNo(row.attr.ino.0), row.offset, row.file_type(), &row.name);
-            let _ = rows.iter().any(full);
+            let _ = rows.iter().any(|row| reply.add(INodeNo(row.attr.ino.0), row.offset, row.file_type(), row.name));
             reply.ok();
         });
     }
@@ -534,10 +539,10 @@ impl Filesystem for Kernel {
         let dir = or_reply!(self.state.dirs.get(handle.0).ok_or(Errno::EBADF), reply);
         let ticket = self.begin(Call::Readdir, request, number);
         answer!(self, ticket, reply, |state| state.list(&dir, offset, true), rows => {
-            for row in &rows {
-                let attr = state.present_row(row);
-                if reply.add(attr.ino, row.offset, &row.name, &state.ttl, &attr, GENERATION) {
-                    state.take_back_row(row);
+            for row in rows.iter() {
+                let (attr, ttl) = state.present_row(&row, rows.fetched);
+                if reply.add(attr.ino, row.offset, row.name, &ttl, &attr, GENERATION) {
+                    state.take_back_row(&row);
                     break;
                 }
             }

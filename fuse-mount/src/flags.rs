@@ -1,4 +1,4 @@
-//! The filesystem-independent options of mount(8).
+//! The filesystem-independent options of mount(8), and `delegate`.
 
 use fuser::MountOption;
 use rustix::mount::MountFlags;
@@ -33,6 +33,8 @@ pub struct Flags {
     named: MountFlags,
     set: MountFlags,
     pub(crate) labels: Vec<String>,
+    /// Request delegations of existing directories too.
+    pub(crate) delegates_all: bool,
 }
 
 impl Default for Flags {
@@ -47,11 +49,16 @@ impl Flags {
             named,
             set,
             labels: Vec::new(),
+            delegates_all: false,
         }
     }
 
-    /// Adds an option such as `noexec`, which overrides earlier ones. Returns false if it is not a generic option.
+    /// Adds an option such as `noexec`, which overrides earlier ones. Returns false if it is unknown.
     pub fn add(&mut self, option: &str) -> bool {
+        if let Some(which @ ("new" | "all")) = option.strip_prefix("delegate=") {
+            self.delegates_all = which == "all";
+            return true;
+        }
         if LABELS.iter().any(|label| option.starts_with(label)) {
             self.labels.push(option.to_owned());
             return true;

@@ -18,6 +18,15 @@ use std::time::Duration;
 /// for `system.` names, so with nothing to flush it succeeds even while the cluster is down.
 pub(crate) const NAME: &str = "system.boomfs.flush";
 
+/// Reading this unlisted extended attribute of a delegated directory makes the mount return all its delegations.
+pub(crate) const RETURN: &str = "system.boomfs.return_delegations";
+
+/// If `dir` is a delegated directory in a boomfs mount, makes the mount return all its delegations, as a remount does.
+pub fn return_delegations(dir: &Path) {
+    // Other filesystems do not know the attribute.
+    let _ = rustix::fs::getxattr(dir, RETURN, &mut [0_u8; 1]);
+}
+
 /// Longer than a mount waits for DataNodes and NameNodes by default, and shorter than systemd waits for umount(8).
 const DEADLINE: Duration = Duration::from_secs(80);
 

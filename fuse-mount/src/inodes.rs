@@ -51,6 +51,8 @@ struct Inode {
     last: Option<Box<Attr>>,
     /// When the inode was last seen without extended attributes.
     plain: Option<Instant>,
+    /// When its attributes were last read from the NameNode, or it was last open.
+    confirmed: Option<Instant>,
     /// The inode may have set-id bits or file capabilities.
     privileged: bool,
     /// It was created as a temporary file in an overlayfs work directory and has no name yet.
@@ -93,14 +95,17 @@ pub(crate) struct OpenAdvice {
     pub forget_attributes: bool,
 }
 
+/// Boxed, because the spare capacity of a table with millions of inodes would otherwise double its memory.
+type Table = HashMap<Ino, Box<Inode>>;
+
 /// All inodes that the kernel knows or has open.
 #[derive(Debug, Default)]
 pub(crate) struct Inodes {
-    table: Mutex<HashMap<Ino, Inode>>,
+    table: Mutex<Table>,
 }
 
 impl Inodes {
-    fn with<T>(&self, act: impl FnOnce(&mut HashMap<Ino, Inode>) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut Table) -> T) -> T {
         act(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -119,7 +124,8 @@ impl Inodes {
             inode.told = Some(version);
             inode.kernel_size = attr.size;
             inode.copy_up &= attr.nlink == 0;
-            inode.plain = (!attr.extended).then(Instant::now);
+            inode.confirmed = Some(Instant::now());
+            inode.plain = inode.confirmed.filter(|_| !attr.extended);
             inode.privileged = attr.extended || attr.mode & 0o6000 != 0;
             if !matches!(attr.kind, Kind::File | Kind::Symlink) {
                 inode.last = Some(Box::new(attr.clone()));
@@ -128,6 +134,25 @@ impl Inodes {
             let newest = |data: u64| data.max(version.contents);
             inode.data = inode.data.filter(|_| !stale).map(newest);
             stale && inode.opens > 0
+        })
+    }
+
+    /// Records that the attributes given last were requested at this earlier time.
+    pub(crate) fn backdate(&self, ino: Ino, at: Instant) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&ino) {
+                inode.confirmed = Some(at);
+                inode.plain = inode.plain.and(Some(at));
+            }
+        });
+    }
+
+    /// Whether the kernel may know attributes that are newer than those requested at this time.
+    pub(crate) fn has_newer(&self, ino: Ino, than: Instant) -> bool {
+        self.with(|table| {
+            table
+                .get(&ino)
+                .is_some_and(|inode| inode.opens > 0 || inode.confirmed > Some(than))
         })
     }
 
@@ -263,6 +288,7 @@ impl Inodes {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
                 inode.opens = inode.opens.saturating_sub(1);
+                inode.confirmed = Some(Instant::now());
             }
             drop_unused(table, ino);
         });
@@ -378,7 +404,7 @@ impl Inodes {
     }
 }
 
-fn drop_unused(table: &mut HashMap<Ino, Inode>, ino: Ino) {
+fn drop_unused(table: &mut Table, ino: Ino) {
     if table
         .get(&ino)
         .is_some_and(|inode| inode.lookups == 0 && inode.opens == 0)

@@ -3,8 +3,8 @@
 //! [`Mount::new`] checks the mount point, mounts, and reads requests on several threads. A request that must wait, for
 //! example for a NameNode failover, continues as a tokio task and does not block other requests.
 //!
-//! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks only the kernel's inode
-//! references, open handles and cached file versions.
+//! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks the kernel's inode
+//! references, open handles and cached file versions, and briefly keeps directory pages.
 //!
 //! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
 
@@ -23,6 +23,7 @@ mod mount;
 mod mountinfo;
 mod notify;
 mod ops;
+mod prefetch;
 mod preflight;
 mod procfs;
 mod requests;
@@ -32,6 +33,7 @@ mod stats;
 
 pub use error::Error;
 pub use flags::Flags;
+pub use flush::return_delegations;
 pub use mount::{Mount, Options, remount, remount_flags, unmount, unmount_force, unmount_lazy};
 pub use preflight::check as check_mountpoint;
 pub use running::{Call, Monitor, Served};

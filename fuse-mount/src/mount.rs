@@ -131,8 +131,14 @@ impl Mount {
         };
         let path = preflight::check(mountpoint)?;
         let synchronous = MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC;
-        if !flags.apply(mount_flags(&options)).intersects(synchronous) {
+        let is_synchronous = flags.apply(mount_flags(&options)).intersects(synchronous);
+        if !is_synchronous {
             client.borrow_directories();
+        }
+        if flags.delegates_all && (is_synchronous || !client.delegate_all()) {
+            tracing::warn!(
+                "delegate=all has no effect together with sync or dirsync, or with a user or guest certificate"
+            );
         }
         client.see_mappings(Box::new(crate::procfs::has_mapped));
         let state = Arc::new(State::new(

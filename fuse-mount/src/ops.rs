@@ -11,4 +11,3 @@ mod xattrs;
 
 pub(crate) use attrs::Space;
 pub(crate) use export::Parents;
-pub(crate) use listing::Row;

@@ -5,12 +5,13 @@
 )]
 
 use crate::convert;
-use crate::dirs::OpenDir;
+use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile};
 use crate::inodes::Inodes;
 use crate::lingering::Lingering;
 use crate::notify::Notify;
 use crate::ops::Parents;
+use crate::prefetch::{Fetched, Prefetched};
 use crate::requests::Requests;
 use crate::running::Running;
 use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
@@ -20,7 +21,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
@@ -35,6 +37,8 @@ pub(crate) struct State {
     pub inodes: Inodes,
     pub files: Handles<OpenFile>,
     pub dirs: Handles<OpenDir>,
+    pub listings: Listings,
+    prefetched: std::sync::Mutex<Prefetched>,
     pub lingering: Lingering,
     pub requests: Arc<Requests>,
     pub parents: Parents,
@@ -57,6 +61,8 @@ impl State {
             inodes: Inodes::default(),
             files: Handles::default(),
             dirs: Handles::default(),
+            listings: Listings::default(),
+            prefetched: std::sync::Mutex::default(),
             lingering: Lingering::default(),
             requests: Arc::default(),
             parents: Parents::default(),
@@ -88,11 +94,21 @@ impl State {
         self.flushed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts this mount's metadata changes. Each one invalidates the attributes in buffered listings.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::SeqCst)
+    /// The stamp of a request that is sent now.
+    pub(crate) fn now(&self) -> Fetched {
+        Fetched {
+            at: Instant::now(),
+            changes: self.changes.load(Ordering::SeqCst),
+        }
     }
 
+    pub(crate) fn prefetched(&self) -> MutexGuard<'_, Prefetched> {
+        self.prefetched
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Invalidates the attributes in buffered and prefetched directory pages.
     pub(crate) fn changed(&self) {
         self.changes.fetch_add(1, Ordering::SeqCst);
     }
@@ -114,6 +130,13 @@ impl State {
             self.notify.drop_pages(attr.ino);
         }
         convert::file_attr(&attr)
+    }
+
+    /// As [`State::present`], for a lookup of attributes that were requested earlier. Returns their remaining timeout.
+    pub(crate) fn present_fetched(&self, attr: Attr, at: Instant) -> (FileAttr, Duration) {
+        let shown = self.present(attr, true);
+        self.inodes.backdate(Ino(shown.ino.0), at);
+        (shown, self.ttl.saturating_sub(at.elapsed()))
     }
 
     /// As [`State::present`], for `getattr`: stale pages are gone before the caller sees the new attributes.

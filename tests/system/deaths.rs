@@ -257,14 +257,22 @@ struct Program {
     thread: JoinHandle<Result<Run>>,
 }
 
-/// Kills two mounts under load and inspects the result through a third.
-fn deaths(lab: &Lab, seed: u64, with_namenodes: bool) -> Result<()> {
+/// Kills two mounts under load and inspects the result through a third. With `existing`, they work in directories
+/// that they did not create.
+fn deaths(lab: &Lab, seed: u64, with_namenodes: bool, existing: bool) -> Result<()> {
     let mut mounts = Mounts::start(lab, 3, 3)?;
+    let mut working = vec![0, 1];
+    if existing {
+        working = vec![
+            mounts.add(&["-o", "delegate=all"])?,
+            mounts.add(&["-o", "delegate=all"])?,
+        ];
+    }
     let witness = mounts.add(&[])?;
     let mut programs = Vec::new();
-    for at in 0..witness {
-        let root = mounts.place(at)?.join(format!("d{at}"));
-        fs::create_dir(&root)?;
+    for (at, mount) in working.iter().enumerate() {
+        let root = mounts.place(*mount)?.join(format!("d{at}"));
+        fs::create_dir(mounts.place(at)?.join(format!("d{at}")))?;
         let done = Arc::new(AtomicUsize::new(0));
         let (place, count) = (root.clone(), Arc::clone(&done));
         let thread = thread::spawn(move || work(&place, seed + at as u64, &count));
@@ -276,7 +284,7 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool) -> Result<()> {
         });
     }
     let mut numbers = Numbers(seed);
-    for (at, program) in programs.iter_mut().enumerate() {
+    for (at, (program, mount)) in programs.iter_mut().zip(&working).enumerate() {
         thread::sleep(Duration::from_millis(100 + numbers.below(1_500)));
         // A read from another mount makes all earlier steps durable.
         if at == 0 {
@@ -286,7 +294,7 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool) -> Result<()> {
             thread::sleep(Duration::from_millis(numbers.below(300)));
         }
         if !with_namenodes {
-            mounts.kill(at)?;
+            mounts.kill(*mount)?;
         }
     }
     if with_namenodes {
@@ -321,7 +329,7 @@ fn a_mount_that_dies_leaves_a_state_that_was() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    deaths(&lab()?, seed(1), false)
+    deaths(&lab()?, seed(1), false, false)
 }
 
 /// S32, S5.
@@ -330,7 +338,16 @@ fn a_mount_that_dies_with_all_namenodes_leaves_a_state_that_was() -> Result<()> 
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    deaths(&lab()?, seed(1_001), true)
+    deaths(&lab()?, seed(1_001), true, false)
+}
+
+/// S43.
+#[test]
+fn a_mount_that_dies_in_existing_directories_leaves_a_prefix() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    deaths(&lab()?, seed(2_001), false, true)
 }
 
 /// The seed of a run, or another one from `BOOMFS_SEED`.

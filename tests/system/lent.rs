@@ -3,7 +3,9 @@
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
 use boomfs_tests::{Fuse, Mounts, Up, eventually, fuse};
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 fn names(dir: &Path) -> Result<Vec<String>> {
@@ -87,5 +89,75 @@ fn observers_see_closed_files_and_leave_the_delegation() -> Result<()> {
         up.boomfs(&[observer])?;
         assert_eq!(rows("? loan(Dir, _);")?, 1, "after {observer}");
     }
+    up.stop()
+}
+
+/// S43, S17, S20. The other mount has one file open for reading and one for writing, and reaches a third by a hard link.
+#[test]
+fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    lab.sh(&up.mount, "mkdir d && touch $(seq -f d/f%g 300) && echo old | tee d/read d/written d/linked && ln d/linked link")?;
+    up.stop()?;
+    let up = Up::start(&lab, &["--datanodes", "1", "-o", "attr_timeout=0"])?;
+    let (there, place) = (up.mount.join("d"), lab.mountpoint("all")?);
+    let (shown, data) = (place.display().to_string(), up.data.display().to_string());
+    let mut mount = lab.start(&[
+        "mount",
+        &shown,
+        "--data",
+        &data,
+        "-o",
+        "delegate=all,attr_timeout=0",
+    ])?;
+    mount.ready(MINUTE)?;
+    let here = place.join("d");
+    let mut read = File::open(there.join("read"))?;
+    let mut written = File::options().append(true).open(there.join("written"))?;
+    written.write_all(b"more\n")?;
+    let delegations = || {
+        anyhow::Ok(
+            up.boomfs(&["query", "--json", "? loan(Dir, _);"])?
+                .lines()
+                .count(),
+        )
+    };
+    let delegate = || {
+        eventually(MINUTE, "a delegation", || {
+            lab.sh(&here, "chmod 600 f*")?;
+            ensure!(delegations()? == 1);
+            Ok(())
+        })
+    };
+    delegate()?;
+
+    // Reads elsewhere see every completed change, by name and by descriptor, and leave the delegation.
+    fs::set_permissions(here.join("read"), Permissions::from_mode(0o640))?;
+    assert_eq!(read.metadata()?.mode() & 0o777, 0o640);
+    fs::write(here.join("new"), "new\n")?;
+    assert_eq!(fs::read_to_string(there.join("new"))?, "new\n");
+    fs::remove_file(here.join("read"))?;
+    assert_eq!(read.metadata()?.nlink(), 0);
+    assert_eq!(std::io::read_to_string(&mut read)?, "old\n");
+    written.sync_all()?;
+    assert_eq!(fs::read_to_string(here.join("written"))?, "old\nmore\n");
+    assert_eq!(delegations()?, 1);
+
+    // A change elsewhere recalls it, and it is granted again later.
+    fs::write(up.mount.join("link"), "through the link\n")?;
+    assert_eq!(
+        fs::read_to_string(here.join("linked"))?,
+        "through the link\n"
+    );
+    fs::remove_file(there.join("f1"))?;
+    assert_eq!((here.join("f1").exists(), delegations()?), (false, 0));
+    delegate()?;
+    drop((read, written));
+    lab.sh(&place, "rm -r d")?;
+    assert_eq!(names(&up.mount)?, ["link"]);
+    mount.stop(MINUTE)?;
     up.stop()
 }

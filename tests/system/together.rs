@@ -101,7 +101,7 @@ fn work(
 }
 
 /// S16, S31. Three mounts without attribute caching run two programs each. Each directory is delegated to its creator
-/// and recalled by the others.
+/// and recalled by the others. Two of the mounts also request existing directories (S43).
 #[test]
 fn what_three_mounts_do_in_one_directory_has_an_order() -> Result<()> {
     if fuse()? == Fuse::Skip {
@@ -112,8 +112,8 @@ fn what_three_mounts_do_in_one_directory_has_an_order() -> Result<()> {
     let fresh = ["-o", "attr_timeout=0"];
     let places = [
         mounts.add(&fresh)?,
-        mounts.add(&fresh)?,
-        mounts.add(&fresh)?,
+        mounts.add(&["-o", "attr_timeout=0,delegate=all"])?,
+        mounts.add(&["-o", "attr_timeout=0,delegate=all"])?,
     ];
     let done = Arc::new(Recorder::default());
     let began = Instant::now();

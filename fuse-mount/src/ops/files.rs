@@ -584,7 +584,10 @@ impl State {
     pub(crate) async fn end_open(&self, file: &OpenFile) {
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {
-            let result = writer.close().await.inspect(|()| self.count_flushed());
+            let result = writer
+                .close_lazily()
+                .await
+                .inspect(|()| self.count_flushed());
             if let Err(error) = &result {
                 failed("release", error);
                 if let Some(closing) = &closing {

@@ -5,47 +5,60 @@
 )]
 
 use crate::convert::{file_attr, file_type};
-use crate::dirs::{OpenDir, Position, ROWS, offset_after};
+use crate::dirs::{
+    DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
+};
 use crate::state::{State, failed_inode};
-use boomfs_client::{Attr, Caller, Entry, Ino, Kind};
+use boomfs_client::{Attr, Caller, Entry, Error, Ino, Kind, errno};
 use fuser::{Errno, FileAttr, FileType};
-use rustix::io::Errno as Number;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::time::Instant;
+use std::ffi::OsStr;
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// Maximum fetches of a page that concurrent changes on this mount keep invalidating.
 const TRIES: usize = 4;
 
-/// One row of a listing.
-pub(crate) struct Row {
-    pub name: OsString,
-    /// The offset of the next row.
-    pub offset: u64,
-    pub attr: Attr,
-    /// `.` or `..`: the kernel takes no reference to its inode.
-    pub dot: bool,
+/// The rows from one offset to the end of a page.
+pub(crate) struct Rows {
+    /// `.` and `..`, as far as they remain.
+    dots: Vec<(&'static str, u64, Attr)>,
+    entries: Arc<[Entry]>,
+    rest: Range<usize>,
+    /// When the attributes were requested.
+    pub fetched: Instant,
 }
 
-impl Row {
-    fn dot(name: &str, offset: u64, ino: Ino) -> Row {
-        Row {
-            name: name.into(),
-            offset,
-            attr: bare_dir(ino),
+/// One row of a listing.
+pub(crate) struct Row<'a> {
+    pub name: &'a OsStr,
+    /// The offset of the next row.
+    pub offset: u64,
+    pub attr: &'a Attr,
+    /// `.` or `..`: the kernel takes no reference to its inode.
+    dot: bool,
+}
+
+impl Rows {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Row<'_>> {
+        let dots = self.dots.iter().map(|(name, offset, attr)| Row {
+            name: OsStr::new(name),
+            offset: *offset,
+            attr,
             dot: true,
-        }
-    }
-
-    fn entry(entry: &Entry) -> Row {
-        Row {
-            name: OsString::from_vec(entry.name.clone()),
+        });
+        let entries = self.entries.get(self.rest.clone()).unwrap_or_default();
+        dots.chain(entries.iter().map(|entry| Row {
+            name: OsStr::from_bytes(&entry.name),
             offset: offset_after(entry.cookie),
-            attr: entry.attr.clone(),
+            attr: &entry.attr,
             dot: false,
-        }
+        }))
     }
+}
 
+impl Row<'_> {
     pub(crate) fn file_type(&self) -> FileType {
         file_type(self.attr.kind)
     }
@@ -75,13 +88,13 @@ fn bare_dir(ino: Ino) -> Attr {
 }
 
 /// The `.` and `..` rows that remain at `position`.
-fn dots(ino: Ino, parent: Ino, position: Position) -> Vec<Row> {
+fn dots(ino: Ino, parent: Ino, position: Position) -> Vec<(&'static str, u64, Attr)> {
     let parent = if parent == Ino::default() {
         ino
     } else {
         parent
     };
-    let mut rows = vec![Row::dot(".", 1, ino), Row::dot("..", 2, parent)];
+    let mut rows = vec![(".", 1, bare_dir(ino)), ("..", 2, bare_dir(parent))];
     match position {
         Position::Start => {}
         Position::Parent => drop(rows.remove(0)),
@@ -97,84 +110,122 @@ impl State {
         dir: &OpenDir,
         offset: u64,
         attributes: bool,
-    ) -> Result<Vec<Row>, Errno> {
+    ) -> Result<Rows, Errno> {
         let position = Position::from_offset(offset);
         let cookie = position.cookie();
         let mut page = dir.page.lock().await;
-        let mut tries = 0;
         let start_over = position == Position::Start;
-        loop {
-            // The last attempt ignores concurrent changes, to guarantee progress.
-            let changes = (attributes && tries < TRIES).then(|| self.changes());
-            let have = if start_over && tries == 0 {
-                None
-            } else {
-                page.after(cookie, changes, Instant::now())
-            };
-            if let Some(entries) = have {
-                let entries = entries.iter().take(ROWS).map(Row::entry);
-                return Ok(dots(dir.ino, page.parent, position)
-                    .into_iter()
-                    .chain(entries)
-                    .collect());
+        let mut rest = page
+            .after(cookie, attributes, self.now())
+            .filter(|_| !start_over);
+        let mut tries = 0;
+        let rest = loop {
+            if let Some(rest) = rest {
+                break rest;
             }
-            if tries > TRIES {
-                // Reached only if freshly fetched pages keep expiring.
-                return Err(Errno::EIO);
+            match self.fetch(dir.ino, &mut page, cookie, start_over).await {
+                // A directory that was removed while open is empty.
+                Err(error) if error.errno() == errno::ENOENT => {
+                    page.fill(cookie, dir.ino, Vec::new(), true, self.now())
+                }
+                fetched => fetched.map_err(|error| failed_inode("readdir", &error))?,
             }
             tries += 1;
-            self.fetch(dir, &mut page, cookie, start_over).await?;
-        }
+            // The last attempt ignores concurrent changes, to guarantee progress.
+            let is_current = page
+                .fetched
+                .is_some_and(|fetched| fetched.changes == self.now().changes);
+            rest = (is_current || !attributes || tries == TRIES).then(|| page.all());
+        };
+        Ok(Rows {
+            dots: dots(dir.ino, page.parent, position),
+            entries: page.entries.clone(),
+            rest,
+            fetched: page.fetched.map_or_else(Instant::now, |fetched| fetched.at),
+        })
     }
 
     async fn fetch(
         &self,
-        dir: &OpenDir,
-        page: &mut crate::dirs::Page,
+        dir: Ino,
+        page: &mut Page,
         cookie: u64,
         from_start: bool,
-    ) -> Result<(), Errno> {
-        let changes = self.changes();
-        let limit = page.next_limit(from_start);
-        match self
-            .client
-            .readdir(&Caller::CHECKED, dir.ino, cookie, limit)
-            .await
+    ) -> Result<(), Error> {
+        let (client, caller, now) = (&self.client, &Caller::CHECKED, self.now());
+        let mut version = None;
+        if from_start && self.listings.is_repeated(dir, now.at, self.ttl) {
+            version = Some(DirVersion::of(&client.getattr(caller, dir).await?));
+            if let Some((known, listing)) = self.listings.get(dir, self.now(), self.ttl)
+                && Some(known) == version
+            {
+                *page = listing;
+                return Ok(());
+            }
+        }
+        let (parent, mut entries, mut end) = client
+            .readdir(caller, dir, cookie, page.next_limit(from_start))
+            .await?;
+        if from_start || page.stop.is_none() {
+            page.stop = Some(match end {
+                true => entries
+                    .last()
+                    .map_or(cookie, |last| last.cookie)
+                    .saturating_add(1),
+                false => client.next_cookie(caller, dir).await?,
+            });
+        }
+        while version.is_some()
+            && !end
+            && entries.len() < LARGEST_LISTING
+            && let Some(last) = entries.last()
         {
-            Ok((parent, entries, end)) => {
-                if from_start || page.stop.is_none() {
-                    page.stop = Some(if end {
-                        entries
-                            .last()
-                            .map_or(cookie, |last| last.cookie)
-                            .saturating_add(1)
-                    } else {
-                        let next = self.client.next_cookie(&Caller::CHECKED, dir.ino).await;
-                        next.map_err(|error| failed_inode("readdir", &error))?
-                    });
-                }
-                page.fill(cookie, parent, entries, end, changes, Instant::now())
-            }
-            // A directory that was removed while open is empty.
-            Err(error) if error.errno() == Number::NOENT.raw_os_error() => {
-                page.fill(cookie, dir.ino, Vec::new(), true, changes, Instant::now());
-            }
-            Err(error) => return Err(failed_inode("readdir", &error)),
+            let more;
+            (_, more, end) = client
+                .readdir(caller, dir, last.cookie, LARGEST_PAGE)
+                .await?;
+            entries.extend(more);
+        }
+        if !client.is_delegated(dir) {
+            self.prefetched().keep(dir, &entries, now);
+        }
+        page.fill(cookie, parent, entries, end, now);
+        if let Some(version) = version.filter(|_| end) {
+            self.listings.remember(dir, version, page);
         }
         Ok(())
     }
 
-    /// Returns a row's attributes and, except for `.` and `..`, increments its lookup count.
-    pub(crate) fn present_row(&self, row: &Row) -> FileAttr {
-        if row.dot {
-            file_attr(&row.attr)
-        } else {
-            self.present(row.attr.clone(), true)
+    /// Reads a page of a directory after a lookup in it, if more lookups are likely to follow.
+    pub(super) async fn read_ahead(&self, dir: Ino) {
+        let now = self.now();
+        let Some((cookie, limit)) = self.prefetched().missed(dir, now.at, self.ttl) else {
+            return;
+        };
+        // With a restricted certificate, a directory can be searchable but not readable.
+        if let Ok((_, entries, end)) = self
+            .client
+            .readdir(&Caller::CHECKED, dir, cookie, limit)
+            .await
+        {
+            self.prefetched().advance(dir, cookie, &entries, end, now);
         }
     }
 
+    /// Returns a row's attributes and how long the kernel may cache them. Increments its lookup count, except for `.`
+    /// and `..`.
+    pub(crate) fn present_row(&self, row: &Row<'_>, fetched: Instant) -> (FileAttr, Duration) {
+        if row.dot {
+            return (file_attr(row.attr), Duration::ZERO);
+        }
+        // The kernel must not keep attributes that are older than those it had.
+        let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
+        let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
+        (attr, if is_outdated { Duration::ZERO } else { ttl })
+    }
+
     /// Undoes the lookup count of a row that did not fit in the reply.
-    pub(crate) fn take_back_row(&self, row: &Row) {
+    pub(crate) fn take_back_row(&self, row: &Row<'_>) {
         if !row.dot {
             self.inodes.forget(row.attr.ino, 1);
         }

@@ -117,6 +117,7 @@ impl State {
     /// Makes the previous lock holder's changes visible, including those to related files such as a database's journal.
     /// Invalidates all directory entries and revalidates every file that the process has open.
     async fn revalidate_after_lock(&self, pid: u32, locked: Attr) {
+        self.changed();
         self.notify.forget_names();
         let ino = locked.ino;
         self.drop_old(locked).await;

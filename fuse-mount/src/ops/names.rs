@@ -7,18 +7,31 @@ use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
 
 impl State {
-    pub(crate) async fn lookup(&self, at: At) -> Result<FileAttr, Errno> {
+    /// Returns the attributes and how long the kernel may cache them.
+    pub(crate) async fn lookup(&self, at: At) -> Result<(FileAttr, Duration), Errno> {
         let attr = match at.path.first().map(Vec::as_slice) {
             Some(b".") => self.lookup_self(at.base).await?,
             Some(b"..") => self.lookup_parent(&at).await?,
-            _ => {
+            name => {
+                let prefetched = name
+                    .and_then(|name| self.prefetched().take(at.base, name, self.now(), self.ttl));
+                if let Some((attr, fetched)) = prefetched
+                    && !self.inodes.has_newer(attr.ino, fetched)
+                {
+                    return Ok(self.present_fetched(attr, fetched));
+                }
                 let found = self.client.lookup(&Caller::CHECKED, &at, false).await;
-                found.map_err(|error| failed("lookup", &error))?
+                let attr = found.map_err(|error| failed("lookup", &error))?;
+                if attr.kind != Kind::Dir && !self.client.is_delegated(at.base) {
+                    self.read_ahead(at.base).await;
+                }
+                attr
             }
         };
-        Ok(self.present(attr, true))
+        Ok((self.present(attr, true), self.ttl))
     }
 
     /// Undoes the lookup count of an abandoned request.

@@ -38,6 +38,10 @@ impl State {
         if name == crate::flush::NAME.as_bytes() {
             return self.fsync_names().await.map(|()| Vec::new());
         }
+        if name == crate::flush::RETURN.as_bytes() {
+            self.client.return_delegations(ino).await;
+            return Ok(Vec::new());
+        }
         let all = self.xattrs(ino).await?;
         let value = all.into_iter().find(|(known, _)| known == name);
         match value.ok_or(Errno::ENODATA)?.1 {
