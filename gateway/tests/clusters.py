@@ -9,12 +9,16 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
-import pyspark
-
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("BOOMFS", ROOT / "target/debug/boomfs")).resolve()
-CLIENT_JARS = Path(pyspark.__file__).parent / "jars/*"
 DEADLINE_SECONDS = 120
+
+
+def client_jars() -> Path:
+    """The Hadoop client's jars. The import is late, because a mount needs no Spark."""
+    import pyspark
+
+    return Path(pyspark.__file__).parent / "jars/*"
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:
@@ -27,6 +31,8 @@ def wait_for(what: str, condition: Callable[[], object]) -> None:
 
 class Processes:
     """A temporary directory and processes in it, all removed when `cleanup` closes."""
+
+    host = "127.0.0.1"
 
     def __init__(self, cleanup: ExitStack) -> None:
         self.cleanup = cleanup
@@ -41,11 +47,11 @@ class Processes:
         self.running: dict[str, subprocess.Popen[bytes]] = {}
 
     def address(self) -> str:
-        """A loopback address that stays reserved while its server restarts."""
+        """A local address that stays reserved while its server restarts."""
         holder = self.cleanup.enter_context(socket.socket())
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{holder.getsockname()[1]}"
+        holder.bind((self.host, 0))
+        return f"{self.host}:{holder.getsockname()[1]}"
 
     def run(self, *command: str | Path) -> str:
         done = subprocess.run(
@@ -85,8 +91,8 @@ class Processes:
     def java(self, source: Path, *arguments: str | Path) -> str:
         """Compiles and runs a Hadoop client with the configuration in `conf`."""
         lint = ["-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
-        self.run("javac", *lint, "-cp", CLIENT_JARS, "-d", "classes", source)
-        classpath = f"conf:classes:{CLIENT_JARS}"
+        self.run("javac", *lint, "-cp", client_jars(), "-d", "classes", source)
+        classpath = f"conf:classes:{client_jars()}"
         return self.run("java", "-cp", classpath, source.stem, *arguments)
 
 
@@ -114,7 +120,8 @@ class Boomfs(Processes):
         for n, address in enumerate(self.gateways):
             own = [f"--listen={address}", "--local-accounts", *options]
             self.start(f"gw{n}", BINARY, "gateway", self.find, *own)
-        self.run(BINARY, "hdfs", "config", "conf", self.find)
+        if gateways:
+            self.run(BINARY, "hdfs", "config", "conf", self.find)
 
     def mount(self) -> Path:
         path = self.directory / "mnt"

@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::Result;
-use boomfs_tests::{Fuse, Up, fuse};
+use boomfs_tests::{Fuse, Mounts, Up, fuse};
 use std::fs;
 
 /// S18, for directories of less and of more than one page.
@@ -28,5 +28,81 @@ fn a_listing_ends_while_its_entries_are_replaced() -> Result<()> {
         assert_eq!(listed, files);
         assert_eq!(fs::read_dir(&dir)?.count(), count);
     }
+    up.stop()
+}
+
+/// S18. The second listing within a second is remembered, and later ones only revalidate it.
+#[test]
+fn a_repeated_listing_shows_the_changes_of_another_mount_at_once() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let mounts = Mounts::start(&lab, 1, 1)?;
+    let [here, there] = mounts.files("d");
+    fs::create_dir(&there)?;
+    lab.sh(&there, "touch $(seq 300)")?;
+    let mut open = rustix::fs::Dir::read_from(fs::File::open(&here)?)?;
+    for added in 1..=5 {
+        for _ in 0..3 {
+            assert_eq!(fs::read_dir(&here)?.count(), 299 + added);
+        }
+        fs::write(there.join(format!("new-{added}")), "")?;
+        open.rewind();
+        assert_eq!(open.by_ref().count(), 2 + 300 + added);
+    }
+    drop(open);
+    mounts.stop()
+}
+
+/// S11, S13. Lookups that are served from a prefetched page do not hide a change from `open`.
+#[test]
+fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let mounts = Mounts::start(&lab, 1, 1)?;
+    let [here, there] = mounts.files("d");
+    fs::create_dir(&there)?;
+    lab.sh(&there, "touch $(seq 200)")?;
+    for n in (1..=200).step_by(20) {
+        (n..n + 18).try_for_each(|n| fs::metadata(here.join(n.to_string())).map(drop))?;
+        let [grown, replaced] = [n + 18, n + 19].map(|n| n.to_string());
+        fs::write(there.join(&grown), "grown")?;
+        fs::write(there.join("new"), "replaced")?;
+        fs::rename(there.join("new"), there.join(&replaced))?;
+        assert_eq!(fs::read_to_string(here.join(&grown))?, "grown");
+        assert_eq!(fs::read_to_string(here.join(&replaced))?, "replaced");
+    }
+    mounts.stop()
+}
+
+#[test]
+fn the_benchmark_measures_both_kinds_of_directories_and_leaves_nothing() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let mount = up.mount.display().to_string();
+    let args = [
+        "bench",
+        &mount,
+        "--baseline",
+        &mount,
+        "--time=1",
+        "--files=8",
+        "--threads=1",
+        "--json",
+    ];
+    let output = lab.boomfs(&args)?.ok()?;
+    let count = |kind| {
+        output
+            .matches(&format!(r#""directories":"{kind}""#))
+            .count()
+    };
+    assert_eq!((count("existing"), count("new")), (8, 13));
+    assert_eq!(fs::read_dir(&up.mount)?.count(), 0);
     up.stop()
 }
