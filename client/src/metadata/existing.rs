@@ -30,12 +30,7 @@ impl Metadata {
             let Some(next) = need() else { return };
             let progressed = match &next {
                 Need::Delegation(ino) if last.as_ref() != Some(&next) => {
-                    let Some(_loading) = self.session.within(deadline, self.loading.lock()).await
-                    else {
-                        return;
-                    };
-                    // Another task may have made the request meanwhile.
-                    need().as_ref() != Some(&next) || self.request_delegation(*ino, deadline).await
+                    self.request_delegation(*ino, deadline).await
                 }
                 Need::Page(dir) if last.as_ref() != Some(&next) => {
                     self.load_next_page(*dir, deadline).await
@@ -93,10 +88,12 @@ impl Metadata {
 
     /// Requests the delegation of a directory, or of a file's directory, and reads a page of it.
     async fn request_delegation(&self, ino: Ino, deadline: Deadline) -> bool {
-        let (op, epoch) = (
-            Op::DelegateExisting { inodes: vec![ino] },
-            self.session.epoch(),
-        );
+        let op = self
+            .state()
+            .hooks
+            .delegations
+            .request(vec![ino], self.io.mono_ns());
+        let epoch = self.session.epoch();
         let Ok(pending) = self
             .session
             .submit(&Caller::CHECKED, op, Some(epoch), deadline)
@@ -105,9 +102,10 @@ impl Metadata {
             return false;
         };
         match self.session.answer(pending).await {
-            Ok(Answer::Delegated { ref dirs, .. }) if let Some(dir) = dirs.first() => {
-                self.load_page_exclusively(*dir, deadline).await
-            }
+            Ok(Answer::Delegated { dirs, .. }) => match dirs.as_slice() {
+                [parent] => self.load_next_page(*parent, deadline).await,
+                _ => dirs.contains(&ino) && self.load_next_page(ino, deadline).await,
+            },
             _ => false,
         }
     }
@@ -186,17 +184,16 @@ impl Metadata {
         else {
             return None;
         };
-        let inodes = {
+        let ahead = {
             let (now_ns, delegations) = (self.io.mono_ns(), &mut self.state().hooks.delegations);
             let touched = delegations.races.end(reading.1)?;
             if delegations.is_paused(now_ns) || !delegations.load(&page, name, after, &touched) {
                 return None;
             }
-            delegations.directories_ahead(dir, now_ns)
+            delegations.request_ahead(dir, now_ns)
         };
-        if !inodes.is_empty() {
+        if let Some(op) = ahead {
             // The cache records the reply.
-            let op = Op::DelegateExisting { inodes };
             let _ = self
                 .session
                 .submit(&Caller::CHECKED, op, Some(epoch), deadline)

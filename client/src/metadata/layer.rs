@@ -25,7 +25,7 @@ pub struct Metadata {
     pub timeout: Duration,
     /// Held while inode numbers are being reserved.
     reserving: tokio::sync::Mutex<()>,
-    /// Held while an existing directory is requested or read into the cache.
+    /// Held while a page of an existing directory is read into the cache.
     pub(super) loading: tokio::sync::Mutex<()>,
 }
 

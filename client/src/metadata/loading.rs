@@ -160,9 +160,13 @@ impl Delegations {
                 || page.dir.extended
                 || page.place.as_ref().is_some_and(is_moving)
             {
-                self.held
-                    .entry(ino)
-                    .and_modify(|delay| *delay = limits::RELOAD_DELAY);
+                // A directory with ACLs is not read again under this delegation.
+                let delay = if page.dir.extended {
+                    usize::MAX
+                } else {
+                    limits::RELOAD_DELAY
+                };
+                self.held.entry(ino).and_modify(|left| *left = delay);
                 return false;
             }
             self.clock.reach(page.dir.ctime_ns);
@@ -215,8 +219,17 @@ impl Delegations {
         true
     }
 
-    /// During a tree walk, the subdirectories and siblings of a directory that are worth requesting now.
-    pub fn directories_ahead(&mut self, dir: Ino, mono_ns: u64) -> Vec<Ino> {
+    /// The request for these directories. During a tree walk it includes their descendants.
+    pub fn request(&self, inodes: Vec<Ino>, mono_ns: u64) -> Op {
+        let descendants = u32::try_from(self.policy.ahead(mono_ns)).unwrap_or(0);
+        Op::DelegateExisting {
+            inodes,
+            descendants,
+        }
+    }
+
+    /// During a tree walk, the request for the subdirectories and siblings of a directory that are not held yet.
+    pub fn request_ahead(&mut self, dir: Ino, mono_ns: u64) -> Option<Op> {
         let parent = self
             .dirs
             .get(&dir)
@@ -224,10 +237,13 @@ impl Delegations {
         let mut ahead = Vec::new();
         for listed in [dir].into_iter().chain(parent) {
             if let Some(listed) = self.dirs.get_mut(&listed) {
-                ahead.extend(self.policy.take_ahead(&mut listed.subdirs, mono_ns));
+                let mut taken = self.policy.take_ahead(&mut listed.subdirs, mono_ns);
+                taken.retain(|dir| {
+                    !self.held.contains_key(dir) && !self.policy.avoids(*dir, mono_ns)
+                });
+                ahead.extend(taken);
             }
         }
-        ahead.retain(|dir| !self.held.contains_key(dir) && !self.policy.avoids(*dir, mono_ns));
-        ahead
+        (!ahead.is_empty()).then(|| self.request(ahead, mono_ns))
     }
 }

@@ -84,12 +84,17 @@ impl Policy {
             .is_some_and(|backoff| now_ns < backoff.until_ns)
     }
 
+    /// How many directories may be requested ahead of use.
+    pub fn ahead(&self, now_ns: u64) -> usize {
+        match self.is_idle(now_ns) {
+            true => 0,
+            false => self.credit.saturating_sub(CREDIT_WITHHELD),
+        }
+    }
+
     /// Takes as many of `dirs` as may be requested ahead of use, in listing order.
     pub fn take_ahead(&mut self, dirs: &mut Vec<Ino>, now_ns: u64) -> Vec<Ino> {
-        if self.is_idle(now_ns) {
-            return Vec::new();
-        }
-        let count = dirs.len().min(self.credit.saturating_sub(CREDIT_WITHHELD));
+        let count = dirs.len().min(self.ahead(now_ns));
         self.credit -= count;
         dirs.drain(..count).collect()
     }

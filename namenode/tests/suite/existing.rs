@@ -5,11 +5,15 @@ use crate::helpers::ints;
 use overlog::Value;
 
 fn request(inodes: &[i64]) -> Command {
+    request_with(inodes, 0)
+}
+
+fn request_with(inodes: &[i64], descendants: i64) -> Command {
     cmd(
         "delegate_existing",
         0,
         "",
-        [list(inodes.iter().copied().map(i))],
+        [list(inodes.iter().copied().map(i)), i(descendants)],
     )
 }
 
@@ -55,6 +59,16 @@ fn a_request_is_declined_without_a_recall() {
     );
     assert_eq!(ints(&granted[1]), [dir]);
     assert_eq!(c.got("other", "recall"), 0);
+}
+
+#[test]
+fn descendants_are_delegated_within_the_budget() {
+    let (mut c, mut holder, mut other, dir, _) = existing("holder");
+    let below = ["a", "b", "b/c", "b/c/d"].map(|path| c.attr(&mut other, mkdir(dir, path)).ino);
+    for budget in 0..=4 {
+        let granted = c.ok(&mut holder, request_with(&[dir], budget as i64));
+        assert_eq!(ints(&granted[1]), [&[dir], &below[..budget]].concat());
+    }
 }
 
 #[test]

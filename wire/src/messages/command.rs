@@ -413,5 +413,7 @@ pub enum Op {
     DelegateExisting {
         /// At most 256 inodes. A file stands for the directory that contains it.
         inodes: Vec<Ino>,
+        /// Also requests up to this many directories below them (at most 256).
+        descendants: u32,
     },
 }
