@@ -23,9 +23,12 @@ use head::{Errors, tuples};
 use rel::{Rel, Tuple, World, put, rel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use strata::{Component, components, reads};
 use tick::{Done, Events};
 use views::{Known, Limits, Views, cycle, ids};
+
+pub use agg::aggregate;
+pub use change::merge;
+pub use strata::{Component, components, reads};
 
 /// A node that runs a program naively. The same interface as the engine's.
 pub struct Node {

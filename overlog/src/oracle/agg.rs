@@ -5,8 +5,12 @@ use crate::ir::AggOp;
 use crate::value::Value;
 use std::collections::BTreeSet;
 
-/// The aggregate's value, or `None` if it is undefined for empty input.
-pub(super) fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Option<Value>, String> {
+/// The aggregate's value, or `None` if it is undefined for empty input. A contribution holds the aggregate's arguments
+/// for one match.
+///
+/// # Errors
+/// A sum overflows, or an argument has the wrong type.
+pub fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Option<Value>, String> {
     let first = || contributions.iter().filter_map(|args| args.first());
     let second = || contributions.iter().filter_map(|args| args.get(1));
     let count = |n: usize| Value::Int(i64::try_from(n).unwrap_or(i64::MAX));

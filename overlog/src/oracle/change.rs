@@ -93,7 +93,8 @@ pub(super) fn merge_rows<'a>(
     }
 }
 
-fn merge(lattice: Lattice, a: &Value, b: &Value) -> Value {
+/// Merges two values of a lattice column.
+pub fn merge(lattice: Lattice, a: &Value, b: &Value) -> Value {
     match lattice {
         Lattice::Max => a.max(b).clone(),
         Lattice::Min => a.min(b).clone(),

@@ -5,20 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Mutually recursive relations and their rules.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Component {
-    pub(super) heads: BTreeSet<RelId>,
-    pub(super) rules: Vec<RuleId>,
-    pub(super) reads: BTreeSet<RelId>,
+#[non_exhaustive]
+pub struct Component {
+    /// The relations.
+    pub heads: BTreeSet<RelId>,
+    /// The rules that derive them.
+    pub rules: Vec<RuleId>,
+    /// The relations that those rules read.
+    pub reads: BTreeSet<RelId>,
 }
 
 impl Component {
-    pub(super) fn recursive(&self) -> bool {
+    /// Whether a rule reads a relation of its own component.
+    pub fn recursive(&self) -> bool {
         self.heads.iter().any(|h| self.reads.contains(h))
     }
 }
 
 /// The relations that a body reads, each with whether the use is monotone.
-pub(super) fn reads(body: &[Term]) -> Vec<(RelId, bool)> {
+pub fn reads(body: &[Term]) -> Vec<(RelId, bool)> {
     let mut out = Vec::new();
     for term in body {
         match term {
@@ -42,9 +47,11 @@ fn rule_reads(rule: &Rule) -> Vec<(RelId, bool)> {
         .collect()
 }
 
-/// The components of the rules with this action, in dependency order. The error identifies a rule that cannot be
-/// stratified.
-pub(super) fn components(
+/// The components of the rules with this action, in dependency order.
+///
+/// # Errors
+/// Identifies a rule that cannot be stratified.
+pub fn components(
     program: &Program,
     action: Action,
     heads: &BTreeSet<RelId>,
