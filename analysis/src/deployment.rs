@@ -1,0 +1,176 @@
+//! A program placed on simulated nodes.
+
+use crate::csv_facts;
+use crate::error::{Result, invalid};
+use crate::files;
+use crate::script::fact;
+use overlog::Value;
+use overlog::ir::{Fact, Program, RelId, RelKind, Source, Type};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The address whose messages return to the sender in the next round, after its changes are stored.
+const DISK: &str = "disk";
+/// The maximum number of nodes.
+const MAX_NODES: usize = 256;
+
+/// A program and where to run it.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Setup {
+    /// The program, its scripts and, for a search, its specification.
+    pub files: Vec<Source>,
+    /// The node names. By default, these are the locations of the facts, or one node named `local`.
+    pub nodes: Vec<String>,
+    /// CSV files of facts, each with the name of its relation.
+    pub facts: Vec<(String, Source)>,
+    /// The simulated length of a round. By default, it is the shortest timer period, or one second.
+    pub round: Option<Duration>,
+}
+
+impl Setup {
+    /// Checks the given node names, or else takes those in `located`.
+    pub(crate) fn nodes<'a>(
+        &self,
+        located: impl Iterator<Item = &'a Value>,
+    ) -> Result<Vec<String>> {
+        let mut nodes = self.nodes.clone();
+        if nodes.is_empty() {
+            let names: BTreeSet<_> = located
+                .filter_map(Value::as_bytes)
+                .map(String::from_utf8_lossy)
+                .collect();
+            nodes.extend(names.into_iter().map(String::from));
+        }
+        if nodes.is_empty() {
+            nodes.push("local".to_owned());
+        }
+        if nodes.len() > MAX_NODES {
+            return invalid(format!(
+                "the program has {} nodes; the limit is {MAX_NODES}",
+                nodes.len()
+            ));
+        }
+        let mut seen = BTreeSet::new();
+        for node in &nodes {
+            if node.is_empty() || node.contains(char::is_whitespace) || !seen.insert(node) {
+                return invalid(format!(
+                    "invalid node name {node:?}: names must be distinct, not empty and without spaces, as in --nodes a,b,c"
+                ));
+            }
+        }
+        Ok(nodes)
+    }
+}
+
+/// Where a message goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Node(usize),
+    Disk,
+    /// An address outside the simulation, such as a client's.
+    Outside,
+}
+
+pub(crate) struct Deployment {
+    pub(crate) program: Program,
+    pub(crate) nodes: Vec<String>,
+    pub(crate) addresses: Vec<Value>,
+    /// The facts of each node.
+    pub(crate) facts: Vec<Vec<Fact>>,
+    round_ns: i64,
+}
+
+impl Deployment {
+    /// Compiles `setup.files`. A fact with a location belongs to that node, and any other fact to all nodes.
+    pub(crate) fn new(setup: &Setup) -> Result<Deployment> {
+        let program = files::compile(&setup.files)?;
+        let mut all = program.facts.clone();
+        for (name, file) in &setup.facts {
+            all.extend(csv_facts::parse(&program, name, file)?);
+        }
+        let location = |fact: &Fact| fact.row.get(program.relation(fact.rel).location?).cloned();
+        let located: Vec<Value> = all.iter().filter_map(location).collect();
+        let nodes = setup.nodes(located.iter())?;
+        let addresses: Vec<Value> = nodes.iter().map(Value::addr).collect();
+        if let Some(stray) = all
+            .iter()
+            .find(|fact| location(fact).is_some_and(|at| !addresses.contains(&at)))
+        {
+            return invalid(format!(
+                "the fact {} is located outside the nodes {}; add its node to --nodes",
+                fact(&program.relation(stray.rel).name, &stray.row),
+                nodes.join(", ")
+            ));
+        }
+        let (own, everyone) = (filled(&program, "sim_self")?, filled(&program, "sim_node")?);
+        let row = |rel, address: &Value| Fact {
+            rel,
+            row: vec![address.clone()],
+        };
+        all.extend(
+            everyone
+                .iter()
+                .flat_map(|rel| addresses.iter().map(|address| row(*rel, address))),
+        );
+        let facts = addresses.iter().map(|me| {
+            let here = all
+                .iter()
+                .filter(|fact| location(fact).is_none_or(|at| at == *me));
+            here.cloned().chain(own.map(|rel| row(rel, me))).collect()
+        });
+        let given = setup
+            .round
+            .map(|round| i64::try_from(round.as_nanos()).unwrap_or(i64::MAX));
+        let shortest = periods(&program).map(|(_, period)| period).min();
+        Ok(Deployment {
+            facts: facts.collect(),
+            round_ns: given.or(shortest).unwrap_or(1_000_000_000),
+            program,
+            nodes,
+            addresses,
+        })
+    }
+
+    /// The time of a round on every node's clocks.
+    pub(crate) fn now_ns(&self, round: u32) -> i64 {
+        self.round_ns.saturating_mul(round.into())
+    }
+
+    /// The timers that fire in a round.
+    pub(crate) fn timers(&self, round: u32) -> impl Iterator<Item = (RelId, Vec<Value>)> {
+        let (before, now) = (self.now_ns(round.saturating_sub(1)), self.now_ns(round));
+        let due = periods(&self.program).filter(move |(_, period)| before / period < now / period);
+        due.map(move |(id, _)| (id, vec![Value::Int(now)]))
+    }
+
+    pub(crate) fn route(&self, to: &Value) -> Route {
+        match self.addresses.iter().position(|address| address == to) {
+            Some(node) => Route::Node(node),
+            None if to.as_bytes() == Some(DISK.as_bytes()) => Route::Disk,
+            None => Route::Outside,
+        }
+    }
+}
+
+fn periods(program: &Program) -> impl Iterator<Item = (RelId, i64)> {
+    let all = (0..).map(RelId).zip(&program.relations);
+    all.filter_map(|(id, relation)| match relation.kind {
+        RelKind::Event { timer_ns } => Some((id, timer_ns?.max(1))),
+        _ => None,
+    })
+}
+
+/// A table that the simulator fills, if the program declares it.
+fn filled(program: &Program, name: &str) -> Result<Option<RelId>> {
+    let Some(id) = program.find(name) else {
+        return Ok(None);
+    };
+    let relation = program.relation(id);
+    match relation.columns.as_slice() {
+        [column] if column.ty == Type::Addr && relation.is_table() => Ok(Some(id)),
+        _ => invalid(format!(
+            "the simulator cannot fill {name}; declare it as `table {name}(Node: addr);`"
+        )),
+    }
+}

@@ -1,0 +1,33 @@
+//! Tools that run Overlog programs on simulated nodes and reason about them.
+//!
+//! - [`Session`] runs a program and a script on the engine.
+//! - [`search`] looks for faults, delivery orders and inputs under which a [`Model`] violates its specification. Its
+//!   default strategy is lineage-driven fault injection (Alvaro, Rosen and Hellerstein, SIGMOD 2015).
+//! - [`order`] finds the rules whose results depend on the order of messages.
+//!
+//! **Invariant:** a search evaluates rules itself, because it must copy states and track lineage. It reports a
+//! counterexample of an Overlog program only after the engine has reproduced it.
+#![allow(clippy::disallowed_methods)] // These tools read files and keep time budgets; no server uses them.
+
+mod cluster;
+mod csv_facts;
+mod dedalus;
+mod deployment;
+mod error;
+mod eval;
+mod fault;
+pub mod files;
+mod model;
+pub mod order;
+mod report;
+pub mod script;
+mod search;
+mod session;
+
+pub use deployment::Setup;
+pub use error::{Error, Result};
+pub use fault::Bounds;
+pub use model::Model;
+pub use report::{Counterexample, Report, Verdict};
+pub use search::{Search, Stop, Strategy, search};
+pub use session::{Line, Session};
