@@ -2,11 +2,13 @@
 
 use crate::failure::{Tally, warn};
 use crate::log::note;
+use crate::olg::failed;
 use crate::output;
 use anyhow::{Context, anyhow};
-use overlog::diag::Severity;
-use overlog::ir::Program;
+use overlog::ir::{Program, Source};
 use overlog::{CompileOptions, Dialect, Sources, compile};
+use overlog_analysis::order::{Assumptions, analyze};
+use overlog_analysis::{files, script};
 use std::path::{Path, PathBuf};
 
 /// Arguments of `boomfs check`.
@@ -18,6 +20,31 @@ pub struct Args {
     /// Use the dialect of JOL (Java Overlog), in which `define` without keys declares an event
     #[arg(long)]
     jol: bool,
+    /// Report the points of order: rules whose results depend on the order of messages
+    #[arg(long)]
+    order: bool,
+    /// Assume that every node receives this event once and in the same order; may be repeated
+    #[arg(long, value_name = "EVENT", requires = "order")]
+    ordered: Vec<String>,
+    /// Assume that all rows of an event with the same value in a column are processed together; may be repeated
+    #[arg(long, value_name = "EVENT.COLUMN", requires = "order", value_parser = seal)]
+    seal: Vec<(String, String)>,
+    /// Treat the nodes as replicas that should agree, which gives the labels Inst and Diverge
+    #[arg(long, requires = "order")]
+    replicated: bool,
+    /// Print the points of order as one line of JSON for each file
+    #[arg(long, requires = "order")]
+    json: bool,
+    /// Print the dataflow and its points of order as a Graphviz graph
+    #[arg(long, requires = "order", conflicts_with = "json")]
+    graph: bool,
+}
+
+fn seal(text: &str) -> Result<(String, String), String> {
+    let (event, column) = text
+        .split_once('.')
+        .ok_or("expected EVENT.COLUMN, such as vote.Round")?;
+    Ok((event.to_owned(), column.to_owned()))
 }
 
 /// Checks each file as a separate program, and prints all errors and warnings on stderr.
@@ -25,39 +52,66 @@ pub struct Args {
 /// # Errors
 /// A file cannot be read, or has errors.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let dialect = if args.jol {
-        Dialect::Jol
-    } else {
-        Dialect::Overlog
-    };
     let mut tally = Tally::default();
     for file in &args.files {
-        tally.take(check(file, CompileOptions { dialect }));
+        tally.take(check(file, args));
     }
     tally.end()
 }
 
-fn check(file: &Path, options: CompileOptions) -> anyhow::Result<()> {
+fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
     let name = file.to_str().ok_or_else(|| {
         anyhow!(
             "cannot check {}: the path must be valid UTF-8",
             file.display()
         )
     })?;
-    let sources = load(name)?;
-    match compile(name, &sources, &[], options) {
+    let text = files::text(file).map_err(|why| anyhow!("cannot check {name}: {why}"))?;
+    let source = Source {
+        name: name.to_owned(),
+        text,
+    };
+    let (program, warnings) = match files::is_dedalus(&source) {
+        true => (files::compile_dedalus(&[source]).map_err(failed)?, 0),
+        false => compiled(&source, args.jol)?,
+    };
+    if !args.order {
+        return output::line(&format!("{name}: {}", summary(&program, warnings)));
+    }
+    let mut assumptions = Assumptions::default();
+    (assumptions.ordered, assumptions.seals) = (args.ordered.clone(), args.seal.clone());
+    assumptions.replicated = args.replicated;
+    let analysis =
+        analyze(&program, &assumptions).with_context(|| format!("cannot check {name}"))?;
+    if args.json {
+        return output::json(&analysis.json());
+    }
+    if args.files.len() > 1 && !args.graph {
+        output::line(&format!("{name}:"))?;
+    }
+    output::line(&if args.graph {
+        analysis.graph()
+    } else {
+        analysis.text()
+    })
+}
+
+/// Compiles a file and its includes, and prints the diagnostics. Returns the program and the number of warnings.
+fn compiled(source: &Source, jol: bool) -> anyhow::Result<(Program, usize)> {
+    let name = &source.name;
+    let mut sources = Sources::new();
+    sources.add(name, script::definitions(&source.text));
+    files::include(name, &mut sources, &mut |why| warn(&anyhow!(why)))?;
+    let dialect = if jol { Dialect::Jol } else { Dialect::Overlog };
+    match compile(name, &sources, &[], CompileOptions { dialect }) {
         Ok((program, warnings)) => {
             for warning in &warnings {
                 note!("{}", warning.render(&program.sources));
             }
-            output::line(&format!("{name}: {}", summary(&program, warnings.len())))
+            Ok((program, warnings.len()))
         }
         Err(diagnostics) => {
-            let errors = diagnostics
-                .list
-                .iter()
-                .filter(|d| d.severity == Severity::Error)
-                .count();
+            let errors = diagnostics.errors().count();
             note!("{}", diagnostics.render());
             Err(anyhow!(
                 "{name}: {errors} error{}",
@@ -65,58 +119,6 @@ fn check(file: &Path, options: CompileOptions) -> anyhow::Result<()> {
             ))
         }
     }
-}
-
-/// Reads a file and its includes. Unreadable includes are skipped, so that the compiler reports their location.
-fn load(name: &str) -> anyhow::Result<Sources> {
-    let mut sources = Sources::new();
-    let text = read(Path::new(name)).with_context(|| format!("cannot check {name}"))?;
-    sources.add(name, text);
-    let mut tried = std::collections::BTreeSet::new();
-    loop {
-        let mut new = false;
-        let mut wanted = sources.missing(name);
-        for (directory, suffix) in sources.wildcards(name) {
-            let files = list(&directory, &suffix);
-            wanted.extend(
-                files
-                    .with_context(|| format!("cannot list included files {directory}*{suffix}"))?,
-            );
-        }
-        for missing in wanted {
-            if !tried.insert(missing.clone()) {
-                continue;
-            }
-            match read(Path::new(&missing)) {
-                Ok(text) => {
-                    sources.add(&missing, text);
-                    new = true;
-                }
-                Err(why) => warn(&why.context(format!("cannot read included file {missing}"))),
-            }
-        }
-        if !new {
-            return Ok(sources);
-        }
-    }
-}
-
-/// The files that match a wildcard include. `directory` is empty or ends with a slash.
-fn list(directory: &str, suffix: &str) -> std::io::Result<Vec<String>> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(Path::new(".").join(directory))? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if name.ends_with(suffix) && !name.starts_with('.') {
-            files.push(format!("{directory}{name}"));
-        }
-    }
-    Ok(files)
-}
-
-fn read(path: &Path) -> anyhow::Result<String> {
-    let bytes = std::fs::read(path)?;
-    String::from_utf8(bytes)
-        .map_err(|why| anyhow!("invalid UTF-8 at byte {}", why.utf8_error().valid_up_to()))
 }
 
 fn summary(program: &Program, warnings: usize) -> String {

@@ -71,9 +71,9 @@ pub enum Command {
     Lost(crate::lost::Args),
     /// Inject faults into a test cluster under load and check for data loss
     Drill(crate::drill::Args),
-    /// Check Overlog rule files for errors
+    /// Check Overlog rule files for errors and points of order
     Check(crate::check::Args),
-    /// Format Overlog rule files
+    /// Run, test, analyze and format Overlog programs
     Olg(crate::olg::Args),
     /// Print a shell completion script
     Completions {

@@ -1,5 +1,12 @@
 //! `boomfs olg`: tools for rule files.
 
+mod program;
+mod repl;
+mod run;
+mod search;
+
+pub use program::failed;
+
 use crate::failure::Tally;
 use crate::output;
 use anyhow::{Context, anyhow, bail};
@@ -14,6 +21,16 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    /// Run a program on simulated nodes and print rows as facts
+    Run(run::Args),
+    /// Enter rules, events and queries at a prompt
+    Repl(repl::Args),
+    /// Search for message losses and crashes that violate a specification
+    Ldfi(search::Args),
+    /// Test a specification on generated inputs and delivery orders
+    Test(search::Args),
+    /// Check rule files for errors and, with --order, for points of order
+    Check(crate::check::Args),
     /// Format Overlog rule files in place
     Fmt {
         /// Files to format
@@ -25,17 +42,25 @@ enum Command {
     },
 }
 
-/// Formats or checks each file, continuing after failures.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// A file cannot be read or written, does not parse, or with `--check` is not formatted.
+/// A file is unreadable or invalid, or a check fails.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let Command::Fmt { files, check } = &args.command;
-    let mut tally = Tally::default();
-    for file in files {
-        tally.take(format(file, *check));
+    match &args.command {
+        Command::Run(args) => run::run(args),
+        Command::Repl(args) => repl::run(args),
+        Command::Ldfi(args) => search::run(args, false),
+        Command::Test(args) => search::run(args, true),
+        Command::Check(args) => crate::check::run(args),
+        Command::Fmt { files, check } => {
+            let mut tally = Tally::default();
+            for file in files {
+                tally.take(format(file, *check));
+            }
+            tally.end()
+        }
     }
-    tally.end()
 }
 
 fn format(file: &Path, check: bool) -> anyhow::Result<()> {
