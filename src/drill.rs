@@ -5,7 +5,7 @@ use crate::signals::Signals;
 use crate::{cli, output};
 use anyhow::{Context, bail};
 use boomfs_drill::cluster::Plan;
-use boomfs_drill::drill::{self, Settings};
+use boomfs_drill::drill::{self, ABOUT_LINEAGE, LINEAGE, Settings};
 use boomfs_drill::given::Given;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::Course;
@@ -19,7 +19,7 @@ use std::time::Duration;
 pub struct Args {
     /// Fault to inject; see --list
     #[arg(value_name = "SCENARIO", default_value = "kill-leader", value_parser = scenario)]
-    scenario: Scenario,
+    scenario: Choice,
     /// List the scenarios
     #[arg(long)]
     list: bool,
@@ -76,8 +76,19 @@ pub struct Args {
     json: Option<PathBuf>,
 }
 
-fn scenario(name: &str) -> Result<Scenario, String> {
-    Scenario::of(name).ok_or_else(Scenario::names)
+/// A fixed fault, or faults that follow from the lineage of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Choice {
+    Fixed(Scenario),
+    Lineage,
+}
+
+fn scenario(name: &str) -> Result<Choice, String> {
+    match Scenario::of(name) {
+        Some(scenario) => Ok(Choice::Fixed(scenario)),
+        None if name == LINEAGE => Ok(Choice::Lineage),
+        None => Err(format!("{}, {LINEAGE}", Scenario::names())),
+    }
 }
 
 /// Runs the drill. Fails if the cluster does not recover or a check finds a violation.
@@ -85,14 +96,18 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.list {
         let widest = Scenario::ALL.iter().map(|s| s.name().len()).max();
         let widest = widest.unwrap_or(0);
-        return Scenario::ALL
-            .iter()
-            .try_for_each(|s| output::line(&format!("{:widest$}  {}", s.name(), s.about())));
+        let all = Scenario::ALL.iter().map(|s| (s.name(), s.about()));
+        return all
+            .chain([(LINEAGE, ABOUT_LINEAGE)])
+            .try_for_each(|(name, about)| output::line(&format!("{name:widest$}  {about}")));
     }
     let course = match &args.schedule {
         Some(path) => Course::read(path)?,
         None => Course::Rounds {
-            scenario: args.scenario,
+            scenario: match args.scenario {
+                Choice::Fixed(scenario) => scenario,
+                Choice::Lineage => Scenario::Calm,
+            },
             rounds: args.rounds,
             interval: args.interval,
         },
@@ -165,7 +180,11 @@ async fn drill(
         mount: args.mount,
         files: args.files,
     };
-    let report = drill::run(&settings, |line| note!("{line}"), stop).await?;
+    let tell = |line: &str| note!("{line}");
+    let report = match args.scenario {
+        Choice::Fixed(_) => drill::run(&settings, tell, stop).await?,
+        Choice::Lineage => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
+    };
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())
             .with_context(|| format!("cannot write {}", path.display()))?;

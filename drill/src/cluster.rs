@@ -401,6 +401,11 @@ impl Cluster {
         let ended: Vec<usize> = (0..self.namenodes.len())
             .filter(|at| self.namenodes.get(*at).is_some_and(|n| n.process.is_none()))
             .collect();
+        self.start_some_namenodes(ended)
+    }
+
+    /// Restarts these stopped NameNodes concurrently.
+    pub(crate) fn start_some_namenodes(&mut self, ended: Vec<usize>) -> Result<()> {
         let cluster = &*self;
         let started: Vec<Result<Process>> = thread::scope(|scope| {
             let starts = ended
@@ -456,6 +461,13 @@ impl Cluster {
             }
         }
         self.start_namenode(at)
+    }
+
+    pub(crate) fn datanode_addrs(&self) -> Vec<String> {
+        self.datanodes
+            .iter()
+            .map(|node| node.addr.clone())
+            .collect()
     }
 
     /// Restarts a DataNode with its previous data directory and address.

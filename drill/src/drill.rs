@@ -1,10 +1,13 @@
 //! Runs a drill: starts the workload, injects faults and checks the results.
 
+mod lineage;
+
 use crate::cluster::{Cluster, Plan};
 use crate::given::Given;
 use crate::ground::Ground;
 use crate::hdfs;
 use crate::history::Operation;
+use crate::leaders;
 use crate::linear::{Verdict, check};
 use crate::many::Many;
 use crate::model::{Answer, Directory, Op};
@@ -76,7 +79,25 @@ pub fn run<'a>(
     tell: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(settings, Box::new(tell), Box::pin(stop))
+    run_told(settings, None, Box::new(tell), Box::pin(stop))
+}
+
+/// The name of the drill that [`run_lineage`] runs.
+pub const LINEAGE: &str = "lineage";
+/// Its description.
+pub const ABOUT_LINEAGE: &str = "Trace an acknowledged write to its votes or replicas, kill all of them, and read it back from one";
+
+/// Like [`run`], but instead of following `settings.course`, aims each of `rounds` faults at an acknowledged write.
+///
+/// # Errors
+/// As for [`run`]. The drill must start its own cluster.
+pub fn run_lineage<'a>(
+    settings: &'a Settings,
+    rounds: u32,
+    tell: impl FnMut(&str) + 'a,
+    stop: impl Future<Output = &'static str> + 'a,
+) -> Boxed<'a, Result<Report>> {
+    run_told(settings, Some(rounds), Box::new(tell), Box::pin(stop))
 }
 
 /// A future that stays on its thread.
@@ -86,17 +107,23 @@ type Tell<'a> = Box<dyn FnMut(&str) + 'a>;
 
 fn run_told<'a>(
     settings: &'a Settings,
+    traced_rounds: Option<u32>,
     tell: Tell<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, tell, stop))
+    Box::pin(drive(settings, traced_rounds, tell, stop))
 }
 
 async fn drive(
     settings: &Settings,
+    traced_rounds: Option<u32>,
     mut tell: Tell<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
+    ensure!(
+        traced_rounds.is_none() || settings.given.is_none(),
+        "the lineage drill kills every node that holds a write, so it starts its own cluster; omit --cluster"
+    );
     // Not cancellable: that would leak a starting process.
     let target = start(settings).await?;
     for scenario in settings.course.scenarios() {
@@ -149,7 +176,16 @@ async fn drive(
         faults: Vec::new(),
         done_ns: 0,
     };
-    let troubled = unless(stop.as_mut(), chaos.go(&settings.course, &mut tell)).await;
+    let terms = boomfs_io::spawn(leaders::watch(shared.clone(), addrs.clone()));
+    let mut losses = Vec::new();
+    let troubled = unless(stop.as_mut(), async {
+        match traced_rounds {
+            Some(rounds) => losses = chaos.follow_lineage(rounds, &mut tell).await?,
+            None => chaos.go(&settings.course, &mut tell).await?,
+        }
+        Ok(())
+    })
+    .await;
     shared.stop.store(true, Ordering::Relaxed);
     if let Err(why) = troubled {
         for why in chaos.target.mend() {
@@ -165,7 +201,6 @@ async fn drive(
         }
         return Err(why);
     }
-    let mut losses = Vec::new();
     if let Some((_mount, worker)) = mounted
         && let Err(why) = worker
             .await
@@ -187,14 +222,21 @@ async fn drive(
         ground.remove(shared.io.clone(), addrs.clone()).await?;
     }
     let all = directories.into_values().flatten();
-    Ok(Report::new(
+    let mut report = Report::new(
         settings,
         (addrs.len(), live),
         all.collect(),
         chaos.faults,
         losses,
         &shared,
-    ))
+    );
+    report.leaders = terms
+        .await
+        .context("the leader probe terminated unexpectedly")?;
+    if traced_rounds.is_some() {
+        report.scenario = LINEAGE.to_owned();
+    }
+    Ok(report)
 }
 
 /// Waits for the clients, then returns the histories by directory and any lost data.

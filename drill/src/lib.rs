@@ -16,6 +16,7 @@ pub mod given;
 mod ground;
 pub mod hdfs;
 pub mod history;
+mod leaders;
 pub mod linear;
 pub mod log;
 mod look;

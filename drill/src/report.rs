@@ -1,6 +1,6 @@
 //! Drill reports as text, JSON and self-contained HTML.
 
-use crate::drill::{Settings, failovers};
+use crate::drill::{ABOUT_LINEAGE, LINEAGE, Settings, failovers};
 use crate::history::Operation;
 use crate::model::{Answer, Op};
 use crate::scenario::Scenario;
@@ -21,6 +21,18 @@ pub struct Fault {
     /// When injection completed. Earlier acknowledgments may come from the affected node.
     pub done_ns: u64,
     /// When the fault was undone.
+    pub to_ns: u64,
+}
+
+/// A period in which every probe found the same leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Term {
+    /// The leader's number, starting at 1.
+    pub namenode: usize,
+    /// The first probe, in ns since the drill started.
+    pub from_ns: u64,
+    /// The last probe.
     pub to_ns: u64,
 }
 
@@ -95,6 +107,9 @@ pub struct Report {
     pub losses: Vec<Loss>,
     /// The injected faults, in order.
     pub faults: Vec<Fault>,
+    /// The leaders, in order.
+    #[serde(default)]
+    pub leaders: Vec<Term>,
     #[serde(skip)]
     dots: Vec<Dot>,
 }
@@ -147,6 +162,7 @@ impl Report {
             never_recovered: failovers.iter().filter(|(_, ns)| ns.is_none()).count(),
             losses,
             faults,
+            leaders: Vec::new(),
             dots,
         }
     }
@@ -209,12 +225,17 @@ impl Report {
     pub fn html(&self) -> String {
         let mut page = String::from(HEAD);
         let verdict = if self.is_clean() { "passed" } else { "failed" };
+        let other = if self.scenario == LINEAGE {
+            ABOUT_LINEAGE
+        } else {
+            SCHEDULE
+        };
         put(
             &mut page,
             format_args!(
                 "<h1>Drill: {}</h1><p>{}.</p><p>Result: {verdict}</p><pre>{}</pre>",
                 escape(&self.scenario),
-                escape(Scenario::of(&self.scenario).map_or(SCHEDULE, Scenario::about)),
+                escape(Scenario::of(&self.scenario).map_or(other, Scenario::about)),
                 escape(&self.text())
             ),
         );
@@ -246,7 +267,8 @@ impl Report {
         put(
             page,
             format_args!(
-                "<h2>Operations</h2><p>Each dot shows the start time and latency of one operation. Writes are dark blue, reads are light blue, and unanswered operations are red, at the top. Faults are shaded.</p><div class=\"scroll\"><svg width=\"{width:.0}\" height=\"{height:.0}\">"
+                "<h2>Operations</h2><p>Each dot shows the start time and latency of one operation. Writes are dark blue, reads are light blue, and unanswered operations are red, at the top. Faults are shaded. The green bars show which NameNode was the leader.</p><div class=\"scroll\"><svg width=\"{width:.0}\" height=\"{:.0}\">",
+                height + LANE * (self.namenodes + 1) as f64
             ),
         );
         for fault in &self.faults {
@@ -270,6 +292,7 @@ impl Report {
                 ),
             );
         }
+        self.lanes(page, &x, height);
         // Sample long histories, but keep every slow operation.
         let thin = (self.dots.len() / MOST_DOTS).max(1);
         for (at, dot) in self.dots.iter().enumerate() {
@@ -293,10 +316,53 @@ impl Report {
         }
         page.push_str("</svg></div>");
     }
+
+    /// Draws the time axis and, below `top`, one lane of leadership for each NameNode.
+    fn lanes(&self, page: &mut String, x: &dyn Fn(f64) -> f64, top: f64) {
+        let seconds = (self.took_ms / 1_000.0) as usize;
+        for second in (0..=seconds).step_by(seconds / 200 + 1 + usize::from(seconds > 30)) {
+            let at = x(second as f64 * 1_000.0);
+            put(
+                page,
+                format_args!(
+                    "<text x=\"{at:.1}\" y=\"{:.0}\">{second} s</text>",
+                    top - 4.0
+                ),
+            );
+        }
+        for number in 1..=self.namenodes {
+            put(
+                page,
+                format_args!(
+                    "<text x=\"0\" y=\"{:.0}\">NN {number}</text>",
+                    top + LANE * number as f64
+                ),
+            );
+        }
+        for Term {
+            namenode,
+            from_ns,
+            to_ns,
+        } in &self.leaders
+        {
+            let (from, to) = (x(ms(*from_ns)), x(ms(*to_ns)));
+            put(
+                page,
+                format_args!(
+                    "<rect class=\"leader\" x=\"{from:.1}\" y=\"{:.0}\" width=\"{:.1}\" height=\"10\"><title>NameNode {namenode} leads</title></rect>",
+                    top + LANE * *namenode as f64 - 9.0,
+                    (to - from).max(2.0)
+                ),
+            );
+        }
+    }
 }
 
 /// Replaces the scenario description when the drill follows a schedule.
 const SCHEDULE: &str = "Inject faults at the times listed in a schedule file";
+
+/// The height of a NameNode's lane in the timeline, in pixels.
+const LANE: f64 = 16.0;
 
 /// The approximate limit on plotted operations.
 const MOST_DOTS: usize = 40_000;
@@ -318,7 +384,7 @@ body{font:15px/1.5 system-ui,sans-serif;margin:2em;max-width:80em}
 pre{background:#f4f4f4;padding:1em;white-space:pre-wrap}
 table{border-collapse:collapse}td,th{padding:.2em .8em;text-align:left;border-bottom:1px solid #ddd}
 .scroll{overflow-x:auto}svg{background:#fff}line{stroke:#e4e4e4}text{font-size:10px;fill:#777}
-.fault{fill:#d9534f;opacity:.2}.write{fill:#1f4e79}.read{fill:#8fb8de}.lost{fill:#d9534f}
+.fault{fill:#d9534f;opacity:.2}.leader{fill:#3c8d4f}.write{fill:#1f4e79}.read{fill:#8fb8de}.lost{fill:#d9534f}
 </style>";
 
 #[cfg(test)]
@@ -378,6 +444,11 @@ mod tests {
                 why: "gone".to_owned(),
             }],
             faults: vec![fault],
+            leaders: vec![Term {
+                namenode: 2,
+                from_ns: 1_400_000_000,
+                to_ns: 3_000_000_000,
+            }],
             dots: vec![
                 Dot {
                     process: 1,
@@ -397,6 +468,7 @@ mod tests {
         for part in [
             "killed &lt;1&gt;",
             "class=\"fault\"",
+            "NameNode 2 leads",
             "class=\"write\"",
             "class=\"lost\"",
             "LOST: a file: gone",
