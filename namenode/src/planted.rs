@@ -1,6 +1,7 @@
 //! Mutants: deliberate bugs that the tests must detect.
 //!
 //! They exist only with the test feature `planted`. A test activates one for the NameNodes on its own thread.
+//! For a NameNode process, it sets `BOOMFS_PLANTED_RULE` to `ORIGINAL=>REPLACEMENT`.
 
 /// A mutation of the server or the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,10 @@ pub enum Mistake {
 mod thread {
     use super::Mistake;
     use std::cell::Cell;
+    use std::sync::LazyLock;
+
+    static INHERITED: LazyLock<Option<String>> =
+        LazyLock::new(|| std::env::var("BOOMFS_PLANTED_RULE").ok());
 
     thread_local! {
         static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
@@ -42,7 +47,10 @@ mod thread {
     }
 
     pub(crate) fn planted() -> Option<Mistake> {
-        PLANTED.get()
+        PLANTED.get().or_else(|| {
+            let (from, to) = INHERITED.as_ref()?.split_once("=>")?;
+            Some(Mistake::Rule(from, to))
+        })
     }
 }
 
