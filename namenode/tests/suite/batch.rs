@@ -1,7 +1,7 @@
 //! Messages that come together do what they do one after the other in some order, in which a few of the answers may be
 //! lost. So what holds of nodes that take one message at a time holds of these.
 
-use super::mistakes::Mistake;
+use super::paxos_mutants::Mistake;
 use super::{Dice, Flying, MS, Net, changed_program, of_case, program, seed};
 use overlog::api::Time;
 use overlog::ir::RelId;

@@ -7,13 +7,14 @@
 mod batch;
 mod between;
 mod mistakes;
+mod paxos_mutants;
 mod weather;
 
-use mistakes::Mistake;
 use overlog::api::{Change, Message, Options, Output, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
 use overlog::node::{Node, Planned};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
+use paxos_mutants::Mistake;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
