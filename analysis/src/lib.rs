@@ -1,7 +1,7 @@
 //! Tools that run Overlog programs on simulated nodes and reason about them.
 //!
 //! - [`Session`] runs a program and a script on the engine.
-//! - [`search`] looks for faults, delivery orders and inputs under which a [`Model`] violates its specification. Its
+//! - [`search()`] looks for faults, delivery orders and inputs under which a [`Model`] violates its specification. Its
 //!   default strategy is lineage-driven fault injection (Alvaro, Rosen and Hellerstein, SIGMOD 2015).
 //! - [`order`] finds the rules whose results depend on the order of messages.
 //!

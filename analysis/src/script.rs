@@ -39,7 +39,7 @@ pub(crate) struct Input {
 
 /// Whether a line is a script line.
 pub fn is_command(line: &str) -> bool {
-    line.starts_with(['>', '?', '\\'])
+    line.starts_with(['>', '?']) || line.trim_start().starts_with('\\')
 }
 
 /// A file's text with its script lines left empty.

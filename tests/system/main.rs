@@ -25,6 +25,7 @@ mod losses;
 mod machines;
 mod mount_options;
 mod mounts;
+mod olg;
 mod open_files;
 mod parts;
 mod permissions;

@@ -1,0 +1,198 @@
+//! `boomfs olg`: the tutorial, the prompt, and the shipped Paxos rules.
+
+use crate::{MINUTE, lab};
+use anyhow::{Context, Result, ensure};
+use boomfs_drill::cluster::{Cluster, Plan};
+use boomfs_tests::Lab;
+use serde_json::Value;
+use std::os::unix::fs::PermissionsExt;
+
+const TUTORIAL: &str = include_str!("../../docs/TUTORIAL.md");
+const BOOMFS: &str = env!("CARGO_BIN_EXE_boomfs");
+
+/// A lab with a copy of the examples and the rules that they include.
+fn with_examples() -> Result<Lab> {
+    let lab = lab()?;
+    let files = "examples namenode/rules namenode/tests/suite/paxos_invariants.olg";
+    let script = format!(
+        "tar -C '{}' -c {files} | tar -x",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    lab.script(&script)?.ok()?;
+    Ok(lab)
+}
+
+#[test]
+fn the_tutorial_shows_what_its_commands_print() -> Result<()> {
+    let lab = with_examples()?;
+    let blocks = TUTORIAL.split("```console\n").skip(1);
+    let transcript: String = blocks
+        .filter_map(|block| block.split("```").next())
+        .collect();
+    let transcript = format!("\n{transcript}");
+    let steps: Vec<&str> = transcript.split("\n$ boomfs ").skip(1).collect();
+    ensure!(steps.len() >= 6, "{steps:?}");
+    for step in steps {
+        let (command, shown) = step.split_once('\n').unwrap_or((step, ""));
+        let ran = lab.script(&format!("'{BOOMFS}' {command}"))?;
+        ensure!(
+            ran.stdout.trim_end() == shown.trim_end(),
+            "{command}: {ran}"
+        );
+        ensure!(
+            ran.code == Some(shown.starts_with("counterexample").into()),
+            "{command}: {ran}"
+        );
+    }
+    for block in TUTORIAL.split("```overlog\n").skip(1) {
+        let excerpt = block.split("```").next().unwrap_or_default();
+        let all = lab.script("cat examples/cart/*.olg")?.ok()?;
+        ensure!(excerpt.lines().all(|line| all.contains(line)), "{excerpt}");
+    }
+    let page = std::fs::read_to_string(lab.path("cart.html"))?;
+    ensure!(page.contains("<svg") && page.contains("by send_"), "{page}");
+    Ok(())
+}
+
+#[test]
+fn the_prompt_reads_a_pipe_and_reports_errors() -> Result<()> {
+    let lab = lab()?;
+    let entries = "table t(A: int);\nevent e(A: int);\nt(A) :-\n  e(A);\ne(1);\n> f(2)\n\\dump t\n? s(sum<A>) :- t(A)\n";
+    std::fs::write(lab.path("entries"), entries)?;
+    let ran = lab.script(&format!("'{BOOMFS}' olg repl < entries"))?;
+    ensure!(
+        ran.stdout == "t(1);\ns(1);\n" && ran.code == Some(1),
+        "{ran}"
+    );
+    ensure!(ran.stderr.contains("unknown relation f"), "{ran}");
+    Ok(())
+}
+
+/// Searches the Paxos rules in the lab with one fault and one competing election.
+fn search_paxos(lab: &Lab, options: &str) -> Result<Value> {
+    let bounds = "--nodes a,b,c --inputs 1 --faults 1 --search exhaustive --json";
+    let ran = lab.script(&format!(
+        "'{BOOMFS}' olg ldfi examples/paxos/core.olg {options} {bounds}"
+    ))?;
+    serde_json::from_str(&ran.stdout).with_context(|| ran.to_string())
+}
+
+#[test]
+fn the_paxos_rules_tolerate_any_one_fault() -> Result<()> {
+    let files = "namenode/tests/suite/paxos_invariants.olg examples/paxos/safety.olg";
+    let options = format!("{files} --eot 16 --eff 10 --delays 1 --restarts 1 --partitions 1");
+    let report = search_paxos(&with_examples()?, &options)?;
+    ensure!(report["verdict"] == "exhausted", "{report}");
+    Ok(())
+}
+
+/// Whether a write that the leader acknowledges while it is cut off is lost when the others elect a new leader. The
+/// partition is made by running only one side at a time.
+fn loses_a_write(lab: &Lab, plan: &Plan) -> Result<bool> {
+    std::fs::create_dir(&plan.folder)?;
+    let mut cluster = Cluster::start(plan)?;
+    let all = cluster.addrs().join(",");
+    let fs = |words: &[&str]| lab.boomfs(&[&["fs", "--namenodes", &all], words].concat());
+    // New members vote only after a window of slots.
+    boomfs_drill::eventually(MINUTE, "three voting members", || {
+        let voters = "? r(From) :- membership(From, Members), size(Members) == 3, clock(Slot), Slot >= From;";
+        let rows = cluster.boomfs(&["query", "--namenodes", &all, "--json", voters])?;
+        ensure!(rows.contains("From"), "{rows}");
+        Ok(())
+    })?;
+    let leader = tokio::runtime::Runtime::new()?.block_on(cluster.wait_leader())?;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    others
+        .iter()
+        .try_for_each(|at| cluster.kill_namenode(*at))?;
+    if fs(&["--timeout", "3", "mkdir", "/acknowledged"])?.code != Some(0) {
+        return Ok(false);
+    }
+    cluster.kill_namenode(leader)?;
+    others
+        .iter()
+        .try_for_each(|at| cluster.start_namenode(*at))?;
+    Ok(!fs(&["ls", "/"])?.ok()?.contains("acknowledged"))
+}
+
+#[test]
+fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
+    let (from, to) = (
+        "2 * Votes > size(Members);",
+        "2 * Votes > size(Members) - 2;",
+    );
+    let lab = with_examples()?;
+    let rules = lab.path("namenode/rules/paxos/leader.olg");
+    std::fs::write(&rules, std::fs::read_to_string(&rules)?.replace(from, to))?;
+    let report = search_paxos(
+        &lab,
+        "examples/paxos/agreement.olg --eot 16 --eff 16 --losses 0 --partitions 1",
+    )?;
+    let found = &report["counterexample"];
+    let first = |key: &str| found[key][0].as_str().unwrap_or_default().to_owned();
+    ensure!(
+        found["violation"].to_string().contains("two values"),
+        "{report}"
+    );
+    ensure!(
+        first("faults").starts_with("isolate a ") && first("inputs").contains("stand"),
+        "{report}"
+    );
+
+    let mutant = lab.path("mutant");
+    std::fs::write(
+        &mutant,
+        format!("#!/bin/sh\nBOOMFS_PLANTED_RULE='{from}=>{to}' exec '{BOOMFS}' \"$@\"\n"),
+    )?;
+    std::fs::set_permissions(&mutant, std::fs::Permissions::from_mode(0o755))?;
+    ensure!(
+        loses_a_write(
+            &lab,
+            &Plan {
+                binary: mutant,
+                ..lab.plan(3, 0)
+            }
+        )?,
+        "the mutant kept the write"
+    );
+    drop(lab);
+    let lab = crate::lab()?;
+    ensure!(
+        !loses_a_write(&lab, &lab.plan(3, 0))?,
+        "the shipped rules lost a write"
+    );
+    Ok(())
+}
+
+#[test]
+fn the_lineage_drill_reads_each_write_from_one_survivor() -> Result<()> {
+    let lab = lab()?;
+    let args = [
+        "drill",
+        "lineage",
+        "--rounds",
+        "2",
+        "--clients",
+        "1",
+        "--data",
+        "drill",
+        "--json",
+        "-",
+        "--html",
+        "drill.html",
+    ];
+    let report: Value = serde_json::from_str(&lab.boomfs(&args)?.ok()?)?;
+    let what = |at: usize| report["faults"][at]["what"].as_str().unwrap_or_default();
+    ensure!(
+        what(0).contains("voted for slot") && what(1).contains("held block"),
+        "{report}"
+    );
+    ensure!(
+        report["leaders"]
+            .as_array()
+            .is_some_and(|terms| terms.len() >= 2),
+        "{report}"
+    );
+    ensure!(std::fs::read_to_string(lab.path("drill.html"))?.contains("class=\"leader\""));
+    Ok(())
+}
