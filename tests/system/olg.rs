@@ -2,10 +2,12 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
+use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_tests::Lab;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 const TUTORIAL: &str = include_str!("../../docs/TUTORIAL.md");
 const BOOMFS: &str = env!("CARGO_BIN_EXE_boomfs");
@@ -50,7 +52,10 @@ fn the_tutorial_shows_what_its_commands_print() -> Result<()> {
         ensure!(excerpt.lines().all(|line| all.contains(line)), "{excerpt}");
     }
     let page = std::fs::read_to_string(lab.path("cart.html"))?;
-    ensure!(page.contains("<svg") && page.contains("by send_"), "{page}");
+    ensure!(
+        page.contains("<svg") && page.contains("by wanted_1"),
+        "{page}"
+    );
     Ok(())
 }
 
@@ -92,7 +97,6 @@ fn loses_a_write(lab: &Lab, plan: &Plan) -> Result<bool> {
     std::fs::create_dir(&plan.folder)?;
     let mut cluster = Cluster::start(plan)?;
     let all = cluster.addrs().join(",");
-    let fs = |words: &[&str]| lab.boomfs(&[&["fs", "--namenodes", &all], words].concat());
     // New members vote only after a window of slots.
     boomfs_drill::eventually(MINUTE, "three voting members", || {
         let voters = "? r(From) :- membership(From, Members), size(Members) == 3, clock(Slot), Slot >= From;";
@@ -100,19 +104,34 @@ fn loses_a_write(lab: &Lab, plan: &Plan) -> Result<bool> {
         ensure!(rows.contains("From"), "{rows}");
         Ok(())
     })?;
-    let leader = tokio::runtime::Runtime::new()?.block_on(cluster.wait_leader())?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    // The session is opened first, because a leader without a majority steps down after two seconds.
+    let config = Config::new(cluster.addrs(), "test");
+    let client = runtime.block_on(Client::connect(cluster.io()?, config))?;
+    let leader = runtime.block_on(cluster.wait_leader())?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     others
         .iter()
         .try_for_each(|at| cluster.kill_namenode(*at))?;
-    if fs(&["--timeout", "3", "mkdir", "/acknowledged"])?.code != Some(0) {
+    let place = At {
+        base: Ino::ROOT,
+        path: vec![b"acknowledged".to_vec()],
+    };
+    let made = runtime.block_on(async {
+        let caller = Caller::default();
+        tokio::time::timeout(Duration::from_secs(4), client.mkdir(&caller, &place, 0o755)).await
+    });
+    // The client must not repeat the command for the next leader.
+    drop(runtime);
+    if !matches!(made, Ok(Ok(_))) {
         return Ok(false);
     }
     cluster.kill_namenode(leader)?;
     others
         .iter()
         .try_for_each(|at| cluster.start_namenode(*at))?;
-    Ok(!fs(&["ls", "/"])?.ok()?.contains("acknowledged"))
+    let listing = lab.boomfs(&["fs", "--namenodes", &all, "ls", "/"])?.ok()?;
+    Ok(!listing.contains("acknowledged"))
 }
 
 #[test]
