@@ -174,7 +174,8 @@ impl Filesystem for Kernel {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let ticket = self.begin(Call::Lookup, request, parent);
-        answer!(self, ticket, reply, |state| state.lookup(at), (attr, ttl) => reply.entry(&ttl, &attr, GENERATION),
+        let thread = request.pid();
+        answer!(self, ticket, reply, |state| state.lookup(thread, at), (attr, ttl) => reply.entry(&ttl, &attr, GENERATION),
             else (attr, _) => state.discard_entry(&attr));
     }
 

@@ -27,6 +27,7 @@ mod prefetch;
 mod preflight;
 mod procfs;
 mod requests;
+mod retries;
 mod running;
 mod state;
 mod stats;

@@ -13,6 +13,7 @@ use crate::notify::Notify;
 use crate::ops::Parents;
 use crate::prefetch::{Fetched, Prefetched};
 use crate::requests::Requests;
+use crate::retries::Retries;
 use crate::running::Running;
 use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
 use fuser::{Errno, FileAttr};
@@ -41,6 +42,7 @@ pub(crate) struct State {
     prefetched: std::sync::Mutex<Prefetched>,
     pub lingering: Lingering,
     pub requests: Arc<Requests>,
+    pub retries: Retries,
     pub parents: Parents,
     pub notify: Notify,
     pub running: Arc<Running>,
@@ -65,6 +67,7 @@ impl State {
             prefetched: std::sync::Mutex::default(),
             lingering: Lingering::default(),
             requests: Arc::default(),
+            retries: Retries::default(),
             parents: Parents::default(),
             notify: Notify::default(),
             running: Arc::default(),

@@ -205,13 +205,24 @@ fn what_was_closed_outlives_its_mount() -> Result<()> {
 /// S16, S29. Both mounts read a file that is repeatedly replaced by a rename.
 #[test]
 fn a_name_that_is_replaced_is_never_missing() -> Result<()> {
+    replace_while_reading("delegate=new")
+}
+
+/// S16, S43. Each read elsewhere waits for a flush, so the file is often replaced between its lookup and its open.
+#[test]
+fn a_name_that_is_replaced_under_a_delegation_is_never_missing() -> Result<()> {
+    replace_while_reading("delegate=all")
+}
+
+fn replace_while_reading(option: &str) -> Result<()> {
     const ROUNDS: usize = 150;
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
     let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 3)?;
-    let places = mounts.files("f");
+    let mut mounts = Mounts::start(&lab, 1, 3)?;
+    let writer = mounts.add(&["-o", option])?;
+    let places = [mounts.place(writer)?.join("f"), mounts.place(0)?.join("f")];
     fs::write(&places[0], "0 ".repeat(2_000))?;
     let over = Arc::new(AtomicBool::new(false));
     let readers = places.clone().map(|place| {

@@ -48,15 +48,20 @@ impl State {
         opened: Opened,
         kill_set_id: bool,
     ) -> Result<(u64, FopenFlags), Errno> {
+        let retry = self.retries.finish(who.thread, ino);
         if opened.truncate {
             self.written_by(who, ino, Some(kill_set_id)).await?;
         }
         let file = self.begin_open(ino, opened).await?;
-        match self.finish_open(&file).await {
+        match self.finish_open(&file, retry == Some(true)).await {
             Ok(flags) => Ok((self.files.add(file), flags)),
             Err(error) => {
                 self.end_open(&file).await;
-                Err(failed_inode("open", &error))
+                let errno = failed_inode("open", &error);
+                if errno == Errno::ESTALE && retry.is_none() {
+                    self.retries.expect(who.thread);
+                }
+                Err(errno)
             }
         }
     }
@@ -81,8 +86,9 @@ impl State {
         }
     }
 
-    /// Revalidates the kernel's cached pages and attributes for close-to-open consistency.
-    async fn finish_open(&self, file: &OpenFile) -> Result<FopenFlags, Error> {
+    /// Revalidates the kernel's cached pages and attributes for close-to-open consistency. `is_current` means that
+    /// this call has looked the name up at the NameNode.
+    async fn finish_open(&self, file: &OpenFile, is_current: bool) -> Result<FopenFlags, Error> {
         let mut attr = if file.opened.truncate {
             let attr = self.truncate_at_open(file).await;
             self.changed();
@@ -91,7 +97,7 @@ impl State {
             self.client.getattr(&Caller::CHECKED, file.ino).await?
         };
         self.lay_over(&mut attr);
-        if attr.nlink == 0 && self.inodes.opens(file.ino) <= 1 {
+        if attr.nlink == 0 && !is_current && self.inodes.opens(file.ino) <= 1 {
             // Another mount just unlinked the file. ESTALE makes the kernel repeat the lookup and honor O_CREAT.
             let what = format!("open inode {}", file.ino);
             return Err(Error::Invalid {

@@ -11,7 +11,14 @@ use std::time::Duration;
 
 impl State {
     /// Returns the attributes and how long the kernel may cache them.
-    pub(crate) async fn lookup(&self, at: At) -> Result<(FileAttr, Duration), Errno> {
+    pub(crate) async fn lookup(&self, thread: u32, at: At) -> Result<(FileAttr, Duration), Errno> {
+        let result = self.find(at).await;
+        let found = result.as_ref().ok().map(|(attr, _)| Ino(attr.ino.0));
+        self.retries.looked_up(thread, found);
+        result
+    }
+
+    async fn find(&self, at: At) -> Result<(FileAttr, Duration), Errno> {
         let attr = match at.path.first().map(Vec::as_slice) {
             Some(b".") => self.lookup_self(at.base).await?,
             Some(b"..") => self.lookup_parent(&at).await?,
