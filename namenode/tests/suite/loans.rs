@@ -172,6 +172,19 @@ fn what_was_answered_before_it_was_decided_has_its_own_time() {
         dated(first, unlink(d, "late")),
     ];
     assert!(c.batch(&mut a, &more).iter().all(Result::is_ok));
+    // The unlink waits for the create of its file, so it runs after the later create.
+    (c.wall, c.mono) = (c.wall + SECOND, c.mono + SECOND);
+    let overtaken = [
+        dated(stamp + 1, create(d, "y")),
+        dated(stamp + 2, unlink(d, "y")),
+        dated(stamp + 3, create(d, "z")),
+    ];
+    assert!(c.batch(&mut a, &overtaken).iter().all(Result::is_ok));
+    let shown = c.rows("dirstat");
+    assert_eq!(
+        shown.iter().find(|row| row[0] == i(d)).unwrap()[4..],
+        [i(stamp + 3), i(stamp + 3)]
+    );
 }
 
 /// S31.
