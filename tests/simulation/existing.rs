@@ -10,7 +10,9 @@ use boomfs_client::{At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, SetA
 use boomfs_io::Io;
 use boomfs_io::sim::World;
 use boomfs_tests::Numbers;
+use boomfs_wire::SessionId;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TASKS: u64 = 4;
@@ -49,8 +51,8 @@ struct Task {
     number: u64,
     numbers: Numbers,
     dirs: Vec<Ino>,
-    /// The inode that the task last looked up, as an open file would keep it.
-    last: Option<Ino>,
+    /// The inode that each client last looked up, as an open file would keep it.
+    last: BTreeMap<SessionId, Ino>,
 }
 
 impl Task {
@@ -62,7 +64,10 @@ impl Task {
 
     async fn read(&mut self, client: &Client) -> Result<String, Error> {
         let place = self.place();
-        match (self.numbers.below(8), self.last) {
+        match (
+            self.numbers.below(8),
+            self.last.get(&client.session()).copied(),
+        ) {
             (0, _) => {
                 let (mut listed, mut after, mut end) = (Vec::new(), 0, false);
                 while !end {
@@ -89,7 +94,7 @@ impl Task {
             },
             _ => {
                 let attr = client.lookup(&ROOT, &place, false).await?;
-                self.last = Some(attr.ino);
+                self.last.insert(client.session(), attr.ino);
                 Ok(shown(&attr))
             }
         }
@@ -209,7 +214,7 @@ async fn work(world: &World, seed: u64, delegates: bool) -> Result<(Vec<String>,
                 number,
                 numbers: Numbers(seed * TASKS + number),
                 dirs: dirs.clone(),
-                last: None,
+                last: BTreeMap::new(),
             };
             tokio::task::spawn_local(task.run(world.node("own"), own.clone(), other.clone()))
         })

@@ -153,20 +153,21 @@ impl Lab {
         command
     }
 
-    /// Starts the binary and leaves it running. A mount also gets the options in `BOOMFS_TEST_MOUNT_OPTIONS`.
+    /// Starts the binary and leaves it running. A mount gets the options in `BOOMFS_TEST_MOUNT_OPTIONS` before its own.
     pub fn start<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Process> {
         let name = args
             .iter()
             .take(1)
             .map(|arg| arg.as_ref().to_string_lossy())
             .collect::<String>();
-        let mut command = self.command(args);
+        let (subcommand, rest) = args.split_at(args.len().min(1));
+        let mut command = self.command(subcommand);
         if ["up", "mount"].contains(&name.as_str())
             && let Some(options) = std::env::var_os("BOOMFS_TEST_MOUNT_OPTIONS")
         {
             command.arg("-o").arg(options);
         }
-        Process::start(&format!("boomfs {name}"), &mut command)
+        Process::start(&format!("boomfs {name}"), command.args(rest))
     }
 
     /// A shell script that runs in the lab's directory with the lab's certificates. `$BOOMFS` is the binary.

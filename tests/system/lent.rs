@@ -102,7 +102,10 @@ fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     lab.sh(&up.mount, "mkdir d && touch $(seq -f d/f%g 300) && echo old | tee d/read d/written d/linked && ln d/linked link")?;
     up.stop()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "-o", "attr_timeout=0"])?;
+    let up = Up::start(
+        &lab,
+        &["--datanodes", "1", "-o", "delegate=new,attr_timeout=0"],
+    )?;
     let (there, place) = (up.mount.join("d"), lab.mountpoint("all")?);
     let (shown, data) = (place.display().to_string(), up.data.display().to_string());
     let mut mount = lab.start(&[

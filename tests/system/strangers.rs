@@ -117,7 +117,11 @@ fn a_datanode_with_a_new_folder_waits_until_the_old_one_is_removed() -> Result<(
     }
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 2)?;
-    lab.sh(&parts.mountpoint, "printf kept > kept && sync kept")?;
+    // A smaller block would stay in the journal and have no file yet.
+    lab.sh(
+        &parts.mountpoint,
+        "yes | head -c 100000 > kept && sync kept",
+    )?;
     // Each has a replica: a DataNode that was slow gets its own a moment later.
     parts.settled(MINUTE, |status| {
         let nodes = status.get("datanodes").and_then(Value::as_array);
@@ -163,6 +167,6 @@ fn a_datanode_with_a_new_folder_waits_until_the_old_one_is_removed() -> Result<(
     ensure!(lab.sh(&blocks, "find . -type f | wc -l")? == before && before.trim() != "0");
     let status = parts.settled(MINUTE, |status| numbers(status, true).len() == 2)?;
     ensure!(numbers(&status, false).is_empty(), "{status}");
-    ensure!(fs::read(parts.mountpoint.join("kept"))? == b"kept");
+    ensure!(fs::read(parts.mountpoint.join("kept"))? == b"y\n".repeat(50_000));
     Ok(())
 }
