@@ -139,7 +139,7 @@ impl Scratch {
             match work {
                 Work::CreateEmpty => fs::write(new, [])?,
                 Work::Create => fs::write(new, [7; SMALL])?,
-                Work::Stat => drop(fs::metadata(old)?),
+                Work::Stat => _ = fs::metadata(old)?,
                 Work::Read => drop(fs::read(old)?),
                 Work::ListNames => fs::read_dir(dir)?.try_for_each(|entry| entry.map(drop))?,
                 Work::List => {

@@ -235,6 +235,8 @@ async fn work(world: &World, seed: u64, delegate: Delegate) -> Result<Vec<String
             // The client must leave renames across quota roots to the NameNode.
             let (root, at) = (Caller::default(), worker.draw(worker.dirs.len()));
             let dir = worker.dirs.get(at).context("no directory")?;
+            // The other client can use the inode number only once the directory is committed.
+            worker.client.settle().await?;
             let outcome = other.set_quota(&root, *dir, 9_000, 0).await;
             let outcome = outcome.map_err(|error| error.errno());
             history.push(format!("quota at step {turn}: {outcome:?}"));
