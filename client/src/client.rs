@@ -13,4 +13,5 @@ mod locks;
 pub mod namespace;
 pub mod query;
 mod rename;
+mod trash;
 mod trees;

@@ -36,6 +36,7 @@ impl Subject {
             Op::Unlink { at } => Subject::at("unlink", at),
             Op::Rmdir { at } => Subject::at("rmdir", at),
             Op::RemoveTree { at } => Subject::at("remove tree", at),
+            Op::Undelete { at, .. } => Subject::at("restore", at),
             Op::Rename { from, .. } | Op::RenameWhiteout { from, .. } => {
                 Subject::at("rename", from)
             }

@@ -35,6 +35,9 @@ pub fn prepare(
     if running.find("dirstat").is_some() {
         sources.push(("queries/usage.olg", include_str!("queries/usage.olg")));
     }
+    if running.find("trashed").is_some() {
+        sources.push(("queries/trash.olg", include_str!("queries/trash.olg")));
+    }
     let host = Host {
         sources: &sources,
         functions: &functions::all(now_ns),

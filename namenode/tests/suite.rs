@@ -114,6 +114,9 @@ mod streams;
 #[path = "suite/sweep.rs"]
 mod sweep;
 
+#[path = "suite/trash.rs"]
+mod trash;
+
 #[path = "suite/accounts.rs"]
 mod accounts;
 

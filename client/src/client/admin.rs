@@ -100,8 +100,9 @@ impl Client {
         expect_done("transfer leadership", &self.command(caller, op).await?)
     }
 
-    /// Limits the inodes (including `dir`) and file bytes of a directory tree; 0 means unlimited. Counting an existing
-    /// tree blocks the NameNodes for about 4 s per million files. Fails with ENOTDIR if `dir` is not a directory.
+    /// Limits the inodes (including `dir`) and file bytes of a directory tree; 0 means unlimited. Waits until the
+    /// NameNode has counted the tree. Fails with EBUSY if that outlasts the deadline; the count then continues, and the
+    /// call can be repeated. Fails with ENOTDIR if `dir` is not a directory.
     pub async fn set_quota(
         &self,
         caller: &Caller,

@@ -168,8 +168,8 @@ fn a_whiteout_is_a_device_that_counts_against_the_quota() {
     let mut c = Real::new(1);
     let a = &mut c.client("a");
     let dir = c.attr(a, mkdir_mode(1, "d", 0o777)).ino;
-    let file = c.attr(a, create(dir, "f")).ino;
     c.ok(a, cmd("set_quota", dir, "", [i(3), i(0)]));
+    let file = c.attr(a, create(dir, "f")).ino;
     assert_eq!(c.attr(a, whiteout(dir, "f", "g").by(7, 8, &[])).ino, file);
     let left = c.lookup(dir, "f", false).unwrap();
     assert_eq!(

@@ -7,6 +7,14 @@ fn quota(dir: i64, files: i64, bytes: i64) -> Command {
     cmd("set_quota", dir, "", [i(files), i(bytes)])
 }
 
+/// Runs a command as a client does, with a retry after the NameNode has counted a subtree.
+fn retrying(c: &mut Real, a: &mut Client, command: Command) -> Answer {
+    match c.run_one(a, command.clone()) {
+        Err(errno) if errno == "EAGAIN" => c.run_one(a, command),
+        answer => answer,
+    }
+}
+
 /// Inodes and bytes that count for a quota.
 fn has(c: &mut Real, dir: i64) -> (i64, i64) {
     let rows = c.rows("quota");
@@ -38,7 +46,7 @@ fn a_directory_holds_no_more_than_its_quota() {
     ] {
         assert_eq!(c.err(&mut a, wrong), errno);
     }
-    c.ok(&mut a, quota(d, 5, 2000));
+    retrying(&mut c, &mut a, quota(d, 5, 2000)).unwrap();
     assert_eq!(has(&mut c, d), (3, 1000));
     c.ok(&mut a, create(below, "g"));
     c.ok(&mut a, symlink(d, "h", "f"));
@@ -74,7 +82,7 @@ fn a_directory_holds_no_more_than_its_quota() {
     c.ok(&mut a, setattr(file, "", cut));
     assert_eq!(has(&mut c, d), (4, 0));
     c.ok(&mut a, create(d, "i"));
-    c.ok(&mut a, quota(d, 0, 0));
+    retrying(&mut c, &mut a, quota(d, 0, 0)).unwrap();
     assert!(c.rows("realm").is_empty());
     c.ok(&mut a, mkdir(below, "i"));
 }
@@ -236,7 +244,7 @@ fn whatever_is_done_the_counts_stay_right() {
             .quota(dir)
             .is_some_and(|(_, most, has)| *most > 0 && has >= most);
         let (is_quota, has_no_name) = (command.op == "set_quota", command.op == "tmpfile");
-        let answer = c.run_one(&mut a, command);
+        let answer = retrying(&mut c, &mut a, command);
         if let (true, Ok(made)) = (has_no_name, &answer) {
             nameless = Attr::from(&made[1]).ino;
         }
@@ -270,7 +278,7 @@ fn a_block_that_failed_is_replaced_whatever_is_left() {
     let nodes = [c.datanode("d1", 1), c.datanode("d2", 2)];
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let [f, g] = ["f", "g"].map(|name| c.attr(&mut a, create_with(d, name, true, true, 0)).ino);
-    c.ok(&mut a, quota(d, 0, 1000));
+    retrying(&mut c, &mut a, quota(d, 0, 1000)).unwrap();
     let add = |offset, failed| cmd("add_block", f, "", [i(offset), failed]);
     let given = c.ok(&mut a, add(0, none()));
     write(&mut c, &mut a, g, 0, 2000).unwrap();
@@ -282,4 +290,106 @@ fn a_block_that_failed_is_replaced_whatever_is_left() {
     assert_ne!(given[1], other[1]);
     let size = c.look(f).unwrap().block_size;
     assert_eq!(c.err(&mut a, add(size, none())), "EDQUOT");
+}
+
+/// Commits one batch in which a step of the count follows every third command.
+fn interleave(c: &mut Real, a: &mut Client, commands: &[Command]) {
+    let ack = a.seq;
+    let requests = commands.iter().map(|command| {
+        a.seq += 1;
+        c.request(a, a.seq, ack, command)
+    });
+    let requests = requests.collect();
+    let [zero, none] = [i(0), none()];
+    let mut step = vec![zero.clone(); 6];
+    step.extend([none.clone(), s("recount_quota"), zero, none.clone(), none]);
+    let entries = c.proposal(requests);
+    let mixed = entries
+        .chunks(3)
+        .flat_map(|some| [some, &[list(step.clone())]].concat());
+    c.wall += 1_000_000;
+    c.decide(list([i(c.wall), list(mixed)]));
+}
+
+/// The usage of every quota equals a count of the tree, whatever moved while the NameNode counted.
+#[test]
+fn a_count_in_steps_follows_concurrent_changes() {
+    for seed in 0..u64::from(cases().div_ceil(8)) {
+        let mut chance = Chance(seed);
+        let mut c = Real::new(1);
+        let a = &mut c.client("a");
+        let mut dirs = vec![1];
+        for n in 0..40 {
+            let parent = dirs[dirs.len() - 1 - chance.below(dirs.len().min(4))];
+            dirs.push(c.attr(a, mkdir(parent, &format!("d{n}"))).ino);
+            c.ok(a, create(parent, &format!("f{n}")));
+        }
+        if seed == 0 {
+            for half in 0..2 {
+                let many = (0..600).map(|n| create(dirs[8], &format!("g{half}-{n}")));
+                c.batch(a, &many.collect::<Vec<_>>());
+            }
+        }
+        for round in 0..6 {
+            let seen = Seen::new(&mut c);
+            let dir = match seen.quotas.first() {
+                Some(quota) if round % 3 == 2 => quota.0,
+                _ => seen.dirs[chance.below(10)],
+            };
+            let mut commands = vec![quota(dir, if round % 3 == 2 { 0 } else { 1 << 20 }, 0)];
+            for n in 0..30 {
+                let [old, other] = [0; 2].map(|_| &seen.names[chance.below(seen.names.len())]);
+                let to = seen.dirs[chance.below(seen.dirs.len())];
+                let name = format!("a{round}-{n}");
+                commands.push(match chance.below(8) {
+                    0 => create(to, &name),
+                    1 => mkdir(to, &name),
+                    2 => unlink(old.0, &old.1),
+                    3 => exchange(old.0, &old.1, other.0, &other.1),
+                    _ => rename(old.0, &old.1, to, &name),
+                });
+            }
+            interleave(&mut c, a, &commands);
+            assert!(c.rows("quota_recount").is_empty());
+            let seen = Seen::new(&mut c);
+            for (dir, _, has) in &seen.quotas {
+                let inodes = seen.names.iter().map(|name| name.2).chain([1]);
+                let counted =
+                    inodes.filter(|ino| seen.quota(*ino).is_some_and(|root| root.0 == *dir));
+                assert_eq!(
+                    usize::try_from(*has),
+                    Ok(counted.count()),
+                    "seed {seed}, round {round}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_continues_a_count_and_delegates_nothing_meanwhile() {
+    let mut c = Real::new(1);
+    let a = &mut c.client("a");
+    let dir = c.attr(a, mkdir(1, "d")).ino;
+    c.ok(a, create(dir, "f"));
+    a.seq += 1;
+    let request = c.request(a, a.seq, 0, &quota(dir, 9, 0));
+    let entries = c.proposal(vec![request]);
+    c.feed("steps_down", vec![list([i(1), i(2)])]);
+    c.decide(list([i(c.wall + 1), list(entries)]));
+    assert_eq!(
+        (c.rows("quota_recount").len(), has(&mut c, dir)),
+        (1, (1, 0))
+    );
+    c.govern();
+    c.hello("a", a.session, 0);
+    c.ok(a, cmd("mkdir", 1, "e", [i(0o755), i(0), b(true)]));
+    assert!(c.rows("loan").is_empty());
+    assert_eq!(c.err(a, quota(1, 9, 0)), "EAGAIN");
+    c.pass(1);
+    assert_eq!(
+        (c.rows("quota_recount").len(), has(&mut c, dir)),
+        (0, (2, 0))
+    );
+    c.ok(a, quota(dir, 9, 0));
 }

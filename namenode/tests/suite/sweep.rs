@@ -34,10 +34,9 @@ fn a_tree_vanishes_at_once_and_is_deleted_in_steps() {
     c.ok(a, remove_tree(top, "tree"));
     assert_eq!(c.lookup(top, "tree", false), Err("ENOENT".to_owned()));
     assert_eq!(c.lookup(tree, "..", false), Err("ENOENT".to_owned()));
+    let slots = c.slot;
     c.pass(1);
-    // The step also detached one directory.
-    assert_eq!(c.rows("orphan").len(), 4095);
-    c.pass(4);
+    assert!(c.slot - slots >= 5, "a step removes at most 1,024 entries");
     assert_eq!(c.rows("detached").len(), 0);
     assert_eq!(c.column("dirstat", 0), [1, top]);
     assert_eq!(c.rows("orphan").len(), 5001);

@@ -416,4 +416,25 @@ pub enum Op {
         /// Also requests up to this many directories below them (at most 256).
         descendants: u32,
     },
+    /// Sets the policy of the trash. Requires UID 0. Answer: [`Answer::Done`].
+    SetTrash {
+        /// Whether further deletions go to the trash. Existing entries stay until they expire.
+        enabled: bool,
+        /// How long entries stay, in ns.
+        keep_ns: u64,
+        /// The oldest entries go earlier while less than this share of the cluster's space is free.
+        min_free_percent: u32,
+    },
+    /// Deletes all entries of the trash, in the background. Requires UID 0. Answer: [`Answer::Done`].
+    EmptyTrash,
+    /// Restores one entry of the trash; see the relation `trash_entry`. A directory is restored without its entries,
+    /// under a new inode number. Answer: [`Answer::Attr`].
+    Undelete {
+        /// The new name.
+        at: At,
+        /// The entry's inode.
+        ino: Ino,
+        /// The entry's `Id`.
+        id: u64,
+    },
 }

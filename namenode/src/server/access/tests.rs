@@ -105,7 +105,7 @@ fn each_operation_needs_its_privilege() {
              AddBlock CopyBlock ReserveGeneration CommitGeneration Commit CommitSparse Punch SetReplication",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
-        ("ok ok ok EPERM EROFS", "ReserveInodes RemoveTree"),
+        ("ok ok ok EPERM EROFS", "ReserveInodes RemoveTree Undelete"),
         (
             "ok ok EPERM EPERM EROFS",
             "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
@@ -114,7 +114,7 @@ fn each_operation_needs_its_privilege() {
         (
             "ok EPERM EPERM EPERM EROFS",
             "AddNameNode RemoveNameNode Transfer RemoveDataNode ForgetLoss Revoke SetQuota MakeToken SetAccount \
-             SetGroup IssueCredential RevokeCredential",
+             SetGroup IssueCredential RevokeCredential SetTrash EmptyTrash",
         ),
     ] {
         for variant in variants.split(' ') {
