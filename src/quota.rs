@@ -4,10 +4,12 @@ use crate::cli::Find;
 use crate::fs::RemotePath;
 use crate::lost::rows;
 use crate::{cluster, output};
-use boomfs_client::Client;
+use boomfs_client::{Caller, Client, Ino, errno};
+use indicatif::ProgressBar;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Arguments of `boomfs quota`.
 #[derive(clap::Args, Debug)]
@@ -71,12 +73,45 @@ async fn set(client: &Client, path: &RemotePath, args: &Args) -> anyhow::Result<
     let now = now.copied().unwrap_or_default();
     let files = args.files.unwrap_or(now.0);
     let bytes = args.bytes.unwrap_or(now.1);
-    client.set_quota(&caller, dir, files, bytes).await?;
+    let mut setting = std::pin::pin!(set_and_count(client, &caller, dir, files, bytes));
+    let progress = ProgressBar::new_spinner();
+    loop {
+        tokio::select! {
+            done = &mut setting => break done?,
+            () = tokio::time::sleep(Duration::from_secs(1)) => {}
+        }
+        if let Some(counted) = counted(client).await? {
+            progress.set_message(format!("{counted} files counted"));
+        }
+    }
+    progress.finish_and_clear();
     let (files, bytes) = (
         most(files, files.to_string()),
         most(bytes, output::size(bytes)),
     );
     output::line(&format!("{path}: files: {files}, bytes: {bytes}"))
+}
+
+/// Sets a quota. Counting a large tree can outlast the timeout of one request.
+async fn set_and_count(
+    client: &Client,
+    caller: &Caller,
+    dir: Ino,
+    files: u64,
+    bytes: u64,
+) -> anyhow::Result<()> {
+    loop {
+        match client.set_quota(caller, dir, files, bytes).await {
+            Err(error) if error.errno() == errno::EBUSY && counted(client).await?.is_some() => {}
+            done => return Ok(done?),
+        }
+    }
+}
+
+/// The progress of the NameNode's count, if one is running.
+async fn counted(client: &Client) -> anyhow::Result<Option<u64>> {
+    let query = "? counted(Files) :- quota_recount(Files: Files);";
+    Ok(rows(client, query).await?.pop().map(|(files,)| files))
 }
 
 /// Formats a limit.
