@@ -67,6 +67,8 @@ pub enum Command {
     Revoke(crate::token::Revoke),
     /// List or set directory quotas
     Quota(crate::quota::Args),
+    /// Keep deleted files for a while, list them and restore them
+    Trash(crate::trash::Args),
     /// List or acknowledge byte ranges that were lost from all replicas
     Lost(crate::lost::Args),
     /// Inject faults into a test cluster under load and check for data loss
@@ -113,6 +115,19 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
         Ok(span) if !span.is_zero() => Ok(span),
         _ => Err("must be a finite number greater than zero".into()),
     }
+}
+
+/// Parses a positive duration with units, such as 90s, 1h30m or 7d, or a number of seconds.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let Ok(span) = text.parse::<jiff::Span>() else {
+        return seconds(text)
+            .map_err(|_| "must be a duration, such as 90s, 30m, 1h or 7d".to_owned());
+    };
+    let length = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
+    let length = length.ok().filter(jiff::SignedDuration::is_positive);
+    length
+        .map(jiff::SignedDuration::unsigned_abs)
+        .ok_or_else(|| "must be greater than zero, in weeks or a smaller unit".to_owned())
 }
 
 /// The default NameNode port.
@@ -279,6 +294,16 @@ mod tests {
         assert!(bytes("").is_err());
         assert!(bytes("1x").is_err());
         assert!(bytes("99999999T").is_err());
+    }
+
+    #[test]
+    fn durations_have_units() {
+        for (text, seconds) in [("90", 90), ("90s", 90), ("1h30m", 5400), ("7d", 604_800)] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)));
+        }
+        for text in ["", "0s", "-1h", "1y", "soon"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::cli::Find;
 use crate::{cluster, output};
 use anyhow::Context;
-use boomfs_client::Client;
+use boomfs_client::{Client, QueryRequest};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -54,11 +54,27 @@ pub async fn rows<T: for<'a> Deserialize<'a>>(
     query: &str,
 ) -> anyhow::Result<Vec<T>> {
     let answer = client.query(query, LIMIT).await?;
-    let row = |text: &String| {
-        serde_json::from_str(text)
-            .with_context(|| format!("the NameNode sent an unexpected row: {text}"))
-    };
-    answer.rows.iter().map(row).collect()
+    answer.rows.iter().map(|text| parse(text)).collect()
+}
+
+/// Like [`rows`], for a result of any size and in no particular order.
+pub async fn each_row<T: for<'a> Deserialize<'a>>(
+    client: &Client,
+    query: &str,
+) -> anyhow::Result<Vec<T>> {
+    let mut stream = client.open_query(QueryRequest::new(query)).await?;
+    let mut all = Vec::new();
+    while let Some(page) = stream.next().await? {
+        for text in &page.added {
+            all.push(parse(text)?);
+        }
+    }
+    Ok(all)
+}
+
+fn parse<T: for<'a> Deserialize<'a>>(text: &str) -> anyhow::Result<T> {
+    serde_json::from_str(text)
+        .with_context(|| format!("the NameNode sent an unexpected row: {text}"))
 }
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {

@@ -38,6 +38,7 @@ mod signals;
 mod stats;
 mod status;
 mod token;
+mod trash;
 mod umount;
 mod up;
 mod users;
@@ -121,6 +122,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Token(args) => token::run(args).await,
             Command::Revoke(args) => token::revoke(args).await,
             Command::Quota(args) => quota::run(args).await,
+            Command::Trash(args) => trash::run(args).await,
             Command::Lost(args) => lost::run(args).await,
             Command::Drill(args) => drill::run(args).await,
             Command::Check(_)

@@ -113,6 +113,12 @@ function detailPanels() {
       ["Directory", (row) => fileLink(row.Path), "name"],
       ["Files", (row) => gauge(row.Files, row.MaxFiles, count)],
       ["Space", (row) => gauge(row.Bytes, row.MaxBytes, size)],
+      ["", (row) => (row.Counting ? badge("counting", "warn") : "")],
+    ]),
+    tablePanel("Trash", named("trash"), "The trash is disabled.", [
+      ["Retention", (row) => (row.Enabled ? plural(Math.ceil(Number(row.Keep) / 6e10), "minute") : "disabled")],
+      ["Entries", (row) => count(row.Entries), "numeric"],
+      ["Size", (row) => size(row.Bytes), "numeric"],
     ]),
     tablePanel("Files at risk", named("at_risk"), "Every closed file is fully replicated.", [
       ["File", (row) => fileLink(row.Path), "name"],

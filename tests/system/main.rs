@@ -42,6 +42,7 @@ mod shortage;
 mod sparse_files;
 mod strangers;
 mod together;
+mod trash;
 mod trees;
 mod unmount;
 mod upgrades;
