@@ -4,6 +4,7 @@ pub mod agg;
 pub mod changes;
 pub mod events;
 pub mod flows;
+mod gaps;
 pub mod index;
 pub mod lazy;
 pub mod machine;

@@ -5,7 +5,7 @@ use crate::digest::{self, Digest};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
 use crate::engine::recent::Recent;
 use crate::engine::spine::{RowTrace, Tick};
-use crate::engine::tables::{TableWriter, restore_order};
+use crate::engine::tables::{TableWriter, permute, restore_order};
 use crate::engine::views::{Sink, ViewFlow};
 use crate::engine::watch;
 use crate::functions::Function;
@@ -111,7 +111,7 @@ impl Flows {
         let downstream = downstream(&program, &views, |_| true, ids_of());
         let mut flows = Flows {
             batches: vec![None; indexes.len()],
-            recent: vec![Rc::default(); indexes.len()],
+            recent: (0..indexes.len()).map(|_| Rc::default()).collect(),
             indexes,
             worker,
             tables,
@@ -276,6 +276,9 @@ impl Flows {
                     *rel,
                     changes.iter().map(|(_, row, diff)| (row, *diff as i64)),
                 );
+                let inserted = changes.iter().filter(|(_, _, diff)| *diff > 0);
+                let inserted = inserted.map(|(_, row, _)| row);
+                close_gaps(&self.indexes, *rel, inserted, &mut self.recent);
             }
         }
         self.find_off();
@@ -400,7 +403,7 @@ impl Flows {
             indexes.add_primary(*rel, program.relation(*rel));
         }
         self.batches.resize(indexes.len(), None);
-        self.recent.resize(indexes.len(), Rc::default());
+        self.recent.resize_with(indexes.len(), Rc::default);
         let before = self.views.len();
         for (members, recursive) in watch::components(&program, &made) {
             let flow = ViewFlow::install(
@@ -469,6 +472,29 @@ impl Flows {
     /// The unavailable views, with the reason: they or their inputs did not converge.
     pub fn off(&self) -> &BTreeMap<RelId, String> {
         &self.off
+    }
+}
+
+/// Ends the gaps of a relation's arrangements at rows that bypass the write buffers.
+fn close_gaps<'r>(
+    indexes: &Indexes,
+    rel: RelId,
+    inserted: impl Iterator<Item = &'r Row> + Clone,
+    recent: &mut [Rc<Recent>],
+) {
+    for id in indexes.of(rel) {
+        let (def, Some(recent)) = (indexes.get(*id), recent.get_mut(id.0)) else {
+            continue;
+        };
+        // Even after mere deletions, earlier snapshots must not share the gaps that scans will find.
+        let gaps = &mut Rc::make_mut(recent).gaps;
+        if gaps.is_empty() {
+            continue;
+        }
+        for row in inserted.clone() {
+            let (key, val) = permute(row, &def.order, def.key_columns);
+            gaps.insert((key.as_bytes(), val.as_bytes()));
+        }
     }
 }
 

@@ -211,7 +211,13 @@ pub struct Cursor {
     at: Place,
     /// The keys of the first part before this one precede all rows of the other parts.
     alone_until: usize,
+    /// The number of consecutive deleted rows up to `at`, and the first of them.
+    deleted: usize,
+    deleted_from: Place,
 }
+
+/// The number of consecutive deleted rows after which a scan looks for a known gap, or records one.
+const LONG_RUN: usize = if cfg!(test) { 2 } else { 32 };
 
 impl Cursor {
     /// The seek to fill in before [`Cursor::start`]; its buffers are used again.
@@ -223,7 +229,7 @@ impl Cursor {
     pub fn start(&mut self, snapshot: &Snapshot, key_columns: usize) {
         self.parts.clear();
         self.key_columns = key_columns;
-        self.alone_until = 0;
+        (self.alone_until, self.deleted) = (0, 0);
         for (at, batch) in snapshot.batches.iter().enumerate() {
             let last = (self.at.0 == at).then_some(self.at.1);
             if let Some(part) = position(batch, at, key_columns, &self.seek, last) {
@@ -256,6 +262,65 @@ impl Cursor {
     /// Steps to the next row, and returns whether it exists or has been retracted. `None` at the end.
     #[inline]
     pub(crate) fn advance_once(&mut self, snapshot: &Snapshot) -> Option<bool> {
+        let exists = self.next_update(snapshot);
+        if exists == Some(false) {
+            self.pass_deleted(snapshot);
+        } else if self.deleted > 0 {
+            self.end_run(snapshot);
+        }
+        exists
+    }
+
+    /// Counts a deleted row, and jumps to the end of a gap that contains it.
+    #[inline(never)]
+    fn pass_deleted(&mut self, snapshot: &Snapshot) {
+        if self.deleted == 0 {
+            self.deleted_from = self.at;
+        }
+        self.deleted += 1;
+        if self.deleted.is_multiple_of(LONG_RUN)
+            && let Some((key, val)) = snapshot.recent.gaps.end(snapshot.row(self.at))
+        {
+            self.alone_until = 0;
+            for at in (0..self.parts.len()).rev() {
+                self.skip_to(snapshot, at, (&key, &val));
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn end_run(&mut self, snapshot: &Snapshot) {
+        // A run that ends with a jump has no last row to record, and its gap is known already.
+        if std::mem::take(&mut self.deleted) > LONG_RUN {
+            let (from, to) = (snapshot.row(self.deleted_from), snapshot.row(self.at));
+            snapshot.recent.gaps.record(from, to);
+        }
+    }
+
+    /// Moves a part to its first row that is not less than `to`.
+    fn skip_to(&mut self, snapshot: &Snapshot, at: usize, to: (&[u8], &[u8])) {
+        let Some(part) = self.parts.get_mut(at) else {
+            return;
+        };
+        if snapshot.row(part.place()) >= to {
+            return;
+        }
+        // Find the last row before `to`, so that an ordinary step checks the end of the range.
+        let batch = snapshot.batches.get(part.batch);
+        let first_val = |key| batch.map_or(0, |b| b.storage.vals.bounds(key).0);
+        let before = |key, val| snapshot.row((part.batch, key, val)) < to;
+        let key = partition(part.key + 1, part.key_end, |k| before(k, first_val(k))) - 1;
+        let (val, val_end) = match batch {
+            Some(batch) if key != part.key => batch.storage.vals.bounds(key),
+            _ => (part.val, part.val_end),
+        };
+        let val = partition(val + 1, val_end, |v| before(key, v)) - 1;
+        (part.key, part.val, part.val_end) = (key, val, val_end);
+        self.step_or_remove(snapshot, at);
+    }
+
+    #[inline]
+    fn next_update(&mut self, snapshot: &Snapshot) -> Option<bool> {
         let first = self.parts.first()?;
         if first.key >= self.alone_until && self.parts.len() > 1 {
             return self.merge(snapshot);

@@ -1,5 +1,6 @@
 //! The write buffer of an arrangement.
 
+use crate::engine::gaps::Gaps;
 use crate::engine::spine::{Diff, hash};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
@@ -22,6 +23,8 @@ pub struct Recent {
     before: RefCell<Vec<usize>>,
     ordered: usize,
     gone: Vec<usize>,
+    /// They cover the batches too, and are kept here because the buffer is copied when a snapshot would see a change.
+    pub(crate) gaps: Gaps,
 }
 
 /// A change of a row.
@@ -83,6 +86,9 @@ impl Recent {
             diff,
             earlier: NONE,
         };
+        if diff > 0 {
+            self.gaps.insert(row_of(&self.bytes, &new).split_at(val));
+        }
         if !self.put(new) {
             self.bytes.truncate(start);
         }
@@ -139,9 +145,16 @@ impl Recent {
         false
     }
 
+    /// Empties the buffer and returns its changes.
+    pub(crate) fn take(&mut self) -> Recent {
+        let mut old = std::mem::take(self);
+        self.gaps = std::mem::take(&mut old.gaps);
+        old
+    }
+
     /// Removes canceled changes.
     fn tidy(&mut self) {
-        let old = std::mem::take(self);
+        let old = self.take();
         for change in old.changed.iter().filter(|c| c.diff != 0) {
             let (start, earlier) = (self.bytes.len(), NONE);
             self.bytes.extend_from_slice(old.bytes_of(change));

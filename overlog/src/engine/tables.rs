@@ -92,7 +92,7 @@ impl TableWriter {
         }
         for arrangement in &mut self.arrangements {
             if let Some(recent) = recent.get_mut(arrangement.id.0) {
-                arrangement.advance(&std::mem::take(Rc::make_mut(recent)), self.now, now);
+                arrangement.advance(&Rc::make_mut(recent).take(), self.now, now);
             }
         }
         self.now = now;

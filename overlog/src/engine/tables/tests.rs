@@ -1,13 +1,16 @@
 //! Arrangements against a map: many rows, changed at random, in batches and not.
 
 use super::*;
+use crate::api::Options;
 use crate::check::{CompileOptions, Sources, compile};
-use crate::engine::flows::all_rows;
-use crate::engine::index::{self, Scan, Snapshot};
+use crate::engine::flows::{Flows, all_rows};
+use crate::engine::index::{self, Cursor, Scan, Snapshot};
 use crate::engine::recent::Point;
 use crate::plan::Schedule;
 use crate::value::Value;
 use differential_dataflow::trace::TraceReader;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use timely::progress::frontier::AntichainRef;
 
 const PROGRAM: &str = "
@@ -145,4 +148,71 @@ fn arrangements_have_what_a_map_has() {
         "{}: enough for hashes of keys",
         model.len()
     );
+}
+
+/// The rows from `low` on, and the number of deleted rows that the scan passed.
+fn scan_from(snapshot: &Snapshot, def: &IndexDef, low: i64) -> (Vec<Row>, usize) {
+    let (mut cursor, mut rows, mut deleted) = (Cursor::default(), Vec::new(), 0);
+    cursor.seek_mut().low = Some((Row::new(&[low.into()]).as_bytes().to_vec(), false));
+    cursor.start(snapshot, def.key_columns);
+    while let Some(exists) = cursor.advance_once(snapshot) {
+        let (key, val) = cursor.row(snapshot);
+        match exists {
+            true => rows.push(restore_order(key, val, &def.order)),
+            false => deleted += 1,
+        }
+    }
+    (rows, deleted)
+}
+
+#[test]
+fn scans_of_a_queue_jump_over_deleted_rows_and_find_new_ones() {
+    // The join makes `A` the key of the table, so that keys have several values.
+    let program = "
+        table t(A: int, B: int) keys(A, B) volatile;
+        table u(A: int) keys(A) volatile;
+        view v(A: int, B: int) kept;
+        view w(A: int, B: int) kept;
+        copies: v(A, B) :- t(A, B);
+        joins: w(A, B) :- u(A), t(A, B);";
+    let mut sources = Sources::new();
+    sources.add("test.olg", program);
+    let (program, _) = compile("test.olg", &sources, &[], CompileOptions::default()).unwrap();
+    let indexes = Arc::new(Schedule::new(&program).unwrap().1);
+    let [table, view] = ["t", "v"].map(|name| program.find(name).unwrap());
+    let options = Options::new(Value::addr("node"));
+    let mut flows = Flows::new(Arc::new(program), Arc::clone(&indexes), &options).unwrap();
+    let row = |n: &i64| Row::new(&[(n / 7).into(), (n % 7).into()]);
+    let mut model: BTreeSet<i64> = (0..8_000).collect();
+    flows.change(&Vec::from_iter(model.iter().map(|n| (table, row(n), true))));
+    let (mut random, mut passed, mut earlier) = (Random(3), 0, Vec::new());
+    for round in 0..300 {
+        let taken = (0..10).filter_map(|_| model.pop_first());
+        flows.change(&Vec::from_iter(taken.map(|n| (table, row(&n), false))));
+        let back = random.below(10 * round + 1);
+        if round % 30 == 29 && model.insert(back) {
+            flows.change(&[(table, row(&back), true)]);
+        }
+        let mut now = Vec::new();
+        for rel in [table, view] {
+            if rel == view && round % 3 != 0 {
+                continue;
+            }
+            flows.catch_up_with(&[table][..usize::from(rel == view)]);
+            let id = indexes.of(rel)[0];
+            let snapshot = flows.snapshot(id);
+            for low in [0, random.below(600)] {
+                let (rows, deleted) = scan_from(&snapshot, indexes.get(id), low);
+                let expected: Vec<Row> = model.range(7 * low..).map(row).collect();
+                assert_eq!(rows, expected, "round {round}");
+                passed += if low == 0 { deleted } else { 0 };
+            }
+            now.push((id, snapshot, model.len()));
+        }
+        for (id, snapshot, rows) in std::mem::replace(&mut earlier, now) {
+            assert_eq!(scan_from(&snapshot, indexes.get(id), 0).0.len(), rows);
+        }
+    }
+    // Without gaps, the scans would pass 600,000 deleted rows.
+    assert!(passed < 60_000, "{passed} deleted rows were passed");
 }
