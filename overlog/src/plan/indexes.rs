@@ -137,10 +137,7 @@ impl Indexes {
             )
         });
         for need in wanted {
-            let unique = !keys.is_empty()
-                && keys.is_subset(&need.known)
-                && need.ranged.is_none()
-                && !need.join;
+            let unique = !keys.is_empty() && keys.is_subset(&need.known) && !need.join;
             if unique || orders.iter_mut().any(|o| o.fit(need)) {
                 continue;
             }

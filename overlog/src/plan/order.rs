@@ -145,8 +145,12 @@ fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet
                 return 5;
             }
             let (_, width) = indexes.best(atom.rel, &known, None);
+            let is_constant = |c: &usize| matches!(atom.args.get(*c), Some(Arg::Const(_)));
             if width == 0 && known.is_empty() {
                 100 + free
+            } else if known.iter().all(is_constant) {
+                // A constant can match most of a table, so the elements of a list go first.
+                41
             } else {
                 // More bound columns usually mean fewer rows.
                 10 + free
