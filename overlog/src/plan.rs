@@ -428,7 +428,7 @@ impl Planner<'_> {
     fn lookup(&self, atom: &Atom, bound: &mut BTreeSet<VarId>, all: &[&Term]) -> Step {
         let known = bound_columns(atom, bound);
         let ranged = order::ranged_column(atom, bound, all);
-        let (index, width) = self.indexes.best(atom.rel, &known, ranged);
+        let (index, width) = self.indexes.best_for(atom, &known, ranged);
         let def = self.indexes.get(index);
         let (head, tail) = def.order.split_at(width);
         let arg = |c: &usize| atom.args.get(*c).cloned().unwrap_or(Arg::Any);

@@ -44,6 +44,11 @@ impl OffsetList {
         }
     }
 
+    /// The memory in use.
+    pub fn size(&self) -> usize {
+        size_of_val(self.narrow.as_slice()) + size_of_val(self.wide.as_slice())
+    }
+
     #[inline]
     pub fn len(&self) -> usize {
         self.zeros + self.narrow.len() + self.wide.len()

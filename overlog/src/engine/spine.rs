@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use timely::container::PushInto;
 
-/// Rows in one slab of bytes, with the offset of each row's end. A slab of keys also has a hash index. It is
+/// Rows in one slab of bytes, with the offset of each row's end. A slab of keys can have a hash index. It is
 /// built as keys are appended, also during incremental merges, so no lookup waits for it.
 pub struct Slab<const KEYS: bool> {
     bytes: Vec<u8>,
@@ -80,7 +80,7 @@ impl Slab<true> {
 impl<const KEYS: bool> Slab<KEYS> {
     /// The approximate memory in use.
     pub(crate) fn size(&self) -> usize {
-        self.bytes.len() + 4 * (self.len() + self.places.slots.len())
+        self.bytes.len() + self.ends.size() + 4 * self.places.slots.len()
     }
 
     #[inline]
@@ -91,6 +91,18 @@ impl<const KEYS: bool> Slab<KEYS> {
             self.ends.index(index - 1)
         };
         (start, self.ends.index(index))
+    }
+
+    fn with_room(rows: usize, bytes: usize, hashed: bool) -> Self {
+        Slab {
+            bytes: Vec::with_capacity(bytes),
+            ends: OffsetList::with_capacity(rows),
+            places: match hashed {
+                true => Places::with_room(rows),
+                false => Places::none(),
+            },
+            range: (0, 0),
+        }
     }
 
     fn push_bytes(&mut self, row: &[u8]) {
@@ -140,19 +152,13 @@ impl<const KEYS: bool> BatchContainer for Slab<KEYS> {
     }
 
     fn with_capacity(size: usize) -> Self {
-        Slab {
-            bytes: Vec::new(),
-            ends: OffsetList::with_capacity(size),
-            places: Places::with_room(if KEYS { size } else { 0 }),
-            range: (0, 0),
-        }
+        Self::with_room(size, 0, KEYS)
     }
 
     fn merge_capacity(a: &Self, b: &Self) -> Self {
-        // Room for the bytes grows as they come: merging often cancels much of both sides.
-        let mut merged = Self::with_capacity(a.len() + b.len());
-        merged.bytes.reserve(a.bytes.len().max(b.bytes.len()));
-        merged
+        // Growing would copy the bytes, whereas capacity that is never written is not resident.
+        let hashed = a.places.room != Places::none().room;
+        Self::with_room(a.len() + b.len(), a.bytes.len() + b.bytes.len(), hashed)
     }
 
     fn reborrow<'b, 'a: 'b>(item: &'a [u8]) -> &'b [u8] {
@@ -187,6 +193,14 @@ struct Places {
 }
 
 impl Places {
+    /// An index that stays empty, because it never runs out of room.
+    fn none() -> Places {
+        Places {
+            room: usize::MAX,
+            ..Places::default()
+        }
+    }
+
     fn with_room(room: usize) -> Places {
         if room <= FEW {
             return Places::default();
@@ -290,11 +304,35 @@ pub fn batch_of<'r>(
     rows: usize,
     time: Tick,
 ) -> Option<Batch<Tick>> {
-    let mut storage = OrdValStorage::<Layout<Tick>> {
-        keys: BatchContainer::with_capacity(rows),
-        vals: Vals::with_capacity(rows, rows),
-        upds: Upds::with_capacity(rows, 1),
+    let room = Room {
+        rows,
+        hashed: true,
+        ..Room::default()
     };
+    build_batch(changes, room, time)
+}
+
+/// What to allocate for a batch.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Room {
+    pub rows: usize,
+    pub key_bytes: usize,
+    pub val_bytes: usize,
+    pub hashed: bool,
+}
+
+/// As [`batch_of`].
+pub(crate) fn build_batch<'r>(
+    changes: impl Iterator<Item = (&'r [u8], &'r [u8], Diff)>,
+    room: Room,
+    time: Tick,
+) -> Option<Batch<Tick>> {
+    let mut storage = OrdValStorage::<Layout<Tick>> {
+        keys: Slab::with_room(room.rows, room.key_bytes, room.hashed),
+        vals: Vals::with_capacity(room.rows, 0),
+        upds: Upds::with_capacity(room.rows, 1),
+    };
+    storage.vals.vals = Slab::with_room(room.rows, room.val_bytes, false);
     let mut updates = UpdsBuilder::default();
     for (key, val, diff) in changes {
         if storage.keys.last() != Some(key) {

@@ -2,7 +2,7 @@
 
 use crate::engine::recent::Recent;
 use crate::engine::spine::{
-    Diff, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, batch_of,
+    Diff, Room, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, build_batch,
 };
 use crate::engine::state::Delta;
 use crate::ir::{RelId, Relation, Type};
@@ -34,6 +34,8 @@ struct Arrangement {
     key_columns: usize,
     /// The number of leading columns that identify a row.
     identity: usize,
+    /// Whether batches get a hash index. Secondary indexes are only scanned, unless a join has set their key.
+    hashed: bool,
     writer: TraceWriter<RowSpine<Tick>>,
 }
 
@@ -51,12 +53,14 @@ impl TableWriter {
         let mut arrangements = Vec::new();
         for id in indexes.of(rel) {
             let def = indexes.get(*id);
+            let primary = arrangements.is_empty();
             let info = || OperatorInfo::new(id.0, id.0, Rc::from([id.0]));
             let (trace, writer) = RowTrace::new(RowSpine::new(info(), None, None), info(), None);
             traces.insert(*id, trace);
             arrangements.push(Arrangement {
                 id: *id,
-                order: (!is_own(&def.order)).then(|| def.order.clone()),
+                order: (!primary || !is_own(&def.order)).then(|| def.order.clone()),
+                hashed: primary || def.key_columns < def.order.len(),
                 key_columns: def.key_columns,
                 identity: def.unique_width,
                 writer,
@@ -129,7 +133,12 @@ impl Arrangement {
     fn advance(&mut self, recent: &Recent, from: Tick, to: Tick) {
         let (lower, upper) = (Antichain::from_elem(from), Antichain::from_elem(to));
         let time = to - 1;
-        match batch_of(recent.in_order(), recent.rows(), time) {
+        let room = Room {
+            rows: recent.rows(),
+            hashed: self.hashed,
+            ..Room::default()
+        };
+        match build_batch(recent.in_order(), room, time) {
             Some(batch) => {
                 let since = Antichain::from_elem(Tick::minimum());
                 let span = Span::new(Description::new(lower, upper, since), Some(Rc::new(batch)));

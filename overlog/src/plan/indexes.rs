@@ -1,7 +1,7 @@
 //! Index selection. A column order serves lookups on any of its prefixes, so all access patterns are collected first
 //! and then covered with few orders.
 
-use crate::ir::{Program, RelId, RelKind, Relation};
+use crate::ir::{Arg, Atom, Program, RelId, RelKind, Relation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Index of an arrangement in [`Indexes`].
@@ -13,12 +13,24 @@ pub struct IndexId(pub usize);
 pub struct IndexDef {
     /// The relation.
     pub rel: RelId,
-    /// All its columns, in the arrangement's order.
+    /// The stored columns, in the arrangement's order. Only a secondary index of a table can omit columns.
     pub order: Vec<usize>,
     /// How many leading columns are the arrangement's key; the rest is its value.
     pub key_columns: usize,
     /// The number of leading columns that identify a row.
     pub unique_width: usize,
+}
+
+impl IndexDef {
+    /// Whether the arrangement stores every column that an atom uses.
+    pub(crate) fn covers(&self, atom: &Atom) -> bool {
+        used_columns(atom).all(|c| self.order.contains(&c))
+    }
+}
+
+/// The columns of an atom that are not wildcards.
+pub(crate) fn used_columns(atom: &Atom) -> impl Iterator<Item = usize> {
+    (0..atom.args.len()).filter(|c| !matches!(atom.args.get(*c), Some(Arg::Any)))
 }
 
 /// An access pattern that a rule requires.
@@ -151,11 +163,8 @@ impl Indexes {
         for (i, order) in orders.into_iter().enumerate() {
             let columns: Vec<usize> = order.blocks.into_iter().flatten().collect();
             let unique_width = unique_width(&columns, &keys);
-            let default = if i == 0 {
-                keys.len()
-            } else {
-                unique_width.min(columns.len())
-            };
+            // Rows without a value need no offsets for it.
+            let default = if i == 0 { keys.len() } else { columns.len() };
             let id = IndexId(self.defs.len());
             let key_columns = order.key_columns.unwrap_or(default);
             self.defs.push(IndexDef {
@@ -165,6 +174,28 @@ impl Indexes {
                 unique_width,
             });
             self.of.entry(rel).or_default().push(id);
+        }
+    }
+
+    /// Drops the columns that no rule reads from the secondary indexes of a table, if that halves them. `uses` has the
+    /// columns that each access pattern reads.
+    pub(crate) fn narrow(&mut self, rel: RelId, uses: &BTreeMap<Need, BTreeSet<usize>>) {
+        let mut read: BTreeMap<IndexId, BTreeSet<usize>> = BTreeMap::new();
+        for (need, columns) in uses {
+            let (id, _) = self.best(rel, &need.known, need.ranged);
+            read.entry(id).or_default().extend(columns);
+        }
+        for id in self.of.get(&rel).into_iter().flatten().skip(1) {
+            let (Some(def), Some(read)) = (self.defs.get_mut(id.0), read.get(id)) else {
+                continue;
+            };
+            let mut order = def.order.clone();
+            let rest = order.split_off(def.unique_width);
+            order.extend(rest.into_iter().filter(|c| read.contains(c)));
+            // A join sets a shorter key, and reads whole rows.
+            if def.key_columns == def.order.len() && 2 * order.len() <= def.order.len() {
+                (def.key_columns, def.order) = (order.len(), order);
+            }
         }
     }
 
@@ -180,14 +211,35 @@ impl Indexes {
         known: &BTreeSet<usize>,
         ranged: Option<usize>,
     ) -> (IndexId, usize) {
+        self.best_of(self.of(rel).iter(), known, ranged)
+    }
+
+    /// As [`Indexes::best`], among the arrangements that have the columns of an atom.
+    pub(crate) fn best_for(
+        &self,
+        atom: &Atom,
+        known: &BTreeSet<usize>,
+        ranged: Option<usize>,
+    ) -> (IndexId, usize) {
+        let all = self.of(atom.rel).iter();
+        self.best_of(all.filter(|id| self.get(**id).covers(atom)), known, ranged)
+    }
+
+    fn best_of<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a IndexId>,
+        known: &BTreeSet<usize>,
+        ranged: Option<usize>,
+    ) -> (IndexId, usize) {
         let mut best = (IndexId(usize::MAX), 0);
         let mut score = None;
-        for id in self.of(rel) {
+        for (at, id) in ids.enumerate() {
             let def = self.get(*id);
             let width = def.order.iter().take_while(|c| known.contains(c)).count();
             let unique = width >= def.unique_width;
             let ranged_next = ranged.is_some() && def.order.get(width).copied() == ranged;
-            let this = (unique, width, ranged_next);
+            // Only the primary arrangement has a hash index.
+            let this = (unique, unique && at == 0, width, ranged_next);
             if score.is_none_or(|s| this > s) {
                 score = Some(this);
                 best = (*id, width);
@@ -196,12 +248,13 @@ impl Indexes {
         best
     }
 
-    /// The arrangement of a relation whose key is exactly these columns, if there is one.
+    /// The complete arrangement of a relation whose key is exactly these columns, if there is one.
     pub fn keyed(&self, rel: RelId, columns: &BTreeSet<usize>) -> Option<IndexId> {
+        let all = self.of(rel).first().map(|id| self.get(*id).order.len());
         self.of(rel).iter().copied().find(|id| {
             let def = self.get(*id);
             let key: BTreeSet<usize> = def.order.iter().take(def.key_columns).copied().collect();
-            def.key_columns == columns.len() && &key == columns
+            def.key_columns == columns.len() && &key == columns && Some(def.order.len()) == all
         })
     }
 

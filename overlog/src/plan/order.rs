@@ -144,7 +144,7 @@ fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet
             if keyed {
                 return 5;
             }
-            let (_, width) = indexes.best(atom.rel, &known, None);
+            let (_, width) = indexes.best_for(atom, &known, None);
             let is_constant = |c: &usize| matches!(atom.args.get(*c), Some(Arg::Const(_)));
             if width == 0 && known.is_empty() {
                 100 + free

@@ -2,9 +2,10 @@
 
 use crate::api::RunError;
 use crate::ir::{Action, Atom, HeadArg, Program, RelId, RelKind, Rule, RuleId, Term, VarId};
+use crate::plan::indexes::{Need, used_columns};
 use crate::plan::joins::join_needs;
 use crate::plan::order::{self, order_terms};
-use crate::plan::{EventRule, Indexes, Planner, Strata, bound_columns, graph, indexes::Need, lag};
+use crate::plan::{EventRule, Indexes, Planner, Strata, bound_columns, graph, lag};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The planned event rules of a program.
@@ -38,8 +39,7 @@ pub struct Schedule {
 impl Schedule {
     /// Plans all event rules and chooses the arrangements.
     pub fn new(program: &Program) -> Result<(Schedule, Indexes), RunError> {
-        let needs = needs(program)?;
-        let indexes = Indexes::choose(program, &needs);
+        let indexes = indexes(program)?;
         let strata = graph::event_strata(program);
         let mut event_indexes = BTreeMap::new();
         let mut noted = BTreeMap::new();
@@ -139,7 +139,26 @@ fn invariants(program: &Program) -> Vec<(RelId, String)> {
         .collect()
 }
 
-type Needs = BTreeMap<RelId, BTreeSet<Need>>;
+/// The access patterns of each relation, with the columns that they read.
+type Needs = BTreeMap<RelId, BTreeMap<Need, BTreeSet<usize>>>;
+
+fn add(needs: &mut Needs, rel: RelId, need: Need, read: impl IntoIterator<Item = usize>) {
+    let of_relation = needs.entry(rel).or_default();
+    of_relation.entry(need).or_default().extend(read);
+}
+
+fn indexes(program: &Program) -> Result<Indexes, RunError> {
+    let needs = needs(program)?;
+    let patterns = needs.iter();
+    let patterns = patterns.map(|(rel, uses)| (*rel, uses.keys().cloned().collect()));
+    let mut indexes = Indexes::choose(program, &patterns.collect());
+    for (rel, uses) in &needs {
+        if program.relation(*rel).is_table() {
+            indexes.narrow(*rel, uses);
+        }
+    }
+    Ok(indexes)
+}
 
 /// The access patterns of all rules.
 fn needs(program: &Program) -> Result<Needs, RunError> {
@@ -182,11 +201,12 @@ fn needs(program: &Program) -> Result<Needs, RunError> {
     }
     let kept = |rel| matches!(program.relation(rel).kind, RelKind::View { kept: true, .. });
     join_needs(program, kept, &mut |rel, known| {
-        needs.entry(rel).or_default().insert(Need {
+        let need = Need {
             known,
             ranged: None,
             join: true,
-        });
+        };
+        add(&mut needs, rel, need, 0..program.relation(rel).columns.len());
     });
     Ok(needs)
 }
@@ -239,11 +259,12 @@ fn note_atom(
     let known = bound_columns(atom, bound);
     let ranged = order::ranged_column(atom, bound, all);
     if stored && (!known.is_empty() || ranged.is_some()) {
-        needs.entry(atom.rel).or_default().insert(Need {
+        let need = Need {
             known,
             ranged,
             join: false,
-        });
+        };
+        add(needs, atom.rel, need, used_columns(atom));
     }
 }
 
@@ -260,10 +281,11 @@ fn note_delete(rule: &Rule, needs: &mut Needs) {
         .map(|(c, _)| c)
         .collect();
     if !known.is_empty() {
-        needs.entry(rule.head.rel).or_default().insert(Need {
+        let need = Need {
             known,
             ranged: None,
             join: false,
-        });
+        };
+        add(needs, rule.head.rel, need, 0..rule.head.args.len());
     }
 }

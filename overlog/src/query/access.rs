@@ -236,7 +236,8 @@ impl Context {
             .get(rel.0 as usize)?
             .is_table();
         let (mut best, mut rows) = (None::<(f64, f64, Lookup)>, f64::MAX);
-        for (at, arrangement) in table.arrangements.iter().enumerate() {
+        let arrangements = table.arrangements.iter().enumerate();
+        for (at, arrangement) in arrangements.filter(|(_, a)| a.def.covers(site.atom)) {
             let most = if is_table {
                 arrangement.def.unique_width
             } else {
