@@ -7,6 +7,7 @@ pub mod flows;
 mod gaps;
 pub mod index;
 pub mod lazy;
+pub mod load;
 pub mod machine;
 mod offsets;
 pub mod query;

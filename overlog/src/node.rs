@@ -6,6 +6,7 @@ use crate::api::{Change, Message, Options, Output, RunError, Time, check_input};
 use crate::compiled::{Inputs, Rules};
 use crate::engine::changes::Changes;
 use crate::engine::index;
+use crate::engine::load::Loader;
 use crate::engine::machine::Machine;
 use crate::engine::state::State;
 use crate::engine::tables::key_of;
@@ -185,11 +186,22 @@ impl Node {
         &self.program
     }
 
-    /// Loads stored rows before [`Node::start`]. Pass large tables in chunks of about 100,000 rows.
+    /// Loads stored rows before [`Node::start`]. [`Node::loader`] needs less memory for a large table.
     ///
     /// # Errors
     /// The relation is not a table, or a row does not match its schema.
     pub fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
+        let mut loader = self.loader(rel)?;
+        rows.iter().try_for_each(|row| loader.add(row))?;
+        self.load(loader);
+        Ok(())
+    }
+
+    /// Starts to collect the stored rows of a table for [`Node::load`].
+    ///
+    /// # Errors
+    /// The relation is not a table.
+    pub fn loader(&self, rel: RelId) -> Result<Loader, RunError> {
         let relation = self.program.relation(rel);
         if !relation.is_table() {
             return Err(RunError::Input {
@@ -197,14 +209,14 @@ impl Node {
                 reason: "not a table".to_string(),
             });
         }
-        for row in &rows {
-            check_input(&self.program, rel, row)?;
-        }
-        let deltas: Vec<_> = rows.into_iter().map(|row| (rel, row, true)).collect();
-        self.state.flows_mut().change(&deltas);
+        Ok(self.state.flows().loader(rel))
+    }
+
+    /// Loads the rows of one of this node's loaders, before [`Node::start`].
+    pub fn load(&mut self, loader: Loader) {
+        self.state.flows_mut().load(loader);
         // Restored rows produce no change events.
         self.state.flows_mut().take_view_changes();
-        Ok(())
     }
 
     /// Performs the first run. If the store is `new`, also inserts the facts of durable tables.

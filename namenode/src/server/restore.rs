@@ -5,12 +5,11 @@ use super::node::{Rules, key_of};
 use crate::store::Folder;
 use crate::store::checkpoint::Part;
 use crate::store::record::{Checkpoint, Entry};
+use overlog::api::RunError;
+use overlog::engine::load::Loader;
 use overlog::ir::{Program, RelId, Type};
 use overlog::{Row, Value, packed};
 use std::collections::{BTreeMap, HashMap};
-
-/// Approximate number of rows restored at once. Each batch is sorted and merged with the previous ones.
-const RESTORED_AT_ONCE: usize = 200_000;
 
 fn apply_error(table: &str, why: String) -> ServerError {
     ServerError::Apply {
@@ -110,22 +109,28 @@ pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerErr
     };
     let program = rules.program.clone();
     let tables = listed_tables(&program, reader.header())?;
-    let (mut last, mut gathered) = (0, Vec::new());
-    let mut give = |table: u32, rows: &mut Vec<Row>| match tables.get(table as usize) {
-        Some(table) => {
-            let rows = table.rows(&program, std::mem::take(rows))?;
-            restore_rows(rules, table.rel, rows)
+    let mut pending = None;
+    while let Some((at, rows)) = reader.next().await? {
+        let Some(table) = tables.get(at as usize) else {
+            continue;
+        };
+        let failed = |e: RunError| apply_error(&program.relation(table.rel).name, e.to_string());
+        let is_done = |(of, loader): &mut (u32, Loader)| *of != at || loader.is_full();
+        if let Some((_, loader)) = pending.take_if(is_done) {
+            rules.node.load(loader);
         }
-        None => Ok(()),
-    };
-    while let Some((table, rows)) = reader.next().await? {
-        if table != last || gathered.len() >= RESTORED_AT_ONCE {
-            give(last, &mut gathered)?;
+        let (_, loader) = match &mut pending {
+            Some(pending) => pending,
+            None => pending.insert((at, rules.node.loader(table.rel).map_err(failed)?)),
+        };
+        for row in table.rows(&program, rows)? {
+            loader.add(&row).map_err(failed)?;
         }
-        last = table;
-        gathered.extend(rows);
     }
-    give(last, &mut gathered)
+    if let Some((_, loader)) = pending {
+        rules.node.load(loader);
+    }
+    Ok(())
 }
 
 /// Rows of the local tables by key, recovered from the local checkpoint and the log.

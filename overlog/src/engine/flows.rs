@@ -3,6 +3,7 @@
 use crate::api::{Options, RunError};
 use crate::digest::{self, Digest};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
+use crate::engine::load::Loader;
 use crate::engine::recent::Recent;
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::tables::{TableWriter, permute, restore_order};
@@ -189,6 +190,39 @@ impl Flows {
             self.step(&tables, &views);
         }
         self.catch_up_with(&many);
+    }
+
+    /// A loader for a table.
+    pub(crate) fn loader(&self, rel: RelId) -> Loader {
+        let views = self.downstream.get(&rel).map_or(0, |(_, all)| all.len());
+        Loader::new(Arc::clone(&self.program), rel, views > 0)
+    }
+
+    /// Inserts the rows of a loader and updates all views of its table.
+    pub(crate) fn load(&mut self, loader: Loader) {
+        let rel = loader.rel;
+        self.catch_up_with(&[rel]);
+        if let Some(seed) = self.seeds.get(&rel) {
+            loader.rows().for_each(|row| self.digest.add(*seed, row));
+        }
+        if self.feeds.any() {
+            let rows = loader.rows().map(|row| Row::from_bytes(row.to_vec()));
+            let rows: Vec<Row> = rows.collect();
+            self.feeds.changed(rel, rows.iter().map(|row| (row, 1)));
+        }
+        if let Some(table) = self.tables.get_mut(&rel) {
+            table.load(&loader, self.now + 1);
+        }
+        drop(loader);
+        for id in self.indexes.of(rel) {
+            if let Some(recent) = self.recent.get_mut(id.0) {
+                // This forgets the gaps.
+                *recent = Rc::default();
+            }
+        }
+        self.touched.insert(rel);
+        self.behind.insert(rel);
+        self.catch_up_with(&[rel]);
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.

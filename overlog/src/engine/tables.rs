@@ -1,8 +1,9 @@
 //! Tables: an arrangement for each column order that rules use, which the dataflows of views import.
 
+use crate::engine::load::Loader;
 use crate::engine::recent::Recent;
 use crate::engine::spine::{
-    Diff, Room, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, build_batch,
+    Batch, Diff, Room, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, build_batch,
 };
 use crate::engine::state::Delta;
 use crate::ir::{RelId, Relation, Type};
@@ -101,6 +102,18 @@ impl TableWriter {
         }
         self.now = now;
     }
+
+    /// Inserts rows at time `now - 1` and advances the traces to `now`. The write buffers must be empty.
+    pub(crate) fn load(&mut self, loader: &Loader, now: Tick) {
+        for arrangement in &mut self.arrangements {
+            let write = |row: &[u8], out: &mut Vec<u8>| arrangement.write(row, out).0;
+            let key_length = |row: &[u8]| end_of(row, arrangement.key_columns);
+            let key_length = arrangement.order.is_none().then_some(key_length);
+            let batch = loader.batch(write, key_length, arrangement.hashed, now - 1);
+            arrangement.insert(batch, self.now, now);
+        }
+        self.now = now;
+    }
 }
 
 impl Arrangement {
@@ -115,7 +128,8 @@ impl Arrangement {
             };
             return (val, identity);
         };
-        let (columns, start) = (columns_of(row), out.len());
+        let needed = order.iter().max().map_or(0, |last| last + 1);
+        let (columns, start) = (first_columns(row, needed), out.len());
         let (mut val, mut identity) = (0, 0);
         for (at, column) in order.iter().enumerate() {
             out.extend_from_slice(columns.get(*column).copied().unwrap_or_default());
@@ -131,18 +145,21 @@ impl Arrangement {
 
     /// Writes the buffered changes as a batch at time `to - 1`.
     fn advance(&mut self, recent: &Recent, from: Tick, to: Tick) {
-        let (lower, upper) = (Antichain::from_elem(from), Antichain::from_elem(to));
-        let time = to - 1;
         let room = Room {
             rows: recent.rows(),
             hashed: self.hashed,
             ..Room::default()
         };
-        match build_batch(recent.in_order(), room, time) {
+        self.insert(build_batch(recent.in_order(), room, to - 1), from, to);
+    }
+
+    fn insert(&mut self, batch: Option<Batch<Tick>>, from: Tick, to: Tick) {
+        let (lower, upper) = (Antichain::from_elem(from), Antichain::from_elem(to));
+        match batch {
             Some(batch) => {
                 let since = Antichain::from_elem(Tick::minimum());
                 let span = Span::new(Description::new(lower, upper, since), Some(Rc::new(batch)));
-                self.writer.insert(span, Stamp::from_elem(time));
+                self.writer.insert(span, Stamp::from_elem(to - 1));
             }
             None => self.writer.seal(upper),
         }
@@ -228,9 +245,13 @@ fn gather(columns: &[&[u8]], order: &[usize]) -> Row {
 
 /// The packed values of a row.
 pub fn columns_of(bytes: &[u8]) -> Vec<&[u8]> {
-    let mut columns = Vec::with_capacity(16);
+    first_columns(bytes, usize::MAX)
+}
+
+fn first_columns(bytes: &[u8], most: usize) -> Vec<&[u8]> {
+    let mut columns = Vec::with_capacity(most.min(16));
     let mut rest = bytes;
-    while !rest.is_empty() {
+    while !rest.is_empty() && columns.len() < most {
         let (value, after) = packed::split_first(rest);
         if value.is_empty() {
             break;

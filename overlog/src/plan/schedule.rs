@@ -206,7 +206,12 @@ fn needs(program: &Program) -> Result<Needs, RunError> {
             ranged: None,
             join: true,
         };
-        add(&mut needs, rel, need, 0..program.relation(rel).columns.len());
+        add(
+            &mut needs,
+            rel,
+            need,
+            0..program.relation(rel).columns.len(),
+        );
     });
     Ok(needs)
 }

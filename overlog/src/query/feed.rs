@@ -150,6 +150,11 @@ impl Feeds {
             .collect()
     }
 
+    /// Whether any subscription exists.
+    pub(crate) fn any(&self) -> bool {
+        self.live().next().is_some()
+    }
+
     /// Records changes of a table or kept view.
     pub(crate) fn changed<'r>(
         &self,
