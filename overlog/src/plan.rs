@@ -531,16 +531,28 @@ fn least_in_order(
     }
     // `X` must be the first free column of the outermost loop.
     let slot = lead.0 as usize;
+    matches!(sorted_columns(body).first(), Some(Col::Bind(s)) if *s == slot).then_some(slot)
+}
+
+/// The columns by which the outermost loop of a body is sorted.
+fn sorted_columns(body: &Body) -> &[Col] {
     let outermost = body.steps.iter().find_map(|s| match s {
         Step::Each { source, cols } => Some((source, cols)),
         _ => None,
     });
     match outermost {
-        Some((Source::Index { .. }, cols)) => {
-            matches!(cols.first(), Some(Col::Bind(s)) if *s == slot).then_some(slot)
-        }
-        _ => None,
+        Some((Source::Index { .. }, cols)) => cols,
+        _ => &[],
     }
+}
+
+/// Whether the lists of a `least<N, [..]>` arrive sorted by all their items, so that it can stop after `N` of them.
+pub(crate) fn is_fully_sorted(agg: &Aggregate, body: &Body) -> bool {
+    let (Some(Expr::List(items)), cols) = (agg.args.get(1), sorted_columns(body)) else {
+        return false;
+    };
+    let same = |pair| matches!(pair, (&Expr::Var(v), &Col::Bind(slot)) if v.0 as usize == slot);
+    items.len() <= cols.len() && items.iter().zip(cols).all(same)
 }
 
 fn is_plain(e: &Expr) -> bool {

@@ -358,11 +358,12 @@ impl Machine {
         let (mut acc, mut args) = (Acc::new(agg), Arguments::default());
         let outer = self.poison.take();
         let mut last: Option<Vec<u8>> = None;
+        let sorted = crate::plan::is_fully_sorted(agg, body);
         let piece = world.piece().unwrap_or(u64::MAX);
         let is_whole = self.run_within(world, body, piece, &mut |m| {
             if let Some(slot) = in_order {
                 let here = m.slots.slot(slot);
-                if last.as_deref() != Some(here) {
+                if sorted || last.as_deref() != Some(here) {
                     if last.is_some() && acc.full() {
                         return Ok(false);
                     }

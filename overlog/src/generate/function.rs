@@ -285,7 +285,8 @@ impl<'g> Function<'g> {
         self.miss = format!("break 'b{n}");
         self.body(body);
         if let Some(slot) = in_order {
-            self.line(&format!("if last{n} != Some(v{slot}) {{ if last{n}.is_some() && a{n}.is_full() {{ break 'b{n}; }} last{n} = Some(v{slot}); }}"));
+            let sorted = crate::plan::is_fully_sorted(agg, body);
+            self.line(&format!("if {sorted} || last{n} != Some(v{slot}) {{ if last{n}.is_some() && a{n}.is_full() {{ break 'b{n}; }} last{n} = Some(v{slot}); }}"));
         }
         let kind = self.accumulator(agg);
         self.line(&format!("a{n}.{};", kind.add));

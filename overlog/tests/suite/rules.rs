@@ -698,3 +698,16 @@ fn what_cannot_run_is_refused() {
         assert!(why.contains(code), "{text}\n{why}");
     }
 }
+
+#[test]
+fn least_stops_among_equal_first_items_if_the_rest_is_sorted_too() {
+    let mut n = Host::<overlog::node::Node>::unstarted(
+        "table t(Id: int, At: int) keys(Id); event ask(Upto: int); event out(L: list);
+         out(L) :- ask(Upto), L := least<2, [At, Id]> { t(Id, At), At <= Upto };",
+        |options| options.max_rows = 100,
+    );
+    n.restore("t", &Vec::from_iter((0..1_000).map(|id| row![id, 7])));
+    n.start(false);
+    n.run(&[("ask", row![9])]);
+    assert_eq!(n.seen("out"), ["[[7, 0], [7, 1]]"]);
+}
