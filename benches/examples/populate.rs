@@ -1,7 +1,8 @@
-//! Fills or loads a running NameNode for `benches/queries.py`.
+//! Fills or loads a running NameNode for the benchmark scripts.
 //!
-//! `populate ADDR tree FILES` creates the tree that the script describes. `populate ADDR churn SECONDS` creates and
-//! deletes files as fast as it can, and prints the commands per second.
+//! `populate ADDR tree FILES` creates the tree that `benches/queries.py` describes, and `populate ADDR empty FILES` the
+//! same names as empty files. `populate ADDR churn SECONDS` creates and deletes files as fast as it can, and prints the
+//! commands per second.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
@@ -34,7 +35,7 @@ fn creates(dir: Ino) -> impl Iterator<Item = Op> {
     })
 }
 
-async fn tree(load: &mut Load, files: u64) -> Result<()> {
+async fn tree(load: &mut Load, files: u64, empty: bool) -> Result<()> {
     let mut project = Ino::ROOT;
     for number in 0..files / PER_DIRECTORY {
         if number % PER_PROJECT == 0 {
@@ -57,6 +58,7 @@ async fn tree(load: &mut Load, files: u64) -> Result<()> {
                     (1_600_000_000 + n * 104_729 % 100_000_007) as i64 * 1_000_000_000,
                 )),
             });
+        let attributes = attributes.filter(|_| !empty);
         load.run(
             creates(dir).chain(attributes).map(Ask::Command).collect(),
             500,
@@ -95,13 +97,13 @@ async fn churn(load: &mut Load, seconds: u64) -> Result<()> {
 async fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().collect();
     let [_, addr, task, amount] = args.as_slice() else {
-        bail!("usage: populate ADDR tree FILES | populate ADDR churn SECONDS");
+        bail!("usage: populate ADDR tree|empty FILES | populate ADDR churn SECONDS");
     };
     let keys = Keys::new(&keyring::read_all(&keyring::folder())?)?;
     let mut load = Load::connect(&Io::real().with_keys(Arc::new(keys)), addr).await?;
     match task.as_str() {
-        "tree" => tree(&mut load, amount.parse()?).await,
+        "tree" | "empty" => tree(&mut load, amount.parse()?, task == "empty").await,
         "churn" => churn(&mut load, amount.parse()?).await,
-        other => bail!("unknown task {other}; use tree or churn"),
+        other => bail!("unknown task {other}; use tree, empty or churn"),
     }
 }

@@ -1,0 +1,133 @@
+"""Measures a NameNode's memory, restart time and catch-up time with many files.
+
+Needs:
+
+    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
+
+Each binary gets its own cluster with one NameNode. Their restarts alternate.
+"""
+
+import argparse
+import os
+import re
+import statistics
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path.append(str(ROOT / "gateway/tests"))
+
+from clusters import Processes
+
+POPULATE = ROOT / "target/release/examples/populate"
+PER_DIRECTORY = 1000
+
+
+class Cluster(Processes):
+    """One NameNode of a binary."""
+
+    def __init__(self, cleanup: ExitStack, binary: Path) -> None:
+        super().__init__(cleanup)
+        self.binary = binary
+        self.namenode = self.address()
+        self.find = f"--namenodes={self.namenode}"
+        self.run(binary, "namenode", "format", "--data=nn")
+        self.start("nn", binary, "namenode", "--data=nn", f"--listen={self.namenode}")
+        self.empty = self.memory("VmRSS")
+
+    def memory(self, field: str) -> int:
+        status = Path(f"/proc/{self.running['nn'].pid}/status").read_text()
+        [kibibytes] = re.findall(rf"{field}:\s*(\d+)", status)
+        return int(kibibytes) * 1024
+
+    def growth(self) -> int:
+        """Memory beyond that of an empty NameNode, once freed memory has been returned."""
+        time.sleep(15)
+        return self.memory("VmRSS") - self.empty
+
+    def create_empty(self, files: int) -> None:
+        self.run(POPULATE, self.namenode, "empty", str(files))
+
+    def create_with_blocks(self, files: int) -> None:
+        for n in range(3):
+            own = [f"--data=dn{n}", f"--listen={self.address()}"]
+            self.start(f"dn{n}", self.binary, "datanode", self.find, *own)
+        mount = self.directory / "mnt"
+        mount.mkdir()
+        self.start("mount", self.binary, "mount", mount, self.find)
+
+        def fill(number: int) -> None:
+            directory = mount / f"d{number}"
+            directory.mkdir()
+            for n in range(PER_DIRECTORY):
+                (directory / f"file-{n:05}.dat").write_bytes(b"x")
+            descriptor = os.open(directory, os.O_RDONLY)
+            os.fsync(descriptor)
+            os.close(descriptor)
+
+        try:
+            with ThreadPoolExecutor(4) as pool:
+                list(pool.map(fill, range(files // PER_DIRECTORY)))
+        finally:
+            self.run("umount", mount)
+
+    def restart(self) -> float:
+        """The seconds from a start after SIGKILL to the first answer."""
+        self.kill("nn")
+        start = time.perf_counter()
+        self.start("nn")
+        self.run(self.binary, "query", self.find, "? usage(Inodes, _);")
+        return time.perf_counter() - start
+
+    def checkpoint_under_load(self) -> list[int]:
+        """The commands per second in each five seconds until a checkpoint is complete."""
+        folder = self.directory / "nn/checkpoints"
+        before, rates = set(folder.glob("*.ckpt")), []
+        while set(folder.glob("*.ckpt")) <= before:
+            rates.append(int(self.run(POPULATE, self.namenode, "churn", "5")))
+        return rates
+
+    def add_follower(self) -> float:
+        """The seconds until a new NameNode has the state and votes."""
+        address, start = self.address(), time.perf_counter()
+        own = ["--data=follower", f"--listen={address}", f"--join={self.namenode}"]
+        self.start("follower", self.binary, "namenode", *own)
+        self.run(self.binary, "namenode", "add", address, self.find)
+        return time.perf_counter() - start
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("files", type=int)
+    parser.add_argument("binaries", type=Path, nargs="+")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument(
+        "--blocks", action="store_true", help="write one byte to each file; needs FUSE"
+    )
+    args = parser.parse_args()
+    with ExitStack() as cleanup:
+        clusters = [Cluster(cleanup, binary.resolve()) for binary in args.binaries]
+
+        def show(label: str, values: list[object]) -> None:
+            print(f"{label:40}" + "".join(f"{v!s:>20}" for v in values), flush=True)
+
+        for cluster in clusters:
+            create = cluster.create_with_blocks if args.blocks else cluster.create_empty
+            create(args.files)
+        show("bytes per file, as created", [c.growth() // args.files for c in clusters])
+        rounds = [[c.restart() for c in clusters] for _ in range(args.rounds)]
+        medians = [statistics.median(times) for times in zip(*rounds, strict=True)]
+        show("restart, seconds", [f"{seconds:.2f}" for seconds in medians])
+        show("bytes per file, restarted", [c.growth() // args.files for c in clusters])
+        peaks = [c.memory("VmHWM") - c.empty for c in clusters]
+        show("peak bytes per file", [peak // args.files for peak in peaks])
+        rates = [c.checkpoint_under_load() for c in clusters]
+        show("commands/s until a checkpoint", [f"{min(r)} to {max(r)}" for r in rates])
+        show("new follower, seconds", [f"{c.add_follower():.1f}" for c in clusters])
+
+
+if __name__ == "__main__":
+    main()
