@@ -41,6 +41,7 @@ pub use files::writer::shared::Wrote;
 pub use metadata::query::QueryStream;
 pub use metadata::setattr::SetAttr;
 pub use session::admission::{Admission, ask_admission};
+pub use session::backup::BackupStream;
 pub use traffic::Traffic;
 
 pub use boomfs_wire::{

@@ -5,6 +5,7 @@
 
 mod addresses;
 pub mod admission;
+pub mod backup;
 mod discovery;
 mod driver;
 mod handshake;

@@ -10,6 +10,7 @@
 mod accept;
 mod access;
 mod audit;
+mod backup;
 mod boot;
 mod checkpointer;
 mod conn;
@@ -23,6 +24,7 @@ mod peers;
 mod query;
 mod queue;
 mod reader;
+pub mod recovery;
 mod replay;
 mod restore;
 #[cfg(test)]
@@ -170,6 +172,11 @@ pub enum ServerError {
     /// The thread or runtime failed to start, or ended unexpectedly.
     #[error("NameNode thread: {0}")]
     Thread(String),
+    /// A restore derives its IDs from the time, and would reuse some.
+    #[error(
+        "cannot restore: this machine's clock is behind the metadata; nothing was changed; set the clock and try again"
+    )]
+    Clock,
 }
 
 impl From<StoreError> for ServerError {

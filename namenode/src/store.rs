@@ -11,6 +11,7 @@
 //! [`Folder::make`] formats a directory. [`Folder::open`] verifies it without modifying it. [`Folder::start`] truncates
 //! a torn tail and starts writing. `docs/FORMATS.md` specifies the records.
 
+pub mod backup;
 pub mod checkpoint;
 pub mod log;
 mod make;
@@ -136,7 +137,7 @@ pub enum StoreError {
     /// A log segment is missing.
     #[error(
         "the log in {folder} is incomplete: {why}; nothing was changed; if the cluster has other NameNodes, replace \
-         this one (`boomfs namenode replace`); otherwise restore the missing file from a backup"
+         this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
     )]
     Missing {
         /// The directory.
@@ -179,10 +180,10 @@ impl StoreError {
     pub(crate) fn corrupt(file: &Path, offset: u64, why: impl Into<String>) -> StoreError {
         let hint = if file.extension().is_some_and(|e| e == "ckpt") {
             "recovery from the previous checkpoint and the log is not possible; if the cluster has other NameNodes, \
-             replace this one (`boomfs namenode replace`); otherwise restore the file from a backup"
+             replace this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
         } else {
             "if the cluster has other NameNodes, replace this one (`boomfs namenode replace`); otherwise restore \
-             the file from a backup"
+             a backup (`boomfs restore`)"
         };
         StoreError::Corrupt {
             file: file.display().to_string(),

@@ -123,6 +123,10 @@ mod accounts;
 #[path = "suite/levels.rs"]
 mod levels;
 
+#[path = "suite/restore.rs"]
+mod restore;
+
+
 /// The allocator of the binary. The engine allocates heavily.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

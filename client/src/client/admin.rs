@@ -145,4 +145,11 @@ impl Client {
         let op = Op::ForgetLoss { loss };
         expect_done("forget loss", &self.command(caller, op).await?)
     }
+
+    /// Ends a restore, which deletes the blocks that are newer than the backup. With `force`, it does not wait for all
+    /// DataNodes to report.
+    pub async fn finish_restore(&self, caller: &Caller, force: bool) -> Result<(), Error> {
+        let op = Op::FinishRestore { force };
+        expect_done("finish restore", &self.command(caller, op).await?)
+    }
 }

@@ -97,6 +97,11 @@ impl Principal<'_> {
         self.check("query".into(), &[], &mut Caller::default())
     }
 
+    /// Checks that the certificate is an administrator's, whatever the user.
+    pub fn authorize_admin(self) -> Result<(), Failure> {
+        self.check("admin".into(), &[], &mut Caller::default())
+    }
+
     fn check(self, privilege: Value, paths: &[Value], caller: &mut Caller) -> Result<(), Failure> {
         // The common case skips the policy, which would only apply `trusts_caller`.
         let needs_policy = match privilege.as_bytes() {

@@ -293,6 +293,29 @@ impl Audit {
         self.say(line, result, now_ns);
     }
 
+    /// Logs a request for a backup. `key`: it includes the CA's private key.
+    pub fn backs_up(
+        &self,
+        from: &str,
+        badge: Option<&Badge>,
+        key: bool,
+        allowed: &Result<(), Failure>,
+        now_ns: i64,
+    ) {
+        let fields = [
+            ("from", json!(from)),
+            ("certificate", json!(badge.map(|badge| badge.number))),
+            ("op", json!("backup")),
+            ("key", json!(key)),
+        ];
+        let mut line = Map::from_iter(fields.map(|(name, value)| (name.to_owned(), value)));
+        let result = match allowed {
+            Ok(()) => json!("ok"),
+            Err(failure) => refused(&mut line, failure),
+        };
+        self.say(line, result, now_ns);
+    }
+
     /// Whether a rejected unauthenticated peer is logged. The rate is limited because anyone can connect. The first
     /// line of a minute has the number of omitted lines.
     fn counts_stranger(&self, line: &mut Map<String, Json>, now_ns: i64) -> bool {

@@ -186,14 +186,14 @@ async fn read_authority(io: &Io, data: &Path) -> Result<Option<Authority>, Serve
 }
 
 /// A data directory and the rules loaded with its state.
-struct Loaded {
-    folder: Folder,
-    rules: Rules,
+pub(super) struct Loaded {
+    pub(super) folder: Folder,
+    pub(super) rules: Rules,
     started: Output,
 }
 
 /// Loads the data directory. If a checkpoint is damaged, falls back to the previous one and the log.
-async fn load(
+pub(super) async fn load(
     io: &Io,
     config: &Config,
     rulebook: &Rulebook,
@@ -342,7 +342,7 @@ impl Rules {
         })
     }
 
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, ServerError> {
+    pub(super) fn start(&mut self, new: bool, time: Time) -> Result<Output, ServerError> {
         let output = self
             .node
             .start(new, time)

@@ -323,7 +323,7 @@ async fn write(
 }
 
 /// The tables that checkpoints hold: the replicated ones and the local ones.
-fn durable_tables(program: &Program) -> (Vec<RelId>, Vec<RelId>) {
+pub fn durable_tables(program: &Program) -> (Vec<RelId>, Vec<RelId>) {
     let (mut replicated, mut local) = (Vec::new(), Vec::new());
     for (i, relation) in program.relations.iter().enumerate() {
         let Ok(rel) = u32::try_from(i).map(RelId) else {

@@ -58,6 +58,7 @@ impl Item {
                 }
                 FromNameNode::QueryPage { page, .. } => page.cost() as usize,
                 FromNameNode::State { rows, .. } => MESSAGE_SIZE + rows.0.len(),
+                FromNameNode::Backup { bytes } => MESSAGE_SIZE + bytes.0.len(),
                 _ => MESSAGE_SIZE,
             },
             Item::Close => 0,
@@ -235,7 +236,8 @@ impl Conn {
         });
     }
 
-    fn has_ended(&self) -> bool {
+    /// Whether nothing more will be written.
+    pub fn has_ended(&self) -> bool {
         self.greeting.get() == Greeting::Ended
     }
 

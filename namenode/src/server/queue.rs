@@ -90,6 +90,8 @@ pub enum What {
         /// Request ID.
         req: u64,
     },
+    /// A request for a snapshot of the replicated tables.
+    Backup(super::backup::Request),
     /// The connection is gone.
     Closed,
 }
@@ -111,6 +113,7 @@ impl What {
             | What::Event(_, row)
             | What::Register(_, row) => row.as_bytes().len() + 64,
             What::Query { request, .. } => query_size(request) + 64,
+            What::Backup(_) => 64,
             What::Cancel { .. } | What::Credit { .. } | What::Flushed { .. } | What::Closed => 64,
         }
     }

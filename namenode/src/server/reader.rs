@@ -1,5 +1,6 @@
 //! Reads messages from a connection and queues them as events for the engine.
 
+mod backup;
 mod query;
 
 use super::access::Principal;
@@ -626,7 +627,10 @@ impl Reader {
 
     async fn observer(&mut self, ended: &mut watch::Receiver<Greeting>) -> Result<(), Gone> {
         while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
-            self.reading(message, "observer").await?;
+            match message {
+                ToNameNode::Backup { key } => self.backup(key).await?,
+                other => self.reading(other, "observer").await?,
+            }
         }
         Ok(())
     }
@@ -709,6 +713,7 @@ impl Reader {
                         self.queue(What::Event(inputs.received, row)).await?;
                     }
                 }
+                ToNameNode::Revoked { numbers } => self.revoked(node, numbers).await?,
                 _ => return Err(Gone::Unexpected("DataNode")),
             }
         }

@@ -3,7 +3,7 @@
 use super::ServerError;
 use super::node::{Rules, key_of};
 use crate::store::Folder;
-use crate::store::checkpoint::Part;
+use crate::store::checkpoint::{Part, Reader};
 use crate::store::record::{Checkpoint, Entry};
 use overlog::api::RunError;
 use overlog::engine::load::Loader;
@@ -104,9 +104,14 @@ pub fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(),
 
 /// Loads the replicated tables from the checkpoint.
 pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerError> {
-    let Some(mut reader) = folder.read_checkpoint(Part::State).await? else {
-        return Ok(());
-    };
+    match folder.read_checkpoint(Part::State).await? {
+        Some(reader) => restore_from(rules, reader).await,
+        None => Ok(()),
+    }
+}
+
+/// Loads the tables of an open checkpoint.
+pub async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), ServerError> {
     let program = rules.program.clone();
     let tables = listed_tables(&program, reader.header())?;
     let mut pending = None;

@@ -253,6 +253,17 @@ impl Reader {
         cluster: ClusterId,
         slot: u64,
     ) -> Result<Reader, StoreError> {
+        Reader::open_at(io, path, 0, cluster, slot).await
+    }
+
+    /// Opens a checkpoint that starts at byte `at` of a file.
+    pub(super) async fn open_at(
+        io: &Io,
+        path: PathBuf,
+        at: u64,
+        cluster: ClusterId,
+        slot: u64,
+    ) -> Result<Reader, StoreError> {
         let file = io
             .open(&path, Open::read())
             .await
@@ -268,7 +279,7 @@ impl Reader {
             file,
             path,
             len,
-            at: 0,
+            at,
             buffer: Vec::new(),
             header,
             digest: Digest::default(),

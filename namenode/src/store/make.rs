@@ -110,6 +110,8 @@ async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
             "lock" | "identity.tmp" | "lost+found" | AUTHORITY | CERTIFICATE => {}
             // A certificate that was being written.
             name if name.ends_with(".pem.tmp") => {}
+            // The state that a restore has set aside.
+            name if name.starts_with(super::backup::REPLACED) => {}
             // An interrupted format leaves these behind.
             "log" | "checkpoints" | "local" => {
                 let dir = root.join(&item.name);

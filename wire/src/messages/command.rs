@@ -437,4 +437,9 @@ pub enum Op {
         /// The entry's `Id`.
         id: u64,
     },
+    /// Ends a restore: blocks that are newer than the backup are deleted. Requires UID 0. Answer: [`Answer::Done`].
+    FinishRestore {
+        /// Does not wait for DataNodes that have not reported since the restore.
+        force: bool,
+    },
 }

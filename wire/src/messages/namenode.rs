@@ -206,6 +206,16 @@ pub enum ToNameNode {
         /// The number. A client that uses delegations first sends 0, to announce that it understands `Flush`.
         number: u64,
     },
+    /// An administrator, as an observer, requests a backup. Answered by [`FromNameNode::Backup`] messages.
+    Backup {
+        /// Includes the CA's private key.
+        key: bool,
+    },
+    /// A DataNode's reply to an empty [`FromNameNode::Revoked`].
+    Revoked {
+        /// All revocations that it has stored.
+        numbers: Vec<u64>,
+    },
 }
 
 /// A Paxos message.
@@ -361,7 +371,8 @@ pub enum FromNameNode {
     },
     /// The keys for block access tokens, sent to a DataNode before `Welcome` and on each rotation.
     GrantKeys(GrantKeys),
-    /// Revoked certificates, sent to a DataNode after `Welcome` and on each revocation.
+    /// Revoked certificates, sent to a DataNode after `Welcome` and on each revocation. After a restore, an empty
+    /// list requests [`ToNameNode::Revoked`].
     Revoked {
         /// The certificate IDs. That of a removed DataNode lacks its last bit.
         numbers: Vec<u64>,
@@ -384,6 +395,11 @@ pub enum FromNameNode {
     Flush {
         /// Returned in [`ToNameNode::Flushed`].
         number: u64,
+    },
+    /// The next part of a backup file.
+    Backup {
+        /// Its bytes; none at the end of the file.
+        bytes: Blob,
     },
 }
 

@@ -36,4 +36,9 @@ pub fn messages(book: &mut Book) {
         },
     );
     book.add("holes", &FromDataNode::Holes { bytes: 4096 });
+    book.op("finish_restore", Op::FinishRestore { force: true });
+    book.add("backup", &ToNameNode::Backup { key: true });
+    let (numbers, bytes) = (vec![7, 8], Blob(vec![1, 2]));
+    book.add("stored_revoked", &ToNameNode::Revoked { numbers });
+    book.add("backup_part", &FromNameNode::Backup { bytes });
 }

@@ -114,7 +114,7 @@ fn each_operation_needs_its_privilege() {
         (
             "ok EPERM EPERM EPERM EROFS",
             "AddNameNode RemoveNameNode Transfer RemoveDataNode ForgetLoss Revoke SetQuota MakeToken SetAccount \
-             SetGroup IssueCredential RevokeCredential SetTrash EmptyTrash",
+             SetGroup IssueCredential RevokeCredential SetTrash EmptyTrash FinishRestore",
         ),
     ] {
         for variant in variants.split(' ') {

@@ -117,6 +117,7 @@ impl Engine {
         let inputs = &self.rules.inputs;
         match what {
             What::Read { stale, .. } | What::Query { stale, .. } => !stale,
+            What::Backup(_) => true,
             What::Event(event, _) => {
                 [inputs.hello_client, inputs.hello_newcomer, inputs.renew].contains(event)
             }
@@ -149,7 +150,7 @@ impl Engine {
         let governs = self.standing.ballot.is_some();
         match what {
             // The connection was redirected when this NameNode stepped down.
-            What::Command { .. } if !governs => {}
+            What::Command { .. } | What::Backup(_) if !governs => {}
             What::Read { stale: false, .. } | What::Query { stale: false, .. } if !governs => {}
             What::Event(rel, _) | What::Register(rel, _)
                 if [inputs.hello_client, inputs.hello_newcomer].contains(&rel) && !governs =>
@@ -195,6 +196,7 @@ impl Engine {
                     self.queries.open(conn, req, *request, protocol);
                 }
             }
+            What::Backup(request) => request.serve(&self.rules, self.applied),
             What::Credit { req, credit } => self.queries.grant(conn, req, credit),
             What::Flushed { session, number } => feed
                 .inputs
