@@ -84,6 +84,11 @@ impl Grants {
         });
     }
 
+    /// The IDs of the revoked certificates.
+    pub fn revoked(&self) -> watch::Receiver<Arc<BTreeSet<u64>>> {
+        self.revoked.subscribe()
+    }
+
     /// Whether the peer's certificate or the token holder's has been revoked.
     pub fn is_revoked(&self, met: &Met, holder: Option<u64>) -> bool {
         is_among(&self.revoked.get(), numbers_of(met, holder))

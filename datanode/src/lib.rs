@@ -7,6 +7,7 @@
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `reporter` queues incremental block reports for the links.
+//! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
 //!
 //! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
 //! commands only with the highest ballot that it has stored, and never serves data that fails its checksum.
@@ -20,6 +21,7 @@ mod link;
 mod metrics;
 mod node;
 mod reporter;
+mod revocations;
 mod scrub;
 mod server;
 mod store;
@@ -29,3 +31,4 @@ pub use error::Error;
 pub use metrics::Metrics;
 pub use node::{Config, DEFAULT_RACK, DataNode};
 pub use scrub::Scrub;
+pub use store::cluster_of;

@@ -1,6 +1,7 @@
 //! The connection to one NameNode: registration, block reports, heartbeats and commands.
 
 mod copy;
+mod fence;
 
 use crate::context::Context;
 use crate::error::Error;
@@ -12,6 +13,7 @@ use boomfs_wire::frame::{FrameError, read_message, write_message};
 use boomfs_wire::part;
 use boomfs_wire::{BlockId, FromNameNode, Order, Peer, Site, ToNameNode};
 use copy::Copier;
+use fence::Fence;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +43,7 @@ pub(crate) struct Link {
     queue: Option<Arc<Queue>>,
     about: Arc<About>,
     copier: Arc<Copier>,
+    fence: Arc<Fence>,
 }
 
 /// Registration details that come from the configuration.
@@ -98,6 +101,7 @@ impl Link {
             queue,
             about,
             copier,
+            fence: Arc::default(),
         }
     }
 
@@ -151,12 +155,14 @@ impl Link {
     async fn session(&self, welcomed: &mut bool) -> Result<(), Ended> {
         let io = &self.context.io;
         let stream = io.connect(&self.namenode, part::NAMENODE, CONNECT).await?;
+        self.fence.connect(&self.context, stream.met())?;
         let (reader, mut writer) = stream.into_split();
         let mut reader = BufReader::new(reader);
         let ballot = io
             .timeout(HANDSHAKE, self.handshake(&mut reader, &mut writer))
             .await??;
         self.context.store.obeys(ballot).await?;
+        self.fence.welcome(&self.context, ballot).await?;
         *welcomed = true;
         self.context.welcomed.set(true);
         tracing::info!("registered with the NameNode at {}", self.namenode);
@@ -165,7 +171,8 @@ impl Link {
         }
         let (orders, received) = mpsc::channel(MAX_ORDERS);
         let (context, namenode) = (self.context.clone(), self.namenode.clone());
-        let mut reading = boomfs_io::spawn(read_orders(context, namenode, reader, orders));
+        let fence = self.fence.clone();
+        let mut reading = boomfs_io::spawn(read_orders(context, namenode, fence, reader, orders));
         let obeying = boomfs_io::spawn(self.clone_for_orders().obey_all(received));
         let ended = tokio::select! {
             biased;
@@ -274,6 +281,10 @@ impl Link {
             });
             let mut wait = HEARTBEAT.saturating_sub(since);
             if wait.is_zero() {
+                self.fence.check(&self.context).await?;
+                if let Some(revoked) = self.fence.reply(&self.context) {
+                    self.send(writer, &revoked).await?;
+                }
                 let (capacity, free) = self.context.store.shared().room.report();
                 self.send(writer, &ToNameNode::Heartbeat { capacity, free })
                     .await?;
@@ -363,10 +374,12 @@ fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
 async fn read_orders(
     context: Arc<Context>,
     namenode: String,
+    fence: Arc<Fence>,
     mut reader: BufReader<ReadHalf>,
     orders: mpsc::Sender<(u64, LeaderMessage)>,
 ) -> Result<(), FrameError> {
     while let Some((message, _)) = read_message::<FromNameNode, _>(&mut reader).await? {
+        fence.hear(&message);
         let word = match message {
             FromNameNode::Order { ballot, order } => (ballot, LeaderMessage::Order(order)),
             FromNameNode::Leads { ballot } => (ballot, LeaderMessage::Leads),

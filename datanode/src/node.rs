@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::link;
 use crate::metrics::Metrics;
 use crate::reporter::Reporter;
+use crate::revocations;
 use crate::scrub::{self, Scrub, Scrubber};
 use crate::server;
 use crate::store::{Options, Store};
@@ -116,6 +117,8 @@ impl DataNode {
         ));
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
+        let revocations = revocations::File::load(context.clone(), &config.data).await?;
+        tasks.spawn(boomfs_io::boxed(revocations.keep(stop.subscribe())));
         tasks.spawn(boomfs_io::boxed(server::serve(
             context.clone(),
             listener,

@@ -19,6 +19,7 @@ mod stall;
 mod tests;
 
 pub(crate) use identity::Identity;
+pub use identity::cluster_of;
 pub(crate) use new_blocks::Filled;
 use replica::bad_replica_info;
 pub(crate) use replica::{Replica, packet_matches};
@@ -190,6 +191,11 @@ impl Store {
             *highest = ballot;
         }
         Ok(ballot == *highest)
+    }
+
+    /// The highest ballot accepted.
+    pub async fn ballot(&self) -> u64 {
+        *self.ballot.lock().await
     }
 
     /// The replica of a block.

@@ -79,6 +79,15 @@ pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Err
     Ok(Some(found))
 }
 
+/// The cluster of the DataNode in a data directory, or `None` if it has not joined one. Changes nothing.
+///
+/// # Errors
+/// The directory is not a DataNode's, or its identity cannot be read.
+pub async fn cluster_of(io: &Io, data: &Path) -> Result<Option<ClusterId>, Error> {
+    let identity = load(io, &Names::new(data)).await?;
+    Ok(identity.map(|found| found.cluster).filter(|id| id.0 != 0))
+}
+
 /// Writes the identity durably.
 pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<(), Error> {
     let path = names.identity();
