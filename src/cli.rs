@@ -71,6 +71,8 @@ pub enum Command {
     Trash(crate::trash::Args),
     /// List or acknowledge byte ranges that were lost from all replicas
     Lost(crate::lost::Args),
+    /// Check the metadata and the replicas, and name each damaged path
+    Fsck(crate::fsck::Args),
     /// Inject faults into a test cluster under load and check for data loss
     Drill(crate::drill::Args),
     /// Check Overlog rule files for errors and points of order

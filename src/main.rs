@@ -17,6 +17,7 @@ mod datanode;
 mod drill;
 mod failure;
 mod fs;
+mod fsck;
 mod gateway;
 mod hdfs;
 mod help;
@@ -124,6 +125,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Quota(args) => quota::run(args).await,
             Command::Trash(args) => trash::run(args).await,
             Command::Lost(args) => lost::run(args).await,
+            Command::Fsck(args) => fsck::run(args).await,
             Command::Drill(args) => drill::run(args).await,
             Command::Check(_)
             | Command::Olg(_)

@@ -1,6 +1,7 @@
 //! The NameNode: Overlog rules that make all metadata decisions, and a server that connects them to disk and network.
 
 pub mod codec;
+pub mod fsck;
 pub mod metrics;
 pub mod planted;
 pub mod queries;

@@ -126,6 +126,8 @@ mod levels;
 #[path = "suite/restore.rs"]
 mod restore;
 
+#[path = "suite/fsck.rs"]
+mod fsck;
 
 /// The allocator of the binary. The engine allocates heavily.
 #[global_allocator]

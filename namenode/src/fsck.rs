@@ -1,0 +1,44 @@
+//! The checks of `boomfs fsck`, as queries. `queries/fsck.olg` has their rules.
+
+use boomfs_wire::text::literal;
+
+const RULES: &str = include_str!("queries/fsck.olg");
+/// Starts a check in the rule file, and is followed by its name.
+const HEADING: &str = "\n// Check ";
+
+/// One check.
+#[derive(Clone, Copy, Debug)]
+pub struct Check {
+    /// Its name.
+    pub name: &'static str,
+    rules: &'static str,
+}
+
+/// All checks. Each is a query of its own, so it sees one moment and has its own budget.
+pub fn checks() -> impl Iterator<Item = Check> {
+    RULES.split(HEADING).skip(1).filter_map(|text| {
+        let (name, _) = text.split_once(':')?;
+        let (_, rules) = text.split_once('\n')?;
+        Some(Check { name, rules })
+    })
+}
+
+impl Check {
+    /// The query for the tree at an absolute path. Its columns are a list of paths, the inode or 0, `error` or
+    /// `warning`, the cause and the remedy. Findings without a path belong to the root.
+    pub fn query(&self, path: &[u8]) -> String {
+        let shared = RULES.split(HEADING).next().unwrap_or_default();
+        let paths = match path {
+            b"/" => "Paths := list<Path> { fqpath(Path, Ino) }".to_owned(),
+            _ => format!(
+                "Paths := list<Path> {{ fqpath(Path, Ino), starts_with(Path + \"/\", {}) }}, Paths != []",
+                literal(&[path, b"/"].concat())
+            ),
+        };
+        let columns = "Ino, Severity, Cause, Remedy";
+        format!(
+            "{shared}{}\n? r(Paths, {columns}) :- finding({columns}), {paths};",
+            self.rules
+        )
+    }
+}
