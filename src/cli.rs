@@ -73,6 +73,12 @@ pub enum Command {
     Lost(crate::lost::Args),
     /// Check the metadata and the replicas, and name each damaged path
     Fsck(crate::fsck::Args),
+    /// Write the metadata of a running cluster to a file
+    Backup(crate::backup::Args),
+    /// Build a NameNode from a backup, or review and finish a restore
+    Restore(crate::restore::Args),
+    /// Restart a cluster from one surviving NameNode, after a majority was lost for good
+    Recover(crate::restore::Recover),
     /// Inject faults into a test cluster under load and check for data loss
     Drill(crate::drill::Args),
     /// Check Overlog rule files for errors and points of order

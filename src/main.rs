@@ -8,6 +8,7 @@
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic when the write fails: use `log` and `output`.
 
 mod account;
+mod backup;
 mod bench;
 mod check;
 mod cli;
@@ -35,6 +36,7 @@ mod output;
 mod query;
 mod query_options;
 mod quota;
+mod restore;
 mod signals;
 mod stats;
 mod status;
@@ -126,6 +128,9 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Trash(args) => trash::run(args).await,
             Command::Lost(args) => lost::run(args).await,
             Command::Fsck(args) => fsck::run(args).await,
+            Command::Backup(args) => backup::run(args).await,
+            Command::Restore(args) => restore::run(args).await,
+            Command::Recover(args) => restore::recover(args).await,
             Command::Drill(args) => drill::run(args).await,
             Command::Check(_)
             | Command::Olg(_)

@@ -3,6 +3,7 @@
 //! Most need root and `/dev/fuse` and fail without them. `BOOMFS_SKIP_FUSE=1` skips those.
 #![allow(clippy::disallowed_methods)] // Tests watch real processes, with real clocks and files.
 
+mod backup;
 mod certificates;
 mod clocks;
 mod commands;

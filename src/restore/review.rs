@@ -1,0 +1,154 @@
+//! `boomfs restore status` and `boomfs restore finish`: what differs from the restored metadata, and accepting it.
+
+use crate::account::ADMIN;
+use crate::cli::Find;
+use crate::fsck::{each_row, until_settled};
+use crate::lost::rows;
+use crate::{cluster, output};
+use anyhow::ensure;
+use boomfs_client::Client;
+use serde::Deserialize;
+use serde_json::json;
+
+/// The subcommands of `boomfs restore`.
+#[derive(clap::Subcommand, Debug)]
+pub enum Command {
+    /// List the files that changed after the backup, and count the newer blocks that are being kept
+    Status {
+        /// Print one JSON object per changed file, and then one with the totals
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        find: Find,
+    },
+    /// Accept the restored metadata and end the restore
+    Finish {
+        /// Delete the blocks that are newer than the backup, and record missing blocks as lost
+        #[arg(long)]
+        discard: bool,
+        /// Do not wait for DataNodes that have not reported since the restore
+        #[arg(long)]
+        force: bool,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        find: Find,
+    },
+}
+
+const TOTALS: &str = "? r(Since, Waiting, Blocks, Bytes, Missing) :- restoring(Since, Limit),
+    Waiting := list<Node> { datanode(Node), Node < Limit, notin restore_witness(Node) },
+    Blocks := count<*> { newer_block(_) }, Bytes := sum<Length> { newer_block(_, Length) },
+    Missing := count<*> { under_replicated(Block, 0), block(Block, Ino, Length: Size), Size > 0,
+        notin inode(Ino, Nlink: 0) };";
+
+const CHANGES: &str = r#"lacks(Ino) :- under_replicated(Block, 0), block(Block, Ino, Length: Length), Length > 0;
+    change(Ino, "missing") :- lacks(Ino);
+    change(Ino, How) :- changed_since_backup(Ino, How), notin lacks(Ino);
+    ? r(Path, Ino, How) :- change(Ino, How), fqpath(Path, Ino);"#;
+
+/// The row of [`TOTALS`].
+#[derive(Deserialize)]
+struct Totals {
+    since_ns: i64,
+    waiting: Vec<u64>,
+    newer_blocks: u64,
+    newer_bytes: u64,
+    missing_blocks: u64,
+}
+
+/// Runs a subcommand.
+pub async fn run(command: Command) -> anyhow::Result<()> {
+    let (client, outcome) = match command {
+        Command::Status { json, find } => {
+            let client = cluster::observe(&find, "restore", false).await?;
+            let outcome = status(&client, json).await;
+            (client, outcome)
+        }
+        Command::Finish {
+            discard,
+            force,
+            json,
+            find,
+        } => {
+            let client = cluster::connect(&find, "restore").await?;
+            let outcome = finish(&client, discard, force, json).await;
+            (client, outcome)
+        }
+    };
+    let closed = client.close().await;
+    outcome?;
+    Ok(closed?)
+}
+
+/// `None` if no restore is in progress.
+async fn totals(client: &Client) -> anyhow::Result<Option<Totals>> {
+    until_settled(client).await?;
+    Ok(rows(client, TOTALS).await?.pop())
+}
+
+async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
+    let Some(totals) = totals(client).await? else {
+        return match as_json {
+            true => output::json(&json!({ "restoring": false })),
+            false => output::line("no restore is in progress"),
+        };
+    };
+    let mut changed = 0_u64;
+    each_row(client, CHANGES, |(path, ino, how): (String, u64, String)| {
+        changed += 1;
+        let meaning = match how.as_str() {
+            "missing" => "some blocks are gone; it was deleted or truncated after the backup, or its DataNodes are down",
+            "rewritten" => "it was written after the backup, and has the newer data at its earlier length",
+            _ => "it was being written during the backup, and may have newer data",
+        };
+        match as_json {
+            true => output::json(&json!({ "path": path, "ino": ino, "change": how })),
+            false => output::line(&format!("{}: {how}: {meaning}", output::plain(&path))),
+        }
+    })
+    .await?;
+    let Totals {
+        waiting,
+        newer_blocks,
+        newer_bytes,
+        missing_blocks,
+        ..
+    } = &totals;
+    let since = output::time(totals.since_ns);
+    if as_json {
+        return output::json(&json!({
+            "restoring": true, "time": since, "changed": changed, "missing_blocks": missing_blocks,
+            "newer_blocks": newer_blocks, "newer_bytes": newer_bytes, "waiting_for": waiting,
+        }));
+    }
+    output::line(&format!(
+        "restored as of {since} UTC: {changed} changed file(s), {missing_blocks} missing block(s); {newer_blocks} newer block(s) with {} are kept",
+        output::size(*newer_bytes)
+    ))?;
+    let waiting: Vec<_> = waiting.iter().map(u64::to_string).collect();
+    output::line(&match waiting.is_empty() {
+        true => "to accept this state, run `boomfs restore finish`".to_owned(),
+        false => format!(
+            "this list is incomplete: waiting for DataNode {}",
+            waiting.join(", ")
+        ),
+    })
+}
+
+async fn finish(client: &Client, discard: bool, force: bool, as_json: bool) -> anyhow::Result<()> {
+    let totals = totals(client).await?;
+    let (newer, missing) = totals.map_or((0, 0), |t| (t.newer_blocks, t.missing_blocks));
+    ensure!(
+        discard || newer + missing == 0,
+        "finishing would delete {newer} block(s) that are newer than the backup, and record {missing} missing block(s) as lost; see `boomfs restore status`, and pass --discard to accept that"
+    );
+    client.finish_restore(&ADMIN, force).await?;
+    match as_json {
+        true => output::json(&json!({ "newer_blocks": newer, "missing_blocks": missing })),
+        false => output::line(&format!(
+            "the restore is finished; {newer} newer block(s) will be deleted"
+        )),
+    }
+}
