@@ -8,6 +8,7 @@
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `reporter` queues incremental block reports for the links.
 //! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
+//! * `quarantine` removes replaced corrupt replicas after a week.
 //!
 //! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
 //! commands only with the highest ballot that it has stored, and never serves data that fails its checksum.
@@ -20,6 +21,7 @@ mod grants;
 mod link;
 mod metrics;
 mod node;
+mod quarantine;
 mod reporter;
 mod revocations;
 mod scrub;

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::link;
 use crate::metrics::Metrics;
+use crate::quarantine;
 use crate::reporter::Reporter;
 use crate::revocations;
 use crate::scrub::{self, Scrub, Scrubber};
@@ -139,6 +140,11 @@ impl DataNode {
             context.clone(),
             stop.subscribe(),
             async |context: &Context| context.store.recheck().await,
+        )));
+        tasks.spawn(boomfs_io::boxed(quarantine::expire(
+            context.io.clone(),
+            context.store.shared().names.quarantine(),
+            stop.subscribe(),
         )));
         let (scrubbed, stopped) = (context.clone(), stop.subscribe());
         tasks.spawn(boomfs_io::boxed(async move {
