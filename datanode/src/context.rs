@@ -43,6 +43,9 @@ pub(crate) struct Context {
     pub metrics: Arc<Metrics>,
     pub reporter: Arc<Reporter>,
     pub scrubber: Scrubber,
+    /// Held from the ballot check of a command to its end. A new leader's block report thus reflects every deletion
+    /// by a former leader, and it does not delete a different replica of the same block.
+    pub obeying: tokio::sync::Mutex<()>,
     /// Verifies block access tokens.
     pub grants: Grants,
     /// Use plaintext connections to other DataNodes, and accept them from clients.
@@ -69,6 +72,7 @@ impl Context {
             metrics,
             reporter,
             scrubber,
+            obeying: tokio::sync::Mutex::new(()),
             grants: Grants::default(),
             clear_data,
             welcomed: watch::Sender::new(false),

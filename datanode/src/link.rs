@@ -163,6 +163,7 @@ impl Link {
             .await??;
         self.context.store.obeys(ballot).await?;
         self.fence.welcome(&self.context, ballot).await?;
+        drop(self.context.obeying.lock().await);
         *welcomed = true;
         self.context.welcomed.set(true);
         tracing::info!("registered with the NameNode at {}", self.namenode);
@@ -413,6 +414,7 @@ struct Orders {
 impl Orders {
     async fn obey_all(self, mut received: mpsc::Receiver<(u64, LeaderMessage)>) {
         while let Some((ballot, word)) = received.recv().await {
+            let _turn = self.context.obeying.lock().await;
             let mut obeys = self.context.store.obeys(ballot).await;
             // A new leader announces itself only once on a connection.
             while obeys.as_ref().is_err_and(Error::is_shortage) && !received.is_closed() {
