@@ -36,6 +36,7 @@ mod output;
 mod query;
 mod query_options;
 mod quota;
+mod replication;
 mod restore;
 mod signals;
 mod stats;

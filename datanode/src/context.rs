@@ -4,6 +4,7 @@ use crate::downstream::Idle;
 use crate::errno::{EAGAIN, EINVAL, Res, fail};
 use crate::grants::Grants;
 use crate::metrics::Metrics;
+use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
 use crate::scrub::{self, Scrubber};
 use crate::store::Store;
@@ -43,6 +44,7 @@ pub(crate) struct Context {
     pub metrics: Arc<Metrics>,
     pub reporter: Arc<Reporter>,
     pub scrubber: Scrubber,
+    pub reads: ReadRates,
     /// Held from the ballot check of a command to its end. A new leader's block report thus reflects every deletion
     /// by a former leader, and it does not delete a different replica of the same block.
     pub obeying: tokio::sync::Mutex<()>,
@@ -72,6 +74,7 @@ impl Context {
             metrics,
             reporter,
             scrubber,
+            reads: ReadRates::default(),
             obeying: tokio::sync::Mutex::new(()),
             grants: Grants::default(),
             clear_data,

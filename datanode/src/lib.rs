@@ -8,6 +8,7 @@
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `reporter` queues incremental block reports for the links.
 //! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
+//! * `read_rates` measures which blocks clients read most.
 //! * `quarantine` removes replaced corrupt replicas after a week.
 //!
 //! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
@@ -22,6 +23,7 @@ mod link;
 mod metrics;
 mod node;
 mod quarantine;
+mod read_rates;
 mod reporter;
 mod revocations;
 mod scrub;

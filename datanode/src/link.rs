@@ -263,6 +263,7 @@ impl Link {
         let mut full_at = None;
         let mut beat_at = None;
         let mut told = None;
+        let mut told_load = [None, None];
         loop {
             let mut batch = queue.take();
             let now = io.mono_ns();
@@ -294,6 +295,11 @@ impl Link {
                     told = Some(disk);
                     self.send(writer, &ToNameNode::Disk(disk)).await?;
                 }
+                for (message, told) in self.load(now).into_iter().zip(&mut told_load) {
+                    if told.as_ref() != Some(&message) {
+                        self.send(writer, told.insert(message)).await?;
+                    }
+                }
                 beat_at = Some(now);
                 wait = HEARTBEAT;
             }
@@ -303,6 +309,13 @@ impl Link {
                 () = io.sleep(wait) => {}
             }
         }
+    }
+
+    /// What the balancer and replication policies need to know.
+    fn load(&self, now_ns: u64) -> [ToNameNode; 2] {
+        let (_, bytes) = self.context.store.size();
+        let rates = self.context.reads.rates(now_ns);
+        [ToNameNode::Used { bytes }, ToNameNode::ReadRates { rates }]
     }
 
     async fn send(&self, writer: &mut WriteHalf, message: &ToNameNode) -> Result<(), Ended> {

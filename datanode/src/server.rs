@@ -353,6 +353,7 @@ impl Connection {
         let replica = self.context.store.get(block)?;
         let work = async move { replica.read(generation, offset, length).await };
         let chunks = self.ask_disk(block, work).await?;
+        self.context.reads.count(block, chunks.data.len() as u64);
         let answer = FromDataNode::Data {
             start: chunks.start,
             checksums: chunks.crcs,

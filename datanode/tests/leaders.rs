@@ -84,6 +84,8 @@ impl Link {
                 } => return replicas.iter().map(|r| r.block).collect(),
                 ToNameNode::Heartbeat { .. }
                 | ToNameNode::Disk(_)
+                | ToNameNode::Used { .. }
+                | ToNameNode::ReadRates { .. }
                 | ToNameNode::Received { .. } => {}
                 other => panic!("{other:?}"),
             }

@@ -4,6 +4,7 @@ pub mod codec;
 pub mod fsck;
 pub mod metrics;
 pub mod planted;
+pub mod policy;
 pub mod queries;
 pub mod rules;
 pub mod server;

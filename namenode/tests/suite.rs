@@ -75,6 +75,12 @@ mod repair;
 #[path = "suite/placement.rs"]
 mod placement;
 
+#[path = "suite/moves.rs"]
+mod moves;
+
+#[path = "suite/policies.rs"]
+mod policies;
+
 #[path = "suite/mends.rs"]
 mod mends;
 

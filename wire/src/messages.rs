@@ -17,7 +17,8 @@ pub use datanode::{
 pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId};
 pub use grant::{GRANT_EXPIRED, Grant, GrantKeys};
 pub use namenode::{
-    DiskState, FromNameNode, OTHER_CLUSTER, Order, Peer, PeerRow, ReplicaInfo, ToNameNode, part,
+    DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer, PeerEvent, PeerRow,
+    ReplicaInfo, ToNameNode, part,
 };
 pub use query::{QueryMode, QueryPage, QueryRequest};
 pub use read::ReadOp;

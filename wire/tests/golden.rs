@@ -24,6 +24,8 @@ mod gateways;
 mod level1;
 #[path = "golden/queries.rs"]
 mod queries;
+#[path = "golden/replication.rs"]
+mod replication;
 #[path = "golden/replies.rs"]
 mod replies;
 
@@ -671,6 +673,7 @@ fn bytes_of_every_message() {
     replies::from_name_node(&mut book);
     data_node(&mut book);
     level1::messages(&mut book);
+    replication::messages(&mut book);
     queries::messages(&mut book);
     gateways::messages(&mut book);
     let text = book

@@ -139,6 +139,7 @@ impl NameNode {
                 );
                 all.retain(|b, _| !gone.contains(b));
             }
+            ToNameNode::Used { .. } | ToNameNode::ReadRates { .. } => {}
             other => panic!("a DataNode sent {other:?}"),
         }
     }

@@ -8,7 +8,7 @@ use super::inbox::Inbox;
 use super::node::Rules;
 use super::outbox::Outbox;
 use super::peers::{Me, Peers};
-use super::query::{FlushEvents, Queries};
+use super::query::{FlushEvents, PolicyEvents, Queries};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
@@ -311,6 +311,7 @@ impl Rules {
                 .into_iter()
                 .flat_map(FlushEvents::observed),
         );
+        observe.extend(PolicyEvents::find(&program).map(|events| events.due));
         let options = api::Options {
             observe,
             // Replicated changes are reproduced from the logged votes.

@@ -7,6 +7,7 @@ mod budget;
 mod delivery;
 mod flush;
 mod job;
+mod policies;
 mod share;
 mod start;
 
@@ -26,6 +27,8 @@ use job::{Job, Outcome};
 use overlog::Row;
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
+use policies::Policies;
+pub use policies::PolicyEvents;
 use share::Share;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +66,7 @@ pub struct Queries {
     slices: u64,
     updates: Share,
     scans: Share,
+    policies: Policies,
     review_ns: u64,
     stored_rows: u64,
     has_garbage: bool,
@@ -80,6 +84,7 @@ impl Queries {
             // Updates never end, so their limit also spans the 20 ms between the batches of a mount.
             updates: Share::new(6, 25 * MS),
             scans: Share::new(25, 5 * MS),
+            policies: Policies::new(program),
             review_ns: 0,
             stored_rows: 0,
             has_garbage: false,
@@ -138,7 +143,7 @@ impl Queries {
         Some(self.flush?.ack(conn, session, number))
     }
 
-    /// Carries out an observed event of the rules, if it concerns a flush.
+    /// Carries out an observed event of the rules, if it concerns a flush or a policy.
     pub fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox) {
         match self.flush.and_then(|events| events.decision(rel, row)) {
             Some(Decision::Request { conn, number }) => {
@@ -152,7 +157,7 @@ impl Queries {
                     job.release(&late);
                 }
             }
-            None => {}
+            None => self.policies.observe(rel, row, self.io.mono_ns()),
         }
     }
 
@@ -161,6 +166,7 @@ impl Queries {
         let now_ns = self.io.mono_ns();
         self.updates.note_load(now_ns);
         self.scans.note_load(now_ns);
+        self.policies.note_load(now_ns);
     }
 
     fn share(&mut self, class: Class) -> &mut Share {
@@ -172,8 +178,9 @@ impl Queries {
 
     /// The time until [`Queries::step`] has work, unless a message or a change comes first.
     pub fn wait_ns(&self, node: &Node) -> u64 {
+        let policies_ns = self.policies.due_ns();
         if self.jobs.is_empty() && !self.has_garbage {
-            return u64::MAX;
+            return policies_ns.map_or(u64::MAX, |ns| ns.saturating_sub(self.io.mono_ns()));
         }
         let now_ns = self.io.mono_ns();
         let mut first_ns = if self.has_garbage {
@@ -193,12 +200,15 @@ impl Queries {
                 }
             }
         }
-        first_ns.saturating_sub(now_ns)
+        first_ns
+            .min(policies_ns.unwrap_or(u64::MAX))
+            .saturating_sub(now_ns)
     }
 
     /// Runs the slices that are due. Returns inputs for the rules.
     pub fn step(&mut self, rules: &mut Rules) -> Vec<(RelId, Row)> {
-        let mut inputs = Vec::new();
+        let budget = |rows| Budget::new(self.options, rows);
+        let mut inputs = self.policies.step(rules, &self.io, &budget);
         let now_ns = self.io.mono_ns();
         // Decided first, so that scans cannot use up the share before any memory is freed.
         let reclaims = self.has_garbage && self.scans.due_ns() <= now_ns;

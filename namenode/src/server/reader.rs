@@ -1,6 +1,7 @@
 //! Reads messages from a connection and queues them as events for the engine.
 
 mod backup;
+mod load;
 mod query;
 
 use super::access::Principal;
@@ -714,6 +715,8 @@ impl Reader {
                     }
                 }
                 ToNameNode::Revoked { numbers } => self.revoked(node, numbers).await?,
+                ToNameNode::Used { bytes } => self.used(node, bytes).await?,
+                ToNameNode::ReadRates { rates } => self.read_rates(node, &rates).await?,
                 _ => return Err(Gone::Unexpected("DataNode")),
             }
         }

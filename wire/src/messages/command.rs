@@ -442,4 +442,57 @@ pub enum Op {
         /// Does not wait for DataNodes that have not reported since the restore.
         force: bool,
     },
+    /// Moves all replicas off a DataNode, which gets no new ones. Requires UID 0. Answer: [`Answer::Done`].
+    DrainDataNode {
+        /// The DataNode.
+        node: NodeId,
+    },
+    /// Lets a DataNode be down for a while without re-replication. Requires UID 0. Answer: [`Answer::Done`].
+    MaintainDataNode {
+        /// The DataNode.
+        node: NodeId,
+        /// The time until the maintenance ends, in ns.
+        duration_ns: u64,
+    },
+    /// Ends a DataNode's drain or maintenance. Requires UID 0. Answer: [`Answer::Done`].
+    ResumeDataNode {
+        /// The DataNode.
+        node: NodeId,
+    },
+    /// Starts the balancer, or changes the settings of a running one. Requires UID 0. Answer: [`Answer::Done`].
+    StartBalancer {
+        /// Bytes per second, for all moves together.
+        bandwidth: u64,
+        /// How much fuller than the emptiest DataNode the fullest may stay.
+        threshold_percent: u32,
+    },
+    /// Stops the balancer. Requires UID 0. Answer: [`Answer::Done`].
+    StopBalancer,
+    /// Installs or replaces a replication policy. Requires UID 0. Answer: [`Answer::Done`].
+    SetPolicy {
+        /// Its name.
+        name: String,
+        /// Overlog rules that define `replication(Ino, Replicas)`.
+        text: String,
+        /// The fewest replicas that the policy can assign.
+        minimum: u32,
+        /// The time between evaluations, in ns.
+        interval_ns: u64,
+    },
+    /// Removes a replication policy and its overrides. Requires UID 0. Answer: [`Answer::Done`].
+    RemovePolicy {
+        /// Its name.
+        name: String,
+    },
+    /// Tells replication policies about future reads. Requires UID 0. Answer: [`Answer::Done`].
+    AnnounceDemand {
+        /// The file, or the top of a directory tree.
+        ino: Ino,
+        /// The number of concurrent readers; 0 cancels all announcements for the inode.
+        readers: u32,
+        /// The start of the period, in ns since the epoch.
+        start_ns: u64,
+        /// Its end.
+        end_ns: u64,
+    },
 }

@@ -216,7 +216,20 @@ pub enum ToNameNode {
         /// All revocations that it has stored.
         numbers: Vec<u64>,
     },
+    /// The space that a DataNode's replicas take, sent after each `Welcome` and on changes, at most once per second.
+    Used {
+        /// Bytes, without the trash.
+        bytes: u64,
+    },
+    /// The blocks that clients read most from a DataNode. Each message replaces the previous one.
+    ReadRates {
+        /// At most [`MAX_READ_RATES`] blocks, each with its recent bytes per second.
+        rates: Vec<(BlockId, u64)>,
+    },
 }
+
+/// Maximum blocks per [`ToNameNode::ReadRates`].
+pub const MAX_READ_RATES: usize = 256;
 
 /// A Paxos message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

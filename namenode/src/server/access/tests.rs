@@ -116,6 +116,11 @@ fn each_operation_needs_its_privilege() {
             "AddNameNode RemoveNameNode Transfer RemoveDataNode ForgetLoss Revoke SetQuota MakeToken SetAccount \
              SetGroup IssueCredential RevokeCredential SetTrash EmptyTrash FinishRestore",
         ),
+        (
+            "ok EPERM EPERM EPERM EROFS",
+            "DrainDataNode MaintainDataNode ResumeDataNode StartBalancer StopBalancer SetPolicy RemovePolicy \
+             AnnounceDemand",
+        ),
     ] {
         for variant in variants.split(' ') {
             let results = clients.map(|(from, uid)| send(from, user(uid, 0, &[]), sample(variant)));

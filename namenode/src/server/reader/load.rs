@@ -1,0 +1,40 @@
+//! A DataNode's reports of its used space and read rates (`rules/datanodes/load.olg`).
+
+use super::{Gone, Reader};
+use crate::codec::event;
+use crate::codec::input::Packer;
+use crate::server::queue::What;
+use boomfs_wire::{BlockId, MAX_READ_RATES};
+
+impl Reader {
+    pub(super) async fn used(&mut self, node: u64, bytes: u64) -> Result<(), Gone> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).size(bytes);
+        self.queue_load("reports_used", row).await
+    }
+
+    pub(super) async fn read_rates(
+        &mut self,
+        node: u64,
+        rates: &[(BlockId, u64)],
+    ) -> Result<(), Gone> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).open();
+        for (block, rate) in rates.iter().take(MAX_READ_RATES) {
+            row.open().uint(block.0).size(*rate).close();
+        }
+        row.close();
+        self.queue_load("reports_reads", row).await
+    }
+
+    /// A server can run other rules than the filesystem's, so the event is optional.
+    async fn queue_load(&mut self, name: &str, row: Packer) -> Result<(), Gone> {
+        match event(&self.context.events.program, name, 3) {
+            Ok(rel) => {
+                self.queue(What::Event(rel, row.row().map_err(Gone::Refused)?))
+                    .await
+            }
+            Err(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The messages of drains, the balancer and replication policies.
+
+use super::*;
+
+pub fn messages(book: &mut Book) {
+    let (node, name) = (NodeId(4), || "p".to_owned());
+    book.op("drain_datanode", Op::DrainDataNode { node });
+    book.op(
+        "maintain_datanode",
+        Op::MaintainDataNode {
+            node,
+            duration_ns: 9,
+        },
+    );
+    book.op("resume_datanode", Op::ResumeDataNode { node });
+    book.op(
+        "start_balancer",
+        Op::StartBalancer {
+            bandwidth: 4096,
+            threshold_percent: 10,
+        },
+    );
+    book.op("stop_balancer", Op::StopBalancer);
+    book.op(
+        "set_policy",
+        Op::SetPolicy {
+            name: name(),
+            text: "t".to_owned(),
+            minimum: 2,
+            interval_ns: 9,
+        },
+    );
+    book.op("remove_policy", Op::RemovePolicy { name: name() });
+    book.op(
+        "announce_demand",
+        Op::AnnounceDemand {
+            ino: Ino(5),
+            readers: 6,
+            start_ns: 7,
+            end_ns: 8,
+        },
+    );
+    book.add("used", &ToNameNode::Used { bytes: 4096 });
+    book.add(
+        "read_rates",
+        &ToNameNode::ReadRates {
+            rates: vec![(BlockId(6), 4096)],
+        },
+    );
+}
