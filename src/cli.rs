@@ -43,6 +43,10 @@ pub enum Command {
     Namenode(crate::namenode::Args),
     /// Run a DataNode, or manage the DataNodes of a cluster
     Datanode(crate::datanode::Args),
+    /// Move replicas until the DataNodes are evenly used
+    Balance(crate::replication::balance::Args),
+    /// Manage replication policies, which are Overlog rules
+    Policy(crate::replication::policy::Args),
     /// Mount a running cluster
     Mount(crate::mount::Args),
     /// Unmount a filesystem, even if its mount process has died

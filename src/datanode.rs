@@ -3,6 +3,7 @@
 use crate::cli::Find;
 use crate::keys::Entry;
 use crate::log::note;
+use crate::replication::drain;
 use crate::signals::Signals;
 use crate::token::Token;
 use crate::{cli, cluster, http, keys, members, output};
@@ -74,6 +75,8 @@ struct Run {
 /// Administrative subcommands.
 #[derive(clap::Subcommand, Debug)]
 enum Admin {
+    #[command(flatten)]
+    Service(drain::Command),
     /// Permanently remove a dead DataNode from the cluster
     Remove {
         /// DataNode ID, as shown by `boomfs status`
@@ -99,6 +102,7 @@ enum Admin {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(Admin::Remove { node, force, find }), _) => remove(NodeId(node), force, &find).await,
+        (Some(Admin::Service(command)), _) => drain::run(command).await,
         (Some(Admin::Scrub { nodes, find }), _) => scrub(&nodes, &find).await,
         (None, Some(run)) => serve(run, &args.endpoint).await,
         (None, None) => Err(crate::failure::usage("--data DIR is required")),

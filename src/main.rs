@@ -127,6 +127,8 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Revoke(args) => token::revoke(args).await,
             Command::Quota(args) => quota::run(args).await,
             Command::Trash(args) => trash::run(args).await,
+            Command::Balance(args) => replication::balance::run(args).await,
+            Command::Policy(args) => replication::policy::run(args).await,
             Command::Lost(args) => lost::run(args).await,
             Command::Fsck(args) => fsck::run(args).await,
             Command::Backup(args) => backup::run(args).await,

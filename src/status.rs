@@ -1,6 +1,7 @@
 //! `boomfs status`: nodes, capacity and health.
 
 use crate::cli::Find;
+use crate::replication::Jobs;
 use crate::{cluster, output};
 use boomfs_client::{NameNodeStatus, NodeStatus, Status};
 use serde_json::{Value, json};
@@ -22,6 +23,7 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = cluster::observe(&args.find, "status", args.stale).await?;
     let status = client.status().await?;
+    let jobs = Jobs::read(&client).await?;
     let id = client.cluster().0;
     client.close().await?;
     let insecure = cluster::is_insecure(&args.find)?;
@@ -29,13 +31,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         let mut all = as_json(id, &status);
         if let Some(all) = all.as_object_mut() {
             all.insert("insecure".to_owned(), insecure.into());
+            jobs.add_to(all)?;
         }
         return output::json(&all);
     }
     output::line(&format!("cluster {id:016x}: {}", verdict(&status)))?;
     output::line(&namenodes(&status))?;
     output::line(&nodes(&status))?;
-    for fact in facts(&status) {
+    for fact in facts(&status).into_iter().chain(jobs.lines()) {
         output::line(&fact)?;
     }
     if !room(&status).is_empty() {

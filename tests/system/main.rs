@@ -37,6 +37,7 @@ mod queries;
 mod query_guide;
 mod query_tool;
 mod ranges;
+mod replication;
 mod rot;
 mod shared;
 mod shortage;

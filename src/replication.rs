@@ -1,0 +1,159 @@
+//! What `boomfs datanode drain`, `boomfs balance` and `boomfs policy` share, and their part of `boomfs status`.
+
+pub mod balance;
+pub mod drain;
+pub mod policy;
+
+use crate::cli::{self, Find};
+use crate::{cluster, output};
+use anyhow::Context;
+use boomfs_client::{Client, QueryRequest, errno};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+/// How often a waiting command asks for progress, and how often it prints it at most.
+const POLL: Duration = Duration::from_millis(250);
+const PRINT: Duration = Duration::from_secs(2);
+
+fn duration_ns(text: &str) -> Result<u64, String> {
+    let ns = i64::try_from(cli::duration(text)?.as_nanos());
+    ns.map(i64::unsigned_abs)
+        .map_err(|_| "is too long".to_owned())
+}
+
+/// Runs `work` with a session, and closes the session.
+async fn with_client(
+    find: &Find,
+    purpose: &str,
+    work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let client = cluster::connect(find, purpose).await?;
+    let done = work(&client).await;
+    let closed = client.close().await;
+    done?;
+    Ok(closed?)
+}
+
+/// Passes each row of a query to `take`. The fields of `T` are in the order of the columns.
+async fn each_row<T: DeserializeOwned>(
+    client: &Client,
+    request: QueryRequest,
+    mut take: impl FnMut(T) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut stream = client.open_query(request).await?;
+    while let Some(page) = stream.next().await? {
+        for row in page.added {
+            let parsed = serde_json::from_str(&row);
+            take(parsed.with_context(|| format!("the NameNode sent an unexpected row: {row}"))?)?;
+        }
+    }
+    Ok(())
+}
+
+/// The sorted rows of a status query. It does not wait for mounts to flush, and is repeated after a failover.
+async fn rows<T: DeserializeOwned>(client: &Client, text: &str) -> anyhow::Result<Vec<T>> {
+    loop {
+        let request = QueryRequest {
+            flush: false,
+            order: vec![("1".to_owned(), false)],
+            ..QueryRequest::new(text)
+        };
+        let mut all = Vec::new();
+        let keep = |row| {
+            all.push(row);
+            Ok(())
+        };
+        match each_row(client, request, keep).await {
+            Err(error) if errno_of(&error) == Some(errno::ECONNRESET) => {}
+            outcome => return outcome.map(|()| all),
+        }
+    }
+}
+
+fn errno_of(error: &anyhow::Error) -> Option<i32> {
+    error.downcast_ref().map(boomfs_client::Error::errno)
+}
+
+/// The state of a job, for people and as JSON.
+trait Report: Display + serde::Serialize {
+    fn print(&self, json: bool) -> anyhow::Result<()> {
+        match json {
+            true => output::json(&serde_json::to_value(self)?),
+            false => output::line(&self.to_string()),
+        }
+    }
+}
+
+impl<T: Display + serde::Serialize> Report for T {}
+
+/// Prints a job's progress until `has_ended`, and returns its last state.
+async fn follow<T: Report + PartialEq>(
+    json: bool,
+    poll: impl AsyncFn() -> anyhow::Result<T>,
+    has_ended: impl Fn(&T) -> bool,
+) -> anyhow::Result<T> {
+    let mut printed: Option<(T, Instant)> = None;
+    loop {
+        let state = poll().await?;
+        if has_ended(&state) {
+            state.print(json)?;
+            return Ok(state);
+        }
+        if printed
+            .as_ref()
+            .is_none_or(|(old, at)| *old != state && at.elapsed() >= PRINT)
+        {
+            state.print(json)?;
+            printed = Some((state, Instant::now()));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Drains, the balancer and policies, as `boomfs status` shows them.
+#[derive(Default)]
+pub struct Jobs {
+    drains: Vec<drain::Progress>,
+    balancer: Option<balance::Progress>,
+    policies: Vec<policy::Installed>,
+}
+
+impl Jobs {
+    /// Empty if the certificate allows no queries, or if the NameNode is of a release without these jobs.
+    pub async fn read(client: &Client) -> anyhow::Result<Jobs> {
+        let read = async {
+            anyhow::Ok(Jobs {
+                drains: drain::all(client).await?,
+                balancer: balance::progress(client).await?,
+                policies: policy::all(client).await?,
+            })
+        };
+        match read.await {
+            Err(error) if matches!(errno_of(&error), Some(errno::EPERM | errno::EINVAL)) => {
+                Ok(Jobs::default())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// One line per job.
+    pub fn lines(&self) -> Vec<String> {
+        let drains = self.drains.iter().map(ToString::to_string);
+        let balancer = self.balancer.iter().map(ToString::to_string);
+        let policies = self.policies.iter().map(ToString::to_string);
+        drains.chain(balancer).chain(policies).collect()
+    }
+
+    /// Adds the jobs to the JSON object of `boomfs status`.
+    pub fn add_to(&self, status: &mut Map<String, Value>) -> serde_json::Result<()> {
+        status.insert(
+            "out_of_service".to_owned(),
+            serde_json::to_value(&self.drains)?,
+        );
+        status.insert("balancer".to_owned(), serde_json::to_value(&self.balancer)?);
+        status.insert("policies".to_owned(), serde_json::to_value(&self.policies)?);
+        Ok(())
+    }
+}

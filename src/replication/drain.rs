@@ -1,0 +1,156 @@
+//! `boomfs datanode drain`, `maintenance` and `resume`.
+
+use super::{duration_ns, follow, rows, with_client};
+use crate::cli::Find;
+use crate::{cluster, output};
+use anyhow::{Context, bail};
+use boomfs_client::{Client, NodeId, Op};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The subcommands that take a DataNode out of service and return it.
+#[derive(clap::Subcommand, Debug)]
+pub enum Command {
+    /// Move all replicas off a DataNode, so that it can be retired without loss of redundancy
+    Drain {
+        #[command(flatten)]
+        target: Target,
+        /// Return at once; the cluster continues the work in any case
+        #[arg(long)]
+        background: bool,
+    },
+    /// Prepare a DataNode for a short outage, during which its replicas are not replaced
+    Maintenance {
+        #[command(flatten)]
+        target: Target,
+        /// Time until the maintenance ends by itself, such as 30m or 2d
+        #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = duration_ns)]
+        duration_ns: u64,
+        /// Return at once; the cluster continues the work in any case
+        #[arg(long)]
+        background: bool,
+    },
+    /// End the drain or maintenance of a DataNode
+    Resume {
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+/// The arguments of all three subcommands.
+#[derive(clap::Args, Debug)]
+pub struct Target {
+    /// DataNode ID, as shown by `boomfs status`
+    #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
+    node: u64,
+    /// Print one JSON object per report
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    find: Find,
+}
+
+/// A row of `drain_status`.
+#[derive(Debug, PartialEq, Deserialize, Serialize)]
+pub struct Progress {
+    node: u64,
+    mode: String,
+    state: String,
+    left: u64,
+    stuck: u64,
+    open: u64,
+    until_ns: i64,
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DataNode {}: ", self.node)?;
+        match (self.mode.as_str(), self.state.as_str()) {
+            ("drain", "ready") => write!(f, "drained")?,
+            ("drain", _) => write!(f, "draining")?,
+            _ => write!(
+                f,
+                "in maintenance until {} UTC",
+                output::time(self.until_ns)
+            )?,
+        }
+        match self.state.as_str() {
+            "ready" => return write!(f, "; it can be stopped"),
+            "down" => return write!(f, "; it is down"),
+            _ => write!(f, "; {} replica(s) left", self.left)?,
+        }
+        if self.stuck > 0 {
+            write!(f, ", {} with nowhere to go", self.stuck)?;
+        }
+        if self.open > 0 {
+            write!(f, ", {} of open files", self.open)?;
+        }
+        Ok(())
+    }
+}
+
+/// The DataNodes that are out of service.
+pub async fn all(client: &Client) -> anyhow::Result<Vec<Progress>> {
+    rows(client, "? drain_status(Node);").await
+}
+
+/// Runs a subcommand.
+pub async fn run(command: Command) -> anyhow::Result<()> {
+    let (Command::Drain { target, .. }
+    | Command::Maintenance { target, .. }
+    | Command::Resume { target }) = &command;
+    let node = NodeId(target.node);
+    with_client(&target.find, "datanode", async |client| {
+        let (op, background) = match command {
+            Command::Drain { background, .. } => (Op::DrainDataNode { node }, background),
+            Command::Maintenance {
+                duration_ns,
+                background,
+                ..
+            } => (Op::MaintainDataNode { node, duration_ns }, background),
+            Command::Resume { .. } => return resume(client, target).await,
+        };
+        client.command(&cluster::caller()?, op).await?;
+        wait(client, target, background).await
+    })
+    .await
+}
+
+async fn resume(client: &Client, target: &Target) -> anyhow::Result<()> {
+    let node = NodeId(target.node);
+    client
+        .command(&cluster::caller()?, Op::ResumeDataNode { node })
+        .await?;
+    match target.json {
+        true => output::json(&serde_json::json!({"node": target.node, "state": "in_service"})),
+        false => output::line(&format!("DataNode {node}: in service")),
+    }
+}
+
+async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Result<()> {
+    let node = target.node;
+    let poll = async || {
+        let found = all(client).await?.into_iter().find(|row| row.node == node);
+        found.with_context(|| {
+            format!("DataNode {node} was resumed or removed, or its maintenance has ended")
+        })
+    };
+    let last = follow(target.json, poll, |now| {
+        background || now.state != "copying"
+    })
+    .await?;
+    let mode = &last.mode;
+    match last.state.as_str() {
+        "blocked" => bail!(
+            "the {mode} of DataNode {node} is blocked: {} replica(s) have nowhere to go, because every other DataNode \
+             in service is full or already has the block; it continues when you add a DataNode, free space or lower \
+             the replication, and `boomfs datanode resume {node}` cancels it",
+            last.stuck
+        ),
+        "down" if mode == "drain" && !background => bail!(
+            "DataNode {node} is down, so its blocks are re-replicated from other DataNodes; start it to continue the \
+             drain, or run `boomfs datanode remove {node}`"
+        ),
+        _ => Ok(()),
+    }
+}
