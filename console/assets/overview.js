@@ -4,7 +4,7 @@ import { named } from "./api.js";
 import { Chart } from "./chart.js";
 import { badge, bar, button, h, placeholder, update } from "./dom.js";
 import { fileLink } from "./files.js";
-import { count, fraction, plural, printable, size } from "./format.js";
+import { count, fraction, plural, printable, size, time } from "./format.js";
 import { compare, literal } from "./overlog.js";
 import { panel, tablePanel } from "./panel.js";
 import { openProof } from "./proof.js";
@@ -104,6 +104,34 @@ function nodePanels(report) {
   ];
 }
 
+function jobPanels() {
+  /** @type {Record<string, string>} */
+  const tones = { ready: "good", balanced: "good", active: "good", blocked: "bad", failed: "bad", stalled: "warn" };
+  /** @type {(row: Row) => HTMLElement} */
+  const state = ({ State }) => badge(State, tones[State] ?? "info");
+  return [
+    tablePanel("Drains and maintenance", named("drains"), "Every DataNode is in service.", [
+      ["Node", (row) => String(row.Node)],
+      ["Mode", (row) => (row.Until ? `maintenance until ${time(row.Until)}` : "drain")],
+      ["State", state],
+      ["Replicas left", (row) => (row.State === "down" ? "" : count(row.Left)), "numeric"],
+      ["Nowhere to go", (row) => count(row.Stuck), "numeric"],
+    ]),
+    tablePanel("Balancer", named("balancer"), "The balancer has not run.", [
+      ["State", state],
+      ["Moved", (row) => `${size(row.Bytes)} in ${plural(row.Moves, "replica")}`],
+      ["Limit", (row) => `${size(row.Bandwidth)}/s`],
+      ["Usage", (row) => `${Number(row.Lowest).toFixed(2)}% to ${Number(row.Highest).toFixed(2)}%`],
+    ]),
+    tablePanel("Policies", named("policies"), "No policy is installed.", [
+      ["Policy", (row) => printable(row.Name), "name"],
+      ["State", state],
+      ["Files", (row) => count(row.Files), "numeric"],
+      ["Last evaluation", (row) => printable(row.Error.split("\n")[0]) || (row.At ? time(row.At) : "")],
+    ]),
+  ];
+}
+
 function detailPanels() {
   /** @type {(row: Row) => void} */
   const why = ({ Path }) =>
@@ -149,7 +177,7 @@ export function overviewPage({ feed }) {
     const complete = ["capacity", "losses", "namenodes", "datanodes"].every((topic) => problems.has(topic));
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
-  const [top, rest] = [chartPanels(report), [...nodePanels(report), ...detailPanels()]];
+  const [top, rest] = [chartPanels(report), [...nodePanels(report), ...detailPanels(), ...jobPanels()]];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),
