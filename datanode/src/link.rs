@@ -9,7 +9,7 @@ use crate::metrics::{add, count};
 use crate::reporter::{Batch, Change, Queue};
 use crate::store::detached;
 use boomfs_io::{ReadHalf, WriteHalf, watch};
-use boomfs_wire::frame::{FrameError, read_message, write_message};
+use boomfs_wire::frame::{FrameError, read_known_message, write_message};
 use boomfs_wire::part;
 use boomfs_wire::{BlockId, FromNameNode, Order, Peer, Site, ToNameNode};
 use copy::Copier;
@@ -221,11 +221,11 @@ impl Link {
             },
         };
         write_message(writer, &hello, &[]).await?;
-        let mut answer = read_message::<FromNameNode, _>(reader).await?;
+        let mut answer = read_known_message::<FromNameNode, _>(reader).await?;
         while let Some((said, _)) = &answer
             && learn(&self.context, &self.namenode, said)
         {
-            answer = read_message::<FromNameNode, _>(reader).await?;
+            answer = read_known_message::<FromNameNode, _>(reader).await?;
         }
         match answer {
             Some((
@@ -392,7 +392,7 @@ async fn read_orders(
     mut reader: BufReader<ReadHalf>,
     orders: mpsc::Sender<(u64, LeaderMessage)>,
 ) -> Result<(), FrameError> {
-    while let Some((message, _)) = read_message::<FromNameNode, _>(&mut reader).await? {
+    while let Some((message, _)) = read_known_message::<FromNameNode, _>(&mut reader).await? {
         fence.hear(&message);
         let word = match message {
             FromNameNode::Order { ballot, order } => (ballot, LeaderMessage::Order(order)),

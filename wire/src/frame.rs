@@ -17,6 +17,10 @@
 //! Lengths are untrusted: they are checked against the limits before any allocation, and buffers grow only as data
 //! arrives.
 
+mod unknown;
+
+pub use unknown::{UnknownRequest, read_known_message, read_request_after};
+
 use crate::messages::{FromDataNode, FromNameNode, ToDataNode, ToNameNode};
 use bincode::Options;
 use bytes::{Bytes, BytesMut};
@@ -267,6 +271,13 @@ impl Prefix {
         })
     }
 
+    fn expect_kind(&self, expected: u16) -> Result<(), FrameError> {
+        match self.kind {
+            got if got == expected => Ok(()),
+            got => Err(FrameError::UnexpectedKind { expected, got }),
+        }
+    }
+
     /// Compares the CRC with the header's bytes.
     fn check(&self, header: &[u8]) -> Result<(), FrameError> {
         let got = crc32c::crc32c_append(self.crc_of_prefix, header);
@@ -407,12 +418,7 @@ where
     M: DeserializeOwned + Message,
     R: AsyncRead + Unpin,
 {
-    if prefix.kind != M::KIND {
-        return Err(FrameError::UnexpectedKind {
-            expected: M::KIND,
-            got: prefix.kind,
-        });
-    }
+    prefix.expect_kind(M::KIND)?;
     let frame = read_rest(reader, prefix).await?;
     Ok((frame.decode()?, frame.body))
 }
@@ -534,12 +540,7 @@ pub fn decode_record<T: DeserializeOwned>(
     };
     prefix.check(header)?;
     check_version(prefix.kind, prefix.version, max_version)?;
-    if prefix.kind != kind {
-        return Err(FrameError::UnexpectedKind {
-            expected: kind,
-            got: prefix.kind,
-        });
-    }
+    prefix.expect_kind(kind)?;
     let extra = behind.len() + prefix.body_len;
     if extra > 0 {
         return Err(FrameError::Trailing { kind, extra });

@@ -14,7 +14,7 @@ use crate::session::layer::{Phase, Session, stopped};
 use crate::session::liveness::{Liveness, Silence};
 use crate::session::state::{Effect, append_frame};
 use boomfs_io::{Io, ReadHalf};
-use boomfs_wire::frame::read_message;
+use boomfs_wire::frame::read_known_message;
 use boomfs_wire::{Caller, Failure, FromNameNode, ReadOp, ToNameNode, errno};
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
@@ -307,7 +307,7 @@ impl<H: Hooks> Session<H> {
         heard: Arc<AtomicU64>,
     ) -> End {
         loop {
-            let message = match read_message::<FromNameNode, _>(&mut reader).await {
+            let message = match read_known_message::<FromNameNode, _>(&mut reader).await {
                 Ok(Some((message, _))) => message,
                 Ok(None) => return End::Broken("connection closed by peer".to_owned()),
                 Err(e) => return End::Broken(e.to_string()),
