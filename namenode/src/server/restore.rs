@@ -88,10 +88,13 @@ fn without_message(answer: Row) -> Row {
     }
 }
 
-/// The tables that a checkpoint lists.
-fn listed_tables(program: &Program, header: &Checkpoint) -> Result<Vec<Listed>, ServerError> {
-    let table = |(name, columns): &(String, u32)| Listed::new(program, name, *columns as usize);
-    header.tables.iter().map(table).collect()
+/// The table at an index of a checkpoint's list. Only tables with rows are looked up: a later release also lists its
+/// new tables, which stay empty while it can be rolled back.
+fn listed_table(program: &Program, header: &Checkpoint, at: u32) -> Result<Listed, ServerError> {
+    match header.tables.get(at as usize) {
+        Some((name, columns)) => Listed::new(program, name, *columns as usize),
+        None => Err(apply_error(&at.to_string(), "it is not listed".to_owned())),
+    }
 }
 
 pub fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(), ServerError> {
@@ -113,12 +116,9 @@ pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerErr
 /// Loads the tables of an open checkpoint.
 pub async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), ServerError> {
     let program = rules.program.clone();
-    let tables = listed_tables(&program, reader.header())?;
     let mut pending = None;
     while let Some((at, rows)) = reader.next().await? {
-        let Some(table) = tables.get(at as usize) else {
-            continue;
-        };
+        let table = listed_table(&program, reader.header(), at)?;
         let failed = |e: RunError| apply_error(&program.relation(table.rel).name, e.to_string());
         let is_done = |(of, loader): &mut (u32, Loader)| *of != at || loader.is_full();
         if let Some((_, loader)) = pending.take_if(is_done) {
@@ -144,14 +144,12 @@ pub type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
 pub async fn local_rows(program: &Program, folder: &mut Folder) -> Result<Local, ServerError> {
     let mut all = Local::new();
     if let Some(mut reader) = folder.read_checkpoint(Part::Local).await? {
-        let tables = listed_tables(program, reader.header())?;
         while let Some((table, rows)) = reader.next().await? {
-            if let Some(table) = tables.get(table as usize) {
-                let relation = program.relation(table.rel);
-                let rows = table.rows(program, rows)?.into_iter();
-                let keyed = rows.map(|row| (key_of(relation, &row), row));
-                all.entry(table.rel).or_default().extend(keyed);
-            }
+            let table = listed_table(program, reader.header(), table)?;
+            let relation = program.relation(table.rel);
+            let rows = table.rows(program, rows)?.into_iter();
+            let keyed = rows.map(|row| (key_of(relation, &row), row));
+            all.entry(table.rel).or_default().extend(keyed);
         }
     }
     for entry in std::mem::take(&mut folder.entries) {
