@@ -10,9 +10,12 @@ pub mod input;
 pub mod json;
 pub mod operations;
 pub mod output;
+mod peer_events;
 pub mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
+
+pub use peer_events::PeerEvents;
 
 use overlog::ir::{Program, RelId, RelKind};
 use std::fmt;
@@ -196,44 +199,6 @@ impl Observed {
             .iter()
             .find(|(r, _)| *r == rel)
             .map(|(_, said)| *said)
-    }
-}
-
-/// The messages that one NameNode's rules send to another's.
-#[derive(Clone, Debug)]
-pub struct PeerEvents(Vec<RelId>);
-
-impl PeerEvents {
-    /// Finds them.
-    ///
-    /// # Errors
-    /// [`Misfit`] names what is missing.
-    pub fn find(program: &Program) -> Result<PeerEvents, Misfit> {
-        let all = [
-            ("prepare", 5),
-            ("promise", 5),
-            ("outbid", 2),
-            ("accept", 6),
-            ("vote", 4),
-            ("alive", 5),
-            ("alive_ack", 6),
-            ("tells_time", 3),
-            ("fetch", 3),
-            ("catch_up", 4),
-            ("too_far", 3),
-            ("take_over", 2),
-            ("same_state", 3),
-        ];
-        let one = |(name, columns)| event(program, name, columns);
-        all.into_iter()
-            .map(one)
-            .collect::<Result<_, Misfit>>()
-            .map(PeerEvents)
-    }
-
-    /// The event of this number, if it is such a message.
-    pub fn get(&self, event: u32) -> Option<RelId> {
-        self.0.iter().copied().find(|rel| rel.0 == event)
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! They exist only with the test feature `planted`. A test activates one for the NameNodes on its own thread.
 //! For a NameNode process, it sets `BOOMFS_PLANTED_RULE` to `ORIGINAL=>REPLACEMENT`.
+//!
+//! The same feature lets a process stand in for the next release, to test upgrades without a second build.
+//! `BOOMFS_PLANTED_LEVEL` holds additional rules, and raises the supported rule level and directory format by one.
 
 /// A mutation of the server or the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,9 @@ mod thread {
     static INHERITED: LazyLock<Option<String>> =
         LazyLock::new(|| std::env::var("BOOMFS_PLANTED_RULE").ok());
 
+    static NEXT_LEVEL: LazyLock<Option<String>> =
+        LazyLock::new(|| std::env::var("BOOMFS_PLANTED_LEVEL").ok());
+
     thread_local! {
         static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
     }
@@ -52,16 +58,27 @@ mod thread {
             Some(Mistake::Rule(from, to))
         })
     }
+
+    /// The additional rules of the next release, if this process stands in for it.
+    pub(crate) fn next_level() -> Option<&'static str> {
+        NEXT_LEVEL.as_deref()
+    }
 }
 
 #[cfg(feature = "planted")]
 pub use thread::plant;
 #[cfg(feature = "planted")]
-pub(crate) use thread::planted;
+pub(crate) use thread::{next_level, planted};
 
 /// Always `None` without the feature.
 #[cfg(not(feature = "planted"))]
 pub(crate) const fn planted() -> Option<Mistake> {
+    None
+}
+
+/// Always `None` without the feature.
+#[cfg(not(feature = "planted"))]
+pub(crate) const fn next_level() -> Option<&'static str> {
     None
 }
 

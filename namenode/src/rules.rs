@@ -1,6 +1,7 @@
 //! The built-in rules.
 
-use crate::planted::{Mistake, planted};
+use crate::planted::{Mistake, next_level, planted};
+use crate::store::record::supported_level;
 use overlog::api::RunError;
 use overlog::check::{CompileOptions, Sources, compile};
 use overlog::diag::Diagnostics;
@@ -11,11 +12,26 @@ use std::sync::Arc;
 
 pub use boomfs_rules::FILES;
 
+/// A rule file's text in this release, or in the next one if a test has planted it.
+fn released(name: &str, text: &'static str) -> Cow<'static, str> {
+    let Some(more) = next_level() else {
+        return text.into();
+    };
+    if name == "namenode.olg" {
+        // First, so that the events of the two releases have different numbers.
+        return format!("{more}\n{text}").into();
+    }
+    let declaration = |level| format!("fn supported_level() = {level};");
+    let level = supported_level();
+    text.replace(&declaration(level - 1), &declaration(level))
+        .into()
+}
+
 /// A rule file's text, with the active mutant applied.
-fn changed(text: &'static str) -> Cow<'static, str> {
+fn changed(text: Cow<'static, str>) -> Cow<'static, str> {
     match planted() {
         Some(Mistake::Rule(from, to)) if text.contains(from) => text.replace(from, to).into(),
-        _ => text.into(),
+        _ => text,
     }
 }
 
@@ -28,17 +44,16 @@ pub(crate) fn are_changed() -> bool {
 pub fn sources() -> Sources {
     let mut sources = Sources::new();
     for (name, text) in FILES {
-        sources.add(*name, changed(text));
+        sources.add(*name, changed(released(name, text)));
     }
     sources
 }
 
-/// The text of all rule files in a fixed order. It must be the same on all NameNodes of a cluster.
+/// The text of all rule files in a fixed order.
 pub fn text() -> String {
-    FILES
-        .iter()
-        .flat_map(|(name, text)| [*name, "\n", *text, "\n"])
-        .collect()
+    let file =
+        |(name, text): &(&str, &'static str)| [name, "\n", &released(name, text), "\n"].concat();
+    FILES.iter().map(file).collect()
 }
 
 /// Plans the program. Event rules run as compiled code unless a mutant changed them.

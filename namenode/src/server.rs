@@ -18,6 +18,7 @@ mod context;
 mod engine;
 mod grants;
 mod inbox;
+mod levels;
 mod node;
 mod outbox;
 mod peers;
@@ -177,6 +178,20 @@ pub enum ServerError {
         "cannot restore: this machine's clock is behind the metadata; nothing was changed; set the clock and try again"
     )]
     Clock,
+    /// The stored or received state needs a later release.
+    #[error(
+        "the cluster is at rule level {active}, but this release supports only levels up to {supported}; start this \
+         NameNode with the cluster's release"
+    )]
+    NewerLevel {
+        /// The active rule level.
+        active: i64,
+        /// The newest level of this release.
+        supported: u16,
+    },
+    /// The cluster to join cannot work with this release.
+    #[error("cannot join the cluster at {0}")]
+    Incompatible(String),
 }
 
 impl From<StoreError> for ServerError {

@@ -27,7 +27,7 @@ use boomfs_wire::{ClusterId, encode_record};
 use checkpoint::Part;
 pub use make::Purpose;
 use overlog::Digest;
-use record::{Entry, FORMAT, Identity};
+use record::{BASE_FORMAT, Entry, Identity};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -517,7 +517,7 @@ impl Folder {
                 }
             }
         }
-        layout.raise_format(&io, &identity).await?;
+        layout.raise_format(&io, BASE_FORMAT).await?;
         let file = tail.secure(&io, &layout.log()).await?;
         let len = file
             .len()
@@ -635,7 +635,16 @@ async fn prepare(file: &File, path: &Path, len: u64) -> Result<(), StoreError> {
 }
 
 fn encode<T: serde::Serialize>(file: &Path, kind: u16, value: &T) -> Result<Vec<u8>, StoreError> {
-    encode_record(kind, FORMAT, value).map_err(|e| StoreError::Encode {
+    encode_as(file, kind, BASE_FORMAT, value)
+}
+
+fn encode_as<T: serde::Serialize>(
+    file: &Path,
+    kind: u16,
+    version: u16,
+    value: &T,
+) -> Result<Vec<u8>, StoreError> {
+    encode_record(kind, version, value).map_err(|e| StoreError::Encode {
         file: file.display().to_string(),
         why: e.to_string(),
     })

@@ -135,6 +135,9 @@ mod restore;
 #[path = "suite/fsck.rs"]
 mod fsck;
 
+#[path = "suite/upgrades.rs"]
+mod upgrades;
+
 /// The allocator of the binary. The engine allocates heavily.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

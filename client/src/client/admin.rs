@@ -100,6 +100,16 @@ impl Client {
         expect_done("transfer leadership", &self.command(caller, op).await?)
     }
 
+    /// Ends the possibility of a rollback, and has the NameNodes activate their newest rule level. It does not wait for
+    /// that; the relation `upgrade_state` shows the progress.
+    ///
+    /// # Errors
+    /// EBUSY if a NameNode is down or lacks the level.
+    pub async fn finish_upgrade(&self, caller: &Caller) -> Result<(), Error> {
+        let answer = self.command(caller, Op::FinishUpgrade).await?;
+        expect_done("finish the upgrade", &answer)
+    }
+
     /// Limits the inodes (including `dir`) and file bytes of a directory tree; 0 means unlimited. Waits until the
     /// NameNode has counted the tree. Fails with EBUSY if that outlasts the deadline; the count then continues, and the
     /// call can be repeated. Fails with ENOTDIR if `dir` is not a directory.

@@ -5,12 +5,11 @@ use super::context::{Context, Events, Role, now};
 use super::engine::Engine;
 use super::grants::Grants;
 use super::inbox::Inbox;
+use super::levels::Levels;
 use super::node::Rules;
 use super::outbox::Outbox;
 use super::peers::{self, Closed, Me, Peers};
-use super::peers::{Me, Peers};
 use super::query::{FlushEvents, PolicyEvents, Queries};
-use super::query::{FlushEvents, Queries};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
@@ -71,9 +70,10 @@ pub async fn boot(
     }
     let Loaded {
         folder,
-        rules,
+        mut rules,
         started,
     } = load(io, config, rulebook, &options, metrics).await?;
+    let level = rules.levels.active(&mut rules.node)?;
     let checkpoint = folder.checkpoint.unwrap_or(0);
     let applied = folder.applied.max(checkpoint);
     // The checkpoint came from a peer, so the local log lacks the chosen values up to its slot.
@@ -85,7 +85,9 @@ pub async fn boot(
         nonce: identity.nonce,
         addr: addr.clone(),
         rules: rulebook.hash,
+        events: rules.peer_events.all().to_vec(),
     };
+    let release = rules.levels.release(rulebook.hash);
     let (peers, inbox) = (
         Arc::new(Peers::new(io.clone(), me, metrics.clone())),
         Inbox::new(),
@@ -121,6 +123,7 @@ pub async fn boot(
             ..Cluster::default()
         }),
         founder: identity.founding.is_some(),
+        level: level.into(),
         role: watch::Sender::new(Role::Follows(None)),
         outbox,
         inbox,
@@ -165,6 +168,7 @@ pub async fn boot(
         Ok(row) => first.push((inputs.configure, row)),
         Err(e) => return Err(ServerError::Rules(e.message)),
     }
+    first.extend(release);
     engine.first(first);
     Ok(Booted {
         engine,
@@ -250,7 +254,11 @@ async fn load_from(
     }
     // Without a checkpoint, replay starts at the first slot from the program's initial facts.
     let started = rules.start(folder.checkpoint.is_none(), now(io))?;
-    replay(&mut rules, folder, &local, digests, io)?;
+    if let Err(e) = replay(&mut rules, folder, &local, digests, io) {
+        // A level that this release lacks explains the failure.
+        rules.levels.active(&mut rules.node)?;
+        return Err(e);
+    }
     Ok((rules, started))
 }
 
@@ -261,7 +269,7 @@ async fn find_cluster(io: &Io, hosts: &[String]) -> Result<ClusterId, ServerErro
     loop {
         for host in hosts {
             match io.timeout(ASK_DEADLINE, ask_cluster(io, host)).await {
-                Ok(Ok(cluster)) => return Ok(cluster),
+                Ok(Ok(cluster)) => return check_release(io, host, cluster).await.map(|()| cluster),
                 Ok(Err(why)) => trouble.insert(host, why),
                 Err(e) => trouble.insert(host, e.to_string()),
             };
@@ -272,6 +280,21 @@ async fn find_cluster(io: &Io, hosts: &[String]) -> Result<ClusterId, ServerErro
             return Err(ServerError::Join(all.join("; ")));
         }
         io.sleep(JOIN_PAUSE).await;
+    }
+}
+
+/// Fails if the cluster refuses this release. Other errors do not matter, because each later handshake checks again.
+async fn check_release(io: &Io, host: &str, cluster: ClusterId) -> Result<(), ServerError> {
+    let me = Me {
+        cluster,
+        nonce: io.number().unwrap_or(0),
+        addr: String::new(),
+        rules: 0,
+        events: Vec::new(),
+    };
+    match peers::open(io, &me, 0, host).await {
+        Err(Closed::Incompatible(why)) => Err(ServerError::Incompatible(format!("{host}: {why}"))),
+        _ => Ok(()),
     }
 }
 
@@ -307,7 +330,9 @@ impl Rules {
         let observed = Observed::find(&program)?;
         let peer_events = PeerEvents::find(&program)?;
         let timers = timers(&program);
+        let levels = Levels::new(&program);
         let mut observe = observed.all();
+        observe.extend(levels.observed());
         observe.extend(
             FlushEvents::find(&program)
                 .into_iter()
@@ -338,6 +363,7 @@ impl Rules {
             outputs,
             observed,
             peer_events,
+            levels,
             timers,
             metrics,
             limiter: Default::default(),

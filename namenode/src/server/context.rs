@@ -17,6 +17,7 @@ use boomfs_io::{Io, watch};
 use boomfs_wire::FromNameNode;
 use overlog::api::Time;
 use overlog::ir::Program;
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The time of a run.
@@ -62,6 +63,8 @@ pub struct Context {
     pub about: Mutex<Cluster>,
     /// Whether this NameNode bootstrapped the cluster.
     pub founder: bool,
+    /// The active rule level.
+    pub level: AtomicI64,
     /// Leader or follower.
     pub role: watch::Sender<Role>,
     /// Outgoing messages.

@@ -269,6 +269,11 @@ impl Engine {
             };
             self.apply(row);
         }
+        // A faulty state must not reach a checkpoint.
+        self.fault.take().map_or(Ok(()), Err)?;
+        if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.folder).await {
+            self.feed_one(rel, row);
+        }
         let kept = self
             .checkpointer
             .step(&self.rules.node, &self.store, self.applied)
@@ -387,6 +392,17 @@ impl Engine {
 
     /// Logs a run's changes, handles its observed events and sends its messages.
     fn say(&mut self, output: Output) {
+        match self.rules.levels.observe(&output.observed) {
+            Ok(None) => {}
+            Ok(Some(level)) => {
+                tracing::info!("rule level {level} is active");
+                self.context.level.store(level, Ordering::Relaxed);
+            }
+            Err(fault) => {
+                self.fault = Some(fault);
+                return self.decisions.clear();
+            }
+        }
         let program = self.rules.program.clone();
         let entry = self.changes(&program, &output);
         for (rel, row) in output.observed {
@@ -574,6 +590,7 @@ impl Engine {
         while let Some(row) = self.decisions.pop_front() {
             self.apply(row);
         }
+        self.fault.take().map_or(Ok(()), Err)?;
         self.leave().await?;
         let last = self.metrics.checkpoint_slot.load(Ordering::Relaxed);
         let checkpoint = match self.applied > last {

@@ -1,5 +1,6 @@
 //! The rules, and the node that runs them.
 
+use super::levels::Levels;
 use crate::codec::output::Outputs;
 use crate::codec::{Inputs, Observed, PeerEvents};
 use crate::metrics::Metrics;
@@ -68,6 +69,8 @@ pub struct Rules {
     pub observed: Observed,
     /// Messages between NameNodes.
     pub peer_events: PeerEvents,
+    /// The events of upgrades.
+    pub levels: Levels,
     /// Timers and their periods, ns.
     pub timers: Vec<(RelId, i64)>,
     /// Counters.

@@ -3,10 +3,12 @@
 //! Messages that cannot be sent promptly are dropped. The Paxos rules retransmit as needed.
 
 use super::inbox::{self, Rows};
+use crate::codec::errno;
 use crate::metrics::Metrics;
+use crate::store::record::supported_level;
 use boomfs_io::{Io, Stream};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
-use boomfs_wire::{Blob, ClusterId, FromNameNode, Peer, PeerRow, ToNameNode, part};
+use boomfs_wire::{Blob, ClusterId, FromNameNode, Peer, PeerEvent, PeerRow, ToNameNode, part};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,6 +43,8 @@ pub struct Me {
     pub addr: String,
     /// Hash of its rules.
     pub rules: u64,
+    /// The events that it may send.
+    pub events: Vec<PeerEvent>,
 }
 
 impl Me {
@@ -48,11 +52,12 @@ impl Me {
     fn hello(&self, to: u64) -> ToNameNode {
         ToNameNode::Hello {
             cluster: Some(self.cluster),
-            peer: Peer::NameNode {
+            peer: Peer::Member {
                 nonce: self.nonce,
                 addr: self.addr.clone(),
-                rules: self.rules,
                 to,
+                level: supported_level().into(),
+                events: self.events.clone(),
             },
         }
     }
@@ -278,7 +283,7 @@ async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics
                 let before = told.get(&why).map(|at| now_ns.saturating_sub(*at));
                 if before.map_or(told.len() < 8, |ns| Duration::from_nanos(ns) >= REMIND) {
                     match &why {
-                        Closed::Refused(_) => {
+                        Closed::Refused(_) | Closed::Incompatible(_) => {
                             tracing::warn!("NameNode at {host}: {why}; retrying");
                         }
                         Closed::Silent(_) => tracing::info!("NameNode at {host}: {why}"),
@@ -304,6 +309,9 @@ pub enum Closed {
     /// The peer rejected the handshake, for example because it is a different NameNode or in another cluster.
     #[error("refused: {0}")]
     Refused(String),
+    /// The peer cannot work with this release.
+    #[error("refused: {0}")]
+    Incompatible(String),
     /// The peer is unreachable or does not speak the NameNode protocol.
     #[error("{0}")]
     Silent(String),
@@ -323,9 +331,10 @@ pub async fn open(io: &Io, me: &Me, nonce: u64, host: &str) -> Result<Stream, Cl
     };
     match io.timeout(HELLO_DEADLINE, greeting).await {
         Ok(Ok(Some((FromNameNode::Welcome { .. }, _)))) => Ok(stream),
-        Ok(Ok(Some((FromNameNode::Refused { failure }, _)))) => {
-            Err(Closed::Refused(failure.message))
-        }
+        Ok(Ok(Some((FromNameNode::Refused { failure }, _)))) => Err(match failure.errno {
+            errno::EPROTO => Closed::Incompatible(failure.message),
+            _ => Closed::Refused(failure.message),
+        }),
         Ok(Ok(Some(_))) => Err(silent(&"unexpected reply to the handshake")),
         Ok(Ok(None)) => Err(silent(&"connection closed during the handshake")),
         Ok(Err(e)) => Err(silent(&e)),

@@ -2,27 +2,25 @@
 
 mod backup;
 mod load;
+mod namenode;
 mod query;
+mod unknown;
 
 use super::access::Principal;
 use super::conn::{Conn, Greeting, Item, Newcomer};
 use super::context::{Context, Role, now};
-use super::inbox::Rows;
 use super::queue::{Closed, Line, Queued, What};
-use super::transfer;
 use crate::codec::errno;
 use crate::codec::hello;
 use crate::codec::input::{self, Numbers};
-use crate::metrics::Metrics;
 use boomfs_io::trust::Badge;
 use boomfs_io::{Io, Met, ReadHalf, watch};
-use boomfs_wire::frame::{read_message_after, read_prefix};
+use boomfs_wire::frame::{UnknownRequest, read_prefix, read_request_after};
 use boomfs_wire::{
     Answer, Caller, Failure, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Op,
     Peer, ReadOp, ReplicaInfo, SessionId, ToNameNode, part,
 };
 use overlog::Row;
-use overlog::api::check_input;
 use overlog::ir::RelId;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -54,9 +52,6 @@ const BURST: usize = 256;
 /// The most replicas in one event.
 const REPORT_PIECE: usize = 4_096;
 
-/// The most bytes accepted from one run of another NameNode.
-const MAX_TOLD: usize = 256 << 20;
-
 /// Why reading ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Gone {
@@ -86,7 +81,10 @@ async fn until_ended(greeting: &mut watch::Receiver<Greeting>) {
 }
 
 /// A message and, if it is large, its memory reservation.
-type Arrived = (ToNameNode, Option<OwnedSemaphorePermit>);
+type Arrived = (
+    Result<ToNameNode, UnknownRequest>,
+    Option<OwnedSemaphorePermit>,
+);
 
 /// The next message; `None` at the end of the stream.
 async fn read_next(
@@ -104,7 +102,7 @@ async fn read_next(
             return Ok(None);
         };
         let room = line.room_for(prefix.rest()).await?;
-        let (message, _body) = read_message_after(half, &prefix).await?;
+        let message = read_request_after(half, &prefix).await?;
         Ok::<Option<Arrived>, Gone>(Some((message, room)))
     };
     match io.timeout(MESSAGE_DEADLINE, message).await {
@@ -142,7 +140,9 @@ fn is_who(met: &Met, peer: &Peer) -> bool {
                 || is_limited(badge)
         }
         Peer::DataNode { nonce, .. } => badge.part == part::DATANODE && badge.number == *nonce,
-        Peer::NameNode { nonce, .. } => badge.part == part::NAMENODE && badge.number == *nonce,
+        Peer::NameNode { nonce, .. } | Peer::Member { nonce, .. } => {
+            badge.part == part::NAMENODE && badge.number == *nonce
+        }
     }
 }
 
@@ -153,6 +153,8 @@ pub struct Reader {
     half: BufReader<ReadHalf>,
     /// The events read since the socket last blocked.
     burst: Vec<Queued>,
+    /// The client's session, once it is known.
+    session: Option<u64>,
     /// The peer accepts stale reads.
     stale: bool,
     /// The authenticated peer.
@@ -179,6 +181,7 @@ impl Reader {
             conn,
             half: BufReader::with_capacity(32 << 10, half),
             burst: Vec::new(),
+            session: None,
             stale: false,
             met,
             from,
@@ -190,9 +193,10 @@ impl Reader {
     /// Reads until the connection ends.
     pub async fn run(&mut self) -> Result<(), Gone> {
         let mut ended = self.conn.greeting();
-        let Some(hello) = self.next(HELLO_DEADLINE, &mut ended).await? else {
+        let Some(hello) = self.next_frame(HELLO_DEADLINE, &mut ended).await? else {
             return Ok(());
         };
+        let hello = hello.map_err(|_| Gone::Refused(unknown::failure("handshake")))?;
         let ToNameNode::Hello { cluster, peer } = hello else {
             return Err(Gone::Unexpected("peer before the handshake"));
         };
@@ -259,16 +263,20 @@ impl Reader {
                         &mut ended,
                     )
                     .await?;
+                self.session = Some(session);
                 self.client(session, &mut ended).await
             }
-            Peer::NameNode {
+            Peer::NameNode { .. } => Err(Gone::Refused(namenode::predates_levels())),
+            Peer::Member {
                 nonce,
                 addr,
-                rules,
                 to,
+                level,
+                events,
             } => {
-                self.meet(nonce, &addr, rules, to)?;
-                self.namenode(&mut ended).await
+                let events = self.check_release(level, &events)?;
+                self.meet(nonce, &addr, to)?;
+                self.namenode(&events, &mut ended).await
             }
             Peer::Observer { stale } => {
                 self.stale = stale;
@@ -350,90 +358,25 @@ impl Reader {
         }
     }
 
-    /// Checks another NameNode's handshake. `to` is the nonce that it expects here, or 0.
-    fn meet(&self, nonce: u64, addr: &str, rules: u64, to: u64) -> Result<(), Gone> {
-        let me = self.context.peers.me();
-        let refused = |why: String| Err(Gone::Refused(errno::failure(errno::EINVAL, why)));
-        if rules != me.rules {
-            return refused(
-                "the rules of the two NameNodes differ: run the same release on both".to_owned(),
-            );
-        }
-        if to != 0 && to != me.nonce {
-            return refused(format!(
-                "the NameNode at {} has a new data directory; it must be added as a replacement for the old one",
-                me.addr
-            ));
-        }
-        self.context.peers.heard(nonce, addr);
-        self.conn.welcome(0);
-        self.conn.push(Item::message(self.welcome()));
-        Ok(())
-    }
-
-    /// Serves another NameNode.
-    async fn namenode(&mut self, ended: &mut watch::Receiver<Greeting>) -> Result<(), Gone> {
-        let (mut told, mut bytes) = (Rows::new(), 0);
-        while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
-            match message {
-                ToNameNode::Tell { rows, more } => {
-                    for row in rows {
-                        bytes += row.row.0.len();
-                        told.push(self.peer_row(row)?);
-                    }
-                    if bytes > MAX_TOLD {
-                        return Err(Gone::Unexpected("NameNode (over the size limit)"));
-                    }
-                    if !more {
-                        Metrics::add(&self.context.metrics.peer_messages, told.len() as u64);
-                        self.context.inbox.push(std::mem::take(&mut told));
-                        bytes = 0;
-                        self.context.inbox.room().await;
-                    }
-                }
-                ToNameNode::FetchState { slot } => self.send_state(slot).await,
-                _ => return Err(Gone::Unexpected("NameNode")),
-            }
-        }
-        Ok(())
-    }
-
-    fn peer_row(&self, sent: boomfs_wire::PeerRow) -> Result<(RelId, Row), Gone> {
-        let unexpected = Gone::Unexpected("NameNode (invalid event)");
-        let Some(rel) = self.context.events.peers.get(sent.event) else {
-            return Err(unexpected);
-        };
-        let program = &self.context.events.program;
-        let relation = program.relation(rel);
-        match Row::check(sent.row.0, relation.columns.len()) {
-            Some(row)
-                if check_input(program, rel, &row).is_ok()
-                    && input::is_in_range(relation, &row) =>
-            {
-                Ok((rel, row))
-            }
-            _ => Err(unexpected),
-        }
-    }
-
-    async fn send_state(&self, slot: u64) {
-        let context = &self.context;
-        let sent = transfer::send(&context.folder, slot, &self.conn).await;
-        if let Err(e) = sent {
-            tracing::warn!("cannot send a checkpoint to another NameNode: {e}");
-            let failure = errno::failure(errno::EAGAIN, e.to_string());
-            self.conn
-                .push(Item::message(FromNameNode::Refused { failure }));
-            self.conn.push(Item::Close);
-        }
-    }
-
-    /// The next message; `None` at the end of the stream.
+    /// The next message that this release knows; `None` at the end of the stream.
     async fn next(
         &mut self,
         deadline: Duration,
         ended: &mut watch::Receiver<Greeting>,
     ) -> Result<Option<ToNameNode>, Gone> {
+        loop {
+            match self.next_frame(deadline, ended).await?.transpose() {
+                Ok(message) => return Ok(message),
+                Err(request) => self.decline(request).await?,
+            }
+        }
+    }
+
+    async fn next_frame(
+        &mut self,
+        deadline: Duration,
+        ended: &mut watch::Receiver<Greeting>,
+    ) -> Result<Option<Result<ToNameNode, UnknownRequest>>, Gone> {
         drop(self.room.take());
         let io = &self.context.io;
         let read = io.timeout(deadline, read_next(io, &mut self.half, &self.line));

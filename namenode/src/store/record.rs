@@ -1,14 +1,37 @@
 //! The record types stored in a NameNode's data directory.
 
 use super::StoreError;
+use crate::planted::next_level;
 use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, record_len};
 use overlog::{Row, packed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The directory format. Raise it with every rule level, and whenever an older release could not read the directory.
+/// The newest directory format that this release opens. A directory's format is the version of its identity record.
+/// Each rule level has one, and a directory gets it only when the cluster is about to activate that level.
 pub const FORMAT: u16 = 4;
+
+/// The format of rule level 0.
+const LEVEL_0_FORMAT: u16 = 3;
+
+/// The format of a new directory, and the version of all records but the identity. It does not follow [`FORMAT`],
+/// because the previous release must be able to read whatever is written before an upgrade is finished.
+pub(super) const BASE_FORMAT: u16 = 4;
+
+fn newest_format() -> u16 {
+    FORMAT + u16::from(next_level().is_some())
+}
+
+/// The newest rule level of this release. A test checks that the rules agree.
+pub(crate) fn supported_level() -> u16 {
+    newest_format() - LEVEL_0_FORMAT
+}
+
+/// The format that releases without this rule level refuse.
+pub(super) fn format_of_level(level: u16) -> u16 {
+    level.saturating_add(LEVEL_0_FORMAT)
+}
 
 /// Kind of the identity record.
 pub const IDENTITY: u16 = 0x0210;
@@ -189,7 +212,7 @@ pub fn decode_file<T: DeserializeOwned>(
     file: &Path,
     bytes: &[u8],
 ) -> Result<T, StoreError> {
-    decode_record(kind, FORMAT, bytes).map_err(|e| match e {
+    decode_record(kind, newest_format(), bytes).map_err(|e| match e {
         FrameError::UnknownVersion { got, max, .. } => StoreError::NewerFormat {
             file: file.display().to_string(),
             got,

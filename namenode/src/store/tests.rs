@@ -264,7 +264,7 @@ fn a_folder_of_another_release_is_refused_and_stays_as_it_was() {
             nonce: 1,
             founding: None,
         };
-        let newer = encode_record(record::IDENTITY, FORMAT + 1, &identity).unwrap();
+        let newer = encode_record(record::IDENTITY, record::FORMAT + 1, &identity).unwrap();
         io.write_atomic(&root().join("identity"), &newer)
             .await
             .unwrap();

@@ -1,8 +1,8 @@
 //! Upgrades a data directory from an earlier format.
 
 use super::checkpoint::Part;
-use super::record::{self, FORMAT, Identity};
-use super::{Folder, Layout, StoreError, encode, numbered};
+use super::record;
+use super::{Folder, Layout, Shared, StoreError, encode_as, numbered};
 use boomfs_io::Io;
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
 use std::path::{Path, PathBuf};
@@ -21,24 +21,37 @@ impl Layout {
         ))
     }
 
-    /// Marks the directory with this release's format. It must precede the first new record: an earlier release then
-    /// refuses the directory, where it would otherwise truncate the new records as a torn write.
-    pub(super) async fn raise_format(
-        &self,
-        io: &Io,
-        identity: &Identity,
-    ) -> Result<(), StoreError> {
+    /// Marks the directory with a format, unless it has a newer one. This must precede the first record that an earlier
+    /// release cannot read: that release then refuses the directory, instead of truncating the record as a torn write.
+    pub(super) async fn raise_format(&self, io: &Io, format: u16) -> Result<(), StoreError> {
         let write = async |file: &Path, bytes: &[u8]| {
             let written = io.replace_small(file, bytes).await;
             written.map_err(StoreError::io("write", file))
         };
         match self.format(io).await? {
-            Some(FORMAT) => return Ok(()),
+            Some(stored) if stored > format => return Ok(()),
+            // Above the base format, an equal one is rewritten: it may stem from an attempt whose sync failed.
+            Some(stored) if stored == format && format == record::BASE_FORMAT => return Ok(()),
             Some(WITHOUT_CERTIFICATES) => write(&self.root.join(MARKER), &[]).await?,
             _ => {}
         }
-        let file = self.identity();
-        write(&file, &encode(&file, record::IDENTITY, identity)?).await
+        let (file, identity) = (self.identity(), self.read_identity(io).await?);
+        write(
+            &file,
+            &encode_as(&file, record::IDENTITY, format, &identity)?,
+        )
+        .await
+    }
+}
+
+impl Shared {
+    /// Marks the directory durably, so that releases without this rule level refuse it.
+    ///
+    /// # Errors
+    /// The identity file cannot be read or written.
+    pub async fn require_level(&self, level: u16) -> Result<(), StoreError> {
+        let format = record::format_of_level(level);
+        self.layout.raise_format(&self.io, format).await
     }
 }
 

@@ -160,7 +160,7 @@ fn the_level_waits_for_every_namenode() {
 #[test]
 fn every_level_raises_the_directory_format() {
     let level = Real::new(1).column("rule_level", 0)[0];
-    assert!(i64::from(boomfs_namenode::store::record::FORMAT) >= 3 + level);
+    assert_eq!(i64::from(boomfs_namenode::store::record::FORMAT), 3 + level);
 }
 
 #[test]

@@ -495,4 +495,7 @@ pub enum Op {
         /// Its end.
         end_ns: u64,
     },
+    /// Ends the possibility of a rollback and starts to activate the newest rule level that the NameNodes support.
+    /// Fails with EBUSY if one of them is down or lacks that level. Answer: [`Answer::Done`].
+    FinishUpgrade,
 }

@@ -41,13 +41,13 @@ pub enum Peer {
         /// Free space, bytes.
         free: u64,
     },
-    /// Another NameNode, which sends Paxos messages.
+    /// A NameNode of rule level 0, which is refused; see [`Peer::Member`].
     NameNode {
         /// The random identifier of its data directory.
         nonce: u64,
         /// Where it listens, `host:port`.
         addr: String,
-        /// Hash of its rules, which must match the receiver's.
+        /// Hash of its rules.
         rules: u64,
         /// The intended receiver's nonce, or 0 for any.
         to: u64,
@@ -63,6 +63,30 @@ pub enum Peer {
         /// Its public key (Ed25519).
         key: Vec<u8>,
     },
+    /// Another NameNode, which sends Paxos messages. It may run an earlier or later release.
+    Member {
+        /// The random identifier of its data directory.
+        nonce: u64,
+        /// Where it listens, `host:port`. Empty if it only asks whether it could join.
+        addr: String,
+        /// The intended receiver's nonce, or 0 for any.
+        to: u64,
+        /// The highest rule level that it supports.
+        level: u32,
+        /// The events that it may send. The receiver drops those that its rules lack.
+        events: Vec<PeerEvent>,
+    },
+}
+
+/// An event that NameNodes send to each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerEvent {
+    /// The sender's number for it in [`PeerRow::event`].
+    pub number: u32,
+    /// Its name in the rules.
+    pub name: String,
+    /// Its number of columns.
+    pub columns: u32,
 }
 
 /// The roles that certificates name.
@@ -234,7 +258,7 @@ pub const MAX_READ_RATES: usize = 256;
 /// A Paxos message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRow {
-    /// The event's index in the rule program, which both NameNodes share.
+    /// The [`PeerEvent::number`] that the sender announced in its handshake.
     pub event: u32,
     /// The packed row.
     pub row: Blob,

@@ -23,6 +23,20 @@ pub fn messages(book: &mut Book) {
             holes: vec![(block, 4096)],
         },
     );
+    book.op("finish_upgrade", Op::FinishUpgrade);
+    let peer = Peer::Member {
+        nonce: 77,
+        addr: "nn2:8020".to_owned(),
+        to: 78,
+        level: 1,
+        events: vec![PeerEvent {
+            number: 9,
+            name: "vote".to_owned(),
+            columns: 4,
+        }],
+    };
+    let cluster = Some(ClusterId(1));
+    book.add("hello.member", &ToNameNode::Hello { cluster, peer });
     book.read("next_cookie", ReadOp::NextCookie { ino });
     book.answer("cookie", Answer::Cookie(17));
     book.add(

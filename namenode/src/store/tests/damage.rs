@@ -136,7 +136,7 @@ fn a_torn_tail_is_cut_and_the_log_goes_on() {
             applied: 0,
             entries: vec![entry(3, 50)],
         };
-        let mut torn = encode_record(record::GROUP, FORMAT, &group).unwrap();
+        let mut torn = encode_record(record::GROUP, BASE_FORMAT, &group).unwrap();
         torn.truncate(40);
         file.write_at(end, torn).await.unwrap();
         assert_eq!(open(&io).await.unwrap().entries, expect(1, 2, 50));

@@ -1,0 +1,116 @@
+//! The server's part in upgrades (`rules/common/releases.olg`): it reports its release, raises the format of the data
+//! directory when the rules ask, and refuses to run at a rule level that it lacks.
+
+use super::ServerError;
+use crate::store::Shared as Folder;
+use crate::store::record::supported_level;
+use overlog::ir::{Program, RelId};
+use overlog::node::Node;
+use overlog::{Row, Value};
+
+/// The relations and events of upgrades.
+#[derive(Clone, Copy, Debug)]
+struct Relations {
+    rule_level: RelId,
+    runs_release: RelId,
+    activates_level: RelId,
+    raise_format: RelId,
+    format_raised: RelId,
+}
+
+/// Connects the rules for upgrades to the server.
+#[derive(Debug)]
+pub struct Levels {
+    /// `None` if the server runs other rules than the filesystem's.
+    relations: Option<Relations>,
+    /// The level for which the rules want the directory's format raised.
+    requested: Option<u16>,
+}
+
+fn level_in(row: &Row) -> i64 {
+    row.values().first().and_then(Value::as_int).unwrap_or(0)
+}
+
+fn check(active: i64) -> Result<i64, ServerError> {
+    let supported = supported_level();
+    match active <= supported.into() {
+        true => Ok(active),
+        false => Err(ServerError::NewerLevel { active, supported }),
+    }
+}
+
+impl Levels {
+    /// Finds the relations.
+    pub fn new(program: &Program) -> Levels {
+        let find = || {
+            Some(Relations {
+                rule_level: program.find("rule_level")?,
+                runs_release: program.find("runs_release")?,
+                activates_level: program.find("activates_level")?,
+                raise_format: program.find("raise_format")?,
+                format_raised: program.find("format_raised")?,
+            })
+        };
+        Levels {
+            relations: find(),
+            requested: None,
+        }
+    }
+
+    /// The events that [`Levels::observe`] needs.
+    pub fn observed(&self) -> impl Iterator<Item = RelId> {
+        let all = self.relations.iter();
+        all.flat_map(|all| [all.activates_level, all.raise_format])
+    }
+
+    /// The input that describes this release. `rules`: the hash of its rules.
+    pub fn release(&self, rules: u64) -> Option<(RelId, Row)> {
+        let columns = [env!("CARGO_PKG_VERSION"), &format!("{rules:016x}")];
+        let row = Row::new(&columns.map(Value::str));
+        Some((self.relations?.runs_release, row))
+    }
+
+    /// The active rule level.
+    ///
+    /// # Errors
+    /// This release does not support it.
+    pub fn active(&self, node: &mut Node) -> Result<i64, ServerError> {
+        let rows = self
+            .relations
+            .and_then(|all| node.rows(all.rule_level).ok());
+        check(rows.iter().flatten().map(level_in).sum())
+    }
+
+    /// Handles the observed events of a run. Returns the level that the run activated, if any.
+    ///
+    /// # Errors
+    /// This release does not support that level, so the run's result must not be used.
+    pub fn observe(&mut self, events: &[(RelId, Row)]) -> Result<Option<i64>, ServerError> {
+        let Some(all) = self.relations else {
+            return Ok(None);
+        };
+        let level = |event| {
+            let found = events.iter().rfind(|(rel, _)| *rel == event);
+            found.map(|(_, row)| level_in(row))
+        };
+        if let Some(level) = level(all.raise_format) {
+            self.requested = u16::try_from(level).ok();
+        }
+        level(all.activates_level).map(check).transpose()
+    }
+
+    /// Raises the directory's format if the rules asked for it, and returns the input that confirms it. After a
+    /// failure, they ask again.
+    pub async fn raise_format(&mut self, folder: &Folder) -> Option<(RelId, Row)> {
+        let level = self.requested.take()?;
+        if let Err(e) = folder.require_level(level).await {
+            tracing::warn!(
+                "cannot prepare the data directory for rule level {level}; retrying: {e}"
+            );
+            return None;
+        }
+        tracing::info!("the data directory now requires a release with rule level {level}");
+        let row = Row::new(&[Value::Int(level.into())]);
+        Some((self.relations?.format_raised, row))
+    }
+}

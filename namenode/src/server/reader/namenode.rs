@@ -1,0 +1,123 @@
+//! Serves the connection of another NameNode, which may run another release.
+
+use super::{Gone, OBSERVER_DEADLINE, Reader};
+use crate::codec::{errno, input};
+use crate::metrics::Metrics;
+use crate::server::conn::{Greeting, Item};
+use crate::server::inbox::Rows;
+use crate::server::transfer;
+use boomfs_io::watch;
+use boomfs_wire::{Failure, FromNameNode, PeerEvent, PeerRow, ToNameNode};
+use overlog::Row;
+use overlog::api::check_input;
+use overlog::ir::RelId;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+/// The most bytes accepted from one run of another NameNode.
+const MAX_TOLD: usize = 256 << 20;
+
+/// The local event for each of the peer's event numbers, if there is one.
+type Events = BTreeMap<u32, Option<RelId>>;
+
+/// The refusal of a NameNode that identifies its rules by a hash.
+pub(super) fn predates_levels() -> Failure {
+    let why = "a release without rolling upgrades cannot work with a later one; upgrade all NameNodes together";
+    errno::failure(errno::EPROTO, why)
+}
+
+impl Reader {
+    /// Checks that the peer's release supports the active rule level, and matches its events with the local ones.
+    pub(super) fn check_release(&self, level: u32, events: &[PeerEvent]) -> Result<Events, Gone> {
+        let refused = |why: String| Gone::Refused(errno::failure(errno::EPROTO, why));
+        let active = self.context.level.load(Ordering::Relaxed);
+        if i64::from(level) < active {
+            return Err(refused(format!(
+                "the cluster is at rule level {active}, but the connecting NameNode supports only levels up to \
+                 {level}; install the cluster's release on it"
+            )));
+        }
+        let events = self.context.events.peers.translate(events);
+        events.map_err(|e| refused(format!("{e}; install the cluster's release")))
+    }
+
+    /// Completes the handshake. `to` is the nonce that the peer expects here, or 0.
+    pub(super) fn meet(&self, nonce: u64, addr: &str, to: u64) -> Result<(), Gone> {
+        let me = self.context.peers.me();
+        if to != 0 && to != me.nonce {
+            let why = format!(
+                "the NameNode at {} has a new data directory; it must be added as a replacement for the old one",
+                me.addr
+            );
+            return Err(Gone::Refused(errno::failure(errno::EINVAL, why)));
+        }
+        if !addr.is_empty() {
+            self.context.peers.heard(nonce, addr);
+        }
+        self.conn.welcome(0);
+        self.conn.push(Item::message(self.welcome()));
+        Ok(())
+    }
+
+    /// Reads the peer's messages until the connection ends.
+    pub(super) async fn namenode(
+        &mut self,
+        events: &Events,
+        ended: &mut watch::Receiver<Greeting>,
+    ) -> Result<(), Gone> {
+        let (mut told, mut bytes) = (Rows::new(), 0);
+        while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
+            match message {
+                ToNameNode::Tell { rows, more } => {
+                    for row in rows {
+                        bytes += row.row.0.len();
+                        told.extend(self.peer_row(events, row)?);
+                    }
+                    if bytes > MAX_TOLD {
+                        return Err(Gone::Unexpected("NameNode (over the size limit)"));
+                    }
+                    if !more {
+                        Metrics::add(&self.context.metrics.peer_messages, told.len() as u64);
+                        self.context.inbox.push(std::mem::take(&mut told));
+                        bytes = 0;
+                        self.context.inbox.room().await;
+                    }
+                }
+                ToNameNode::FetchState { slot } => self.send_state(slot).await,
+                _ => return Err(Gone::Unexpected("NameNode")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Validates a message. `None` if only the peer's release has its event.
+    fn peer_row(&self, events: &Events, sent: PeerRow) -> Result<Option<(RelId, Row)>, Gone> {
+        let unexpected = || Gone::Unexpected("NameNode (invalid event)");
+        let Some(rel) = *events.get(&sent.event).ok_or_else(unexpected)? else {
+            return Ok(None);
+        };
+        let program = &self.context.events.program;
+        let relation = program.relation(rel);
+        match Row::check(sent.row.0, relation.columns.len()) {
+            Some(row)
+                if check_input(program, rel, &row).is_ok()
+                    && input::is_in_range(relation, &row) =>
+            {
+                Ok(Some((rel, row)))
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn send_state(&self, slot: u64) {
+        let context = &self.context;
+        let sent = transfer::send(&context.folder, slot, &self.conn).await;
+        if let Err(e) = sent {
+            tracing::warn!("cannot send a checkpoint to another NameNode: {e}");
+            let failure = errno::failure(errno::EAGAIN, e.to_string());
+            self.conn
+                .push(Item::message(FromNameNode::Refused { failure }));
+            self.conn.push(Item::Close);
+        }
+    }
+}

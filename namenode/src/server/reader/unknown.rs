@@ -1,0 +1,65 @@
+//! Declines the requests of a later release, and keeps their connection.
+
+use super::{Gone, Reader};
+use crate::codec::errno;
+use crate::codec::input::{self, Numbers};
+use crate::server::conn::Item;
+use crate::server::queue::What;
+use boomfs_wire::frame::UnknownRequest;
+use boomfs_wire::{Failure, FromNameNode};
+
+/// The error for an unknown kind of `what`.
+pub(super) fn failure(what: &str) -> Failure {
+    let why = format!(
+        "this NameNode's release does not support the {what}; upgrade the NameNodes before their clients"
+    );
+    errno::failure(errno::EOPNOTSUPP, why)
+}
+
+impl Reader {
+    /// Answers a request with EOPNOTSUPP, and ignores a message that expects no answer.
+    pub(super) async fn decline(&mut self, request: UnknownRequest) -> Result<(), Gone> {
+        let answer = match request {
+            UnknownRequest::Command { seq, ack } => return self.decline_command(seq, ack).await,
+            UnknownRequest::Read(req) => FromNameNode::ReadAnswered {
+                req,
+                result: Err(failure("read request")),
+            },
+            UnknownRequest::Query(req) => FromNameNode::Rows {
+                req,
+                columns: Vec::new(),
+                run: 0,
+                added: Vec::new(),
+                removed: Vec::new(),
+                end: true,
+                failure: Some(failure("query mode")),
+            },
+            UnknownRequest::Other => {
+                tracing::debug!("ignoring an unknown message from {}", self.from);
+                return Ok(());
+            }
+        };
+        self.conn.push(Item::message(answer));
+        Ok(())
+    }
+
+    /// The refusal goes through the log, so that the session's sequence has no gap.
+    async fn decline_command(&mut self, seq: u64, ack: u64) -> Result<(), Gone> {
+        let session = self.session;
+        let numbers = Numbers {
+            arrival: self.arrival(),
+            conn: self.conn.id,
+            session: session.ok_or(Gone::Unexpected("peer without a session"))?,
+            seq,
+            ack,
+        };
+        let row = input::refused(numbers, &failure("operation")).map_err(Gone::Refused)?;
+        self.queue(What::Command {
+            seq,
+            patient: false,
+            steps: 0,
+            row,
+        })
+        .await
+    }
+}
