@@ -83,6 +83,8 @@ pub enum Command {
     Restore(crate::restore::Args),
     /// Restart a cluster from one surviving NameNode, after a majority was lost for good
     Recover(crate::restore::Recover),
+    /// Show the progress of a rolling upgrade, or finish it
+    Upgrade(crate::upgrade::Args),
     /// Inject faults into a test cluster under load and check for data loss
     Drill(crate::drill::Args),
     /// Check Overlog rule files for errors and points of order

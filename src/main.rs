@@ -45,6 +45,7 @@ mod token;
 mod trash;
 mod umount;
 mod up;
+mod upgrade;
 mod users;
 
 use clap::FromArgMatches;
@@ -134,6 +135,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Backup(args) => backup::run(args).await,
             Command::Restore(args) => restore::run(args).await,
             Command::Recover(args) => restore::recover(args).await,
+            Command::Upgrade(args) => upgrade::run(args).await,
             Command::Drill(args) => drill::run(args).await,
             Command::Check(_)
             | Command::Olg(_)
