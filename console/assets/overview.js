@@ -132,6 +132,23 @@ function jobPanels() {
   ];
 }
 
+/** @param {Report} report */
+function releasePanel(report) {
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const releases = table([
+    ["NameNode", (row) => String(row.Node)],
+    ["Version", ({ Release: [release] }) => (release ? printable(release[0]) : badge("unknown", "warn"))],
+    ["Rules", ({ Release: [release] }) => (release ? printable(release[1]) : "")],
+    ["Supports level", ({ Release: [release] }) => (release ? String(release[2]) : ""), "numeric"],
+  ]);
+  return panel("Upgrade", named("releases"), (rows) => {
+    if (rows.length === 0) return [placeholder("No NameNode has reported.")];
+    const { State, Level, Next } = rows[0];
+    report("upgrade", (State === "mixed" || Next > Level) && "Upgrade in progress", "info");
+    return [headline(State, `rule level ${Level}${Next > Level ? `, next ${Next}` : ""}`), releases(rows)];
+  });
+}
+
 function detailPanels() {
   /** @type {(row: Row) => void} */
   const why = ({ Path }) =>
@@ -177,7 +194,8 @@ export function overviewPage({ feed }) {
     const complete = ["capacity", "losses", "namenodes", "datanodes"].every((topic) => problems.has(topic));
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
-  const [top, rest] = [chartPanels(report), [...nodePanels(report), ...detailPanels(), ...jobPanels()]];
+  const top = chartPanels(report);
+  const rest = [...nodePanels(report), ...detailPanels(), ...jobPanels(), releasePanel(report)];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),

@@ -354,6 +354,7 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
         }
     }
     assert_eq!(results["largest"], json!([["f", 5000]]));
+    assert_eq!(results["releases"][0][2], "current");
     http.await_metric("boomfs_cluster_inodes", 3.0)?;
     http.await_metric("boomfs_mount_written_bytes_total", 5000.0)?;
     http.await_metric("boomfs_datanode_written_bytes_total", 5000.0)?;
