@@ -1,11 +1,14 @@
 //! `boomfs drill`: injects faults into a cluster under load and checks for data loss.
 
+use crate::failure::usage;
 use crate::log::note;
 use crate::signals::Signals;
 use crate::{cli, output};
 use anyhow::{Context, bail};
 use boomfs_drill::cluster::Plan;
-use boomfs_drill::drill::{self, ABOUT_LINEAGE, LINEAGE, Settings};
+use boomfs_drill::drill::{
+    self, ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Settings, UPGRADE, Upgrade,
+};
 use boomfs_drill::given::Given;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::Course;
@@ -34,6 +37,13 @@ pub struct Args {
     /// them (see docs/DRILLS.md)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["namenodes", "datanodes", "namespaces", "disks"])]
     cluster: Option<PathBuf>,
+    /// For the `upgrade` scenario: the boomfs binary to upgrade to
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// For the `upgrade` scenario: a shell command whose output must change when the upgrade is finished, and not
+    /// before. It can run "$BOOMFS" on the test cluster
+    #[arg(long, value_name = "COMMAND", requires = "to")]
+    probe: Option<String>,
     /// Number of NameNodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     namenodes: u16,
@@ -76,18 +86,20 @@ pub struct Args {
     json: Option<PathBuf>,
 }
 
-/// A fixed fault, or faults that follow from the lineage of a write.
+/// A fixed fault, faults that follow from the lineage of a write, or the restarts of an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
     Fixed(Scenario),
     Lineage,
+    Upgrade,
 }
 
 fn scenario(name: &str) -> Result<Choice, String> {
     match Scenario::of(name) {
         Some(scenario) => Ok(Choice::Fixed(scenario)),
         None if name == LINEAGE => Ok(Choice::Lineage),
-        None => Err(format!("{}, {LINEAGE}", Scenario::names())),
+        None if name == UPGRADE => Ok(Choice::Upgrade),
+        None => Err(format!("{}, {LINEAGE}, {UPGRADE}", Scenario::names())),
     }
 }
 
@@ -98,15 +110,20 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         let widest = widest.unwrap_or(0);
         let all = Scenario::ALL.iter().map(|s| (s.name(), s.about()));
         return all
-            .chain([(LINEAGE, ABOUT_LINEAGE)])
+            .chain([(LINEAGE, ABOUT_LINEAGE), (UPGRADE, ABOUT_UPGRADE)])
             .try_for_each(|(name, about)| output::line(&format!("{name:widest$}  {about}")));
+    }
+    if (args.scenario == Choice::Upgrade) != args.to.is_some() {
+        return Err(usage(
+            "the upgrade scenario and --to FILE must be given together",
+        ));
     }
     let course = match &args.schedule {
         Some(path) => Course::read(path)?,
         None => Course::Rounds {
             scenario: match args.scenario {
                 Choice::Fixed(scenario) => scenario,
-                Choice::Lineage => Scenario::Calm,
+                Choice::Lineage | Choice::Upgrade => Scenario::Calm,
             },
             rounds: args.rounds,
             interval: args.interval,
@@ -181,9 +198,13 @@ async fn drill(
         files: args.files,
     };
     let tell = |line: &str| note!("{line}");
-    let report = match args.scenario {
-        Choice::Fixed(_) => drill::run(&settings, tell, stop).await?,
-        Choice::Lineage => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
+    let report = match (args.scenario, args.to.clone()) {
+        (Choice::Lineage, _) => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
+        (_, Some(binary)) => {
+            let probe = args.probe.clone();
+            drill::run_upgrade(&settings, &Upgrade { binary, probe }, tell, stop).await?
+        }
+        (_, None) => drill::run(&settings, tell, stop).await?,
     };
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())

@@ -1,5 +1,7 @@
 //! A local cluster whose processes can be killed, paused and restarted. Node indexes start at 0.
 
+mod releases;
+
 use crate::disk::Disk;
 use crate::network::Network;
 use crate::{Port, Process, eventually, look};
@@ -8,7 +10,7 @@ use boomfs_client::{Identity, NodeId};
 use boomfs_io::trust::Keys;
 use boomfs_io::{Io, keyring};
 use rustix::process::Signal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::thread::{self, ScopedJoinHandle};
@@ -69,6 +71,7 @@ impl Plan {
 struct Node {
     /// `namenode-1`, `datanode-2`, ..
     name: String,
+    binary: PathBuf,
     args: Vec<String>,
     addr: String,
     /// Reserves the port while the process is down.
@@ -224,10 +227,11 @@ impl Cluster {
             }
         };
         args.extend(["--listen".to_owned(), addr.clone()]);
-        let mut process = self.launch(&name, namespace.as_deref(), &args)?;
+        let mut process = self.launch(&self.plan.binary, &name, namespace.as_deref(), &args)?;
         process.ready(NODE_TIMEOUT)?;
         Ok(Node {
             name,
+            binary: self.plan.binary.clone(),
             args,
             addr,
             _port: port,
@@ -242,18 +246,23 @@ impl Cluster {
         place.join(format!("{kind}-{}", at + 1))
     }
 
-    fn launch(&self, name: &str, namespace: Option<&str>, args: &[String]) -> Result<Process> {
+    fn launch(
+        &self,
+        binary: &Path,
+        name: &str,
+        namespace: Option<&str>,
+        args: &[String],
+    ) -> Result<Process> {
         let mut command = match namespace {
             // `ip netns exec` replaces itself with the node, so signals reach the node.
             Some(namespace) => {
                 let mut command = Command::new("ip");
-                command.env("XDG_CONFIG_HOME", &self.plan.config);
-                command.args(["netns", "exec", namespace]);
-                command.arg(&self.plan.binary);
+                command.args(["netns", "exec", namespace]).arg(binary);
                 command
             }
-            None => self.plan.command(),
+            None => Command::new(binary),
         };
+        command.env("XDG_CONFIG_HOME", &self.plan.config);
         Process::start(name, command.args(args))
     }
 
@@ -517,7 +526,12 @@ impl Cluster {
         let part = parts.get(at).context("no such node")?;
         // The previous process may take a moment to release its resources.
         eventually(NODE_TIMEOUT, &format!("restarting {}", part.name), || {
-            let mut process = self.launch(&part.name, part.namespace.as_deref(), &part.args)?;
+            let mut process = self.launch(
+                &part.binary,
+                &part.name,
+                part.namespace.as_deref(),
+                &part.args,
+            )?;
             process.ready(NODE_TIMEOUT)?;
             Ok(process)
         })

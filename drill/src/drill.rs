@@ -1,6 +1,9 @@
 //! Runs a drill: starts the workload, injects faults and checks the results.
 
 mod lineage;
+mod upgrade;
+
+pub use upgrade::{ABOUT_UPGRADE, UPGRADE, Upgrade, run_upgrade};
 
 use crate::cluster::{Cluster, Plan};
 use crate::given::Given;
@@ -79,7 +82,7 @@ pub fn run<'a>(
     tell: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(settings, None, Box::new(tell), Box::pin(stop))
+    run_told(settings, Script::Course, Box::new(tell), Box::pin(stop))
 }
 
 /// The name of the drill that [`run_lineage`] runs.
@@ -97,7 +100,33 @@ pub fn run_lineage<'a>(
     tell: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(settings, Some(rounds), Box::new(tell), Box::pin(stop))
+    run_told(
+        settings,
+        Script::Lineage(rounds),
+        Box::new(tell),
+        Box::pin(stop),
+    )
+}
+
+/// What decides a drill's faults.
+#[derive(Clone, Copy)]
+enum Script<'a> {
+    Course,
+    /// This many rounds.
+    Lineage(u32),
+    Upgrade(&'a Upgrade),
+}
+
+impl Script<'_> {
+    fn check(self, settings: &Settings) -> Result<()> {
+        match self {
+            Script::Lineage(_) if settings.given.is_some() => bail!(
+                "the lineage drill kills every node that holds a write, so it starts its own cluster; omit --cluster"
+            ),
+            Script::Upgrade(upgrade) => upgrade.check(settings),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A future that stays on its thread.
@@ -107,23 +136,20 @@ type Tell<'a> = Box<dyn FnMut(&str) + 'a>;
 
 fn run_told<'a>(
     settings: &'a Settings,
-    traced_rounds: Option<u32>,
+    script: Script<'a>,
     tell: Tell<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, traced_rounds, tell, stop))
+    Box::pin(drive(settings, script, tell, stop))
 }
 
 async fn drive(
     settings: &Settings,
-    traced_rounds: Option<u32>,
+    script: Script<'_>,
     mut tell: Tell<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
-    ensure!(
-        traced_rounds.is_none() || settings.given.is_none(),
-        "the lineage drill kills every node that holds a write, so it starts its own cluster; omit --cluster"
-    );
+    script.check(settings)?;
     // Not cancellable: that would leak a starting process.
     let target = start(settings).await?;
     for scenario in settings.course.scenarios() {
@@ -179,9 +205,10 @@ async fn drive(
     let terms = boomfs_io::spawn(leaders::watch(shared.clone(), addrs.clone()));
     let mut losses = Vec::new();
     let troubled = unless(stop.as_mut(), async {
-        match traced_rounds {
-            Some(rounds) => losses = chaos.follow_lineage(rounds, &mut tell).await?,
-            None => chaos.go(&settings.course, &mut tell).await?,
+        match script {
+            Script::Course => chaos.go(&settings.course, &mut tell).await?,
+            Script::Lineage(rounds) => losses = chaos.follow_lineage(rounds, &mut tell).await?,
+            Script::Upgrade(to) => chaos.upgrade(&settings.plan.binary, to, &mut tell).await?,
         }
         Ok(())
     })
@@ -233,8 +260,10 @@ async fn drive(
     report.leaders = terms
         .await
         .context("the leader probe terminated unexpectedly")?;
-    if traced_rounds.is_some() {
-        report.scenario = LINEAGE.to_owned();
+    match script {
+        Script::Course => {}
+        Script::Lineage(_) => report.scenario = LINEAGE.to_owned(),
+        Script::Upgrade(_) => report.scenario = UPGRADE.to_owned(),
     }
     Ok(report)
 }

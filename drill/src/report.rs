@@ -1,6 +1,6 @@
 //! Drill reports as text, JSON and self-contained HTML.
 
-use crate::drill::{ABOUT_LINEAGE, LINEAGE, Settings, failovers};
+use crate::drill::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Settings, UPGRADE, failovers};
 use crate::history::Operation;
 use crate::model::{Answer, Op};
 use crate::scenario::Scenario;
@@ -225,10 +225,10 @@ impl Report {
     pub fn html(&self) -> String {
         let mut page = String::from(HEAD);
         let verdict = if self.is_clean() { "passed" } else { "failed" };
-        let other = if self.scenario == LINEAGE {
-            ABOUT_LINEAGE
-        } else {
-            SCHEDULE
+        let other = match self.scenario.as_str() {
+            LINEAGE => ABOUT_LINEAGE,
+            UPGRADE => ABOUT_UPGRADE,
+            _ => SCHEDULE,
         };
         put(
             &mut page,

@@ -38,6 +38,7 @@ mod query_guide;
 mod query_tool;
 mod ranges;
 mod replication;
+mod rolling_upgrades;
 mod rot;
 mod shared;
 mod shortage;
