@@ -698,17 +698,15 @@ fn long_files_are_reaped_one_after_the_other() {
             }
         }
     });
-    let mut left = files.to_vec();
-    let mut seen = Vec::new();
     for _ in 0..20 {
         c.hello("a", a.session, 0);
         c.renew(&a, &[]);
         c.pass(1);
-        left.retain(|file| c.look(*file).is_ok());
-        seen.push(left.len());
     }
-    seen.dedup();
-    assert_eq!(seen, [3, 1, 0]);
+    let reaped = |batch: &overlog::Value| batch.to_string().matches("\"reap\"").count();
+    let batches: Vec<_> = c.log.iter().map(reaped).filter(|n| *n > 0).collect();
+    assert_eq!(batches, [2, 1]);
+    assert!(files.iter().all(|file| c.look(*file).is_err()));
     assert!(c.rows("fileblock").is_empty());
 }
 
