@@ -4,11 +4,12 @@ Needs root, FUSE, and:
 
     cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
 
-A mount changes one file's times 100 times a second while each job runs. Latency counts
-from the moment that a call was due, so a stall also counts for the calls behind it.
+While each job runs, a mount sets the times of one of 16 files 100 times a second. Latency
+counts from the moment that a call was due, so a stall also counts for the calls behind it.
 """
 
 import argparse
+import itertools
 import json
 import os
 import subprocess
@@ -26,20 +27,25 @@ sys.path.append(str(ROOT / "gateway/tests"))
 from clusters import BINARY, Boomfs
 
 INTERVAL = 0.01
+PROBES = 16
 
 
-def measure(label: str, probe: Path, job: Callable[[], object]) -> None:
-    latencies = []
-    with ThreadPoolExecutor() as pool:
-        running = pool.submit(job)
+def measure(label: str, probes: list[Path], job: Callable[[], object]) -> None:
+    def call(probe: Path, due: float) -> float:
+        os.utime(probe)
+        return (time.perf_counter() - due) * 1000
+
+    with ThreadPoolExecutor(len(probes) + 1) as pool:
+        running, calls = pool.submit(job), []
         start = due = time.perf_counter()
-        while not running.done():
-            os.utime(probe)
-            latencies.append((time.perf_counter() - due) * 1000)
+        for probe in itertools.cycle(probes):
+            calls.append(pool.submit(call, probe, due))
             due += INTERVAL
             time.sleep(max(0, due - time.perf_counter()))
+            if running.done():
+                break
         running.result()
-    latencies.sort()
+    latencies = sorted(done.result() for done in calls)
     figures = [time.perf_counter() - start]
     figures += [latencies[int(p * (len(latencies) - 1))] for p in (0.5, 0.99, 1)]
     print(f"{label:28}" + "".join(f"{n:10.1f}" for n in figures), flush=True)
@@ -79,8 +85,10 @@ def main() -> None:
         for n in range(args.namenodes):
             cluster.kill(f"nn{n}")
             cluster.start(f"nn{n}")
-        probe = cluster.mount() / "probe"
-        probe.touch()
+        mount = cluster.mount()
+        probes = [mount / f"probe{n}" for n in range(PROBES)]
+        for probe in probes:
+            probe.touch()
 
         jobs: dict[str, Callable[[], object]] = {
             "nothing": lambda: time.sleep(5),
@@ -93,13 +101,13 @@ def main() -> None:
             ),
             "restore from the trash": lambda: boomfs("trash restore /tree"),
             "remove and free": lambda: remove(
-                "disable", "usage(Inodes), N := Inodes - 2"
+                "disable", f"usage(Inodes), N := Inodes - {1 + PROBES}"
             ),
         }
         columns = ("seconds", "median ms", "p99 ms", "max ms")
         print(f"{'':28}" + "".join(f"{column:>10}" for column in columns))
         for label, job in jobs.items():
-            measure(label, probe, job)
+            measure(label, probes, job)
 
 
 if __name__ == "__main__":

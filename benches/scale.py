@@ -24,6 +24,8 @@ from clusters import Processes
 
 POPULATE = ROOT / "target/release/examples/populate"
 PER_DIRECTORY = 1000
+# The allocator returns freed memory after a delay.
+SETTLE_SECONDS = 12
 
 
 class Cluster(Processes):
@@ -36,6 +38,7 @@ class Cluster(Processes):
         self.find = f"--namenodes={self.namenode}"
         self.run(binary, "namenode", "format", "--data=nn")
         self.start("nn", binary, "namenode", "--data=nn", f"--listen={self.namenode}")
+        time.sleep(SETTLE_SECONDS)
         self.empty = self.memory("VmRSS")
 
     def memory(self, field: str) -> int:
@@ -44,8 +47,8 @@ class Cluster(Processes):
         return int(kibibytes) * 1024
 
     def growth(self) -> int:
-        """Memory beyond that of an empty NameNode, once freed memory has been returned."""
-        time.sleep(15)
+        """Memory beyond that of an empty NameNode."""
+        time.sleep(SETTLE_SECONDS)
         return self.memory("VmRSS") - self.empty
 
     def create_empty(self, files: int) -> None:
