@@ -14,6 +14,9 @@ use std::sync::atomic::Ordering;
 /// Target size of a rows record, in bytes.
 const PIECE: usize = 256 << 10;
 
+/// A checkpoint is synced after this many bytes. One large sync would stall the log on the same disk.
+const SYNC_BYTES: u64 = 4 << 20;
+
 /// Read size in bytes.
 const READ: usize = 1 << 20;
 
@@ -69,6 +72,9 @@ impl Writer {
             .await
             .map_err(StoreError::io("write", path))?;
         *end += len;
+        if *end % SYNC_BYTES < len {
+            file.sync_data().await.map_err(StoreError::sync(path))?;
+        }
         Ok(())
     }
 
