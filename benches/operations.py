@@ -90,6 +90,8 @@ def main() -> None:
         for probe in probes:
             probe.touch()
 
+        os.sync()
+
         jobs: dict[str, Callable[[], object]] = {
             "nothing": lambda: time.sleep(5),
             "set a quota": lambda: boomfs("quota /tree --max-bytes 1000T"),

@@ -36,7 +36,7 @@ fn a_tree_vanishes_at_once_and_is_deleted_in_steps() {
     assert_eq!(c.lookup(tree, "..", false), Err("ENOENT".to_owned()));
     let slots = c.slot;
     c.pass(1);
-    assert!(c.slot - slots >= 5, "a step removes at most 1,024 entries");
+    assert!(c.slot - slots >= 16, "a step removes at most 256 entries");
     assert_eq!(c.rows("detached").len(), 0);
     assert_eq!(c.column("dirstat", 0), [1, top]);
     assert_eq!(c.rows("orphan").len(), 5001);
