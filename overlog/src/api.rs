@@ -42,7 +42,7 @@ impl Options {
             max_ticks: 1_000,
             max_rows: 10_000_000,
             max_rounds: 10_000,
-            recent_rows: 4_096,
+            recent_rows: 1_536,
         }
     }
 }

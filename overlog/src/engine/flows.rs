@@ -22,8 +22,9 @@ use timely::communication::allocator::{Allocator, thread::Thread};
 use timely::progress::frontier::AntichainRef;
 use timely::worker::Worker;
 
-/// A batch holds at least this many ticks of the current size, which reduces merging.
-const FEW_TICKS: usize = 8;
+/// A batch holds at least this many ticks of the current size, which reduces merging. Adding a batch advances every
+/// merge by eight times its size, rounded up to a power of two, so larger batches cause longer pauses.
+const FEW_TICKS: usize = 3;
 
 /// The cap on buffered changes, which use several times the memory of a batch.
 const MANY: usize = 16_384;
