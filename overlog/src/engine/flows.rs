@@ -510,7 +510,7 @@ impl Flows {
     }
 }
 
-/// Ends the gaps of a relation's arrangements at rows that bypass the write buffers.
+/// Splits the gaps of a relation's arrangements at rows that bypass the write buffers.
 fn close_gaps<'r>(
     indexes: &Indexes,
     rel: RelId,

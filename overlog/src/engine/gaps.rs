@@ -15,7 +15,7 @@ pub(crate) type Position = (Vec<u8>, Vec<u8>);
 /// The number of gaps that an arrangement remembers. Every insertion is compared with each.
 const REMEMBERED: usize = 4;
 
-/// No row exists from `from` up to, but excluding, `to`.
+/// No row exists strictly between `from` and `to`.
 #[derive(Clone)]
 struct Gap {
     from: Position,
@@ -45,7 +45,7 @@ impl Gaps {
         self.0.borrow().is_empty()
     }
 
-    /// The end of the gap that contains a row.
+    /// The position before which no row follows this one, if a gap shows it.
     pub fn end(&self, row: Pair<'_>) -> Option<Position> {
         let gaps = self.0.borrow();
         let gap = gaps.iter().find(|gap| gap.contains(row))?;
@@ -61,13 +61,16 @@ impl Gaps {
         gaps.truncate(REMEMBERED);
     }
 
-    /// Ends the gaps at a new row.
+    /// Splits the gaps at a new row.
     #[inline]
     pub fn insert(&mut self, row: Pair<'_>) {
-        for gap in self.0.get_mut() {
-            if gap.contains(row) {
-                gap.to = position(row);
-            }
+        let (gaps, mut rest) = (self.0.get_mut(), None);
+        for gap in gaps.iter_mut().filter(|gap| gap.contains(row)) {
+            rest = Some(std::mem::replace(&mut gap.to, position(row)));
+        }
+        if let Some(to) = rest.filter(|_| gaps.len() < REMEMBERED) {
+            let from = position(row);
+            gaps.push(Gap { from, to });
         }
     }
 }
