@@ -673,7 +673,7 @@ fn a_file_without_a_name_goes_unless_it_gets_one() {
 }
 
 #[test]
-fn orphans_are_freed_in_steps_of_1024() {
+fn orphans_are_freed_in_steps_of_256() {
     let (mut c, mut a) = cluster();
     let all: Vec<String> = (0..4_097).map(|n| n.to_string()).collect();
     for step in [create, unlink] {
@@ -689,7 +689,7 @@ fn orphans_are_freed_in_steps_of_1024() {
     assert_eq!(c.rows("orphan").len(), 4_097);
     let slots = c.slot;
     c.pass(1);
-    assert_eq!(c.slot - slots, 5);
+    assert_eq!(c.slot - slots, 17);
     assert_eq!(c.rows("usage"), [vec![i(1), i(0)]]);
 }
 
