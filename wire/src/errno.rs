@@ -50,6 +50,7 @@ errnos! {
     ENOTEMPTY = 39,
     ELOOP = 40,
     ENODATA = 61,
+    EREMOTE = 66,
     EPROTO = 71,
     EBADMSG = 74,
     EOVERFLOW = 75,

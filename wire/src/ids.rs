@@ -45,11 +45,29 @@ id!(
     NodeId
 );
 id!(
-    /// A cluster ID, chosen at random at bootstrap and recorded in each data directory.
+    /// A cluster ID, chosen at random at bootstrap and recorded in each data directory. The NameNodes of each further
+    /// partition have an ID of their own.
     ClusterId
 );
 
 impl Ino {
     /// The root directory.
     pub const ROOT: Ino = Ino(1);
+
+    /// The partition that assigned the number. It also serves the inode, unless that is the root of another partition.
+    pub fn partition(self) -> u32 {
+        partition_of(self.0)
+    }
+}
+
+impl BlockId {
+    /// The partition whose file the block belongs to.
+    pub fn partition(self) -> u32 {
+        partition_of(self.0)
+    }
+}
+
+/// Partition `P` assigns its IDs from `P * 2^53` on.
+fn partition_of(id: u64) -> u32 {
+    (id >> 53) as u32
 }

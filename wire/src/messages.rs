@@ -6,6 +6,7 @@ mod datanode;
 mod gateway;
 mod grant;
 mod namenode;
+mod partition;
 mod query;
 mod read;
 
@@ -20,9 +21,11 @@ pub use namenode::{
     DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer, PeerEvent, PeerRow,
     ReplicaInfo, ToNameNode, part,
 };
+pub use partition::{Partition, PartitionAddresses};
 pub use query::{QueryMode, QueryPage, QueryRequest};
 pub use read::ReadOp;
 
+use crate::blob::Blob;
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +82,8 @@ pub struct Attr {
     pub allocated: u64,
     /// Number of hard links.
     pub nlink: u32,
-    /// Device number of a device node.
+    /// Device number of a device node. In a listing, a directory with a number other than 0 is a placeholder for the
+    /// top directory of that partition.
     pub rdev: u64,
     /// Last access.
     pub atime_ns: i64,
@@ -287,6 +291,27 @@ pub struct Status {
     pub ballot: Option<(u64, NodeId)>,
 }
 
+impl Status {
+    /// Adds the counts of another partition. The NameNodes, the ballot and the DataNodes' states stay those of this one.
+    pub fn absorb(&mut self, other: &Status) {
+        self.space.inodes += other.space.inodes;
+        self.space.blocks += other.space.blocks;
+        self.under_replicated += other.under_replicated;
+        self.missing += other.missing;
+        self.lost += other.lost;
+        self.sessions += other.sessions;
+        self.starting |= other.starting;
+        let blocks: std::collections::BTreeMap<_, _> = other
+            .nodes
+            .iter()
+            .map(|node| (node.node, node.blocks))
+            .collect();
+        for node in &mut self.nodes {
+            node.blocks += blocks.get(&node.node).unwrap_or(&0);
+        }
+    }
+}
+
 /// One NameNode in [`Status`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameNodeStatus {
@@ -425,6 +450,22 @@ pub enum Answer {
     },
     /// Entries of a delegated directory.
     DelegatedPage(Box<DelegatedPage>),
+    /// The result of [`ReadOp::Partitions`].
+    Partitions {
+        /// The partition of the NameNode that answers, or `None` if its group has not been attached yet.
+        own: Option<u32>,
+        /// All partitions by number, the root partition included.
+        partitions: Vec<Partition>,
+    },
+    /// A path continues in another partition.
+    Location {
+        /// That partition.
+        partition: u32,
+        /// The rest of the path. It may have empty and `.` components, which come from symbolic links.
+        at: At,
+    },
+    /// The result of [`ReadOp::SyncPartition`]: a packed row for the rules of the partition that asked.
+    SharedState(Blob),
 }
 
 /// The result of [`ReadOp::ReadDelegated`].

@@ -22,6 +22,8 @@ const GOLDEN: &str = include_str!("golden.txt");
 mod gateways;
 #[path = "golden/level1.rs"]
 mod level1;
+#[path = "golden/partitions.rs"]
+mod partitions;
 #[path = "golden/queries.rs"]
 mod queries;
 #[path = "golden/replication.rs"]
@@ -674,6 +676,7 @@ fn bytes_of_every_message() {
     data_node(&mut book);
     level1::messages(&mut book);
     replication::messages(&mut book);
+    partitions::messages(&mut book);
     queries::messages(&mut book);
     gateways::messages(&mut book);
     let text = book

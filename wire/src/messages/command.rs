@@ -3,7 +3,7 @@
 #[cfg(doc)]
 use super::{Answer, CHUNK, FromNameNode, GatewayInfo, ReadOp, ToDataNode, part};
 use super::{At, Caller, FileLock, Kind, Limits, Mode, Name, SetTime, Xattr};
-use crate::ids::{BlockId, Generation, Ino, NodeId};
+use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A command: a logged request that changes replicated state and executes exactly once.
@@ -498,4 +498,14 @@ pub enum Op {
     /// Ends the possibility of a rollback and starts to activate the newest rule level that the NameNodes support.
     /// Fails with EBUSY if one of them is down or lacks that level. Answer: [`Answer::Done`].
     FinishUpgrade,
+    /// Hands an empty directory of the root partition to a new group of NameNodes. Requires UID 0. Answer:
+    /// [`Answer::Done`].
+    AddPartition {
+        /// The directory.
+        dir: Ino,
+        /// The ID of the group.
+        cluster: ClusterId,
+        /// Where its first NameNode listens, `host:port`.
+        addr: String,
+    },
 }

@@ -1,7 +1,8 @@
 //! The NameNode protocol.
 
 use super::{
-    Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, QueryPage, QueryRequest, ReadOp, Site,
+    Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, PartitionAddresses, QueryPage,
+    QueryRequest, ReadOp, Site,
 };
 use crate::blob::Blob;
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId, SessionId};
@@ -437,6 +438,13 @@ pub enum FromNameNode {
     Backup {
         /// Its bytes; none at the end of the file.
         bytes: Blob,
+    },
+    /// Tells a DataNode that has sent [`ToNameNode::Used`] which other partitions to serve.
+    Partitions {
+        /// A list with a lower version is outdated.
+        version: u64,
+        /// All partitions but the root partition.
+        partitions: Vec<PartitionAddresses>,
     },
 }
 

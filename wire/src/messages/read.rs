@@ -3,7 +3,7 @@
 #[cfg(doc)]
 use super::{Answer, Op};
 use super::{At, Name, NameOrId};
-use crate::ids::Ino;
+use crate::ids::{ClusterId, Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A read request, answered from the current state without going through the log.
@@ -122,5 +122,32 @@ pub enum ReadOp {
         after: u64,
         /// At most this many (at most 1,024).
         limit: u32,
+    },
+    /// The partitions of the namespace. Answer: [`Answer::Partitions`].
+    Partitions,
+    /// Like [`ReadOp::Lookup`], but a path that leaves the partition gives [`Answer::Location`] instead of EREMOTE.
+    Resolve {
+        /// The path.
+        at: At,
+        /// Follow a symlink at the end of the path.
+        follow: bool,
+    },
+    /// The leader of a partition reports to the root partition, and asks for the state that they share. Answer:
+    /// [`Answer::SharedState`].
+    SyncPartition {
+        /// The ID of its group.
+        cluster: ClusterId,
+        /// The version of the shared state that it has.
+        copied: u64,
+        /// Its next command number, which orders its reports.
+        counter: u64,
+        /// Where its NameNodes listen.
+        namenodes: Vec<String>,
+        /// Its number of inodes.
+        inodes: u64,
+        /// Its number of blocks.
+        blocks: u64,
+        /// While a DataNode is to be removed: the live DataNodes, and the number of blocks without a live replica.
+        health: Option<(Vec<NodeId>, u64)>,
     },
 }
