@@ -21,6 +21,7 @@ mod inbox;
 mod levels;
 mod node;
 mod outbox;
+pub mod partition;
 mod peers;
 mod query;
 mod queue;
@@ -192,6 +193,11 @@ pub enum ServerError {
     /// The cluster to join cannot work with this release.
     #[error("cannot join the cluster at {0}")]
     Incompatible(String),
+    /// A new partition cannot use these NameNodes as its root partition.
+    #[error(
+        "cannot create a partition ({0}); check that --partition-of names the running NameNodes of the root partition"
+    )]
+    Root(String),
 }
 
 impl From<StoreError> for ServerError {
@@ -542,6 +548,7 @@ async fn serve(
             metrics: metrics.clone(),
         };
         let accepting = boomfs_io::spawn(accept::accept(context.clone(), listener.clone()));
+        let following = boomfs_io::spawn(partition::follow_root(context.clone()));
         let running = engine.run(&mut stopped);
         let told = async {
             if serves.await.is_ok()
@@ -557,8 +564,10 @@ async fn serve(
             () = told => continue,
         };
         accepting.abort();
+        following.abort();
         // The port and the directory lock must be released before `ended` reports completion.
         let _ = accepting.await;
+        let _ = following.await;
         context.outbox.close_all();
         // Give peers time to read their last messages.
         let _ = context.io.timeout(GOODBYE, context.outbox.empty()).await;

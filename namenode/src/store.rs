@@ -32,6 +32,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The file that says where the root partition is.
+pub const PARTITION: &str = "partition";
 /// The error that reading a bad sector returns.
 const EIO: i32 = crate::codec::errno::EIO;
 

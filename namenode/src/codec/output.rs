@@ -5,7 +5,7 @@ use super::encode::InodeMap;
 use super::operations::internal;
 use super::{ConnId, Misfit, errno, event};
 use boomfs_wire::{
-    Answer, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId, NodeStatus, Order,
+    Answer, Blob, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId, NodeStatus, Order,
     SessionId, Site, Status, Whom, Xattr,
 };
 use overlog::ir::{Program, RelId};
@@ -42,6 +42,8 @@ pub enum Sent {
     OrderCopy,
     /// Delete replicas.
     OrderDelete,
+    /// The partitions that a DataNode is to serve.
+    Partitions,
 }
 
 /// The events that are sent to connections.
@@ -71,8 +73,11 @@ impl Outputs {
             ("order_delete", 2, Sent::OrderDelete),
         ];
         let one = |(name, columns, sent)| Ok((event(program, name, columns)?, sent));
+        // A server can run other rules than the filesystem's.
+        let partitions = one(("tell_partitions", 3, Sent::Partitions)).ok();
         all.into_iter()
             .map(one)
+            .chain(partitions.map(Ok))
             .collect::<Result<_, Misfit>>()
             .map(Outputs)
     }
@@ -238,6 +243,10 @@ pub(crate) fn message_for(
         (Sent::OrderDelete, [_, blocks]) => order(Order::Delete {
             blocks: decode(blocks)?,
         }),
+        (Sent::Partitions, [_, version, partitions]) => FromNameNode::Partitions {
+            version: decode(version)?,
+            partitions: decode(partitions)?,
+        },
         _ => return Err(bad("the columns of a message", row.as_bytes())),
     })
 }
@@ -260,6 +269,12 @@ fn result(errno: &[u8], payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<
 
 fn failure(name: &[u8], message: String) -> Failure {
     let name = &packed::unpack_bytes(name).unwrap_or_default();
+    // The rules have no word EREMOTE, which would capture a variable of that name in queries.
+    let name = if name == b"remote" {
+        b"EREMOTE"
+    } else {
+        name.as_slice()
+    };
     let errno = errno::number(name).unwrap_or_else(|| {
         tracing::error!(
             "the rules returned an unknown errno: {:?}",
@@ -300,6 +315,7 @@ fn answer_for(payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<Answer, Ba
                 _ => decode(xattr).map(|(name, acl)| (name, Xattr::Acl(acl))),
             }
         })?),
+        Some(b"shared_state") => Answer::SharedState(Blob(fields.to_vec())),
         Some(b"status") => {
             let (nodes, rest) = packed::split_first(fields);
             let (under_replicated, missing, sessions, starting, namenodes, ballot, lost, space) =

@@ -105,7 +105,7 @@ impl Principal<'_> {
     fn check(self, privilege: Value, paths: &[Value], caller: &mut Caller) -> Result<(), Failure> {
         // The common case skips the policy, which would only apply `trusts_caller`.
         let needs_policy = match privilege.as_bytes() {
-            Some(b"admin" | b"quota") => true,
+            Some(b"admin" | b"quota" | b"peer") => true,
             Some(b"gateway") => ![part::GATEWAY, part::ADMIN].contains(&self.role),
             _ => false,
         };

@@ -8,6 +8,7 @@ use super::inbox::Inbox;
 use super::levels::Levels;
 use super::node::Rules;
 use super::outbox::Outbox;
+use super::partition::{self, Uplink};
 use super::peers::{self, Closed, Me, Peers};
 use super::query::{FlushEvents, PolicyEvents, Queries};
 use super::queue::Queue;
@@ -74,6 +75,8 @@ pub async fn boot(
         started,
     } = load(io, config, rulebook, &options, metrics).await?;
     let level = rules.levels.active(&mut rules.node)?;
+    let in_partition =
+        partition::first_input(io, &config.data, &rules.program, folder.identity.cluster).await?;
     let checkpoint = folder.checkpoint.unwrap_or(0);
     let applied = folder.applied.max(checkpoint);
     // The checkpoint came from a peer, so the local log lacks the chosen values up to its slot.
@@ -128,6 +131,7 @@ pub async fn boot(
         outbox,
         inbox,
         peers,
+        uplink: Uplink::new(&rules.program),
         folder: store.shared(),
         grants: authority
             .as_ref()
@@ -154,10 +158,11 @@ pub async fn boot(
     }
     engine.note_applied();
     context.peers.call(&config.join);
-    let mut first = vec![(
+    let mut first = Vec::from_iter(in_partition);
+    first.push((
         inputs.be,
         input::be(identity.nonce, identity.founding.is_some()),
-    )];
+    ));
     // Ignored if the cluster has already committed its settings.
     let Founding {
         replication,
@@ -338,6 +343,7 @@ impl Rules {
                 .into_iter()
                 .flat_map(FlushEvents::observed),
         );
+        observe.extend(Uplink::new(&program).observed());
         observe.extend(PolicyEvents::find(&program).map(|events| events.due));
         let options = api::Options {
             observe,

@@ -6,6 +6,7 @@ use super::conn::Item;
 use super::grants::Grants;
 use super::inbox::Inbox;
 use super::outbox::Outbox;
+use super::partition::Uplink;
 use super::peers::Peers;
 use super::queue::Queue;
 use crate::codec::output::Cluster;
@@ -73,6 +74,8 @@ pub struct Context {
     pub inbox: Arc<Inbox>,
     /// The other NameNodes.
     pub peers: Arc<Peers>,
+    /// The link to the root partition.
+    pub(super) uplink: Uplink,
     /// The data directory, for checkpoint transfers.
     pub folder: Arc<store::Shared>,
     /// The engine's input queue.

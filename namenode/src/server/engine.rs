@@ -408,6 +408,8 @@ impl Engine {
         for (rel, row) in output.observed {
             if let Some(said) = self.rules.observed.get(rel) {
                 self.heed(said, row);
+            } else if self.context.uplink.observed() == Some(rel) {
+                self.context.uplink.ask(&row);
             } else {
                 self.queries.observe(rel, &row, &self.context.outbox);
             }

@@ -203,8 +203,14 @@ impl Reader {
         let own = self.context.about().cluster;
         if let Some(theirs) = cluster.filter(|theirs| *theirs != own) {
             let why = format!(
-                "this NameNode serves cluster {:016x}, not {:016x}",
-                own.0, theirs.0
+                "this NameNode serves cluster {:016x}, not {:016x}{}",
+                own.0,
+                theirs.0,
+                if self.context.uplink.is_used() {
+                    "; it belongs to a partition, which has an ID of its own"
+                } else {
+                    ""
+                }
             );
             return Err(Gone::Refused(errno::failure(OTHER_CLUSTER, why)));
         }
@@ -225,6 +231,13 @@ impl Reader {
                 number,
                 key,
             } => {
+                // Only the root partition issues certificates.
+                if let Some(root) = self.context.uplink.any_root(&self.context.io) {
+                    self.conn.push(Item::message(FromNameNode::NotLeader {
+                        leader: Some(root),
+                    }));
+                    return Ok(());
+                }
                 self.need_leader()?;
                 let badge = Badge { part, number };
                 let newcomer = hello::Newcomer {

@@ -2,7 +2,7 @@
 //! unmounted disk.
 
 use super::record::{self, Founding, Identity, Segment};
-use super::{Folder, Layout, Options, StoreError, encode, prepare};
+use super::{Folder, Layout, Options, PARTITION, StoreError, encode, prepare};
 use crate::planted::{Mistake, planted};
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
 use boomfs_io::{Io, Open};
@@ -108,6 +108,8 @@ async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
     {
         match item.name.as_str() {
             "lock" | "identity.tmp" | "lost+found" | AUTHORITY | CERTIFICATE => {}
+            // An interrupted start of a new partition leaves these behind.
+            PARTITION | "partition.tmp" => {}
             // A certificate that was being written.
             name if name.ends_with(".pem.tmp") => {}
             // The state that a restore has set aside.

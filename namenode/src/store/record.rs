@@ -47,6 +47,8 @@ pub const CHECKPOINT: u16 = 0x0214;
 pub const ROWS: u16 = 0x0215;
 /// Kind of a checkpoint's last record.
 pub const FOOTER: u16 = 0x0216;
+/// Kind of the record that says where the root partition is.
+pub const PARTITION: u16 = 0x0218;
 
 /// Identifies a NameNode's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -722,6 +722,25 @@ fn blocks_that_this_log_has_not_given_out_are_never_deleted() {
 }
 
 #[test]
+fn blocks_of_other_partitions_are_never_deleted() {
+    let (mut c, _, nodes) = cluster(1, 1);
+    let (first, node) = (2 << 53, nodes[0].1);
+    let counter = overlog::Row::new(&[i(first + 100), i(first + (1 << 46))]);
+    c.restart_with(|table, rows| {
+        if table == "counter" {
+            *rows = vec![counter.clone()]
+        }
+    });
+    c.greet("d1", node, 1, "d1:1");
+    let blocks = [17, first - 1, first + 17, 3 << 53].map(|block| (block, 1, 1));
+    c.report("d1", node, (true, true), &blocks);
+    c.pass(1);
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [("d1".into(), first + 17, 1)]);
+}
+
+#[test]
 fn a_node_deletes_at_most_4096_replicas_a_second() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     for n in 0..17 {
