@@ -4,6 +4,7 @@ use crate::downstream::Idle;
 use crate::errno::{EAGAIN, EINVAL, Res, fail};
 use crate::grants::Grants;
 use crate::metrics::Metrics;
+use crate::partitions::Partitions;
 use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
 use crate::scrub::{self, Scrubber};
@@ -45,6 +46,7 @@ pub(crate) struct Context {
     pub reporter: Arc<Reporter>,
     pub scrubber: Scrubber,
     pub reads: ReadRates,
+    pub partitions: Partitions,
     /// Held from the ballot check of a command to its end. A new leader's block report thus reflects every deletion
     /// by a former leader, and it does not delete a different replica of the same block.
     pub obeying: tokio::sync::Mutex<()>,
@@ -75,6 +77,7 @@ impl Context {
             reporter,
             scrubber,
             reads: ReadRates::default(),
+            partitions: Partitions::default(),
             obeying: tokio::sync::Mutex::new(()),
             grants: Grants::default(),
             clear_data,

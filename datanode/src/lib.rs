@@ -6,13 +6,15 @@
 //! * `grants` verifies block access tokens.
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
+//! * `partitions` keeps links to the NameNodes of the other partitions.
 //! * `reporter` queues incremental block reports for the links.
 //! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
 //! * `read_rates` measures which blocks clients read most.
 //! * `quarantine` removes replaced corrupt replicas after a week.
 //!
 //! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
-//! commands only with the highest ballot that it has stored, and never serves data that fails its checksum.
+//! commands only from a block's own partition and with the highest ballot that it has stored for that partition, and
+//! never serves data that fails its checksum.
 
 mod context;
 mod downstream;
@@ -22,6 +24,7 @@ mod grants;
 mod link;
 mod metrics;
 mod node;
+mod partitions;
 mod quarantine;
 mod read_rates;
 mod reporter;

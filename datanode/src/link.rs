@@ -11,7 +11,9 @@ use crate::store::detached;
 use boomfs_io::{ReadHalf, WriteHalf, watch};
 use boomfs_wire::frame::{FrameError, read_known_message, write_message};
 use boomfs_wire::part;
-use boomfs_wire::{BlockId, FromNameNode, Order, Peer, Site, ToNameNode};
+use boomfs_wire::{
+    BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode,
+};
 use copy::Copier;
 use fence::Fence;
 use std::io;
@@ -29,6 +31,8 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 const FULL_REPORT: Duration = Duration::from_secs(3600);
 /// Initial and maximum delay of the exponential reconnect backoff.
 const BACKOFF_MS: (u64, u64) = (100, 2000);
+/// How often a partition may refuse a new DataNode before that is logged.
+const QUIET_ATTEMPTS: u32 = 6;
 /// Replicas per message of a block report.
 const PART: usize = 10_000;
 /// Maximum queued commands before backpressure applies.
@@ -40,7 +44,9 @@ const REMIND: Duration = Duration::from_secs(60);
 pub(crate) struct Link {
     context: Arc<Context>,
     namenode: String,
-    queue: Option<Arc<Queue>>,
+    /// The ID of the NameNode's group, unless that is the root partition.
+    group: Option<ClusterId>,
+    queue: Arc<Queue>,
     about: Arc<About>,
     copier: Arc<Copier>,
     fence: Arc<Fence>,
@@ -58,6 +64,8 @@ pub(crate) struct About {
 enum Ended {
     /// A retryable error.
     Lost(String),
+    /// A partition has not heard of this DataNode yet, which is normal for a second or two.
+    Early(String),
     /// The disk failed.
     Fatal(Error),
 }
@@ -91,22 +99,32 @@ impl From<boomfs_io::Elapsed> for Ended {
 }
 
 impl Link {
-    /// `at` is the NameNode's index in the configuration.
-    pub fn new(context: Arc<Context>, namenode: String, at: usize, about: Arc<About>) -> Link {
-        let queue = context.reporter.queues().get(at).cloned();
-        let copier = Arc::new(Copier::new(context.clone()));
+    /// `partition` is `None` for a NameNode of the root partition.
+    pub fn new(
+        context: Arc<Context>,
+        namenode: String,
+        partition: Option<&PartitionAddresses>,
+        about: Arc<About>,
+    ) -> Link {
+        let number = partition.map_or(0, |partition| partition.number);
         Link {
+            queue: context.reporter.add(number),
+            copier: Arc::new(Copier::new(context.clone())),
+            group: partition.map(|partition| partition.cluster),
+            fence: Arc::new(Fence::new(number)),
             context,
             namenode,
-            queue,
             about,
-            copier,
-            fence: Arc::default(),
         }
     }
 
     /// Keeps the link up until told to stop.
-    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+    pub async fn run(self, stop: watch::Receiver<bool>) {
+        self.reconnect(stop).await;
+        self.context.reporter.remove(&self.queue);
+    }
+
+    async fn reconnect(&self, mut stop: watch::Receiver<bool>) {
         let mut failures = 0u32;
         let mut told = (String::new(), 0);
         loop {
@@ -121,7 +139,8 @@ impl Link {
                     self.context.store.shared().fail(error);
                     return;
                 }
-                Ended::Lost(why) => {
+                Ended::Early(_) if failures < QUIET_ATTEMPTS => failures += 1,
+                Ended::Lost(why) | Ended::Early(why) => {
                     let now_ns = self.context.io.mono_ns();
                     let since = Duration::from_nanos(now_ns.saturating_sub(told.1));
                     if welcomed || failures == 0 || told.0 != why || since >= REMIND {
@@ -161,15 +180,16 @@ impl Link {
         let ballot = io
             .timeout(HANDSHAKE, self.handshake(&mut reader, &mut writer))
             .await??;
-        self.context.store.obeys(ballot).await?;
+        self.context
+            .store
+            .obeys(self.queue.partition, ballot)
+            .await?;
         self.fence.welcome(&self.context, ballot).await?;
         drop(self.context.obeying.lock().await);
         *welcomed = true;
         self.context.welcomed.set(true);
         tracing::info!("registered with the NameNode at {}", self.namenode);
-        if let Some(queue) = &self.queue {
-            queue.set_leads(ballot > 0);
-        }
+        self.queue.set_leads(ballot > 0);
         let (orders, received) = mpsc::channel(MAX_ORDERS);
         let (context, namenode) = (self.context.clone(), self.namenode.clone());
         let fence = self.fence.clone();
@@ -184,9 +204,7 @@ impl Link {
             spoken = self.speak(&mut writer) => spoken,
         };
         reading.abort();
-        if let Some(queue) = &self.queue {
-            queue.set_leads(false);
-        }
+        self.queue.set_leads(false);
         // Detach the task: the NameNode expects delivered commands to be executed.
         drop(obeying);
         ended
@@ -209,7 +227,9 @@ impl Link {
         let identity = self.context.store.identity().await;
         let (capacity, free) = self.context.store.shared().room.report();
         let hello = ToNameNode::Hello {
-            cluster: (identity.cluster.0 != 0).then_some(identity.cluster),
+            cluster: self
+                .group
+                .or((identity.cluster.0 != 0).then_some(identity.cluster)),
             peer: Peer::DataNode {
                 node: identity.node,
                 nonce: identity.nonce,
@@ -237,6 +257,8 @@ impl Link {
                 },
                 _,
             )) => {
+                // The NameNode has checked the ID of its group in the handshake.
+                let cluster = self.group.map_or(cluster, |_| identity.cluster);
                 match self.context.store.join(cluster, node, &self.namenode).await {
                     Ok(()) => Ok(ballot),
                     // Keep the data and retry, since the correct NameNode may return to this address.
@@ -245,7 +267,11 @@ impl Link {
                 }
             }
             Some((FromNameNode::Refused { failure }, _)) => {
-                Err(Ended::Lost(format!("registration refused: {failure}")))
+                let why = format!("registration refused: {failure}");
+                match self.group.is_some() && failure.errno == crate::errno::EAGAIN {
+                    true => Err(Ended::Early(why)),
+                    false => Err(Ended::Lost(why)),
+                }
             }
             Some(_) => Err(Ended::Lost("unexpected reply to the handshake".into())),
             None => Err(Ended::Lost(
@@ -256,10 +282,7 @@ impl Link {
 
     /// Sends block reports and heartbeats until the connection fails.
     async fn speak(&self, writer: &mut WriteHalf) -> Result<(), Ended> {
-        let Some(queue) = &self.queue else {
-            return Ok(());
-        };
-        let io = &self.context.io;
+        let (io, queue) = (&self.context.io, &self.queue);
         let mut full_at = None;
         let mut beat_at = None;
         let mut told = None;
@@ -333,7 +356,8 @@ impl Link {
         writer: &mut WriteHalf,
         changes: Vec<(BlockId, Change)>,
     ) -> Result<(), Ended> {
-        let replicas = self.context.store.report();
+        let mut replicas = self.context.store.report();
+        replicas.retain(|replica| replica.block.partition() == self.queue.partition);
         let parts = replicas.len().div_ceil(PART).max(1);
         for part in 0..parts {
             let some = replicas
@@ -371,7 +395,7 @@ impl Link {
     }
 }
 
-/// Applies a signing key or revocation message. Returns false for any other message.
+/// Applies signing keys, revocations or the list of partitions. Returns false for any other message.
 fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
     match said {
         FromNameNode::GrantKeys(keys) => {
@@ -379,6 +403,10 @@ fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
             context.grants.learn(namenode, keys, now_ns);
         }
         FromNameNode::Revoked { numbers } => context.grants.revoke(numbers),
+        FromNameNode::Partitions {
+            version,
+            partitions,
+        } => context.partitions.learn(*version, partitions),
         _ => return false,
     }
     true
@@ -418,7 +446,7 @@ enum LeaderMessage {
 
 /// Executes one NameNode's commands.
 struct Orders {
-    queue: Option<Arc<Queue>>,
+    queue: Arc<Queue>,
     context: Arc<Context>,
     copier: Arc<Copier>,
     namenode: String,
@@ -428,11 +456,11 @@ impl Orders {
     async fn obey_all(self, mut received: mpsc::Receiver<(u64, LeaderMessage)>) {
         while let Some((ballot, word)) = received.recv().await {
             let _turn = self.context.obeying.lock().await;
-            let mut obeys = self.context.store.obeys(ballot).await;
+            let mut obeys = self.context.store.obeys(self.queue.partition, ballot).await;
             // A new leader announces itself only once on a connection.
             while obeys.as_ref().is_err_and(Error::is_shortage) && !received.is_closed() {
                 self.context.io.sleep(HEARTBEAT).await;
-                obeys = self.context.store.obeys(ballot).await;
+                obeys = self.context.store.obeys(self.queue.partition, ballot).await;
             }
             match obeys {
                 Ok(true) => match word {
@@ -442,10 +470,8 @@ impl Orders {
                             "NameNode at {} is now the leader (ballot {ballot})",
                             self.namenode
                         );
-                        if let Some(queue) = &self.queue {
-                            queue.set_leads(true);
-                            queue.want_full();
-                        }
+                        self.queue.set_leads(true);
+                        self.queue.want_full();
                     }
                 },
                 Ok(false) => {
@@ -461,6 +487,19 @@ impl Orders {
     }
 
     async fn obey(&self, order: Order) {
+        let partition = self.queue.partition;
+        let is_foreign = |block: &BlockId| block.partition() != partition;
+        let foreign = match &order {
+            Order::Copy { block, .. } => Some(*block).filter(is_foreign),
+            Order::Delete { blocks } => blocks.iter().map(|(block, _)| *block).find(is_foreign),
+        };
+        if let Some(block) = foreign {
+            return tracing::error!(
+                "NameNode at {}: ignored a command from partition {partition} for block {block} of partition {}",
+                self.namenode,
+                block.partition()
+            );
+        }
         add(&self.context.metrics.orders, 1);
         match order {
             Order::Copy {

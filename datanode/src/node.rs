@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::link;
 use crate::metrics::Metrics;
+use crate::partitions;
 use crate::quarantine;
 use crate::reporter::Reporter;
 use crate::revocations;
@@ -34,7 +35,7 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Host and rack. Where possible, a block's replicas go to distinct hosts and to more than one rack.
     pub site: Site,
-    /// Addresses of the NameNodes.
+    /// Addresses of the NameNodes of the root partition, which name those of the others.
     pub namenodes: Vec<String>,
     /// Maximum bytes for replicas; `None` allows the whole disk.
     pub capacity: Option<u64>,
@@ -91,7 +92,7 @@ impl DataNode {
 
     async fn begin(io: Io, config: Config) -> Result<DataNode, Error> {
         let metrics = Arc::new(Metrics::default());
-        let reporter = Arc::new(Reporter::new(config.namenodes.len()));
+        let reporter = Arc::new(Reporter::default());
         let (failure, failed) = watch::channel(None);
         let options = Options {
             data: config.data.clone(),
@@ -119,6 +120,8 @@ impl DataNode {
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
         let revocations = revocations::File::load(context.clone(), &config.data).await?;
+        let partitions =
+            partitions::Links::load(context.clone(), &config.data, about.clone()).await?;
         tasks.spawn(boomfs_io::boxed(revocations.keep(stop.subscribe())));
         tasks.spawn(boomfs_io::boxed(server::serve(
             context.clone(),
@@ -150,10 +153,11 @@ impl DataNode {
         tasks.spawn(boomfs_io::boxed(async move {
             scrub::scrub(&scrubbed.scrubber, &scrubbed.store, stopped).await
         }));
-        for (at, namenode) in config.namenodes.iter().enumerate() {
-            let link = link::Link::new(context.clone(), namenode.clone(), at, about.clone());
+        for namenode in &config.namenodes {
+            let link = link::Link::new(context.clone(), namenode.clone(), None, about.clone());
             tasks.spawn(boomfs_io::boxed(link.run(stop.subscribe())));
         }
+        tasks.spawn(boomfs_io::boxed(partitions.keep(stop.subscribe())));
         Ok(DataNode {
             addr,
             context,

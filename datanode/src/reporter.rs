@@ -32,6 +32,8 @@ struct Waiting {
 
 /// Unsent changes for one NameNode.
 pub(crate) struct Queue {
+    /// The NameNode's partition. It hears only of that partition's blocks.
+    pub partition: u32,
     waiting: Mutex<Waiting>,
     wake: Notify,
     sent: watch::Sender<Sent>,
@@ -56,8 +58,9 @@ pub(crate) struct Batch {
 }
 
 impl Queue {
-    fn new() -> Queue {
+    fn new(partition: u32) -> Queue {
         Queue {
+            partition,
             waiting: Mutex::new(Waiting::default()),
             wake: Notify::new(),
             sent: watch::Sender::new(Sent::default()),
@@ -136,35 +139,49 @@ impl Queue {
 }
 
 /// Distributes changes to the queues of all NameNodes.
+#[derive(Default)]
 pub(crate) struct Reporter {
-    queues: Vec<Arc<Queue>>,
+    /// By partition.
+    queues: Mutex<BTreeMap<u32, Vec<Arc<Queue>>>>,
 }
 
 /// A change's sequence number in each queue, for [`Reporter::wait`].
-pub(crate) struct Ticket(Vec<u64>);
+pub(crate) struct Ticket(Vec<(Arc<Queue>, u64)>);
 
 impl Reporter {
-    pub fn new(links: usize) -> Reporter {
-        Reporter {
-            queues: (0..links).map(|_| Arc::new(Queue::new())).collect(),
-        }
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Vec<Arc<Queue>>>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One queue per NameNode.
-    pub fn queues(&self) -> &[Arc<Queue>] {
-        &self.queues
+    /// Adds the queue of a NameNode.
+    pub fn add(&self, partition: u32) -> Arc<Queue> {
+        let queue = Arc::new(Queue::new(partition));
+        self.lock()
+            .entry(partition)
+            .or_default()
+            .push(queue.clone());
+        queue
+    }
+
+    /// Removes the queue of a NameNode that has left its partition.
+    pub fn remove(&self, queue: &Arc<Queue>) {
+        queue.set_leads(false);
+        if let Some(queues) = self.lock().get_mut(&queue.partition) {
+            queues.retain(|other| !Arc::ptr_eq(other, queue));
+        }
     }
 
     /// `urgent` applies only to the leader, if one is known. Followers get the change with the next heartbeat, which
     /// saves them a message per small file.
     fn put(&self, block: BlockId, change: Change, urgent: bool) -> Ticket {
-        let leads: Vec<bool> = self.queues.iter().map(|q| q.leads()).collect();
+        let all = self.lock();
+        let queues = all.get(&block.partition()).map_or(&[][..], Vec::as_slice);
+        let leads: Vec<bool> = queues.iter().map(|q| q.leads()).collect();
         let nobody = !leads.contains(&true);
-        let told = self.queues.iter().zip(leads);
-        Ticket(
-            told.map(|(q, leads)| q.put(block, change, urgent && (leads || nobody)))
-                .collect(),
-        )
+        let put = |(q, leads): (&Arc<Queue>, bool)| {
+            (q.clone(), q.put(block, change, urgent && (leads || nobody)))
+        };
+        Ticket(queues.iter().zip(leads).map(put).collect())
     }
 
     /// Reports a change no later than the next heartbeat.
@@ -186,7 +203,7 @@ impl Reporter {
     /// full report.
     pub async fn wait(&self, io: &Io, ticket: Ticket) {
         let told = async {
-            for (queue, number) in self.queues.iter().zip(ticket.0) {
+            for (queue, number) in ticket.0 {
                 let mut sent = queue.sent.subscribe();
                 // The sender lives as long as the queue.
                 let _ = sent
@@ -213,12 +230,13 @@ mod tests {
 
     #[test]
     fn later_changes_of_a_block_replace_earlier_ones() {
-        let reporter = Reporter::new(1);
+        let reporter = Reporter::default();
+        let queue = reporter.add(0);
         reporter.changed(info(1, 0));
         reporter.changed(info(2, 0));
         reporter.changed(info(1, 9));
         reporter.gone(BlockId(2));
-        let batch = reporter.queues()[0].take();
+        let batch = queue.take();
         let expected = vec![
             (BlockId(1), Change::There(info(1, 9))),
             (BlockId(2), Change::Gone),
@@ -231,9 +249,10 @@ mod tests {
 
     #[test]
     fn too_many_changes_become_a_full_report() {
-        let reporter = Reporter::new(1);
+        let reporter = Reporter::default();
+        let queue = reporter.add(0);
         (0..=MAX_WAITING as u64).for_each(|b| reporter.changed(info(b, 0)));
-        let batch = reporter.queues()[0].take();
+        let batch = queue.take();
         assert!(batch.full && batch.changes.is_empty());
     }
 }

@@ -299,7 +299,7 @@ mod tests {
 
     async fn open(io: &Io) -> Arc<Context> {
         let metrics = Arc::new(Metrics::default());
-        let reporter = Arc::new(Reporter::new(1));
+        let reporter = Arc::new(Reporter::default());
         let data = Path::new("/data");
         let options = Options {
             data: data.into(),

@@ -61,7 +61,8 @@ pub(crate) struct Store {
     /// Block directories known to exist.
     folders: tokio::sync::Mutex<BTreeSet<PathBuf>>,
     identity: tokio::sync::Mutex<Identity>,
-    ballot: tokio::sync::Mutex<u64>,
+    /// The highest ballot accepted from each partition. Those of other partitions than the root are read on first use.
+    ballots: tokio::sync::Mutex<BTreeMap<u32, u64>>,
     copies: AtomicU64,
     flushing: tokio::sync::Mutex<flush::Pending>,
     /// Replicas whose headers were corrupt at startup.
@@ -130,7 +131,7 @@ impl Store {
                 .collect(),
             folders: tokio::sync::Mutex::new(BTreeSet::new()),
             identity: tokio::sync::Mutex::new(identity),
-            ballot: tokio::sync::Mutex::new(ballot),
+            ballots: tokio::sync::Mutex::new(BTreeMap::from([(0, ballot)])),
             copies: AtomicU64::new(0),
             flushing: tokio::sync::Mutex::new(flush::Pending::new(old)),
             unreadable,
@@ -183,19 +184,29 @@ impl Store {
         Ok(())
     }
 
-    /// Whether to accept a command with this ballot. A new highest ballot is persisted first.
-    pub async fn obeys(&self, ballot: u64) -> Result<bool, Error> {
-        let mut highest = self.ballot.lock().await;
-        if ballot > *highest {
-            identity::save_ballot(&self.shared.io, &self.shared.names, ballot).await?;
-            *highest = ballot;
+    /// Whether to accept a partition's command with this ballot. A new highest ballot is persisted first.
+    pub async fn obeys(&self, partition: u32, ballot: u64) -> Result<bool, Error> {
+        let (io, names) = (&self.shared.io, &self.shared.names);
+        let mut ballots = self.ballots.lock().await;
+        let highest = match ballots.get(&partition) {
+            Some(highest) => *highest,
+            None => identity::load_ballot(io, names, partition).await?,
+        };
+        if ballot > highest {
+            identity::save_ballot(io, names, partition, ballot).await?;
         }
-        Ok(ballot == *highest)
+        ballots.insert(partition, highest.max(ballot));
+        Ok(ballot >= highest)
     }
 
-    /// The highest ballot accepted.
-    pub async fn ballot(&self) -> u64 {
-        *self.ballot.lock().await
+    /// The highest ballot that [`Store::obeys`] has accepted from a partition.
+    pub async fn ballot(&self, partition: u32) -> u64 {
+        self.ballots
+            .lock()
+            .await
+            .get(&partition)
+            .copied()
+            .unwrap_or(0)
     }
 
     /// The replica of a block.

@@ -7,6 +7,9 @@
     clippy::indexing_slicing
 )]
 
+#[path = "leaders/partitions.rs"]
+mod partitions;
+
 use boomfs_datanode::{Config, DataNode};
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_io::trust::{Authority, Badge, Keys};
@@ -116,13 +119,17 @@ async fn start(io: Io) -> DataNode {
 
 /// Writes one replica and gives how long its close took.
 async fn write(world: &World, io: &Io) -> Duration {
+    write_block(world, io, BLOCK).await
+}
+
+async fn write_block(world: &World, io: &Io, block: BlockId) -> Duration {
     let mut stream = io
         .connect("dn:9", "datanode", Duration::from_secs(1))
         .await
         .unwrap();
     let open = ToDataNode::OpenPipeline {
         cluster: CLUSTER,
-        block: BLOCK,
+        block,
         generation: Generation(1),
         existing: None,
         block_size: 1 << 20,

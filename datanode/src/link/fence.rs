@@ -14,8 +14,10 @@ const EPOCH_SHIFT: u32 = 32;
 /// How long to stay away from a leader of an earlier epoch, in ns. It declares the DataNode dead meanwhile.
 const AVOID_NS: u64 = 60_000_000_000;
 
-#[derive(Default)]
-pub(super) struct Fence(Mutex<State>);
+pub(super) struct Fence {
+    partition: u32,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
@@ -34,8 +36,15 @@ fn replaced() -> Ended {
 }
 
 impl Fence {
+    pub fn new(partition: u32) -> Fence {
+        Fence {
+            partition,
+            state: Mutex::default(),
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Checks a new connection before the handshake.
@@ -71,7 +80,7 @@ impl Fence {
 
     /// Fails if the NameNode has been replaced.
     pub async fn check(&self, context: &Context) -> Result<(), Ended> {
-        let epoch = context.store.ballot().await >> EPOCH_SHIFT;
+        let epoch = context.store.ballot(self.partition).await >> EPOCH_SHIFT;
         let state = self.state();
         let is_earlier = state.ballot != 0 && state.ballot >> EPOCH_SHIFT < epoch;
         let is_revoked = |peer| context.grants.is_revoked(peer, None);

@@ -97,8 +97,8 @@ pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<
 }
 
 /// Reads the highest ballot accepted, or 0 if there is none.
-pub(crate) async fn load_ballot(io: &Io, names: &Names) -> Result<u64, Error> {
-    let path = names.ballot();
+pub(crate) async fn load_ballot(io: &Io, names: &Names, partition: u32) -> Result<u64, Error> {
+    let path = names.ballot(partition);
     if !io.exists(&path).await {
         return Ok(0);
     }
@@ -108,8 +108,13 @@ pub(crate) async fn load_ballot(io: &Io, names: &Names) -> Result<u64, Error> {
 }
 
 /// Persists the highest ballot accepted.
-pub(crate) async fn save_ballot(io: &Io, names: &Names, ballot: u64) -> Result<(), Error> {
-    let path = names.ballot();
+pub(crate) async fn save_ballot(
+    io: &Io,
+    names: &Names,
+    partition: u32,
+    ballot: u64,
+) -> Result<(), Error> {
+    let path = names.ballot(partition);
     let bytes = encode_record(BALLOT_KIND, VERSION, &ballot).map_err(|e| corrupt(&path, &e))?;
     let written = io.replace_small(&path, &bytes).await;
     written.map_err(Error::io("cannot write the ballot file", &path))

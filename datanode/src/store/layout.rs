@@ -204,9 +204,12 @@ impl Names {
         self.root.join("identity")
     }
 
-    /// The file with the highest ballot accepted.
-    pub fn ballot(&self) -> PathBuf {
-        self.root.join("ballot")
+    /// The file with the highest ballot accepted from a partition.
+    pub fn ballot(&self, partition: u32) -> PathBuf {
+        match partition {
+            0 => self.root.join("ballot"),
+            _ => self.root.join(format!("ballot-{partition}")),
+        }
     }
 
     /// The directory of replicas.

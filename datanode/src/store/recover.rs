@@ -168,7 +168,7 @@ pub(super) async fn open(
         _ => Error::io("cannot lock the data directory", names.root())(e),
     })?;
     let known = identity::load(io, &names).await?;
-    let ballot = identity::load_ballot(io, &names).await?;
+    let ballot = identity::load_ballot(io, &names, 0).await?;
     let mut journals = read_journals(io, &names).await?;
     let found = scan(io, &names).await?;
     // Modifications start here. The records must be durable before anything depends on them.

@@ -18,13 +18,14 @@ const DATA: &str = "/data";
 struct Opened {
     store: Arc<Store>,
     failure: watch::Receiver<Option<Arc<Error>>>,
-    reporter: Arc<Reporter>,
+    queue: Arc<crate::reporter::Queue>,
     metrics: Arc<Metrics>,
 }
 
 async fn try_open_with(io: &Io, data: &Path, capacity: u64) -> Result<Opened, Error> {
     let metrics = Arc::new(Metrics::default());
-    let reporter = Arc::new(Reporter::new(1));
+    let reporter = Arc::new(Reporter::default());
+    let queue = reporter.add(0);
     let (sender, failure) = watch::channel(None);
     let options = Options {
         data: data.to_path_buf(),
@@ -35,7 +36,7 @@ async fn try_open_with(io: &Io, data: &Path, capacity: u64) -> Result<Opened, Er
     Ok(Opened {
         store,
         failure,
-        reporter,
+        queue,
         metrics,
     })
 }

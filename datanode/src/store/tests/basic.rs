@@ -198,10 +198,10 @@ fn rot_is_found_reported_and_never_served_but_the_file_stays() {
             w.replica.read(Generation(1), 0, 4096).await.unwrap().data,
             pattern(20_000, 1)[..4096]
         );
-        opened.reporter.queues()[0].take();
+        opened.queue.take();
         let bad = w.replica.read(Generation(1), 8192, 10).await.err().unwrap();
         assert_eq!(bad.errno, EIO);
-        let told = opened.reporter.queues()[0].take().changes;
+        let told = opened.queue.take().changes;
         assert_eq!(
             told,
             [(BlockId(1), Change::There(bad_replica_info(BlockId(1))))]
@@ -262,9 +262,9 @@ fn a_replica_that_cannot_be_read_is_bad_and_makes_way() {
             let path = store.shared().names.replica(BlockId(block));
             io.remove_file(&path).await.unwrap();
         }
-        opened.reporter.queues()[0].take();
+        opened.queue.take();
         assert_eq!(read_all(&store, 1).await.unwrap_err().errno, EIO);
-        let told = opened.reporter.queues()[0].take().changes;
+        let told = opened.queue.take().changes;
         assert_eq!(
             told,
             [(BlockId(1), Change::There(bad_replica_info(BlockId(1))))]

@@ -30,11 +30,14 @@ fn another_cluster_or_node_is_refused() {
             .unwrap_err();
         assert!(matches!(refused, Error::OtherCluster { .. }), "{refused}");
         assert!(store.join(ClusterId(5), NodeId(3), "nn:1").await.is_err());
-        assert!(store.obeys(4).await.unwrap());
-        assert!(!store.obeys(3).await.unwrap());
+        assert!(store.obeys(0, 4).await.unwrap());
+        assert!(!store.obeys(0, 3).await.unwrap());
         drop(store);
         let store = try_open_with(&io, &data, 0).await.unwrap().store;
-        assert!(!store.obeys(3).await.unwrap(), "the ballot is remembered");
+        assert!(
+            !store.obeys(0, 3).await.unwrap(),
+            "the ballot is remembered"
+        );
     });
 }
 
