@@ -1,6 +1,6 @@
-//! Layer 5: the public [`Client`](layer::Client), with its methods grouped by topic.
+//! Layer 6: the public [`Client`](layer::Client), with its methods grouped by topic.
 //!
-//! A new wire operation needs only a method here. The lower layers treat an operation that they do not list
+//! A new wire operation needs only a method here, and its target in `partitions/targets.rs`. The lower layers treat an operation that they do not list
 //! conservatively: a command evicts the cache of delegated directories, and a read request waits for all locally
 //! completed commands to be committed.
 
@@ -11,6 +11,7 @@ mod delegations;
 pub mod layer;
 mod locks;
 pub mod namespace;
+mod partitions;
 pub mod query;
 mod rename;
 mod trash;

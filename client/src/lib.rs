@@ -1,13 +1,13 @@
 //! The boomfs client library.
 //!
-//! A [`Client`] is one session with the leader NameNode, which it finds by itself and follows across failovers.
+//! A [`Client`] has a session with the leader of each partition that it uses, and follows it across failovers.
 //! Namespace operations are its methods. Files are read through a [`FileReader`] and written through a [`FileWriter`].
 //! Every [`Error`] carries a POSIX errno.
 //!
 //! A call fails if the cluster does not respond within [`Config::deadline`]. Time spent queued behind the client's
 //! other files, or waiting for descriptors or memory, does not count.
 //!
-//! The layers are, from bottom to top: `session`, `metadata`, `blocks`, `files` and `client`. Each defines its state in
+//! The layers are, from bottom to top: `session`, `metadata`, `blocks`, `files`, `partitions` and `client`. Each defines its state in
 //! `layer.rs` and imports only from the layers below it.
 //!
 //! **Invariant:** a command keeps its sequence number when it is resent, so it never runs twice.
@@ -20,6 +20,7 @@ mod error;
 mod files;
 mod limits;
 mod metadata;
+mod partitions;
 mod retry;
 mod session;
 mod sync;
@@ -40,14 +41,16 @@ pub use files::writer::copy::Original;
 pub use files::writer::shared::Wrote;
 pub use metadata::query::QueryStream;
 pub use metadata::setattr::SetAttr;
+pub use partitions::union::UnionStream;
 pub use session::admission::{Admission, ask_admission};
 pub use session::backup::BackupStream;
 pub use traffic::Traffic;
 
+pub use boomfs_wire::text::unescape;
 pub use boomfs_wire::{
     Account, Acl, Answer, At, Attr, Caller, ClusterId, Entry, FileLock, Identity, Ino, Kind, Mode,
-    Name, NameNodeStatus, NodeId, NodeStatus, Op, QueryMode, QueryPage, QueryRequest, ReadOp, Seek,
-    SessionId, SetTime, StatFs, Status, Xattr, errno,
+    Name, NameNodeStatus, NodeId, NodeStatus, Op, Partition, QueryMode, QueryPage, QueryRequest,
+    ReadOp, Seek, SessionId, SetTime, StatFs, Status, Xattr, errno,
 };
 
 #[cfg(test)]

@@ -212,3 +212,17 @@ pub const READAHEAD_BYTES: usize = 128 << 20;
 pub const WINDOWS_KEPT: usize = 8;
 /// A read fails after this many rounds in which every replica returned an error or corrupt data.
 pub const READ_ROUNDS: u32 = 3;
+
+/// How long the right to search the path of a partition is cached, and for how many callers.
+pub const SEARCH_TTL: Duration = Duration::from_secs(1);
+pub const SEARCHES: usize = 4096;
+/// How long the partition map serves calls that must reach every partition.
+pub const MAP_TTL: Duration = Duration::from_secs(1);
+/// How long a listing waits for the attributes of a partition's top directory.
+pub const JUNCTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the renewal of streams waits for each partition.
+pub const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a path may cross between partitions. Each symbolic link can cause two crossings.
+pub const CROSSINGS: usize = 82;
+/// A restricted client remembers the partition of at least this many inodes, besides the open ones.
+pub const REMEMBERED_INODES: usize = 1 << 20;

@@ -8,7 +8,7 @@ use crate::blocks::unsynced::ClosedFiles;
 use crate::metadata::layer::Metadata;
 use crate::sync::Mutex;
 use boomfs_io::Io;
-use boomfs_wire::Ino;
+use boomfs_wire::{ClusterId, Ino};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
@@ -22,9 +22,9 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// DataNode connections are made through `io`.
-    pub fn new(io: Io, meta: &Arc<Metadata>) -> Blocks {
-        let pool = Arc::new(Pool::new(io, meta.session.cluster()));
+    /// DataNode connections are made through `io`. DataNodes know the cluster by the ID of its root partition.
+    pub fn new(io: Io, meta: &Arc<Metadata>, cluster: ClusterId) -> Blocks {
+        let pool = Arc::new(Pool::new(io, cluster));
         Blocks {
             meta: Arc::clone(meta),
             pool,

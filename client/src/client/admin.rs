@@ -22,7 +22,7 @@ impl Client {
         let message = ToDataNode::Scrub {
             cluster: self.cluster(),
         };
-        let pool = &self.blocks.pool;
+        let pool = &self.own.blocks.pool;
         match pool.call(addr, &message, &[], limits::READ_DEADLINE).await {
             Ok((conn, FromDataNode::Scrubs, _)) => {
                 pool.put_back(conn);

@@ -19,9 +19,9 @@ impl Client {
             follow,
         };
         let ask = async || {
-            let recalled = self.files.recalled();
+            let recalled = self.recalled();
             let attr = expect_attr("look up", self.read(caller, op.clone()).await?)?;
-            Ok::<_, Error>((self.files.recalled() == recalled, attr))
+            Ok::<_, Error>((self.recalled() == recalled, attr))
         };
         let (fresh, mut attr) = ask().await?;
         if !fresh {
@@ -29,6 +29,13 @@ impl Client {
             (_, attr) = ask().await?;
         }
         Ok(self.patched(attr))
+    }
+
+    fn recalled(&self) -> u64 {
+        self.router
+            .all()
+            .map(|layers| layers.files.recalled())
+            .sum()
     }
 
     /// Like [`Client::lookup`], by inode number.
@@ -44,7 +51,11 @@ impl Client {
         }
         let ino = if at.path.is_empty() {
             Some(at.base)
-        } else if self.blocks.pool.budgets.writers() == 0 {
+        } else if self
+            .router
+            .all()
+            .all(|layers| layers.blocks.pool.budgets.writers() == 0)
+        {
             None
         } else {
             Some(self.lookup(caller, at, true).await?.ino)
@@ -52,7 +63,7 @@ impl Client {
         let Some(ino) = ino else {
             return self.set_without_writer(caller, at, &set).await;
         };
-        let slot = self.files.table.slot(ino);
+        let slot = self.router.of(ino).await?.files.table.slot(ino);
         let attr = self.set_in_slot(caller, at, set, &slot).await?;
         Ok(self.patched(attr))
     }
@@ -65,7 +76,7 @@ impl Client {
         set: SetAttr,
         slot: &Arc<Slot>,
     ) -> Result<Attr, Error> {
-        let deadline = self.meta.deadline();
+        let deadline = self.own.meta.deadline();
         loop {
             if let Some(writer) = slot.current().filter(|writer| writer.has_lease()) {
                 let (ino, caller, change) = (writer.ino, caller.clone(), set.clone());
@@ -83,7 +94,7 @@ impl Client {
                 return self.set_without_writer(caller, at, &set).await;
             }
             // A writer that started during the truncation would have the old length.
-            let _guard = slot.lock_lease(&self.meta.io, deadline).await?;
+            let _guard = slot.lock_lease(&self.own.meta.io, deadline).await?;
             if slot.current().is_none_or(|writer| !writer.has_lease()) {
                 return self.set_without_writer(caller, at, &set).await;
             }
@@ -99,7 +110,7 @@ impl Client {
         let op = set.op(at.clone());
         let attr = expect_attr("set attributes", self.command(caller, op).await?)?;
         if let Some(size) = set.size {
-            self.blocks.resized(attr.ino, size);
+            self.router.known(attr.ino).blocks.resized(attr.ino, size);
         }
         Ok(attr)
     }
@@ -127,6 +138,8 @@ impl Client {
     /// All extended attributes and ACLs of an inode, by name.
     pub async fn xattrs(&self, caller: &Caller, ino: Ino) -> Result<Vec<(Name, Xattr)>, Error> {
         if self
+            .router
+            .known(ino)
             .meta
             .cached_attr(ino)
             .is_some_and(|attr| !attr.extended)
@@ -161,14 +174,23 @@ impl Client {
 
     /// Applies this client's uncommitted writes to attributes from the NameNode.
     pub(crate) fn patched(&self, mut attr: Attr) -> Attr {
-        self.blocks.observed(attr.ino, attr.contents);
-        self.lay_over(&mut attr);
+        self.patch(&mut attr);
         attr
+    }
+
+    pub(crate) fn patch(&self, attr: &mut Attr) {
+        self.note_contents(attr.ino, attr.contents);
+        self.lay_over(attr);
     }
 
     /// Applies this client's uncommitted size and mtime to `attr`. Returns the same as [`Client::turn`].
     pub fn lay_over(&self, attr: &mut Attr) -> Option<Turn> {
-        let writer = self.files.table.lease_holder(attr.ino)?;
+        let writer = self
+            .router
+            .known(attr.ino)
+            .files
+            .table
+            .lease_holder(attr.ino)?;
         writer.state().lay_over(attr);
         Some(writer.turn())
     }

@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 impl Client {
     /// Drops a file's cached block locations and readahead. Call this if another client may have changed the file.
     pub fn forget_places(&self, ino: Ino) {
-        self.blocks.changed(ino);
+        self.router.known(ino).blocks.changed(ino);
     }
 
-    /// Opens a file for reading. Sends no request and never fails; the caller must check permissions. Readers of a file
+    /// Opens a file for reading. Does not look the file up; the caller must check permissions. Readers of a file
     /// share cached block locations; see [`Client::forget_places`].
     pub async fn open_read(&self, ino: Ino) -> Result<FileReader, Error> {
-        Ok(FileReader::new(&self.files, ino))
+        Ok(FileReader::new(&self.router.of(ino).await?.files, ino))
     }
 
     /// Opens a file for writing and acquires its lease, unless this client holds it already. If another client holds
@@ -28,7 +28,7 @@ impl Client {
     /// # Errors
     /// EBUSY if the other client does not release the lease within the deadline.
     pub async fn open_write(&self, caller: &Caller, ino: Ino) -> Result<FileWriter, Error> {
-        FileWriter::open(&self.files, caller, ino, None).await
+        FileWriter::open(&self.router.of(ino).await?.files, caller, ino, None).await
     }
 
     /// Like [`Client::open_write`], for the data of a stream ([`Op::CreateStream`](boomfs_wire::Op::CreateStream)).
@@ -38,29 +38,38 @@ impl Client {
     /// # Errors
     /// ENOLCK if the epoch has ended.
     pub async fn open_stream(&self, ino: Ino, epoch: u64) -> Result<FileWriter, Error> {
-        FileWriter::open(&self.files, &Caller::CHECKED, ino, Some(epoch)).await
+        FileWriter::open(
+            &self.router.of(ino).await?.files,
+            &Caller::CHECKED,
+            ino,
+            Some(epoch),
+        )
+        .await
     }
 
     /// Like [`Client::forget_places`], unless this client has already seen the file with this [`Attr::contents`].
     ///
     /// [`Attr::contents`]: boomfs_wire::Attr::contents
     pub fn note_contents(&self, ino: Ino, contents: u64) {
-        self.blocks.observed(ino, contents);
+        self.router.known(ino).blocks.observed(ino, contents);
     }
 
     /// Names the DataNodes on this machine, which reads then try first.
     pub fn set_local_nodes(&self, nodes: BTreeSet<NodeId>) {
-        *self.blocks.pool.local.lock() = nodes;
+        self.router.configure("local nodes", move |layers| {
+            layers.blocks.pool.local.lock().clone_from(&nodes)
+        });
     }
 
     /// The current lease period, if this client holds the file's write lease.
     pub fn turn(&self, ino: Ino) -> Option<Turn> {
-        Some(self.files.table.lease_holder(ino)?.turn())
+        Some(self.router.known(ino).files.table.lease_holder(ino)?.turn())
     }
 
     /// A handle to this client's writer of a file, if there is one. It does not count as an open.
     pub fn writer(&self, ino: Ino) -> Option<FileWriter> {
-        Some(FileWriter::of(&self.files, self.files.table.writer(ino)?))
+        let files = &self.router.known(ino).files;
+        Some(FileWriter::of(files, files.table.writer(ino)?))
     }
 
     /// Syncs the data that this client wrote to a file, even through closed handles, to the disk of every replica.
@@ -70,9 +79,10 @@ impl Client {
     /// As [`FileWriter::fsync`] and [`Client::open_write`]. After data was lost, the error persists until the file is
     /// no longer open, or until its writers are closed and it is opened for writing again.
     pub async fn sync_file(&self, caller: &Caller, ino: Ino) -> Result<(), Error> {
+        let layers = self.router.known(ino);
         // A background close of the file may be waiting for a batch.
-        let _urgent = self.meta.urgently();
-        let slot = self.files.table.slot(ino);
+        let _urgent = layers.meta.urgently();
+        let slot = layers.files.table.slot(ino);
         // Data that was acknowledged before the session expired can be synced without the lease.
         slot.forget_lost();
         if let Some(writer) = self.writer(ino) {
@@ -80,7 +90,7 @@ impl Client {
         }
         // Syncing the surviving data must not hide a loss.
         slot.check()?;
-        if self.blocks.sync_closed_file(ino).await {
+        if layers.blocks.sync_closed_file(ino).await {
             return Ok(());
         }
         let writer = self.open_write(caller, ino).await?;
@@ -90,43 +100,53 @@ impl Client {
 
     /// Flushes and syncs all files, like `syncfs`. Returns the first error.
     pub async fn sync_all(&self) -> Result<(), Error> {
-        let writers = self.files.table.writers().into_iter();
-        let handles = writers.map(|w| FileWriter::of(&self.files, w)).collect();
-        let mut result = flush_many(handles, |handle| handle.fsync()).await;
-        let closed = self.blocks.closed.lock().all();
-        for ino in self.blocks.sync_closed(closed).await {
-            result = result.and(self.sync_file(&Caller::CHECKED, ino).await);
+        let mut result = Ok(());
+        for layers in self.router.all() {
+            let writers = layers.files.table.writers().into_iter();
+            let handles = writers.map(|w| FileWriter::of(&layers.files, w)).collect();
+            result = result.and(flush_many(handles, |handle| handle.fsync()).await);
+            let closed = layers.blocks.closed.lock().all();
+            for ino in layers.blocks.sync_closed(closed).await {
+                result = result.and(self.sync_file(&Caller::CHECKED, ino).await);
+            }
         }
         result
     }
 
     /// Records an open of an inode, which keeps it alive after its last link is removed.
     pub fn note_open(&self, ino: Ino) {
-        self.meta.session.state().renewals.note_open(ino);
+        self.router
+            .known(ino)
+            .meta
+            .session
+            .state()
+            .renewals
+            .note_open(ino);
     }
 
     /// Reverses one [`Client::note_open`].
     pub fn note_close(&self, ino: Ino) {
-        self.meta.note_close(ino);
+        self.router.known(ino).meta.note_close(ino);
     }
 
     /// Finds the next data or hole at or after `offset`, if any. Unallocated ranges and all-zero chunks are holes.
     /// Flushes this client's writes first, and fails if the flush does.
     pub async fn seek(&self, ino: Ino, what: Seek, offset: u64) -> Result<Option<u64>, Error> {
-        let writer = self.files.table.lease_holder(ino);
+        let layers = self.router.of(ino).await?;
+        let writer = layers.files.table.lease_holder(ino);
         if writer.is_some()
             && let Some(writer) = self.writer(ino)
         {
             writer.flush().await?;
         }
-        let _permit = self.blocks.pool.budgets.reads.take(1).await;
+        let _permit = layers.blocks.pool.budgets.reads.take(1).await;
         let fetch = Fetch {
-            meta: &self.meta,
-            pool: &self.blocks.pool,
-            layout: &self.blocks.layout(ino),
+            meta: &layers.meta,
+            pool: &layers.blocks.pool,
+            layout: &layers.blocks.layout(ino),
             writer: writer.as_deref().map(|writer| writer as &dyn LocalBlocks),
             seed: ino.0,
-            deadline: self.meta.deadline(),
+            deadline: layers.meta.deadline(),
         };
         fetch.seek(what, offset).await
     }

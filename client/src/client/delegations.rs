@@ -10,58 +10,82 @@ impl Client {
     /// complete locally and are committed shortly afterwards, in order; see [`Client::settle`]. Access by another
     /// client recalls the delegation first, so it sees all changes.
     pub fn borrow_directories(&self) {
-        self.meta.enable_delegations(false);
+        self.router.configure("delegate new", |layers| {
+            layers.meta.enable_delegations(false);
+        });
     }
 
     /// Like [`Client::borrow_directories`], and also requests existing directories in which this client makes several
     /// changes in quick succession. Another client's reads then cause only a flush, unless they are frequent. Returns
     /// false, and has no effect, if the client's certificate is restricted.
     pub fn delegate_all(&self) -> bool {
-        self.meta.enable_delegations(true)
+        self.router.configure("delegate all", |layers| {
+            layers.meta.enable_delegations(true);
+        });
+        self.own.meta.enable_delegations(true)
     }
 
     /// Whether this client holds the delegation of a directory.
     pub fn is_delegated(&self, dir: Ino) -> bool {
-        self.meta.is_delegated(dir)
+        self.router.known(dir).meta.is_delegated(dir)
     }
 
     /// Returns all delegations as if `dir` had been recalled. Has no effect unless `dir` is delegated.
     pub async fn return_delegations(&self, dir: Ino) {
-        self.files.closings.return_delegations(dir).await;
+        self.router
+            .known(dir)
+            .files
+            .closings
+            .return_delegations(dir)
+            .await;
     }
 
-    /// Waits until all locally completed operations are committed.
+    /// Waits until all locally completed operations are committed, in every partition.
     ///
     /// # Errors
     /// EIO, reported once, if any of them was lost or rejected; ETIMEDOUT.
     pub async fn settle(&self) -> Result<(), Error> {
-        self.meta.settle().await
+        let mut result = Ok(());
+        for layers in self.router.all() {
+            result = result.and(layers.meta.settle().await);
+        }
+        result
     }
 
     /// Like [`Client::settle`], but first waits for the background closes in progress.
     pub async fn settle_closed(&self) -> Result<(), Error> {
-        self.files.closings.wait().await;
+        for layers in self.router.all() {
+            layers.files.closings.wait().await;
+        }
         self.settle().await
     }
 
     /// Waits like [`Client::settle_closed`], but leaves any failure for the next `fsync` to report.
     pub async fn wait_closed(&self) {
-        self.files.closings.flush().await;
+        for layers in self.router.all() {
+            layers.files.closings.flush().await;
+        }
     }
 
     /// Makes every later `close` wait for its data, because the process is about to exit.
     pub fn stop_closing_behind(&self) {
-        self.files.closings.pause_until(u64::MAX);
+        self.router.configure("close in the foreground", |layers| {
+            layers.files.closings.pause_until(u64::MAX)
+        });
     }
 
     /// The number of locally completed operations for which the NameNode's result differed. Nonzero indicates a bug.
     pub fn broken_promises(&self) -> u64 {
-        self.meta.mispredictions()
+        self.router
+            .all()
+            .map(|layers| layers.meta.mispredictions())
+            .sum()
     }
 
     /// Returns a guard if the file may be closed in the background: it must be small and in a delegated directory.
     /// Recalls wait until the guard is dropped. This call waits while too many closes are in progress.
     pub async fn close_behind(&self, ino: Ino) -> Option<Closing> {
-        self.files.closings.start(&self.files.table, ino).await
+        let layers = self.router.known(ino);
+        layers.files.closings.start(&layers.files.table, ino).await
     }
 }

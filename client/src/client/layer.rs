@@ -1,27 +1,27 @@
 //! Connecting, closing and sending raw requests.
 
-use crate::blocks::layer::Blocks;
 use crate::config::Config;
 use crate::error::Error;
-use crate::files::layer::Files;
 use crate::files::tasks::{flush_many, force_close};
-use crate::metadata::layer::Metadata;
+use crate::partitions::layer::{Layers, Router};
 use crate::traffic::Traffic;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{Answer, Caller, ClusterId, Op, ReadOp, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// One session with the NameNode. Clones share it.
+/// A session with the NameNodes, and one with each further partition that it uses. Clones share them.
 ///
 /// # Errors
 /// Methods that send requests can fail like [`Client::command`] or [`Client::read`]; their documentation lists only
 /// additional errors. Commands that administer the cluster require UID 0 and otherwise fail with EPERM.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) meta: Arc<Metadata>,
-    pub(crate) blocks: Arc<Blocks>,
-    pub(crate) files: Arc<Files>,
+    pub(crate) router: Arc<Router>,
+    /// The partition for requests that name no file: that of the configured NameNodes, unless another was selected.
+    pub(crate) own: Layers,
+    /// The number of the partition that was selected.
+    pub(crate) selected: Option<u32>,
 }
 
 impl Client {
@@ -40,58 +40,42 @@ impl Client {
 
     fn start(io: Io, config: Config, observer: bool) -> Boxed<'static, Result<Client, Error>> {
         Box::pin(async move {
-            let data_io = match config.clear_data {
-                true => io.in_clear(),
-                false => io.clone(),
-            };
-            let meta = Arc::new(Metadata::connect(io, config, observer).await?);
-            let blocks = Arc::new(Blocks::new(data_io, &meta));
-            let files = Files::start(&blocks);
+            let router = Router::connect(io, config, observer).await?;
             Ok(Client {
-                meta,
-                blocks,
-                files,
+                own: router.first.clone(),
+                router,
+                selected: None,
             })
         })
     }
 
     /// The current session ID, which changes if the session expires. 0 for an observer.
     pub fn session(&self) -> SessionId {
-        self.meta.session.id()
+        self.own.meta.session.id()
     }
 
     /// The cluster ID.
     pub fn cluster(&self) -> ClusterId {
-        self.meta.session.cluster()
+        self.own.meta.session.cluster()
     }
 
     /// The cluster's default block size in bytes.
     pub fn block_size(&self) -> u64 {
-        self.meta.session.state().block_size
+        self.own.meta.session.state().block_size
     }
 
     /// The cluster's default replication factor.
     pub fn replication(&self) -> u32 {
-        self.meta.session.state().replication
+        self.own.meta.session.state().replication
     }
 
-    /// Flushes and closes all writers and ends the session. Returns the first error, but closes the client regardless.
+    /// Flushes and closes all writers and ends the sessions. Returns the first error, but closes the client regardless.
     pub async fn close(&self) -> Result<(), Error> {
-        let mut result = flush_many(self.files.table.writers(), force_close).await;
-        if self.session() != SessionId(0) {
-            result = result.and(self.end_session().await);
+        let mut result = Ok(());
+        for layers in self.router.all() {
+            result = result.and(close(&layers).await);
         }
-        self.meta.session.stop();
         result
-    }
-
-    async fn end_session(&self) -> Result<(), Error> {
-        self.meta.session.closing();
-        match self.command(&Caller::CHECKED, Op::CloseSession).await {
-            // If the leader ended the session and then failed, its successor reports the session as unknown.
-            Ok(_) | Err(Error::SessionLost { .. }) => Ok(()),
-            Err(why) => Err(why),
-        }
     }
 
     /// Runs a command exactly once, even across reconnects and NameNode restarts.
@@ -100,7 +84,7 @@ impl Client {
     /// The NameNode's error, ETIMEDOUT or [`Error::SessionLost`]. After the last two, the command may or may not have
     /// run.
     pub async fn command(&self, caller: &Caller, op: Op) -> Result<Answer, Error> {
-        self.meta.command(caller, op, None).await
+        boomfs_io::boxed(self.router.command(&self.own, caller, op)).await
     }
 
     /// Sends a read request.
@@ -108,17 +92,38 @@ impl Client {
     /// # Errors
     /// The NameNode's error, or ETIMEDOUT.
     pub async fn read(&self, caller: &Caller, op: ReadOp) -> Result<Answer, Error> {
-        self.meta.read(caller, op).await
+        boomfs_io::boxed(self.router.read(&self.own, caller, op)).await
     }
 
     /// The client's request and byte counters.
     pub fn traffic(&self) -> Traffic {
-        let data = &self.blocks.pool.traffic;
-        Traffic {
-            requests: data.requests.load(Ordering::Relaxed),
-            written_bytes: data.written_bytes.load(Ordering::Relaxed),
-            read_bytes: data.read_bytes.load(Ordering::Relaxed),
-            ..self.meta.session.state().traffic()
+        let mut sum = Traffic::default();
+        for layers in self.router.all() {
+            let (data, meta) = (
+                &layers.blocks.pool.traffic,
+                layers.meta.session.state().traffic(),
+            );
+            sum.questions += meta.questions;
+            sum.commands += meta.commands;
+            sum.undecided += meta.undecided;
+            sum.requests += data.requests.load(Ordering::Relaxed);
+            sum.written_bytes += data.written_bytes.load(Ordering::Relaxed);
+            sum.read_bytes += data.read_bytes.load(Ordering::Relaxed);
+        }
+        sum
+    }
+}
+
+async fn close(Layers { meta, files, .. }: &Layers) -> Result<(), Error> {
+    let mut result = flush_many(files.table.writers(), force_close).await;
+    if meta.session.id() != SessionId(0) {
+        meta.session.closing();
+        match meta.command(&Caller::CHECKED, Op::CloseSession, None).await {
+            // If the leader ended the session and then failed, its successor reports the session as unknown.
+            Ok(_) | Err(Error::SessionLost { .. }) => {}
+            Err(why) => result = result.and(Err(why)),
         }
     }
+    meta.session.stop();
+    result
 }

@@ -12,7 +12,7 @@ impl Client {
     /// Sets the function that detects writable mappings. Other clients see a locked and mapped file as locked in full.
     pub fn see_mappings(&self, is_mapped: IsMapped) {
         // Only the first call has an effect.
-        let _ = self.files.locks.is_mapped.set(is_mapped);
+        let _ = self.router.locking.is_mapped.set(is_mapped);
     }
 
     /// Locks a byte range. With `waits`, blocks until the lock is granted or the function returns false.
@@ -27,17 +27,27 @@ impl Client {
         waits: Option<&(dyn Fn() -> bool + Send + Sync)>,
     ) -> Result<Locking, Error> {
         let Some(is_wanted) = waits else {
-            return self.files.locks.acquire(ino, None, by, lock, None).await;
+            return self
+                .router
+                .of(ino)
+                .await?
+                .files
+                .locks
+                .acquire(ino, None, by, lock, None)
+                .await;
         };
         let cancel = pin!(async {
             loop {
-                self.meta.io.sleep(limits::LOCK_CANCEL_POLL).await;
+                self.own.meta.io.sleep(limits::LOCK_CANCEL_POLL).await;
                 if !is_wanted() {
                     break;
                 }
             }
         });
-        self.files
+        self.router
+            .of(ino)
+            .await?
+            .files
             .locks
             .acquire(ino, None, by, lock, Some(cancel))
             .await
@@ -54,7 +64,10 @@ impl Client {
         cancel: impl Future<Output = ()> + Send,
     ) -> Result<Locking, Error> {
         let cancel = pin!(cancel);
-        self.files
+        self.router
+            .of(ino)
+            .await?
+            .files
             .locks
             .acquire(ino, Some(handle), by, lock, Some(cancel))
             .await
@@ -68,7 +81,10 @@ impl Client {
         by: Locker,
         lock: FileLock,
     ) -> Result<Locking, Error> {
-        self.files
+        self.router
+            .of(ino)
+            .await?
+            .files
             .locks
             .acquire(ino, Some(handle), by, lock, None)
             .await
@@ -77,17 +93,31 @@ impl Client {
     /// Releases an owner's locks on bytes `first..=last`. This client's writes are flushed before another client can
     /// take the lock.
     pub async fn unlock(&self, ino: Ino, owner: u64, first: u64, last: u64) {
-        self.files.locks.unlock(ino, owner, first, last).await;
+        self.router
+            .known(ino)
+            .files
+            .locks
+            .unlock(ino, owner, first, last)
+            .await;
     }
 
     /// Releases the locks taken through a handle, except ranges that their owner has since locked through another one.
     pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
-        self.files.locks.unlock_handle(ino, handle).await;
+        self.router
+            .known(ino)
+            .files
+            .locks
+            .unlock_handle(ino, handle)
+            .await;
     }
 
     /// Whether [`Client::unlock_handle`] has anything to release.
     pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
-        self.files.locks.handle_has_locks(ino, handle)
+        self.router
+            .known(ino)
+            .files
+            .locks
+            .handle_has_locks(ino, handle)
     }
 
     /// Finds a conflicting lock, like `F_GETLK`. Locks of other clients have owner and PID 0. Fails like
@@ -98,16 +128,22 @@ impl Client {
         owner: u64,
         lock: FileLock,
     ) -> Result<Option<Held>, Error> {
-        self.files.locks.lock_in_the_way(ino, owner, lock).await
+        self.router
+            .of(ino)
+            .await?
+            .files
+            .locks
+            .lock_in_the_way(ino, owner, lock)
+            .await
     }
 
     /// Whether an owner may hold locks on a file.
     pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {
-        self.files.locks.has_locks(ino, owner)
+        self.router.known(ino).files.locks.has_locks(ino, owner)
     }
 
     /// Fails with EIO if locks on the file were lost with the session, since another client may hold them now.
     pub fn check_locks(&self, ino: Ino) -> Result<(), Error> {
-        self.files.locks.check_locks(ino)
+        self.router.known(ino).files.locks.check_locks(ino)
     }
 }

@@ -131,8 +131,7 @@ impl Client {
                 end,
             } => {
                 for entry in &mut entries {
-                    self.blocks.observed(entry.attr.ino, entry.attr.contents);
-                    self.lay_over(&mut entry.attr);
+                    self.patch(&mut entry.attr);
                 }
                 Ok((parent, entries, end))
             }
@@ -158,6 +157,6 @@ impl Client {
 
     /// The cluster's capacity, free space and object counts.
     pub async fn statfs(&self) -> Result<StatFs, Error> {
-        self.meta.statfs(&Caller::CHECKED).await
+        self.own.meta.statfs(&Caller::CHECKED).await
     }
 }

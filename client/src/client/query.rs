@@ -52,10 +52,12 @@ impl Change {
 impl Client {
     /// Starts a query whose result is read page by page. Errors in its text are reported by [`QueryStream::next`].
     ///
+    /// Like [`Client::query`] and [`Client::watch`], it covers one partition; see [`Client::open_union`].
+    ///
     /// # Errors
     /// ENOTCONN if the client is closed; ETIMEDOUT if too many of its requests stay open.
     pub async fn open_query(&self, request: QueryRequest) -> Result<QueryStream, Error> {
-        self.meta.open_query(request).await
+        self.own.meta.open_query(request).await
     }
 
     /// Runs a query and returns all of its rows, sorted.

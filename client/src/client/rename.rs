@@ -59,7 +59,7 @@ impl Client {
         no_replace: bool,
         exchange: bool,
     ) -> Result<(), Error> {
-        let replaces = !self.files.is_quiet() && !no_replace;
+        let replaces = !no_replace && !self.router.all().all(|layers| layers.files.is_quiet());
         let leaves = self.leaves_delegation(from.base, to.base);
         // The rename itself reports lookup errors.
         if (replaces || leaves)
@@ -88,9 +88,9 @@ impl Client {
         moved: &Attr,
         to: &At,
     ) -> Result<(), Error> {
-        let ino = moved.ino;
-        let concerned =
-            self.files.table.writer(ino).is_some() || self.blocks.closed.lock().get(ino).is_some();
+        let (ino, layers) = (moved.ino, self.router.known(moved.ino));
+        let concerned = layers.files.table.writer(ino).is_some()
+            || layers.blocks.closed.lock().get(ino).is_some();
         if moved.kind != Kind::File || !concerned || self.lookup(caller, to, false).await.is_err() {
             return Ok(());
         }
@@ -99,16 +99,17 @@ impl Client {
 
     /// Whether a rename moves an entry out of the delegated directories, where a background close may be pending.
     fn leaves_delegation(&self, from: Ino, to: Ino) -> bool {
-        self.meta.is_delegated(from) && !self.meta.is_delegated(to)
+        self.is_delegated(from) && !self.is_delegated(to)
     }
 
     /// Flushes a file before it gets a name in `dir`, because its background close may be pending. This is unnecessary
     /// if `dir` is delegated, since other clients cannot read there without a recall.
     pub(super) async fn flush_closed(&self, ino: Ino, dir: Ino) -> Result<(), Error> {
-        if !self.files.closings.in_progress() || self.meta.is_delegated(dir) {
+        let layers = self.router.known(ino);
+        if !layers.files.closings.in_progress() || self.is_delegated(dir) {
             return Ok(());
         }
-        match self.files.table.writer(ino) {
+        match layers.files.table.writer(ino) {
             // The file may have been reopened and be written continuously.
             Some(writer) => flush_before(writer).await,
             None => Ok(()),

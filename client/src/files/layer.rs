@@ -2,7 +2,7 @@
 
 use crate::blocks::layer::Blocks;
 use crate::files::closing::Closings;
-use crate::files::locks::manager::Locks;
+use crate::files::locks::manager::{Locks, SharedLocking};
 use crate::files::table::FileTable;
 use crate::files::writeback::Writeback;
 use crate::limits;
@@ -29,7 +29,7 @@ pub struct Files {
 }
 
 impl Files {
-    pub fn start(blocks: &Arc<Blocks>) -> Arc<Files> {
+    pub fn start(blocks: &Arc<Blocks>, shared: &Arc<SharedLocking>) -> Arc<Files> {
         let Blocks { meta, pool, .. } = &**blocks;
         let table = Arc::new(FileTable::new(Arc::clone(pool)));
         let files = Arc::new(Files {
@@ -37,7 +37,11 @@ impl Files {
             blocks: Arc::clone(blocks),
             writeback: Arc::new(Writeback::new(Arc::clone(pool), Arc::clone(&table))),
             closings: Arc::new(Closings::new(Arc::clone(meta))),
-            locks: Arc::new(Locks::new(Arc::clone(blocks), Arc::clone(&table))),
+            locks: Arc::new(Locks::new(
+                Arc::clone(blocks),
+                Arc::clone(&table),
+                Arc::clone(shared),
+            )),
             table,
             recalled: AtomicU64::new(0),
         });

@@ -12,7 +12,7 @@ use crate::session::state::State;
 use boomfs_io::trust::Badge;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{
-    Answer, Attr, Caller, Failure, Ino, LocatedBlock, Op, ReadOp, StatFs, errno, part,
+    Answer, Attr, Caller, Failure, Ino, LocatedBlock, Op, Partition, ReadOp, StatFs, errno, part,
 };
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -64,13 +64,25 @@ fn still_busy(subject: &Subject, deadline: Deadline, busy: &Failure) -> Error {
 
 impl Metadata {
     pub async fn connect(io: Io, config: Config, observer: bool) -> Result<Metadata, Error> {
-        Ok(Metadata {
-            timeout: config.deadline,
-            session: Session::start(io.clone(), config, observer).await?,
+        let timeout = config.deadline;
+        let session = Session::start(io.clone(), config, observer).await?;
+        Ok(Metadata::new(io, session, timeout))
+    }
+
+    /// The same layer for another partition. It connects in the background.
+    pub fn beside(&self, partition: &Partition) -> Metadata {
+        let session = Session::start_beside(&self.session, partition);
+        Metadata::new(self.io.clone(), session, self.timeout)
+    }
+
+    fn new(io: Io, session: Arc<Session<Cache>>, timeout: Duration) -> Metadata {
+        Metadata {
             io,
+            session,
+            timeout,
             reserving: tokio::sync::Mutex::default(),
             loading: tokio::sync::Mutex::default(),
-        })
+        }
     }
 
     /// The deadline of a call that starts now.

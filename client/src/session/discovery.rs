@@ -239,6 +239,11 @@ impl<H: Hooks> Discovery<H> {
         candidate.ended_ns = now_ns;
         let wait = candidate.backoff.next(&self.session.io);
         self.retry(&addr, wait);
+        // The partition map may have brought new addresses.
+        let configured = self.session.state().addresses.configured.clone();
+        for addr in configured {
+            self.follow_new(&addr);
+        }
         if let Some(failure) = self.permanent_refusal() {
             self.session.refuse(failure);
         }
@@ -281,18 +286,26 @@ impl<H: Hooks> Discovery<H> {
         if !self.session.state().addresses.learn(leader) {
             return;
         }
-        if self.admit(leader) {
-            // Learning an address may have evicted the oldest one.
-            let known = self.session.state().addresses.candidates();
-            self.candidates
-                .retain(|addr, _| known.iter().any(|known| known == addr));
-            self.retry(leader, Duration::ZERO);
-        } else if let Some(candidate) = self.candidates.get(leader) {
+        if !self.follow_new(leader)
+            && let Some(candidate) = self.candidates.get(leader)
+        {
             let since_ns = self.session.io.mono_ns().saturating_sub(candidate.ended_ns);
             if u128::from(since_ns) >= limits::BACKOFF_MIN.as_nanos() {
                 candidate.wake.notify_waiters();
             }
         }
+    }
+
+    /// Starts polling an address. Returns false if it is being polled already.
+    fn follow_new(&mut self, addr: &str) -> bool {
+        let is_new = self.admit(addr);
+        if is_new {
+            // The new address may have displaced others.
+            let known = self.session.state().addresses.candidates();
+            self.candidates.retain(|addr, _| known.contains(addr));
+            self.retry(addr, Duration::ZERO);
+        }
+        is_new
     }
 
     /// The error to report if one NameNode refuses permanently and all others refuse too or are followers.

@@ -15,7 +15,7 @@ use crate::session::liveness::{Liveness, Silence};
 use crate::session::state::{Effect, append_frame};
 use boomfs_io::{Io, ReadHalf};
 use boomfs_wire::frame::read_known_message;
-use boomfs_wire::{Caller, Failure, FromNameNode, ReadOp, ToNameNode, errno};
+use boomfs_wire::{Caller, Failure, FromNameNode, Partition, ReadOp, ToNameNode, errno};
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -68,6 +68,23 @@ impl<H: Hooks> Session<H> {
         };
         session.stop();
         Err(failed)
+    }
+
+    /// Starts a session with the NameNodes of a partition, without waiting for a connection. `like` is a session with
+    /// another partition, which has the same defaults.
+    pub fn start_beside(like: &Self, partition: &Partition) -> Arc<Self> {
+        let config = Config {
+            namenodes: partition.namenodes.clone(),
+            ..like.config.clone()
+        };
+        let session = Arc::new(Self::new(like.io.clone(), config, like.observer));
+        {
+            let (like, mut state) = (like.state(), session.state());
+            state.cluster = Some(partition.cluster);
+            (state.block_size, state.replication) = (like.block_size, like.replication);
+        }
+        boomfs_io::spawn(Arc::clone(&session).run());
+        session
     }
 
     /// Reconnects until the session is stopped.

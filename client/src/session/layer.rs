@@ -112,6 +112,15 @@ impl<H: Hooks> Session<H> {
         self.state().cluster.unwrap_or_default()
     }
 
+    pub fn is_connected(&self) -> bool {
+        self.state().addresses.connected.is_some()
+    }
+
+    /// Replaces the configured NameNodes.
+    pub fn set_namenodes(&self, namenodes: &[String]) {
+        self.state().addresses.configured = namenodes.to_vec();
+    }
+
     /// Ends the batching delay of all queued commands.
     pub fn send_now(&self) {
         self.state().send_now();

@@ -94,14 +94,14 @@ fn writes_wait_when_the_dirty_budget_is_full() {
                 .iter()
                 .all(|writer| fake.contents(writer.ino()) == bytes)
         );
-        assert_eq!(client.blocks.pool.budgets.dirty.used(), 0);
+        assert_eq!(client.own.blocks.pool.budgets.dirty.used(), 0);
     });
 }
 
 #[test]
 fn an_append_that_times_out_leaves_no_hole() {
     with_files(3, 1, async |fake, client, writers| {
-        let all = client.blocks.pool.budgets.dirty.take(usize::MAX).await;
+        let all = client.own.blocks.pool.budgets.dirty.take(usize::MAX).await;
         let error = writers[0].append(pattern(1, 10)).await.unwrap_err();
         assert_eq!(error.errno(), errno::ETIMEDOUT);
         drop(all);
@@ -130,7 +130,7 @@ fn readers_beyond_the_budget_read_correctly_and_idle_ones_hold_nothing() {
             });
         }
         let _idle = tasks.join_all().await;
-        let readahead = &client.blocks.pool.budgets.readahead;
+        let readahead = &client.own.blocks.pool.budgets.readahead;
         assert_eq!(readahead.used(), 128 << 20);
         assert!(fake.state().peak_connections <= 128);
         sleep(fake, 5).await;

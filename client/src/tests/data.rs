@@ -637,7 +637,7 @@ fn what_replicas_have_on_disk_is_forgotten_without_a_command() {
             .sleep(Duration::from_secs(10))
             .await;
         assert!(fake.all_on_disk(writer.ino()));
-        assert!(client.files.is_quiet());
+        assert!(client.own.files.is_quiet());
         assert_eq!(fake.state().log.len(), commands);
     });
 }
@@ -686,7 +686,7 @@ fn nobody_waits_for_the_bytes_of_removed_files() {
             writer.write_at(0, pattern(1, 10_000)).await.unwrap();
             writer.close().await.unwrap();
         }
-        let closed = || client.blocks.closed.lock().all().len();
+        let closed = || client.own.blocks.closed.lock().all().len();
         assert_eq!(closed(), 2);
         client.unlink(&root(), &named("a")).await.unwrap();
         let other = fake.client().await;

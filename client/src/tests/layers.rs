@@ -4,7 +4,14 @@
 use std::collections::BTreeMap;
 
 /// From bottom to top. All other modules are below the first.
-const LAYERS: [&str; 5] = ["session", "metadata", "blocks", "files", "client"];
+const LAYERS: [&str; 6] = [
+    "session",
+    "metadata",
+    "blocks",
+    "files",
+    "partitions",
+    "client",
+];
 
 /// Reads a module and its descendants, without comments and tests.
 fn read_sources(module: &str, sources: &mut BTreeMap<String, String>) {

@@ -179,13 +179,18 @@ impl Call<'_> {
         self.command(path, op).await
     }
 
-    /// The answer to a step that an earlier attempt of this call completed.
-    pub async fn outcome(&self, step: u32) -> Result<Option<Answer>> {
+    /// The answer to a step that an earlier attempt of this call completed in the partition of `path`.
+    pub async fn outcome(&self, path: &str, step: u32) -> Result<Option<Answer>> {
         if !self.is_retry {
             return Ok(None);
         }
         let key = self.step_key(step);
-        crate::exception::found(self.read("", ReadOp::Outcome { key }).await)
+        let (reader, caller) = (&self.context.reader, self.caller());
+        let read = async {
+            let partition = reader.select_path(path.as_bytes()).await?;
+            partition.read(caller, ReadOp::Outcome { key }).await
+        };
+        crate::exception::found(self.about(path, read.await))
     }
 
     /// Runs the lookups and checks in `prepare`, and then its command with [`Call::once`]. The preparation may fail just
@@ -198,7 +203,7 @@ impl Call<'_> {
         match prepare.await {
             Ok(op) => self.once(path, op).await,
             Err(error) if error.is_standby() => Err(error),
-            Err(error) => self.outcome(0).await?.ok_or(error),
+            Err(error) => self.outcome(path, 0).await?.ok_or(error),
         }
     }
 }

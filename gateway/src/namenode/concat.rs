@@ -19,7 +19,7 @@ const PIECE: usize = 1 << 20;
 const RENEW_NS: u64 = 20_000_000_000;
 
 pub async fn concat(call: &Call<'_>, request: &Concat) -> Result<()> {
-    if call.outcome(CLOSE).await?.is_none() {
+    if call.outcome(&request.target, CLOSE).await?.is_none() {
         append_sources(call, request).await?;
     }
     for (step, source) in (FIRST_UNLINK..).zip(&request.sources) {

@@ -37,23 +37,30 @@ pub enum Locking {
 /// Tells whether the process with a given PID has a writable mapping of an inode.
 pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 
-pub struct Locks {
-    meta: Arc<Metadata>,
-    blocks: Arc<Blocks>,
-    table: Arc<FileTable>,
-    /// Files that are locked or were locked recently.
-    files: Mutex<HashMap<Ino, Arc<LockedFile>>>,
+/// What the locks in all partitions of a client share.
+#[derive(Default)]
+pub struct SharedLocking {
+    /// The open files of each partition.
+    tables: Mutex<Vec<Arc<FileTable>>>,
     pub is_mapped: OnceLock<IsMapped>,
 }
 
+pub struct Locks {
+    meta: Arc<Metadata>,
+    blocks: Arc<Blocks>,
+    /// Files that are locked or were locked recently.
+    files: Mutex<HashMap<Ino, Arc<LockedFile>>>,
+    shared: Arc<SharedLocking>,
+}
+
 impl Locks {
-    pub fn new(blocks: Arc<Blocks>, table: Arc<FileTable>) -> Locks {
+    pub fn new(blocks: Arc<Blocks>, table: Arc<FileTable>, shared: Arc<SharedLocking>) -> Locks {
+        shared.tables.lock().push(table);
         Locks {
             meta: Arc::clone(&blocks.meta),
             blocks,
-            table,
             files: Mutex::default(),
-            is_mapped: OnceLock::new(),
+            shared,
         }
     }
 
@@ -63,7 +70,7 @@ impl Locks {
 
     /// The locks to publish to other clients.
     fn claim(&self, ino: Ino, table: &Table) -> Vec<FileLock> {
-        let is_mapped = |pid| self.is_mapped.get().is_some_and(|is| is(pid, ino));
+        let is_mapped = |pid| self.shared.is_mapped.get().is_some_and(|is| is(pid, ino));
         if table.pids().into_iter().any(is_mapped) {
             return vec![WHOLE];
         }
@@ -276,9 +283,10 @@ impl Locks {
         file.freed.notify_waiters();
     }
 
-    /// Flushes every file, because a lock may protect data in other files.
+    /// Flushes every file, because a lock may protect data in other files, even in other partitions.
     async fn flush_all(&self) {
-        let mut flushing = self.table.writers();
+        let tables = self.shared.tables.lock().clone();
+        let mut flushing: Vec<_> = tables.iter().flat_map(|table| table.writers()).collect();
         // Background closes can be skipped: other clients reach those files only after a recall, which waits for them.
         flushing.retain(|(_, writer)| {
             writer.state().has_unsent() && !writer.is_closing_in_background()

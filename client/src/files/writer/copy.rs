@@ -31,7 +31,11 @@ impl Writer {
         let source = self.blocks.layout(from.ino);
         source.forget();
         let range = |start: u64| start..start.saturating_add(length);
-        let source = source.locations(&self.meta, range(from.offset)).await?;
+        let source = match source.locations(&self.meta, range(from.offset)).await {
+            // The source is in another partition, whose blocks this one cannot name.
+            Err(error) if error.errno() == boomfs_wire::errno::EREMOTE => return Ok(0),
+            source => source?,
+        };
         let target = self.layout.locations(&self.meta, range(to)).await?;
         if source.block_size != size || !source.lost.is_empty() || !target.lost.is_empty() {
             return Ok(0);
