@@ -2,7 +2,7 @@
 
 /** @typedef {any} Value An Overlog value: an int is a bigint, a float a number, and a list an array. */
 /** @typedef {Record<string, Value>} Row */
-/** @typedef {{id?: string, text: string, mode: string, order?: [string, boolean][], limit?: number, interval_ms?: number}} Query */
+/** @typedef {{id?: string, text: string, mode: string, order?: [string, boolean][], limit?: number, interval_ms?: number, partition?: string}} Query */
 /** @typedef {{columns: string[], added: Value[][], removed: Value[][], restarted: boolean, up_to_date: boolean}} Page */
 /** @typedef {{columns: string[], rows: Value[][]}} Result */
 /** @typedef {{query: Query, page: (page: Page) => void, fail: (message: string, retrying: boolean) => void}} Consumer */
@@ -13,6 +13,9 @@ const TOKEN_KEY = "boomfs-token";
 const RECONNECT_MS = 1000;
 /** Three missed heartbeats. */
 const SILENCE_MS = 15_000;
+
+/** @type {{path?: string}} A path in the partition that queries go to. Without one, they go to all partitions. */
+export const scope = {};
 
 /** @type {Record<string, Query[]>} */
 export const catalog = await (await fetch("panels.json")).json();
@@ -79,7 +82,7 @@ async function stream(consumers, signal) {
   const silence = new AbortController();
   const startTimer = () => setTimeout(() => silence.abort(), SILENCE_MS);
   let timer = startTimer();
-  const queries = consumers.map(({ query }, index) => ({ ...query, id: String(index) }));
+  const queries = consumers.map(({ query }, index) => ({ partition: scope.path, ...query, id: String(index) }));
   const response = await post(queries, localStorage.getItem(TOKEN_KEY), AbortSignal.any([signal, silence.signal]));
   if (response.status === 401) signOut();
   if (!response.ok || !response.body) {
@@ -149,7 +152,7 @@ export class Feed {
   #consumers = [];
   #request = new AbortController();
 
-  /** @param {(state: "live" | "leaderless" | "disconnected", leader?: Value) => void} report */
+  /** @param {(state: "live" | "leaderless" | "disconnected", leader?: Value, partitions?: string[]) => void} report */
   constructor(report) {
     this.report = report;
     document.addEventListener("visibilitychange", () => {
@@ -166,8 +169,8 @@ export class Feed {
     const { signal } = this.#request;
     if (document.hidden) return;
     const leader = {
-      query: named("leader"),
-      page: accumulate(({ rows }) => this.report(rows.length ? "live" : "leaderless", rows[0]?.[0])),
+      query: { ...named("leader"), partition: scope.path ?? "/" },
+      page: accumulate(({ rows }) => this.report(rows.length ? "live" : "leaderless", ...(rows[0] ?? []))),
       fail: () => this.report("leaderless"),
     };
     while (!signal.aborted) {

@@ -1,8 +1,9 @@
 // Sign-in, the page frame, and routing by URL fragment.
 
-import { Feed, isSignedIn, signIn, signOut } from "./api.js";
-import { badge, button, h, update } from "./dom.js";
+import { Feed, isSignedIn, scope, signIn, signOut } from "./api.js";
+import { badge, button, h, href, update } from "./dom.js";
 import { filesPage } from "./files.js";
+import { printable } from "./format.js";
 import { overviewPage } from "./overview.js";
 import { queryPage } from "./query.js";
 
@@ -68,10 +69,27 @@ function showConsole() {
   const status = h("span", { role: "status" }, badge("Connecting"));
   const outage = h("p", { className: "outage", hidden: true });
   const main = h("main", { tabIndex: -1 });
-  const controls = [status, button("Theme", toggleTheme), button("Sign out", signOut)];
+  const menu = h("select", { ariaLabel: "Partition", hidden: true });
+  const controls = [menu, status, button("Theme", toggleTheme), button("Sign out", signOut)];
   document.body.replaceChildren(h("div", "top", brand(), h("nav", {}, ...links), ...controls), outage, main);
 
-  const feed = new Feed((state, leader) => {
+  /** @type {string | undefined} The partition that the user has chosen. Files are shown wherever they are. */
+  let chosen;
+  /** @type {string[]} */
+  let known = [];
+  let shownPage = PAGES[0];
+  const showPartitions = () => {
+    const all = shownPage.render === queryPage ? [new Option("All partitions", "")] : [];
+    menu.replaceChildren(...all, ...["/", ...known].map((path) => new Option(`Partition ${printable(path)}`, path)));
+    menu.value = scope.path === undefined ? "" : (known.find((top) => `${scope.path}/`.startsWith(`${top}/`)) ?? "/");
+    menu.hidden = known.length === 0;
+  };
+
+  const feed = new Feed((state, leader, partitions) => {
+    if (partitions && partitions.length !== known.length) {
+      known = partitions;
+      showPartitions();
+    }
     const [label, detail] = state === "live" ? [`Leader: NameNode ${leader}`, ""] : OUTAGES[state];
     update(status, badge(label, detail ? "bad" : "good"));
     outage.textContent = detail;
@@ -86,12 +104,22 @@ function showConsole() {
     const [path] = location.hash.split("?");
     const parameters = new URLSearchParams(location.hash.slice(path.length));
     const page = PAGES.find((page) => page.path === path) ?? PAGES[0];
+    const file = `/${(parameters.get("path") ?? "").split("/").filter(Boolean).join("/")}`;
+    scope.path = page.render === filesPage ? file : page.render === queryPage ? chosen : (chosen ?? "/");
+    shownPage = page;
+    showPartitions();
     for (const link of links) link.ariaCurrent = link.hash === page.path ? "page" : null;
     document.title = `${page.title} - boomfs`;
     document.querySelector("dialog")?.close();
     main.replaceChildren(...page.render({ feed, parameters, leaving: current.signal, external }));
     main.focus();
     scrollTo(0, 0);
+  };
+  menu.onchange = () => {
+    chosen = menu.value || undefined;
+    if (shownPage.render === filesPage) location.hash = href("files", { path: menu.value });
+    // The address may hold a query that the user has not chosen to run.
+    else route(true);
   };
   addEventListener("hashchange", () => route(false));
   const [navigation] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType("navigation"));

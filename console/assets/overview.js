@@ -182,6 +182,26 @@ function detailPanels() {
   ];
 }
 
+/** @param {Report} report */
+function partitionPanel(report) {
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const partitions = table([
+    ["Path", (row) => fileLink(row.Path)],
+    ["State", ({ State }) => (State === "down" ? badge("down", "bad") : badge("available", "good"))],
+    ["Inodes", (row) => count(row.Inodes), "numeric"],
+    ["Blocks", (row) => count(row.Blocks), "numeric"],
+    ["NameNodes", (row) => printable(row.NameNodes.join(", "))],
+  ]);
+  const shown = panel("Partitions", named("partitions"), (rows) => {
+    const down = rows.filter(({ State }) => State === "down").length;
+    report("partitions", down > 0 && `${plural(down, "partition")} down`, "bad");
+    shown.element.hidden = rows.length === 0;
+    return [partitions(rows)];
+  });
+  shown.element.hidden = true;
+  return shown;
+}
+
 /** @param {Context} context */
 export function overviewPage({ feed }) {
   const verdict = h("div", { className: "verdict", ariaLabel: "Health", role: "group" });
@@ -195,7 +215,7 @@ export function overviewPage({ feed }) {
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
   const top = chartPanels(report);
-  const rest = [...nodePanels(report), ...detailPanels(), ...jobPanels(), releasePanel(report)];
+  const rest = [partitionPanel(report), ...nodePanels(report), ...detailPanels(), ...jobPanels(), releasePanel(report)];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),

@@ -11,6 +11,14 @@ groups:
         annotations:
           summary: "No NameNode leads. Start a majority of them."
 
+      - alert: BoomfsPartitionDown
+        expr: max without (instance) (boomfs_cluster_partition_available) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partition {{ $labels.partition }} has no leader. Start a majority of its NameNodes."
+
       - alert: BoomfsTargetDown
         expr: up{job=~"boomfs.*"} == 0
         for: 2m

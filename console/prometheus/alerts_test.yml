@@ -5,6 +5,7 @@ tests:
     input_series:
       - { series: 'boomfs_cluster_available{instance="a"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_available{instance="b"}', values: 0x29 0x29 }
+      - { series: 'boomfs_cluster_partition_available{instance="a",partition="/p"}', values: 1x29 0x29 }
       - { series: 'up{job="boomfs",instance="a"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_namenode_up{instance="a",node="7"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_datanode_up{instance="a",node="7"}', values: 1x29 0x29 }
@@ -28,6 +29,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations: { summary: "No NameNode leads. Start a majority of them." }
+      - alertname: BoomfsPartitionDown
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: critical, partition: "/p" }
+            exp_annotations: { summary: "Partition /p has no leader. Start a majority of its NameNodes." }
       - alertname: BoomfsTargetDown
         eval_time: 50m
         exp_alerts:

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const MAX_BODY_BYTES: usize = 256 << 10;
-const MAX_QUERIES: usize = 16;
+const MAX_QUERIES: usize = 24;
 /// An idle response carries an empty object this often, so that both ends notice a broken connection.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The least pause before a query is polled or retried.
@@ -46,6 +46,8 @@ struct Query {
     limit: Option<u64>,
     #[serde(default)]
     interval_ms: u32,
+    /// A path in the only partition to query.
+    partition: Option<String>,
 }
 
 #[derive(Clone, Copy, Default, Deserialize, PartialEq)]
@@ -149,7 +151,17 @@ impl Query {
         request.interval_ms = self.interval_ms;
         // A live query sees delegated work when it is committed, without interrupting the mounts.
         request.flush = !self.is_live();
-        let mut stream = cluster.client().await?.open_query(request).await?;
+        let client = cluster.client().await?;
+        let mut stream = match &self.partition {
+            Some(path) => {
+                client
+                    .select_path(&boomfs_client::unescape(path))
+                    .await?
+                    .open_union(request)
+                    .await?
+            }
+            None => client.open_union(request).await?,
+        };
         while let Some(page) = stream.next().await? {
             send(out, self.line(&page)).await;
         }

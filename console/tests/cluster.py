@@ -46,6 +46,12 @@ class Cluster:
         cleanup.callback(subprocess.call, ["umount", "-l", self.root])
         self.mount = self.start(f"mount mnt {self.find}")
 
+    def add_partition(self, name: str) -> Node:
+        own = f"--data {name} --listen 127.0.0.1:0"
+        node = self.start(f"namenode {own} --partition-of {self.namenode.address}")
+        self.run(f"partition add /{name} {node.address} {self.find}")
+        return node
+
     def run(self, command: str) -> None:
         subprocess.run(
             [BINARY, *command.split()],

@@ -169,6 +169,27 @@ class BrowserTest(unittest.TestCase):
         self.run_query("? inod(I);")
         expect(results.get_by_role("alert")).to_contain_text("unknown relation inod")
 
+    def test_partitions_are_listed_browsed_and_queried(self) -> None:
+        namenode = self.cluster.add_partition("logs")
+        for path in ("top", "logs/inner"):
+            (self.cluster.root / path).write_text(path)
+        expect(self.panel("Partitions")).to_contain_text(namenode.address)
+        self.screenshot("partitions")
+        self.follow("/logs")
+        expect(self.page.get_by_role("link", name="inner")).to_be_visible()
+
+        self.follow("Query")
+        paths = self.run_query("? paths(Path) :- file(Path, _, _);").locator("tbody tr")
+        expect(paths).to_have_count(2)
+        self.page.get_by_label("Partition", exact=True).select_option("/logs")
+        paths = self.run_query("? paths(Path) :- file(Path, _, _);").locator("tbody a")
+        expect(paths).to_have_text(["/logs/inner"])
+
+        self.page.get_by_label("Partition", exact=True).select_option("/")
+        self.follow("Cluster")
+        namenode.process.kill()
+        expect(self.page.get_by_text("1 partition down")).to_be_visible()
+
     def test_sign_in_and_outages(self) -> None:
         namenode, status = self.cluster.namenode, self.page.get_by_role("status")
         self.assertNotIn(namenode.token, self.page.url)

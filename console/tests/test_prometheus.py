@@ -33,6 +33,12 @@ class PrometheusTest(unittest.TestCase):
         )
         self.assertEqual(ran.returncode, 0, ran.stdout + ran.stderr)
 
+    def await_series(self, cluster: Cluster, line: str) -> None:
+        deadline = time.monotonic() + DEADLINE_SECONDS
+        while line not in (text := scrape(cluster.namenode)):
+            self.assertLess(time.monotonic(), deadline, f"{line} is not in:\n{text}")
+            time.sleep(0.2)
+
     def test_alerts_are_valid_and_fire(self) -> None:
         self.promtool("check", "rules", "alerts.yml")
         self.promtool("test", "rules", "alerts_test.yml")
@@ -40,10 +46,10 @@ class PrometheusTest(unittest.TestCase):
     def test_metrics_are_valid_and_cover_the_alerts(self) -> None:
         cluster = Cluster(self.enterContext(ExitStack()))
         (cluster.root / "file").write_bytes(b"12345")
-        deadline = time.monotonic() + DEADLINE_SECONDS
-        while 'boomfs_query_user_bytes{uid="0"} 5' not in scrape(cluster.namenode):
-            self.assertLess(time.monotonic(), deadline, "the saved query has no result")
-            time.sleep(0.2)
+        self.await_series(cluster, 'boomfs_query_user_bytes{uid="0"} 5')
+        cluster.add_partition("p")
+        (cluster.root / "p/file").write_bytes(b"123")
+        self.await_series(cluster, 'boomfs_query_user_bytes{partition="/p",uid="0"} 3')
 
         exported: set[str] = set()
         for node in (cluster.namenode, cluster.datanodes[0], cluster.mount):

@@ -196,7 +196,7 @@ fn assets_are_embedded_and_requests_are_bounded() -> Result<()> {
         );
         assert!(response.contains("content-security-policy: default-src 'none'"));
     }
-    let too_many = json!({"queries": vec![json!({"text": "usage(I, B)"}); 17]});
+    let too_many = json!({"queries": vec![json!({"text": "usage(I, B)"}); 25]});
     for (body, status) in [
         ("{".to_owned(), 400),
         (too_many.to_string(), 422),

@@ -17,8 +17,60 @@ pub(super) async fn collect(cluster: &Cluster, snapshot: &mut Snapshot) {
         &[],
         &[("available", status.is_some().into(), help)],
     );
-    if let Some(status) = status {
+    if let Some(mut status) = status {
+        add_partitions(cluster, snapshot, &mut status).await;
         add_status(snapshot, &status);
+    }
+}
+
+/// Describes each partition of a partitioned cluster, and adds the counts of the others to `total`.
+async fn add_partitions(cluster: &Cluster, snapshot: &mut Snapshot, total: &mut Status) {
+    let Ok(client) = cluster.client().await else {
+        return;
+    };
+    let scope = tokio::time::timeout(TIMEOUT, client.scope())
+        .await
+        .ok()
+        .and_then(Result::ok);
+    let Some(scope) = scope.filter(|scope| scope.len() > 1) else {
+        return;
+    };
+    let ask = scope
+        .iter()
+        .map(|(_, client)| tokio::time::timeout(TIMEOUT, client.status()));
+    for ((partition, _), status) in scope.iter().zip(futures_util::future::join_all(ask).await) {
+        let (status, name) = (status.ok().and_then(Result::ok), partition.name());
+        let labels = [("partition", name.as_str())];
+        add(
+            snapshot,
+            &labels,
+            &[(
+                "partition_available",
+                status.is_some().into(),
+                "Whether the partition's leader answered.",
+            )],
+        );
+        let Some(status) = status else { continue };
+        let down = status.namenodes.iter().filter(|node| !node.live).count() as u64;
+        add(
+            snapshot,
+            &labels,
+            &[
+                (
+                    "partition_inodes",
+                    status.space.inodes,
+                    "Inodes in the partition.",
+                ),
+                (
+                    "partition_namenodes_down",
+                    down,
+                    "NameNodes of the partition that do not answer its leader.",
+                ),
+            ],
+        );
+        if partition.cluster != client.cluster() {
+            total.absorb(&status);
+        }
     }
 }
 

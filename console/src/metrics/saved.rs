@@ -130,11 +130,24 @@ async fn fetch(cluster: &Cluster, text: &str) -> Result<(Vec<String>, Vec<String
     let mut request = QueryRequest::new(text);
     request.limit = Some(MAX_SERIES as u64 + 1);
     request.flush = false;
-    let mut stream = cluster.client().await?.open_query(request).await?;
+    let scope = cluster.client().await?.scope().await?;
     let (mut columns, mut rows) = (Vec::new(), Vec::new());
-    while let Some(page) = stream.next().await? {
-        columns = page.columns;
-        rows.extend(page.added);
+    for (partition, client) in &scope {
+        let mut stream = client.open_query(request.clone()).await?;
+        // The partition becomes the first label, because the last column is the value.
+        let label = (scope.len() > 1).then(|| format!("[{},", Value::from(partition.name())));
+        while let Some(page) = stream.next().await? {
+            columns = label
+                .iter()
+                .map(|_| "Partition".to_owned())
+                .chain(page.columns)
+                .collect();
+            rows.extend(
+                page.added
+                    .iter()
+                    .map(|row| row.replacen('[', label.as_deref().unwrap_or("["), 1)),
+            );
+        }
     }
     if rows.len() > MAX_SERIES {
         return Err(format!("it has more than {MAX_SERIES} rows; aggregate or filter it").into());
