@@ -1,5 +1,6 @@
 //! A local cluster whose processes can be killed, paused and restarted. Node indexes start at 0.
 
+mod partition;
 mod releases;
 
 use crate::disk::Disk;
@@ -107,6 +108,8 @@ pub struct Cluster {
     namenodes: Vec<Node>,
     datanodes: Vec<Node>,
     gateways: Vec<Node>,
+    /// The NameNodes of a further partition.
+    partition: Vec<Node>,
     /// Declared after the nodes, so that the network and disks are dropped last.
     network: Option<Network>,
     disks: Vec<Disk>,
@@ -123,6 +126,7 @@ impl Cluster {
             namenodes: Vec::new(),
             datanodes: Vec::new(),
             gateways: Vec::new(),
+            partition: Vec::new(),
             network: match plan.namespaces {
                 true => Some(Network::make()?),
                 false => None,

@@ -1,29 +1,30 @@
 //! Runs a drill: starts the workload, injects faults and checks the results.
 
+mod checks;
 mod lineage;
+mod partition;
 mod upgrade;
 
+pub use checks::{History, broken, by_directory};
+pub use partition::{ABOUT_KILL_PARTITION, KILL_PARTITION, run_kill_partition};
 pub use upgrade::{ABOUT_UPGRADE, UPGRADE, Upgrade, run_upgrade};
 
 use crate::cluster::{Cluster, Plan};
 use crate::given::Given;
 use crate::ground::Ground;
 use crate::hdfs;
-use crate::history::Operation;
 use crate::leaders;
-use crate::linear::{Verdict, check};
 use crate::many::Many;
-use crate::model::{Answer, Directory, Op};
 use crate::mounted::Mount;
 use crate::report::{Fault, Loss, Report};
 use crate::scenario::Scenario;
 use crate::schedule::{Course, Due};
 use crate::target::{Deed, Target};
-use crate::workload::{Habit, InDirectory, Shared, list_all, work};
+use crate::workload::{Habit, Shared, work};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config, Identity, NodeId};
 use boomfs_io::Io;
-use std::collections::BTreeMap;
+use checks::gather;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,8 +50,6 @@ const CHANGING: u64 = 300;
 const POLL: Duration = Duration::from_millis(50);
 /// A NameNode that lags by at most this many log slots counts as caught up.
 const MAX_LAG: u64 = 200;
-/// Step limit for the linearizability check of one directory.
-const STEPS: u64 = 20_000_000;
 /// Acknowledgments this soon after a fault may come from the old leader.
 const ECHO_NS: u64 = 10_000_000;
 
@@ -115,6 +114,8 @@ enum Script<'a> {
     /// This many rounds.
     Lineage(u32),
     Upgrade(&'a Upgrade),
+    /// This many rounds.
+    KillPartition(u32),
 }
 
 impl Script<'_> {
@@ -123,6 +124,15 @@ impl Script<'_> {
             Script::Lineage(_) if settings.given.is_some() => bail!(
                 "the lineage drill kills every node that holds a write, so it starts its own cluster; omit --cluster"
             ),
+            Script::KillPartition(_)
+                if settings.given.is_some()
+                    || settings.plan.namespaces
+                    || settings.plan.disks.is_some() =>
+            {
+                bail!(
+                    "the kill-partition drill adds a partition to its own cluster; omit --cluster, --namespaces and --disks"
+                )
+            }
             Script::Upgrade(upgrade) => upgrade.check(settings),
             _ => Ok(()),
         }
@@ -208,6 +218,9 @@ async fn drive(
         match script {
             Script::Course => chaos.go(&settings.course, &mut tell).await?,
             Script::Lineage(rounds) => losses = chaos.follow_lineage(rounds, &mut tell).await?,
+            Script::KillPartition(rounds) => {
+                losses = chaos.kill_partition(settings, rounds, &mut tell).await?
+            }
             Script::Upgrade(to) => chaos.upgrade(&settings.plan.binary, to, &mut tell).await?,
         }
         Ok(())
@@ -263,42 +276,10 @@ async fn drive(
     match script {
         Script::Course => {}
         Script::Lineage(_) => report.scenario = LINEAGE.to_owned(),
+        Script::KillPartition(_) => report.scenario = KILL_PARTITION.to_owned(),
         Script::Upgrade(_) => report.scenario = UPGRADE.to_owned(),
     }
     Ok(report)
-}
-
-/// Waits for the clients, then returns the histories by directory and any lost data.
-async fn gather(
-    shared: &Arc<Shared>,
-    addrs: &[String],
-    clients: Vec<JoinHandle<Result<()>>>,
-) -> Result<(BTreeMap<String, History>, Vec<Loss>)> {
-    let mut losses = Vec::new();
-    for client in clients {
-        if let Err(why) = client.await.context("a client terminated unexpectedly")? {
-            losses.push(Loss {
-                what: "file contents".to_owned(),
-                why: format!("{why:#}"),
-            });
-        }
-    }
-    let log = shared
-        .log
-        .check(shared.io.clone(), addrs.to_vec(), shared.ground);
-    if let Err(why) = log.await {
-        losses.push(Loss {
-            what: "shared append log".to_owned(),
-            why: format!("{why:#}"),
-        });
-    }
-    let mut directories = by_directory(shared.recorder.take());
-    let names: Vec<String> = directories.keys().cloned().collect();
-    list_all(shared, addrs.to_vec(), &names).await?;
-    for (name, mut more) in by_directory(shared.recorder.take()) {
-        directories.entry(name).or_default().append(&mut more);
-    }
-    Ok((directories, losses))
 }
 
 /// Runs `act`, cancelling it if `stop` completes first.
@@ -365,56 +346,6 @@ async fn start_mounted(
     let (worker, shared, ground) = (mount.clone(), shared.clone(), ground.to_owned());
     let work = tokio::task::spawn_blocking(move || worker.work(&ground, &shared));
     Ok((mount, work))
-}
-
-/// The operations on one directory.
-pub type History = Vec<Operation<Op, Answer>>;
-
-/// Groups operations by directory.
-pub fn by_directory(all: Vec<InDirectory>) -> BTreeMap<String, History> {
-    let mut directories: BTreeMap<String, History> = BTreeMap::new();
-    for Operation {
-        process,
-        op: (directory, op),
-        begun_ns,
-        ended,
-    } in all
-    {
-        directories.entry(directory).or_default().push(Operation {
-            process,
-            op,
-            begun_ns,
-            ended,
-        });
-    }
-    directories
-}
-
-/// Reports each directory whose history cannot be shown to be linearizable.
-pub fn broken(directories: &BTreeMap<String, History>) -> Vec<Loss> {
-    let mut losses = Vec::new();
-    for (name, history) in directories {
-        let why = match check(&Directory, history, STEPS) {
-            Verdict::Linearizable => continue,
-            Verdict::Unknown { steps } => {
-                format!("the check was inconclusive after {steps} search steps")
-            }
-            Verdict::Broken { placed, stuck } => {
-                let show = |at: &usize| history.get(*at).map(|o| format!("{o:?}"));
-                let stuck: Vec<String> = stuck.iter().filter_map(show).collect();
-                format!(
-                    "of {} operations only {placed} can be ordered; none of these can come next: {}",
-                    history.len(),
-                    stuck.join("; ")
-                )
-            }
-        };
-        losses.push(Loss {
-            what: format!("the history of directory {name} is not linearizable"),
-            why,
-        });
-    }
-    losses
 }
 
 /// Injects faults and waits for recovery.

@@ -112,10 +112,10 @@ impl Chaos {
         Ok(())
     }
 
-    fn cluster(&mut self) -> Result<&mut Cluster> {
+    pub(super) fn cluster(&mut self) -> Result<&mut Cluster> {
         match &mut self.target {
             Target::Own(cluster) => Ok(cluster),
-            Target::Given(_) => bail!("the upgrade drill must start its own cluster"),
+            Target::Given(_) => bail!("this drill must start its own cluster"),
         }
     }
 
