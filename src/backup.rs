@@ -1,9 +1,10 @@
 //! `boomfs backup`: writes the metadata of a running cluster to a file.
 
 use crate::cli::Find;
+use crate::failure::Tally;
 use crate::{cluster, keys, output};
 use anyhow::{Context, ensure};
-use boomfs_client::{BackupStream, Config, errno};
+use boomfs_client::{BackupStream, Client, Config, Partition, errno};
 use boomfs_io::Io;
 use boomfs_namenode::store::backup::Backup;
 use serde_json::json;
@@ -20,7 +21,8 @@ const SYNC_BYTES: usize = 4 << 20;
 /// Arguments of `boomfs backup`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The file to write. It is readable only by its owner, and appears once it is complete and verified
+    /// The file to write. It is readable only by its owner, and appears once it is complete and verified. Partition
+    /// N of a partitioned cluster goes to FILE.N
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Replace FILE if it exists
@@ -36,36 +38,85 @@ pub struct Args {
     find: Find,
 }
 
-/// Downloads, verifies and stores a backup.
+/// Backs up each partition, even if another one fails.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let shown = args.file.display();
-    let unwritable = || format!("cannot write {shown}");
-    let path = std::path::absolute(&args.file).with_context(unwritable)?;
-    match path.symlink_metadata() {
-        Ok(there) if !there.is_file() => {
-            anyhow::bail!("{shown} is not a regular file; choose another name")
-        }
-        there => ensure!(
-            there.is_err() || args.force,
-            "{shown} exists; choose another name, or use --force to replace it"
-        ),
-    }
-    let dir = path.parent().unwrap_or(Path::new("/"));
-
-    // A query about files waits until mounts have committed what they completed under a delegation.
+    check_file(&args.file, args.force)?;
     let client = cluster::observe(&args.find, "backup", false).await?;
-    let flushed = client.query("? usage(Inodes, Blocks);", 1).await;
-    client.close().await?;
-    flushed?;
+    let outcome = back_up_all(&client, &args).await;
+    let closed = client.close().await;
+    outcome?;
+    Ok(closed?)
+}
 
+async fn back_up_all(client: &Client, args: &Args) -> anyhow::Result<()> {
+    let scope = client.scope().await?;
+    let file = |partition: &Partition| {
+        let mut file = args.file.clone().into_os_string();
+        if scope.len() > 1 && partition.number != 0 {
+            file.push(format!(".{}", partition.number));
+        }
+        PathBuf::from(file)
+    };
+    scope
+        .iter()
+        .try_for_each(|(partition, _)| check_file(&file(partition), args.force))?;
+    let (mut tally, usual) = (Tally::default(), cluster::config(&args.find, "backup")?);
+    for (partition, own) in &scope {
+        // The configured addresses may be the only ones that this machine can reach.
+        let is_configured = partition.cluster == client.cluster() && args.find.partition.is_none();
+        let namenodes = if is_configured {
+            &usual.namenodes
+        } else {
+            &partition.namenodes
+        };
+        let config = Config {
+            namenodes: namenodes.clone(),
+            ..usual.clone()
+        };
+        let done = back_up(own, &config, args, &file(partition), partition).await;
+        if scope.len() == 1 {
+            return done;
+        }
+        tally
+            .take(done.with_context(|| format!("partition {}", crate::partition::name(partition))));
+    }
+    tally.end()
+}
+
+fn check_file(file: &Path, force: bool) -> anyhow::Result<()> {
+    let shown = file.display();
+    let there = file.symlink_metadata();
+    ensure!(
+        there.as_ref().map_or(true, |there| there.is_file()),
+        "{shown} is not a regular file; choose another name"
+    );
+    ensure!(
+        there.is_err() || force,
+        "{shown} exists; choose another name, or use --force to replace it"
+    );
+    Ok(())
+}
+
+/// Downloads, verifies and stores the backup of one partition.
+async fn back_up(
+    client: &Client,
+    config: &Config,
+    args: &Args,
+    target: &Path,
+    partition: &Partition,
+) -> anyhow::Result<()> {
+    let unwritable = || format!("cannot write {}", target.display());
+    let path = std::path::absolute(target).with_context(unwritable)?;
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    // A query about files waits until mounts have committed what they completed under a delegation.
+    client.query("? usage(Inodes, Blocks);", 1).await?;
     let io = keys::client_io(&args.find).await?;
-    let config = cluster::config(&args.find, "backup")?;
     let mut restarts = 0..RESTARTS;
     let file = loop {
         // Created with mode 0600.
         let mut file =
             NamedTempFile::with_prefix_in(".boomfs-backup-", dir).with_context(unwritable)?;
-        match download(&io, &config, &args, file.as_file_mut()).await {
+        match download(&io, config, args, file.as_file_mut()).await {
             Ok(()) => break file,
             Err(why) if is_interrupted(&why) && restarts.next().is_some() => {
                 tracing::warn!("{why:#}; starting over");
@@ -74,13 +125,17 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         }
     };
     let backup = Backup::open(&io, file.path()).await?;
+    ensure!(
+        backup.header.cluster == partition.cluster,
+        "a NameNode of another partition answered; try again"
+    );
     let stored = match args.force {
         true => file.persist(&path),
         false => file.persist_noclobber(&path),
     };
     let bytes = stored.with_context(unwritable)?.metadata()?.len();
     io.sync_dir(dir).await.with_context(unwritable)?;
-    report(&args, &backup, bytes)
+    report(args, target, partition, &backup, bytes)
 }
 
 fn is_interrupted(error: &anyhow::Error) -> bool {
@@ -103,7 +158,13 @@ async fn download(io: &Io, config: &Config, args: &Args, file: &mut File) -> any
     file.sync_all().with_context(unwritable)
 }
 
-fn report(args: &Args, backup: &Backup, bytes: u64) -> anyhow::Result<()> {
+fn report(
+    args: &Args,
+    file: &Path,
+    partition: &Partition,
+    backup: &Backup,
+    bytes: u64,
+) -> anyhow::Result<()> {
     let header = &backup.header;
     let (cluster, time) = (
         format!("{:016x}", header.cluster.0),
@@ -111,13 +172,20 @@ fn report(args: &Args, backup: &Backup, bytes: u64) -> anyhow::Result<()> {
     );
     if args.json {
         return output::json(&json!({
-            "file": args.file.display().to_string(), "cluster": cluster, "slot": header.slot, "time": time,
-            "rows": backup.rows, "bytes": bytes, "key": header.key.is_some(),
+            "file": file.display().to_string(), "cluster": cluster, "slot": header.slot, "time": time,
+            "partition": partition.name(), "rows": backup.rows, "bytes": bytes, "key": header.key.is_some(),
         }));
     }
+    let owner = match partition.number {
+        0 => format!("cluster {cluster}"),
+        _ => format!(
+            "partition {} ({cluster})",
+            crate::partition::name(partition)
+        ),
+    };
     output::line(&format!(
-        "wrote {}: cluster {cluster} as of {time} UTC, {} rows, {}",
-        args.file.display(),
+        "wrote {}: {owner} as of {time} UTC, {} rows, {}",
+        file.display(),
         backup.rows,
         output::size(bytes)
     ))?;

@@ -43,6 +43,8 @@ pub enum Command {
     Namenode(crate::namenode::Args),
     /// Run a DataNode, or manage the DataNodes of a cluster
     Datanode(crate::datanode::Args),
+    /// Give a subtree its own NameNodes, or list the partitions of the namespace
+    Partition(crate::partition::Args),
     /// Move replicas until the DataNodes are evenly used
     Balance(crate::replication::balance::Args),
     /// Manage replication policies, which are Overlog rules
@@ -112,6 +114,9 @@ pub struct Find {
     /// Comma-separated NameNode addresses, as host or host:port; the default port is 8020
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = namenode)]
     pub namenodes: Vec<String>,
+    /// Administer or query only this partition, given by its path or number; / is the root partition
+    #[arg(long, value_name = "PATH")]
+    pub partition: Option<String>,
     /// Time to wait for a response from the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
     pub timeout: Duration,

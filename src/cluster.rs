@@ -5,6 +5,7 @@
 //! cluster.json    node addresses, mount point and process ID
 //! namenode/       data directory of the first NameNode
 //! datanode-1/ ..  data directories of the DataNodes
+//! partition-1/ .. the NameNodes and cluster file of each further partition, in the same layout
 //! ```
 #![allow(clippy::disallowed_types, reason = "probes ports on the real machine")]
 
@@ -190,7 +191,9 @@ impl DataDir {
             let part = part.with_context(unreadable)?;
             let name = part.file_name();
             let name = name.to_string_lossy();
-            let is_part = name.starts_with("namenode-") || name.starts_with("datanode-");
+            let is_part = ["namenode-", "datanode-", "partition-"]
+                .iter()
+                .any(|kind| name.starts_with(kind));
             let used = is_part
                 && std::fs::read_dir(part.path())
                     .with_context(unreadable)?
@@ -214,6 +217,11 @@ impl DataDir {
     /// The data directory of a DataNode, numbered from 1.
     pub fn datanode(&self, number: usize) -> PathBuf {
         self.path.join(datanode_name(number))
+    }
+
+    /// The directory of a further partition's NameNodes, numbered from 1.
+    pub fn partition(&self, number: usize) -> PathBuf {
+        self.path.join(format!("partition-{number}"))
     }
 
     /// The listen address of a NameNode, numbered from 1: its previous one if that is free.
@@ -293,6 +301,7 @@ fn refuse_foreign(path: &Path) -> anyhow::Result<()> {
             || shown.ends_with(".pem.tmp")
             || shown.starts_with("namenode-")
             || shown.starts_with("datanode-")
+            || shown.starts_with("partition-")
             || (shown.starts_with("mount-") && shown.ends_with(".log"));
         if !ours {
             bail!(
@@ -381,7 +390,8 @@ pub async fn connect_as(
         ..config(find, purpose)?
     };
     let unreachable = explain(&config);
-    Client::connect(io, config).await.map_err(unreachable)
+    let client = Client::connect(io, config).await.map_err(unreachable)?;
+    crate::partition::select(client, find).await
 }
 
 /// Connects without a session, for read requests. With `stale`, any NameNode may answer.
@@ -398,7 +408,7 @@ pub async fn observe(find: &Find, purpose: &str, stale: bool) -> anyhow::Result<
     if !stale {
         keys::renew_old(&io, find).await;
     }
-    Ok(client)
+    crate::partition::select(client, find).await
 }
 
 /// The client settings that the options select.

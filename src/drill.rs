@@ -7,7 +7,8 @@ use crate::{cli, output};
 use anyhow::{Context, bail};
 use boomfs_drill::cluster::Plan;
 use boomfs_drill::drill::{
-    self, ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Settings, UPGRADE, Upgrade,
+    self, ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, Settings,
+    UPGRADE, Upgrade,
 };
 use boomfs_drill::given::Given;
 use boomfs_drill::scenario::Scenario;
@@ -86,12 +87,13 @@ pub struct Args {
     json: Option<PathBuf>,
 }
 
-/// A fixed fault, faults that follow from the lineage of a write, or the restarts of an upgrade.
+/// A fixed fault, faults that follow from the lineage of a write, the restarts of an upgrade, or outages of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
     Fixed(Scenario),
     Lineage,
     Upgrade,
+    KillPartition,
 }
 
 fn scenario(name: &str) -> Result<Choice, String> {
@@ -99,7 +101,11 @@ fn scenario(name: &str) -> Result<Choice, String> {
         Some(scenario) => Ok(Choice::Fixed(scenario)),
         None if name == LINEAGE => Ok(Choice::Lineage),
         None if name == UPGRADE => Ok(Choice::Upgrade),
-        None => Err(format!("{}, {LINEAGE}, {UPGRADE}", Scenario::names())),
+        None if name == KILL_PARTITION => Ok(Choice::KillPartition),
+        None => Err(format!(
+            "{}, {KILL_PARTITION}, {LINEAGE}, {UPGRADE}",
+            Scenario::names()
+        )),
     }
 }
 
@@ -110,7 +116,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         let widest = widest.unwrap_or(0);
         let all = Scenario::ALL.iter().map(|s| (s.name(), s.about()));
         return all
-            .chain([(LINEAGE, ABOUT_LINEAGE), (UPGRADE, ABOUT_UPGRADE)])
+            .chain([
+                (KILL_PARTITION, ABOUT_KILL_PARTITION),
+                (LINEAGE, ABOUT_LINEAGE),
+                (UPGRADE, ABOUT_UPGRADE),
+            ])
             .try_for_each(|(name, about)| output::line(&format!("{name:widest$}  {about}")));
     }
     if (args.scenario == Choice::Upgrade) != args.to.is_some() {
@@ -123,7 +133,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         None => Course::Rounds {
             scenario: match args.scenario {
                 Choice::Fixed(scenario) => scenario,
-                Choice::Lineage | Choice::Upgrade => Scenario::Calm,
+                Choice::Lineage | Choice::Upgrade | Choice::KillPartition => Scenario::Calm,
             },
             rounds: args.rounds,
             interval: args.interval,
@@ -200,6 +210,9 @@ async fn drill(
     let tell = |line: &str| note!("{line}");
     let report = match (args.scenario, args.to.clone()) {
         (Choice::Lineage, _) => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
+        (Choice::KillPartition, _) => {
+            drill::run_kill_partition(&settings, args.rounds, tell, stop).await?
+        }
         (_, Some(binary)) => {
             let probe = args.probe.clone();
             drill::run_upgrade(&settings, &Upgrade { binary, probe }, tell, stop).await?

@@ -5,7 +5,7 @@ use crate::cli::Find;
 use crate::failure::Reported;
 use crate::fs::RemotePath;
 use crate::log::note;
-use crate::{cluster, output};
+use crate::{cluster, output, partition};
 use anyhow::{Context, ensure};
 use boomfs_client::{Client, QueryRequest};
 use boomfs_io::Io;
@@ -73,18 +73,43 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 
 /// Prints the findings, and returns the numbers of errors and warnings.
 async fn check(client: &Client, args: &Args) -> anyhow::Result<(u64, u64)> {
-    let path = args.path.bytes();
-    let literal = boomfs_wire::text::literal(&path);
-    if client
+    let partitions = partition::under(client, &args.path).await?;
+    let (mut damage, mut warnings) = (0, 0);
+    for (partition, client, top) in &partitions {
+        let name = partition::name(partition);
+        let (found, warned) = match check_partition(client, top, args).await {
+            Err(why) if partitions.len() > 1 => {
+                let finding = Finding {
+                    paths: vec![partition.name()],
+                    ino: 0,
+                    severity: "error".to_owned(),
+                    cause: format!("the partition {name} could not be checked ({why:#})"),
+                    remedy: "start its NameNodes".to_owned(),
+                };
+                print("partitions", &finding, args.json)?;
+                (1, 0)
+            }
+            counts => counts?,
+        };
+        (damage, warnings) = (damage + found, warnings + warned);
+    }
+    ensure!(
+        !partitions.is_empty(),
+        "{}: no part of it is in the selected partition",
+        args.path
+    );
+    Ok((damage, warnings))
+}
+
+/// Like [`check`], for the tree at `path` in one partition.
+async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::Result<(u64, u64)> {
+    let literal = boomfs_wire::text::literal(path);
+    let found = client
         .query(&format!("? r(Ino) :- fqpath({literal}, Ino);"), 1)
-        .await?
-        .rows
-        .is_empty()
-    {
-        client
-            .lookup(&ADMIN, &args.path.at(), false)
-            .await
-            .with_context(|| args.path.to_string())?;
+        .await?;
+    if found.rows.is_empty() {
+        let attr = client.lookup(&ADMIN, &args.path.at(), false).await;
+        attr.with_context(|| args.path.to_string())?;
         anyhow::bail!(
             "{}: the path leads through a symbolic link; name its target",
             args.path
@@ -102,7 +127,7 @@ async fn check(client: &Client, args: &Args) -> anyhow::Result<(u64, u64)> {
             }) += 1;
             print(check.name, &finding, args.json)
         };
-        let checked = each_row(client, &check.query(&path), found).await;
+        let checked = each_row(client, &check.query(path), found).await;
         checked.with_context(|| format!("cannot complete the check {}", check.name))?;
     }
     Ok((damage, warnings))

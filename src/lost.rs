@@ -57,6 +57,14 @@ pub async fn rows<T: for<'a> Deserialize<'a>>(
     answer.rows.iter().map(|text| parse(text)).collect()
 }
 
+/// Like [`rows`], in every partition of the client's scope.
+pub async fn all_rows<T: for<'a> Deserialize<'a>>(
+    client: &Client,
+    query: &str,
+) -> anyhow::Result<Vec<T>> {
+    crate::partition::collect(client, async |client| rows(client, query).await).await
+}
+
 /// Like [`rows`], for a result of any size and in no particular order.
 pub async fn each_row<T: for<'a> Deserialize<'a>>(
     client: &Client,
@@ -78,11 +86,12 @@ fn parse<T: for<'a> Deserialize<'a>>(text: &str) -> anyhow::Result<T> {
 }
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
-    let mut all: Vec<Lost> = rows(client, "? lost(Loss, Ino, Offset, Length, At, Held);").await?;
+    let mut all: Vec<Lost> =
+        all_rows(client, "? lost(Loss, Ino, Offset, Length, At, Held);").await?;
     all.sort_by_key(|lost| lost.0);
     // A file may have several links, or none.
     let query = "? named(Ino, Path) :- lost(Ino: Ino), fqpath(Path, Ino);";
-    let names = rows::<(u64, String)>(client, query).await?;
+    let names = all_rows::<(u64, String)>(client, query).await?;
     let names: BTreeMap<u64, String> = names.into_iter().collect();
     if as_json {
         return all.iter().try_for_each(|Lost(loss, ino, offset, length, at, held)| {

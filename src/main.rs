@@ -33,6 +33,7 @@ mod mountpoint;
 mod namenode;
 mod olg;
 mod output;
+mod partition;
 mod query;
 mod query_options;
 mod quota;
@@ -115,6 +116,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Up(args) => up::run(args).await,
             Command::Namenode(args) => namenode::run(args).await,
             Command::Datanode(args) => datanode::run(args).await,
+            Command::Partition(args) => partition::run(args).await,
             Command::Gateway(args) => gateway::run(args).await,
             Command::Hdfs(args) => hdfs::run(args).await,
             Command::Account(args) => account::run(args).await,

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// Timeout of a membership change. A new NameNode may have to fetch the whole state first.
 const IN_FORCE: Duration = Duration::from_secs(120);
+/// Timeout for reading the identity of a new NameNode.
+pub const IDENTIFY: Duration = Duration::from_secs(10);
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 

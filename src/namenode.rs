@@ -6,18 +6,17 @@ use crate::log::note;
 use crate::signals::Signals;
 use crate::token::Token;
 use crate::{cli, cluster, http, keys, members, output};
-use anyhow::Context;
-use boomfs_client::{Client, NodeId};
+use anyhow::{Context, bail};
+use boomfs_client::{Client, Identity, NodeId};
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_io::{Io, address};
+use boomfs_namenode::server::partition;
+use boomfs_namenode::store::Folder;
 use boomfs_namenode::{Config, Founding, Server};
 use boomfs_wire::part;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-/// Timeout for reading the identity of a joining NameNode.
-const IDENTIFY: Duration = Duration::from_secs(10);
 
 /// Interval between warnings while the NameNode is not a member.
 const REMIND: Duration = Duration::from_secs(10);
@@ -39,7 +38,7 @@ pub struct Args {
 /// Options for running a NameNode.
 #[derive(clap::Args, Debug)]
 struct Run {
-    /// Data directory, created by `boomfs namenode format` or by --join
+    /// Data directory, created by `boomfs namenode format`, --join or --partition-of
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Address to listen on, as host:port; port 0 picks a free port
@@ -52,6 +51,10 @@ struct Run {
     /// namenode add` to make this NameNode a voting member
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = cli::namenode)]
     join: Vec<String>,
+    /// Create a new partition of the cluster whose root partition has these comma-separated NameNodes, unless the data
+    /// directory exists. Then run `boomfs partition add` to give it a directory
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = cli::namenode)]
+    partition_of: Vec<String>,
     /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = cli::Reads::Lease)]
     reads: cli::Reads,
@@ -61,7 +64,7 @@ struct Run {
     /// Append an audit record to FILE for each write request: one line of JSON with the caller, operation and result
     #[arg(long, value_name = "FILE")]
     audit: Option<PathBuf>,
-    /// Join token from `boomfs token namenode`, needed at the first start with --join. Set BOOMFS_TOKEN instead to keep
+    /// Join token from `boomfs token namenode`, needed at the first start with --join or --partition-of. Set BOOMFS_TOKEN instead to keep
     /// it out of the process list
     #[arg(long, value_name = "TOKEN")]
     token: Option<Token>,
@@ -160,7 +163,15 @@ async fn serve(
         token: args.token,
         insecure: args.insecure,
     };
-    let io = keys::member(&config.data, part::NAMENODE, &config.join, &entry).await?;
+    let issuers = [args.partition_of.as_slice(), &config.join].concat();
+    let io = keys::member(&config.data, part::NAMENODE, &issuers, &entry).await?;
+    let is_new = config.join.is_empty() && !Folder::is_made(&io, &config.data).await;
+    let founds = is_new && !args.partition_of.is_empty();
+    if founds {
+        partition::found(&io, &config.data, &args.partition_of).await?;
+    } else if !args.partition_of.is_empty() {
+        partition::set_root_addresses(&io, &config.data, &args.partition_of).await?;
+    }
     cluster::restrict_to_owner(&config.data, &cluster::WITH_NAMES);
     let own = vec![config.data.join(CERTIFICATE)];
     let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
@@ -181,6 +192,11 @@ async fn serve(
         server.addr(),
         http::announcement(web.as_ref())
     ));
+    if founds {
+        note!(
+            "boomfs: created a new partition; give it a directory with `boomfs partition add PATH {addr}`"
+        );
+    }
     tokio::select! {
         biased;
         signal = signals.next() => tracing::info!(signal, "stopping"),
@@ -256,7 +272,22 @@ enum Change {
 async fn change(io: &Io, find: &Find, client: &Client, change: Change) -> anyhow::Result<String> {
     Ok(match change {
         Change::Add(addr, replaces) => {
-            let nonce = nonce(find, &addr).await?;
+            let Identity { cluster, nonce, .. } = identity(find, &addr).await?;
+            if cluster != client.cluster() {
+                let all = client.partitions().await?;
+                bail!(
+                    match all.iter().find(|partition| partition.cluster == cluster) {
+                        Some(theirs) => format!(
+                            "cannot add NameNode {addr}: it has joined the partition {0}; add it there with --partition {0}, or start it on an empty data directory with --join and an address of the intended partition",
+                            crate::partition::name(theirs)
+                        ),
+                        None => format!(
+                            "cannot add NameNode {addr}: it belongs to another cluster ({:016x})",
+                            cluster.0
+                        ),
+                    }
+                );
+            }
             let node =
                 members::add(io, client, &cluster::caller()?, &addr, nonce, replaces).await?;
             match replaces.0 {
@@ -278,10 +309,10 @@ async fn change(io: &Io, find: &Find, client: &Client, change: Change) -> anyhow
 }
 
 /// Fetches the identity of a NameNode that need not be a member yet.
-async fn nonce(find: &Find, addr: &str) -> anyhow::Result<u64> {
+async fn identity(find: &Find, addr: &str) -> anyhow::Result<Identity> {
     let io = keys::client_io(find).await?;
     let config = boomfs_client::Config {
-        deadline: IDENTIFY,
+        deadline: members::IDENTIFY,
         stale: true,
         ..boomfs_client::Config::new(vec![addr.to_owned()], "namenode")
     };
@@ -297,5 +328,5 @@ async fn nonce(find: &Find, addr: &str) -> anyhow::Result<u64> {
             "cannot read the identity of NameNode {addr}, which must already be running with --join"
         )
     };
-    Ok(identity.with_context(hint)?.nonce)
+    identity.with_context(hint)
 }

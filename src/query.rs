@@ -21,7 +21,9 @@ use std::path::PathBuf;
 
 /// Arguments of `boomfs query`.
 #[derive(clap::Args, Debug)]
-#[command(after_help = "docs/QUERIES.md describes the relations and has more examples.")]
+#[command(
+    after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query runs in each partition, and the result has a further column, Partition."
+)]
 pub struct Args {
     /// `? relation(A, B);` or `? head(A, B) :- body;`, optionally after helper rules. Without it, open a prompt or
     /// read a script from stdin

@@ -2,7 +2,7 @@
 
 use crate::cli::Find;
 use crate::fs::RemotePath;
-use crate::lost::rows;
+use crate::lost::{all_rows, rows};
 use crate::{cluster, output};
 use boomfs_client::{Caller, Client, Ino, errno};
 use indicatif::ProgressBar;
@@ -67,6 +67,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 async fn set(client: &Client, path: &RemotePath, args: &Args) -> anyhow::Result<()> {
     let caller = cluster::caller()?;
     let dir = client.lookup(&caller, &path.at(), true).await?.ino;
+    let client = &client.select_inode(dir).await?;
     let query = format!("? quota_of(Files, Bytes) :- quota({dir}, Files, Bytes);");
     let now: Vec<(u64, u64)> = rows(client, &query).await?;
     let now = now.first().filter(|_| !args.none);
@@ -125,9 +126,9 @@ fn most(number: u64, shown: String) -> String {
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     let query = "? quota(Dir, Files, Bytes, HasFiles, HasBytes);";
-    let all: Vec<Quota> = rows(client, query).await?;
+    let all: Vec<Quota> = all_rows(client, query).await?;
     let query = "? named(Dir, Path) :- quota(Dir), fqpath(Path, Dir);";
-    let names: BTreeMap<u64, String> = rows::<(u64, String)>(client, query)
+    let names: BTreeMap<u64, String> = all_rows::<(u64, String)>(client, query)
         .await?
         .into_iter()
         .collect();

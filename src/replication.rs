@@ -121,12 +121,24 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Empty if the certificate allows no queries, or if the NameNode is of a release without these jobs.
-    pub async fn read(client: &Client) -> anyhow::Result<Jobs> {
+    /// Empty if the certificate allows no queries, or if the NameNode is of a release without these jobs. The drains
+    /// cover all of `partitions`, the balancer is one that runs, and the policies are those of the first.
+    pub async fn read(partitions: &[&Client]) -> anyhow::Result<Jobs> {
         let read = async {
+            let client = partitions.first().context("no partition is available")?;
+            let mut balancer = None;
+            for partition in partitions {
+                balancer = balance::progress(partition)
+                    .await?
+                    .filter(balance::Progress::is_running)
+                    .or(balancer);
+            }
             anyhow::Ok(Jobs {
-                drains: drain::all(client).await?,
-                balancer: balance::progress(client).await?,
+                drains: drain::all(partitions).await?,
+                balancer: match balancer {
+                    None => balance::progress(client).await?,
+                    running => running,
+                },
                 policies: policy::all(client).await?,
             })
         };

@@ -1,8 +1,10 @@
 //! `boomfs status`: nodes, capacity and health.
 
 use crate::cli::Find;
+use crate::partition::{self, Report};
 use crate::replication::Jobs;
 use crate::{cluster, output};
+use anyhow::Context;
 use boomfs_client::{NameNodeStatus, NodeStatus, Status};
 use serde_json::{Value, json};
 
@@ -22,21 +24,44 @@ pub struct Args {
 /// Prints the cluster status.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = cluster::observe(&args.find, "status", args.stale).await?;
-    let status = client.status().await?;
-    let jobs = Jobs::read(&client).await?;
-    let id = client.cluster().0;
+    let reports = partition::reports(&client).await?;
+    let status = total(&reports)?;
+    let available = reports.iter().filter(|report| report.status.is_ok());
+    let jobs = Jobs::read(&Vec::from_iter(available.map(|report| &report.client))).await?;
+    let id = reports.first().map_or(0, |first| first.partition.cluster.0);
     client.close().await?;
     let insecure = cluster::is_insecure(&args.find)?;
+    let verdict = overall(&status, &reports);
     if args.json {
         let mut all = as_json(id, &status);
         if let Some(all) = all.as_object_mut() {
+            all.insert("healthy".to_owned(), (verdict == "healthy").into());
+            all.insert("verdict".to_owned(), verdict.into());
             all.insert("insecure".to_owned(), insecure.into());
+            all.insert(
+                "partitions".to_owned(),
+                reports.iter().map(partition_json).collect(),
+            );
             jobs.add_to(all)?;
         }
         return output::json(&all);
     }
-    output::line(&format!("cluster {id:016x}: {}", verdict(&status)))?;
-    output::line(&namenodes(&status))?;
+    output::line(&format!("cluster {id:016x}: {verdict}"))?;
+    for report in &reports {
+        let name = partition::name(&report.partition);
+        match &report.status {
+            Ok(own) if reports.len() == 1 => output::line(&namenodes(own))?,
+            Ok(own) => output::line(&format!(
+                "partition {name}: {} inodes\n{}",
+                own.space.inodes,
+                namenodes(own)
+            ))?,
+            Err(why) => output::line(&format!(
+                "partition {name}: {why}; its NameNodes: {}",
+                output::plain(&report.partition.namenodes.join(","))
+            ))?,
+        }
+    }
     output::line(&nodes(&status))?;
     for fact in facts(&status).into_iter().chain(jobs.lines()) {
         output::line(&fact)?;
@@ -50,6 +75,64 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         output::line("insecure mode: connections are neither authenticated nor encrypted")?;
     }
     Ok(())
+}
+
+/// The status of the first partition that has one, with the counts of the others added.
+fn total(reports: &[Report]) -> anyhow::Result<Status> {
+    let mut all = reports
+        .iter()
+        .filter_map(|report| report.status.as_ref().ok());
+    let mut total = all.next().context("no partition is available")?.clone();
+    all.for_each(|status| total.absorb(status));
+    Ok(total)
+}
+
+/// The one-line health summary of all partitions.
+fn overall(total: &Status, reports: &[Report]) -> String {
+    let mut wrong = Vec::from_iter(Some(verdict(total)).filter(|verdict| verdict != "healthy"));
+    let mut is_first = true;
+    for report in reports {
+        let problems = match &report.status {
+            Err(_) => vec!["unavailable".to_owned()],
+            // `total` has its NameNodes and DataNodes.
+            Ok(_) if std::mem::take(&mut is_first) => Vec::new(),
+            Ok(own) => {
+                let unseen = live(total).saturating_sub(live(own));
+                let unseen =
+                    (unseen > 0).then(|| format!("{unseen} live DataNode(s) do not serve it"));
+                quorum(own).into_iter().chain(unseen).collect()
+            }
+        };
+        let name = partition::name(&report.partition);
+        wrong.extend(
+            problems
+                .iter()
+                .map(|problem| format!("partition {name}: {problem}")),
+        );
+    }
+    if wrong.is_empty() {
+        "healthy".into()
+    } else {
+        wrong.join("; ")
+    }
+}
+
+fn partition_json(report: &Report) -> Value {
+    let mut object = report.json();
+    if let (Some(object), Ok(status)) = (object.as_object_mut(), &report.status) {
+        let own = as_json(0, status);
+        for key in [
+            "namenodes",
+            "leader",
+            "applied_slot",
+            "under_replicated",
+            "missing",
+            "lost",
+        ] {
+            object.insert(key.to_owned(), own.get(key).cloned().unwrap_or_default());
+        }
+    }
+    object
 }
 
 /// A DataNode is full if its free bytes exceed neither this nor the block size (`blocks/placement.olg`).
@@ -72,18 +155,7 @@ fn verdict(status: &Status) -> String {
                 .to_owned(),
         );
     }
-    let votes = status.namenodes.iter().filter(|n| n.votes);
-    let (voters, silent) = (votes.clone().count(), votes.filter(|n| !n.live).count());
-    if status.ballot.is_some() && silent > 0 {
-        let more = (voters - 1) / 2 - silent.min((voters - 1) / 2);
-        let left = match more {
-            0 => "one more failure loses the quorum".to_owned(),
-            n => format!("the quorum survives {n} more failure(s)"),
-        };
-        wrong.push(format!(
-            "{silent} of {voters} NameNodes are not responding, {left}"
-        ));
-    }
+    wrong.extend(quorum(status));
     if live == 0 {
         wrong.push(
             "no DataNode is live, so file data cannot be read or written; start one with `boomfs datanode`"
@@ -128,6 +200,22 @@ fn verdict(status: &Status) -> String {
     } else {
         wrong.join("; ")
     }
+}
+
+/// A warning about NameNodes that do not respond.
+fn quorum(status: &Status) -> Option<String> {
+    let votes = status.namenodes.iter().filter(|n| n.votes);
+    let (voters, silent) = (votes.clone().count(), votes.filter(|n| !n.live).count());
+    if status.ballot.is_none() || silent == 0 {
+        return None;
+    }
+    let left = match ((voters - 1) / 2).saturating_sub(silent) {
+        0 => "one more failure loses the quorum".to_owned(),
+        n => format!("the quorum survives {n} more failure(s)"),
+    };
+    Some(format!(
+        "{silent} of {voters} NameNodes are not responding, {left}"
+    ))
 }
 
 /// Warnings about full and nearly full DataNodes.

@@ -323,9 +323,15 @@ fn number_of_file(text: &str) -> Result<u64, std::num::ParseIntError> {
 pub async fn revoke(args: Revoke) -> anyhow::Result<()> {
     let client = cluster::connect(&args.find, "revoke").await?;
     let done = client.revoke(&cluster::caller()?, args.number).await;
-    // Closing fails if this connection used the revoked certificate.
+    let said = format!("certificate {} was revoked", args.number);
+    // A client that has revoked its own certificate can neither ask for confirmation nor close its session.
+    let is_own = keys::client_io(&args.find).await?.number() == Some(args.number);
+    let confirmed = match done.is_ok() && !is_own {
+        true => crate::partition::await_copies(&client, args.find.timeout, &said).await,
+        false => Ok(()),
+    };
     let _ = client.close().await;
     done?;
-    let number = args.number;
-    output::line(&format!("certificate {number} was revoked"))
+    confirmed?;
+    output::line(&said)
 }

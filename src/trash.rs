@@ -4,7 +4,7 @@ mod restore;
 
 use crate::cli::Find;
 use crate::fs::RemotePath;
-use crate::lost::{each_row, rows};
+use crate::lost::{all_rows, each_row, rows};
 use crate::{cluster, output};
 use boomfs_client::Client;
 use boomfs_wire::text;
@@ -83,8 +83,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         | Command::Restore(restore::Args { find, .. }) => cluster::connect(find, "trash").await?,
     };
     let outcome = match &args.command {
-        Command::Enable { keep, min_free, .. } => configure(&client, true, *keep, *min_free).await,
-        Command::Disable { .. } => configure(&client, false, None, None).await,
+        Command::Enable {
+            keep,
+            min_free,
+            find,
+        } => configure(&client, find, true, *keep, *min_free).await,
+        Command::Disable { find } => configure(&client, find, false, None, None).await,
         Command::Status { json, .. } => status(&client, *json).await,
         Command::Ls { path, json, .. } => list(&client, path, *json).await,
         Command::Restore(args) => restore::run(&client, args).await,
@@ -128,6 +132,7 @@ impl Policy {
 
 async fn configure(
     client: &Client,
+    find: &Find,
     enabled: bool,
     keep: Option<Duration>,
     min_free: Option<u32>,
@@ -143,13 +148,22 @@ async fn configure(
     client
         .set_trash(&cluster::caller()?, enabled, new.keep, new.min_free)
         .await?;
+    crate::partition::await_copies(
+        client,
+        find.timeout,
+        "the settings of the trash were changed",
+    )
+    .await?;
     output::line(&new.describe())
 }
 
 /// The number of entries, and the bytes that only the trash keeps, before replication.
 async fn totals(client: &Client) -> anyhow::Result<(u64, u64)> {
     let query = "? totals(Entries, Bytes) :- trash_totals(Entries, Bytes);";
-    Ok(rows(client, query).await?.pop().unwrap_or_default())
+    let all: Vec<(u64, u64)> = all_rows(client, query).await?;
+    Ok(all
+        .iter()
+        .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)))
 }
 
 async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
@@ -166,7 +180,9 @@ async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
 
 async fn empty(client: &Client) -> anyhow::Result<()> {
     let (entries, bytes) = totals(client).await?;
-    client.empty_trash(&cluster::caller()?).await?;
+    for (_, partition) in client.scope().await? {
+        partition.empty_trash(&cluster::caller()?).await?;
+    }
     let size = output::size(bytes);
     output::line(&format!(
         "entries deleted: {entries}; {size} will be freed in the background"
@@ -200,7 +216,10 @@ async fn list(client: &Client, path: &RemotePath, as_json: bool) -> anyhow::Resu
             trash_entry(Path, Kind, Size, Owner, Deleted, By, _, Id), starts_with(Path + \"/\", {});",
         prefix(path)
     );
-    let mut entries: Vec<Entry> = each_row(client, &query).await?;
+    let mut entries: Vec<Entry> = Vec::new();
+    for (_, client, _) in crate::partition::under(client, path).await? {
+        entries.extend(each_row(&client, &query).await?);
+    }
     entries.sort_unstable();
     if entries.is_empty() && !as_json {
         let policy = Policy::read(client).await?.describe();

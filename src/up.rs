@@ -1,13 +1,15 @@
 //! `boomfs up`: runs a complete cluster in one process and mounts it.
 
+mod group;
+
 use crate::account::ADMIN;
 use crate::cluster::{self, ClusterFile, DataDir};
 use crate::keys::Issuer;
 use crate::log::note;
 use crate::signals::Signals;
-use crate::{cli, gateway, http, keys, members, mountpoint, output};
+use crate::{cli, gateway, http, keys, mountpoint, output};
 use anyhow::{Context, anyhow, bail};
-use boomfs_client::{At, Caller, Client, Config, Ino, NodeId, SetAttr, Status};
+use boomfs_client::{At, Caller, Client, Config, Ino, SetAttr, Status};
 use boomfs_console::Cluster;
 use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::Mount;
@@ -17,12 +19,13 @@ use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::store::Folder as NameNodeFolder;
 use boomfs_namenode::{Founding, Server};
 use boomfs_wire::part;
+use group::{Group, Role, Starter};
 use std::path::{Path, PathBuf};
 use std::task::Poll;
 use std::time::Duration;
 
 /// How long to wait for all DataNodes to register and report their blocks.
-const ASSEMBLY: Duration = Duration::from_secs(10);
+pub const ASSEMBLY: Duration = Duration::from_secs(10);
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 /// Timeout of one shutdown step.
@@ -52,6 +55,10 @@ pub struct Args {
     /// Number of NameNodes; 3 tolerate one failure, 5 tolerate two [default: as many as the data directory has, or 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
     namenodes: Option<u32>,
+    /// Give this empty or missing directory its own NameNodes, as many as --namenodes says; can be repeated. Partitions
+    /// are permanent, and start by themselves from then on
+    #[arg(long, value_name = "PATH")]
+    partition: Vec<crate::fs::RemotePath>,
     /// Block size for a new cluster: a multiple of 4KiB, at most 1GiB [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = cli::block_size)]
     block_size: Option<u64>,
@@ -177,6 +184,7 @@ async fn start_gateway(
 #[derive(Default)]
 struct Parts {
     namenodes: Vec<Server>,
+    partitions: Vec<Group>,
     datanodes: Vec<DataNode>,
     client: Option<Client>,
     mount: Option<Mount>,
@@ -213,31 +221,23 @@ async fn start(
         folder.check_new()?;
     }
     let issuer = Issuer::open(&folder.namenode(1), args.insecure)?;
-    let mut console_io = io.clone();
-    for number in 1..=namenodes_asked(args, folder) {
-        let listen = folder.namenode_address(number);
-        let mut config = boomfs_namenode::Config::new(folder.namenode(number), listen);
-        let io = issuer.member(&config.data, part::NAMENODE)?;
-        cluster::restrict_to_owner(&config.data, &cluster::WITH_NAMES);
-        if number == 1 && !is_made {
-            let usual = Founding::default();
-            let founding = Founding {
-                replication: args.replication.unwrap_or(usual.replication.min(most)),
-                block_size: args.block_size.unwrap_or(usual.block_size),
-            };
-            boomfs_namenode::format(&io, &config.data, founding).await?;
-        }
-        // Later NameNodes join the earlier ones, or announce their current address to them.
-        config.join = parts.namenode_addresses();
-        let own = vec![config.data.join(CERTIFICATE)];
-        let namenode = Server::start_with_options(io.clone(), config, args.queries.options()).await;
-        let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
-        keys::spawn_renewal(&io, own, vec![namenode.addr().to_owned()]);
-        parts.namenodes.push(namenode);
-        // With a NameNode's certificate, the console does not use up the query budget of the command line.
-        console_io = io;
-    }
+    let usual = Founding::default();
+    let founding = Founding {
+        replication: args.replication.unwrap_or(usual.replication.min(most)),
+        block_size: args.block_size.unwrap_or(usual.block_size),
+    };
+    let starter = Starter {
+        args,
+        issuer: &issuer,
+    };
+    // With a NameNode's certificate, the console does not use up the query budget of the command line.
+    let console_io = starter
+        .namenodes(folder, Role::Root(founding), &mut parts.namenodes)
+        .await?;
     let namenodes = parts.namenode_addresses();
+    starter
+        .stored_groups(io, folder, &namenodes, &mut parts.partitions)
+        .await?;
     // Concurrently, because each DataNode scans its replicas at startup.
     let starting: Vec<_> = (1..=asked)
         .map(|number| {
@@ -275,10 +275,7 @@ async fn start(
     };
     let client = Client::connect(person.clone(), config.clone()).await?;
     parts.client = Some(client.clone());
-    for namenode in &parts.namenodes {
-        let (addr, nonce) = (namenode.addr(), namenode.nonce());
-        members::add(io, &client, &ADMIN, addr, nonce, NodeId(0)).await?;
-    }
+    group::add_members(io, &client, &parts.namenodes).await?;
     claim_root_directory(&client).await?;
     warn_of_defaults(args, &client);
     let missing = tokio::select! {
@@ -286,6 +283,15 @@ async fn start(
         why = first_failure(&parts.datanodes) => return Err(why),
         missing = assemble(io, &client, parts) => missing?,
     };
+    starter
+        .partitions(
+            &person,
+            folder,
+            &client,
+            &config.namenodes,
+            &mut parts.partitions,
+        )
+        .await?;
     let hdfs = start_gateway(person, args, config, parts).await?;
     let flags = mountpoint::flags(&args.options);
     parts.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
@@ -311,8 +317,17 @@ async fn start(
     } else {
         format!("; missing: {}", missing.join("; "))
     };
+    let partitions = match client.partitions().await?.as_slice() {
+        [_, others @ ..] if !others.is_empty() => {
+            format!(
+                "\npartitions: {}",
+                Vec::from_iter(others.iter().map(crate::partition::name)).join(" ")
+            )
+        }
+        _ => String::new(),
+    };
     output::ready(&format!(
-        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}{hdfs}",
+        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}{hdfs}{partitions}",
         path.display(),
         parts.datanodes.len(),
         client.replication(),
@@ -344,18 +359,6 @@ async fn claim_root_directory(client: &Client) -> anyhow::Result<()> {
             .with_context(|| format!("cannot make UID {uid} the owner of the root directory"))?;
     }
     Ok(())
-}
-
-fn namenodes_asked(args: &Args, folder: &DataDir) -> usize {
-    let there = folder.namenodes.max(1);
-    let asked = args.namenodes.map_or(there, |n| n as usize);
-    if asked < there {
-        tracing::warn!(
-            "starting {asked} of the {there} NameNodes in {}",
-            folder.path.display()
-        );
-    }
-    asked
 }
 
 /// Warns about options that only apply when a cluster is created.
@@ -418,8 +421,8 @@ async fn first_failure(nodes: &[DataNode]) -> anyhow::Error {
 }
 
 /// Waits for a NameNode to stop and returns its error.
-async fn first_ended(namenodes: &[Server]) -> anyhow::Error {
-    let mut all: Vec<_> = namenodes.iter().map(|n| Box::pin(n.ended())).collect();
+async fn first_ended(namenodes: impl Iterator<Item = &Server>) -> anyhow::Error {
+    let mut all: Vec<_> = namenodes.map(|n| Box::pin(n.ended())).collect();
     std::future::poll_fn(|context| {
         for (at, ended) in all.iter_mut().enumerate() {
             if let Poll::Ready(ended) = ended.as_mut().poll(context) {
@@ -474,12 +477,18 @@ impl Parts {
             .collect()
     }
 
+    fn all_namenodes(&self) -> impl Iterator<Item = &Server> {
+        self.namenodes
+            .iter()
+            .chain(self.partitions.iter().flat_map(|group| &group.namenodes))
+    }
+
     fn datanode_addresses(&self) -> Vec<String> {
         self.datanodes.iter().map(DataNode::addr).collect()
     }
 
     fn metrics(&self, client: &Client) -> Vec<boomfs_console::metrics::Source> {
-        let namenodes = self.namenodes.iter().map(http::metrics::namenode);
+        let namenodes = self.all_namenodes().map(http::metrics::namenode);
         let datanodes = self.datanodes.iter().map(http::metrics::datanode);
         let mount = self.mount.iter().map(|m| http::metrics::mount(m, client));
         namenodes.chain(datanodes).chain(mount).collect()
@@ -496,7 +505,7 @@ impl Parts {
                 tracing::info!(signal, "stopping");
                 Ok(())
             }
-            why = first_ended(&self.namenodes) => Err(why),
+            why = first_ended(self.all_namenodes()) => Err(why),
             why = first_failure(&self.datanodes) => Err(why),
             () = mount.wait() => {
                 note!("boomfs: {} was unmounted; stopping", mount.path().display());
@@ -532,7 +541,11 @@ impl Parts {
             };
             clean &= within(io, signals, "stopping a DataNode", stopping).await;
         }
-        for namenode in self.namenodes.drain(..) {
+        let others = self
+            .partitions
+            .iter_mut()
+            .flat_map(|group| group.namenodes.drain(..));
+        for namenode in others.chain(self.namenodes.drain(..)) {
             clean &= within(io, signals, "stopping a NameNode", async move {
                 namenode.shutdown().await.map_err(Into::into)
             })

@@ -71,20 +71,23 @@ type Row = (String, u32, u32, Vec<(u64, String)>, Vec<(u64, Release)>);
 
 /// Runs a subcommand.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let (client, status, options) = match &args.action {
-        Action::Status(options) => {
-            let client = cluster::observe(&options.find, "upgrade", false).await?;
-            let status = Status::read(&client).await;
-            (client, status, options)
-        }
-        Action::Finish(options) => {
-            let client = cluster::connect(&options.find, "upgrade").await?;
-            let status = finish(&client, options.find.timeout).await;
-            (client, status, options)
-        }
+    let (client, options) = match &args.action {
+        Action::Status(options) => (
+            cluster::observe(&options.find, "upgrade", false).await?,
+            options,
+        ),
+        Action::Finish(options) => (cluster::connect(&options.find, "upgrade").await?, options),
     };
+    let act = async |client: &Client| {
+        let status = match args.action {
+            Action::Status(_) => Status::read(client).await,
+            Action::Finish(_) => finish(client, options.find.timeout).await,
+        };
+        status?.print(options.json)
+    };
+    let outcome = crate::partition::each(&client, options.json, act).await;
     let closed = client.close().await;
-    status?.print(options.json)?;
+    outcome?;
     Ok(closed?)
 }
 

@@ -129,7 +129,7 @@ impl Session<'_> {
             format: self.options.format,
             ..Options::default()
         };
-        execute::run(self.client, query, &options).await
+        execute::run(&execute::any_partition(self.client).await?, query, &options).await
     }
 
     async fn list(&self, condition: &str, pattern: &str) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@ use super::proof;
 use crate::failure::Diagnostics;
 use crate::log::note;
 use crate::output;
-use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, QueryStream};
+use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, UnionStream};
 use std::os::fd::AsFd;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
@@ -41,7 +41,7 @@ pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Resu
     request.mode = options.mode;
     request.order.clone_from(&options.order);
     request.limit = options.limit.or(proves.then_some(PROOFS));
-    let stream = client.open_query(request).await?;
+    let stream = client.open_union(request).await?;
     match (options.mode, options.format) {
         (QueryMode::Watch | QueryMode::Changes, _) => tokio::select! {
             outcome = print_changes(stream, options) => outcome,
@@ -58,10 +58,16 @@ pub async fn fetch(client: &Client, text: &str) -> anyhow::Result<Vec<Vec<String
     let mut request = QueryRequest::new(text);
     request.order = vec![("1".to_owned(), false)];
     request.flush = false;
-    collect(client.open_query(request).await?).await
+    collect(any_partition(client).await?.open_union(request).await?).await
 }
 
-async fn collect(mut stream: QueryStream) -> anyhow::Result<Vec<Vec<String>>> {
+/// A client for the catalog, which is the same in every partition.
+pub async fn any_partition(client: &Client) -> anyhow::Result<Client> {
+    let first = client.scope().await?.into_iter().next();
+    Ok(first.map_or_else(|| client.clone(), |(_, first)| first))
+}
+
+async fn collect(mut stream: UnionStream) -> anyhow::Result<Vec<Vec<String>>> {
     let mut rows = Vec::new();
     while let Some(page) = next(&mut stream).await? {
         for row in &page.added {
@@ -76,7 +82,7 @@ async fn collect(mut stream: QueryStream) -> anyhow::Result<Vec<Vec<String>>> {
     Ok(rows)
 }
 
-async fn next(stream: &mut QueryStream) -> anyhow::Result<Option<QueryPage>> {
+async fn next(stream: &mut UnionStream) -> anyhow::Result<Option<QueryPage>> {
     stream.next().await.map_err(|error| match error {
         Error::Refused(failure) if failure.message.contains('\n') => {
             Diagnostics(failure.message).into()
@@ -103,7 +109,7 @@ pub async fn print_lines(lines: &[String]) -> anyhow::Result<()> {
     .await
 }
 
-async fn print_rows(mut stream: QueryStream, options: &Options) -> anyhow::Result<()> {
+async fn print_rows(mut stream: UnionStream, options: &Options) -> anyhow::Result<()> {
     let (mut columns, mut buffered, mut bytes) = (Vec::new(), Vec::new(), 0);
     let mut complete = false;
     while !complete && buffered.len() <= BUFFERED_ROWS && bytes <= BUFFERED_BYTES {
@@ -133,7 +139,7 @@ async fn print_rows(mut stream: QueryStream, options: &Options) -> anyhow::Resul
     print(&layout.footer(count, options.limit)).await
 }
 
-async fn print_changes(mut stream: QueryStream, options: &Options) -> anyhow::Result<()> {
+async fn print_changes(mut stream: UnionStream, options: &Options) -> anyhow::Result<()> {
     let mut layout = None;
     while let Some(page) = next(&mut stream).await? {
         let first = layout.is_none();

@@ -43,6 +43,12 @@ pub struct Progress {
     highest_percent: f64,
 }
 
+impl Progress {
+    pub fn is_running(&self) -> bool {
+        self.state == "running"
+    }
+}
+
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (moved, replicas) = (output::size(self.moved_bytes), self.moved_replicas);
@@ -83,10 +89,18 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         },
     };
     with_client(&args.find, "balance", async |client| {
-        client.command(&cluster::caller()?, op).await?;
-        let poll = async || progress(client).await?.context("the balancer has never been started");
-        let has_ended = |now: &Progress| args.background || args.stop || now.state != "running";
-        match follow(args.json, poll, has_ended).await?.state.as_str() {
+        // Each partition can move only its own replicas, so the next continues where one has stalled.
+        let mut state = String::new();
+        for (_, client) in client.scope().await? {
+            client.command(&cluster::caller()?, op.clone()).await?;
+            let poll = async || progress(&client).await?.context("the balancer has never been started");
+            let has_ended = |now: &Progress| args.background || args.stop || !now.is_running();
+            state = follow(args.json, poll, has_ended).await?.state;
+            if state != "stalled" && !args.background && !args.stop {
+                break;
+            }
+        }
+        match state.as_str() {
             _ if args.stop => Ok(()),
             "stalled" => bail!(
                 "cannot balance the DataNodes to within {}%: the remaining replicas are too large for the difference, \

@@ -89,9 +89,38 @@ impl fmt::Display for Progress {
     }
 }
 
-/// The DataNodes that are out of service.
-pub async fn all(client: &Client) -> anyhow::Result<Vec<Progress>> {
-    rows(client, "? drain_status(Node);").await
+impl Progress {
+    /// Adds the progress of another partition. The state is that of the partition that is furthest from ready.
+    fn add(&mut self, other: Progress) {
+        let rank = |state: &str| {
+            ["ready", "down", "blocked"]
+                .iter()
+                .position(|known| *known == state)
+                .unwrap_or(3)
+        };
+        (self.left, self.stuck, self.open) = (
+            self.left + other.left,
+            self.stuck + other.stuck,
+            self.open + other.open,
+        );
+        if rank(&other.state) > rank(&self.state) {
+            self.state = other.state;
+        }
+    }
+}
+
+/// The DataNodes that are out of service, with the progress of all these partitions.
+pub async fn all(partitions: &[&Client]) -> anyhow::Result<Vec<Progress>> {
+    let mut all: Vec<Progress> = Vec::new();
+    for client in partitions {
+        for row in rows::<Progress>(client, "? drain_status(Node);").await? {
+            match all.iter_mut().find(|known| known.node == row.node) {
+                Some(known) => known.add(row),
+                None => all.push(row),
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Runs a subcommand.
@@ -111,6 +140,8 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             Command::Resume { .. } => return resume(client, target).await,
         };
         client.command(&cluster::caller()?, op).await?;
+        let done = format!("DataNode {node} was taken out of service");
+        crate::partition::await_copies(client, target.find.timeout, &done).await?;
         wait(client, target, background).await
     })
     .await
@@ -130,7 +161,14 @@ async fn resume(client: &Client, target: &Target) -> anyhow::Result<()> {
 async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Result<()> {
     let node = target.node;
     let poll = async || {
-        let found = all(client).await?.into_iter().find(|row| row.node == node);
+        let mut partitions = Vec::new();
+        for partition in client.partitions().await? {
+            partitions.push(client.select(partition.number).await?);
+        }
+        let found = all(&Vec::from_iter(&partitions))
+            .await?
+            .into_iter()
+            .find(|row| row.node == node);
         found.with_context(|| {
             format!("DataNode {node} was resumed or removed, or its maintenance has ended")
         })

@@ -5,6 +5,7 @@ use crate::cli::{self, Find};
 use crate::failure::usage;
 use crate::fs::RemotePath;
 use crate::log::note;
+use crate::partition::each;
 use crate::{cluster, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Op, QueryRequest, errno};
@@ -198,9 +199,21 @@ pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     | Command::Remove { common, .. }
     | Command::Announce(Announce { common, .. })) = &command;
     with_client(&common.find, "policy", async |client| match &command {
-        Command::Add(args) => add(client, args).await,
-        Command::List { .. } => list(client, common.json).await,
-        Command::Remove { name, .. } => remove(client, name, common.json).await,
+        Command::Add(args) => {
+            each(client, common.json, async |client| add(client, args).await).await
+        }
+        Command::List { .. } => {
+            each(client, common.json, async |client| {
+                list(client, common.json).await
+            })
+            .await
+        }
+        Command::Remove { name, .. } => {
+            each(client, common.json, async |client| {
+                remove(client, name, common.json).await
+            })
+            .await
+        }
         Command::Announce(args) => announce(client, args).await,
     })
     .await

@@ -10,8 +10,8 @@ use boomfs_client::ClusterId;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::{Io, LockGuard};
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::Folder;
 use boomfs_namenode::store::backup::REPLACED;
+use boomfs_namenode::store::{Folder, PARTITION};
 use boomfs_wire::part;
 use std::fs;
 use std::io::ErrorKind;
@@ -24,7 +24,8 @@ const IDENTITY: &str = "identity";
 /// The most NameNodes of a `boomfs up`.
 const MAX_NAMENODES: usize = 7;
 /// The other entries of a NameNode's data directory.
-const CONTENTS: [&str; 8] = [
+const CONTENTS: [&str; 9] = [
+    PARTITION,
     "log",
     "checkpoints",
     "local",

@@ -72,9 +72,12 @@ pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
         "? removing(count<*>) :- detached(Dir), directory_prefix(Dir, Prefix), {};",
         related("Prefix")
     );
-    while !rows::<(u64,)>(client, &removing).await?.is_empty() {
-        tracing::info!("waiting until the removal of {path} has finished");
-        tokio::time::sleep(Duration::from_millis(250)).await;
+    let partitions = crate::partition::under(client, path).await?;
+    for (_, partition, _) in &partitions {
+        while !rows::<(u64,)>(partition, &removing).await?.is_empty() {
+            tracing::info!("waiting until the removal of {path} has finished");
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
     }
     let recent = args.since.map_or(String::new(), |since| {
         format!(", Deleted >= now() - {}", since.as_nanos())
@@ -87,7 +90,10 @@ pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
         related("Own")
     );
     let depth = path.steps().count();
-    let entries = each_row(client, &query).await?;
+    let mut entries = Vec::new();
+    for (_, partition, _) in &partitions {
+        entries.extend(each_row(partition, &query).await?);
+    }
     let entries = select(entries, depth, args.id, args.to.is_some());
     if entries.is_empty() {
         bail!(

@@ -1,0 +1,411 @@
+//! `boomfs partition`, and how other commands reach all partitions.
+
+use crate::cli::Find;
+use crate::failure::{Tally, Unreachable};
+use crate::fs::RemotePath;
+use crate::log::note;
+use crate::{cli, cluster, members, output};
+use anyhow::{Context, anyhow, bail, ensure};
+use boomfs_client::{Answer, Caller, Client, Config, Ino, Kind, Partition, ReadOp, Status, errno};
+use boomfs_io::Io;
+use serde_json::{Value, json};
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+/// Polling interval.
+const POLL: Duration = Duration::from_millis(100);
+/// How long a new partition may take to start serving.
+const ATTACH: Duration = Duration::from_secs(60);
+/// How long a status report waits for each partition.
+const STATUS: Duration = Duration::from_secs(3);
+
+/// Arguments of `boomfs partition`.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Command {
+    /// Hand an empty directory to a NameNode that was started with --partition-of. This cannot be undone
+    Add {
+        /// The directory, as a path in the cluster; created if missing
+        #[arg(value_name = "PATH")]
+        path: RemotePath,
+        /// Address of the NameNode, as host or host:port
+        #[arg(value_name = "ADDR", value_parser = cli::namenode)]
+        addr: String,
+        #[command(flatten)]
+        find: Find,
+    },
+    /// List the partitions with their NameNodes and sizes
+    #[command(visible_alias = "ls")]
+    List {
+        /// Print one JSON object per partition
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        find: Find,
+    },
+}
+
+/// Runs a subcommand.
+pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
+    let client = match &command {
+        Command::Add { find, .. } => cluster::connect(find, "partition").await?,
+        Command::List { find, .. } => cluster::observe(find, "partition", false).await?,
+    };
+    let outcome = match &command {
+        Command::Add { path, addr, find } => add(&client, find, path, addr).await,
+        Command::List { json, .. } => list(&client, *json).await,
+    };
+    let closed = client.close().await;
+    outcome?;
+    Ok(closed?)
+}
+
+async fn add(client: &Client, find: &Find, path: &RemotePath, addr: &str) -> anyhow::Result<()> {
+    let caller = cluster::caller()?;
+    let io = crate::keys::client_io(find).await?;
+    let partition = attach(&io, client, [&caller, &caller], path, addr).await;
+    let partition = partition.with_context(|| format!("cannot add the partition {path}"))?;
+    output::line(&format!(
+        "partition {} is served at {path} by {addr}",
+        partition.number
+    ))?;
+    note!(
+        "boomfs: add further NameNodes with `boomfs namenode add --partition {path}`, and take a new backup, because \
+         earlier ones lack this partition"
+    );
+    Ok(())
+}
+
+/// Hands `path` to the group of the NameNode at `addr`, and waits until it serves files. It can be repeated. `owner`
+/// creates missing directories.
+pub async fn attach(
+    io: &Io,
+    client: &Client,
+    [owner, admin]: [&Caller; 2],
+    path: &RemotePath,
+    addr: &str,
+) -> anyhow::Result<Partition> {
+    let (group, root) = identify(io, addr).await?;
+    let partitions = client.partitions().await?;
+    ensure!(
+        group != root,
+        "{addr} is a NameNode of a root partition; start a new one on an empty data directory with --partition-of"
+    );
+    ensure!(
+        partitions.first().is_some_and(|own| own.cluster == root),
+        "{addr} was created for another cluster ({:016x})",
+        root.0
+    );
+    match partitions.iter().find(|known| known.cluster == group) {
+        Some(known) if known.path == path.bytes() => {}
+        Some(known) => bail!("{addr} already serves the partition {}", name(known)),
+        None => {
+            let dir = empty_directory(client, owner, path).await?;
+            client.add_partition(admin, dir, group, addr).await?;
+        }
+    }
+    let attached = async {
+        loop {
+            let found = client
+                .partitions()
+                .await?
+                .into_iter()
+                .find(|known| known.cluster == group && known.current);
+            match found {
+                Some(partition) => return anyhow::Ok(partition),
+                None => io.sleep(POLL).await,
+            }
+        }
+    };
+    let late = || {
+        format!(
+            "{addr} has not taken it over yet; check that it runs and can reach the root partition"
+        )
+    };
+    let partition = io.timeout(ATTACH, attached).await.with_context(late)??;
+    await_datanodes(io, client, partition.number).await?;
+    Ok(partition)
+}
+
+/// The ID of a NameNode's group, and that of its root partition.
+async fn identify(
+    io: &Io,
+    addr: &str,
+) -> anyhow::Result<(boomfs_client::ClusterId, boomfs_client::ClusterId)> {
+    let config = Config {
+        deadline: members::IDENTIFY,
+        ..Config::new(vec![addr.to_owned()], "partition")
+    };
+    let ask = async {
+        let client = Client::observer(io.clone(), config).await?;
+        let answer = client.read(&Caller::CHECKED, ReadOp::Partitions).await;
+        client.close().await?;
+        answer.map(|answer| (client.cluster(), answer))
+    };
+    let hint = || {
+        format!("cannot reach NameNode {addr}, which must already be running with --partition-of")
+    };
+    match ask.await.with_context(hint)? {
+        (group, Answer::Partitions { own: Some(0), .. }) => Ok((group, group)),
+        (group, Answer::Partitions { partitions, .. }) => {
+            Ok((group, partitions.first().map_or(group, |root| root.cluster)))
+        }
+        _ => bail!("NameNode {addr} sent an unexpected reply; check that it runs this release"),
+    }
+}
+
+/// Creates a directory and its ancestors if they are missing, and checks that it can become a partition.
+pub async fn empty_directory(
+    client: &Client,
+    owner: &Caller,
+    path: &RemotePath,
+) -> anyhow::Result<Ino> {
+    let partitions = client.partitions().await?;
+    if let Some(outer) = partitions
+        .iter()
+        .rfind(|known| known.number != 0 && known.contains(&path.bytes()))
+    {
+        bail!(
+            "it belongs to the partition {} already, and partitions do not nest",
+            name(outer)
+        );
+    }
+    for step in path.steps() {
+        match client.lookup(owner, &step.at(), true).await {
+            Err(why) if why.errno() == errno::ENOENT => {
+                client.mkdir(owner, &step.at(), 0o755).await
+            }
+            found => found,
+        }
+        .with_context(|| step.to_string())?;
+    }
+    let attr = client.lookup(owner, &path.at(), false).await?;
+    ensure!(attr.kind == Kind::Dir, "it is not a directory");
+    ensure!(
+        attr.ino != Ino::ROOT,
+        "the root directory belongs to the root partition"
+    );
+    ensure!(
+        attr.size == 0,
+        "the directory is not empty; add the partition at a new directory, and move the files there"
+    );
+    Ok(attr.ino)
+}
+
+/// Waits briefly until a partition has as many live DataNodes as the root partition, so that its first blocks get all
+/// their replicas.
+pub async fn await_datanodes(io: &Io, client: &Client, number: u32) -> anyhow::Result<()> {
+    let live = |status: Status| status.nodes.iter().filter(|node| node.live).count();
+    let wanted = live(client.select(0).await?.status().await?);
+    let partition = client.select(number).await?;
+    let assembled = async {
+        while live(partition.status().await?) < wanted {
+            io.sleep(POLL).await;
+        }
+        anyhow::Ok(())
+    };
+    io.timeout(crate::up::ASSEMBLY, assembled).await.unwrap_or_else(|_| {
+        tracing::warn!("not all DataNodes serve partition {number}; those of an earlier release must be upgraded");
+        Ok(())
+    })
+}
+
+/// The path or number of a partition, for display.
+pub fn name(partition: &Partition) -> String {
+    output::plain(&partition.name())
+}
+
+/// A partition, a client for it, and its status or why it has none.
+pub struct Report {
+    pub partition: Partition,
+    pub client: Client,
+    pub status: Result<Status, String>,
+}
+
+impl Report {
+    pub fn json(&self) -> Value {
+        let (partition, status) = (&self.partition, self.status.as_ref().ok());
+        json!({
+            "number": partition.number, "path": partition.name(), "id": format!("{:016x}", partition.cluster.0),
+            "addresses": partition.namenodes, "available": status.is_some(),
+            "inodes": status.map(|status| status.space.inodes), "blocks": status.map(|status| status.space.blocks),
+        })
+    }
+}
+
+/// Asks all partitions in the client's scope for their status at once. With several, one that is down is not waited for.
+pub async fn reports(client: &Client) -> anyhow::Result<Vec<Report>> {
+    let scope = client.scope().await?;
+    if let [(partition, client)] = scope.as_slice() {
+        let (partition, client) = (partition.clone(), client.clone());
+        return Ok(vec![Report {
+            status: Ok(client.status().await?),
+            partition,
+            client,
+        }]);
+    }
+    let ask = async |(partition, client): (Partition, Client)| {
+        let status = match Io::real().timeout(STATUS, client.status()).await {
+            Ok(status) => status.map_err(|why| why.to_string()),
+            Err(_) => Err("no leader answers".to_owned()),
+        };
+        Report {
+            partition,
+            client,
+            status,
+        }
+    };
+    let mut reports = Vec::new();
+    for asked in Vec::from_iter(scope.into_iter().map(ask).map(boomfs_io::spawn)) {
+        reports.push(asked.await?);
+    }
+    Ok(reports)
+}
+
+async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
+    let reports = reports(client).await?;
+    if as_json {
+        return reports
+            .iter()
+            .try_for_each(|report| output::json(&report.json()));
+    }
+    let mut table = output::table(&[
+        "partition",
+        "path",
+        "state",
+        "inodes",
+        "blocks",
+        "NameNodes",
+    ]);
+    for Report {
+        partition, status, ..
+    } in &reports
+    {
+        let (state, counts) = match status {
+            Ok(status) => (
+                "available",
+                [status.space.inodes, status.space.blocks].map(|n| n.to_string()),
+            ),
+            Err(_) => ("unavailable", Default::default()),
+        };
+        let [inodes, blocks] = counts;
+        let namenodes = output::plain(&partition.namenodes.join(","));
+        table.add_row([
+            partition.number.to_string(),
+            name(partition),
+            state.to_owned(),
+            inodes,
+            blocks,
+            namenodes,
+        ]);
+    }
+    output::line(&table.to_string())
+}
+
+/// Applies `--partition`. The client is closed if there is no such partition.
+pub async fn select(client: Client, find: &Find) -> anyhow::Result<Client> {
+    let Some(wanted) = &find.partition else {
+        return Ok(client);
+    };
+    let path = RemotePath::from(std::ffi::OsStr::new(wanted)).bytes();
+    let all = client.partitions().await?;
+    let by_number = all.iter().find(|known| known.number.to_string() == *wanted);
+    if let Some(found) = by_number.or(all.iter().find(|known| known.path == path)) {
+        return Ok(client.select(found.number).await?);
+    }
+    client.close().await?;
+    let known = Vec::from_iter(all.iter().map(name)).join(", ");
+    bail!(
+        "there is no partition {}; the partitions are {known}",
+        output::plain(wanted)
+    )
+}
+
+/// Does the same in each partition of the client's scope, even if one fails. With several, a line names each partition
+/// before its output.
+pub async fn each(
+    client: &Client,
+    as_json: bool,
+    work: impl AsyncFn(&Client) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let scope = client.scope().await?;
+    if let [(_, only)] = scope.as_slice() {
+        return work(only).await;
+    }
+    let mut tally = Tally::default();
+    for (partition, client) in &scope {
+        match as_json {
+            true => output::json(&json!({"partition": partition.name()}))?,
+            false => output::line(&format!("partition {}:", name(partition)))?,
+        }
+        tally.take(
+            work(client)
+                .await
+                .with_context(|| format!("partition {}", name(partition))),
+        );
+    }
+    tally.end()
+}
+
+/// The results of `read` in each partition of the client's scope, joined.
+pub async fn collect<T>(
+    client: &Client,
+    read: impl AsyncFn(&Client) -> anyhow::Result<Vec<T>>,
+) -> anyhow::Result<Vec<T>> {
+    let (scope, mut all) = (client.scope().await?, Vec::new());
+    for (partition, client) in &scope {
+        all.extend(match read(client).await {
+            Err(why) if scope.len() > 1 => {
+                return Err(why.context(format!("partition {}", name(partition))));
+            }
+            rows => rows?,
+        });
+    }
+    Ok(all)
+}
+
+/// The partitions in the client's scope that have a part of the tree at `path`, each with the top of its part.
+pub async fn under(
+    client: &Client,
+    path: &RemotePath,
+) -> anyhow::Result<Vec<(Partition, Client, Vec<u8>)>> {
+    let (all, bytes) = (client.partitions().await?, path.bytes());
+    let owner = all
+        .iter()
+        .rfind(|partition| partition.contains(&bytes))
+        .map(|owner| owner.number);
+    let part = |(partition, client): (Partition, Client)| {
+        // A restricted certificate does not see the paths.
+        if owner.is_none_or(|owner| owner == partition.number) {
+            return Some((partition, client, bytes.clone()));
+        }
+        let top = RemotePath::from(std::ffi::OsStr::from_bytes(&partition.path));
+        let is_below = bytes == b"/" || top.steps().any(|step| step == *path);
+        is_below.then(|| (partition, client, top.bytes()))
+    };
+    Ok(client.scope().await?.into_iter().filter_map(part).collect())
+}
+
+/// Waits until every partition has copied what the root partition has committed so far. `done` says what that is.
+pub async fn await_copies(client: &Client, timeout: Duration, done: &str) -> anyhow::Result<()> {
+    let (io, started) = (Io::real(), std::time::Instant::now());
+    loop {
+        let all = client.partitions().await?;
+        let late = Vec::from_iter(all.iter().filter(|partition| !partition.current).map(name));
+        if late.is_empty() {
+            return Ok(());
+        }
+        if started.elapsed() > timeout {
+            return Err(anyhow!(Unreachable(format!(
+                "{done}, but these partitions have not confirmed it: {}; they apply it once they reach the root partition",
+                late.join(", ")
+            ))));
+        }
+        io.sleep(POLL).await;
+    }
+}

@@ -1,0 +1,207 @@
+//! The NameNodes of `boomfs up`: those of the root partition, and a group for each further partition.
+
+use super::Args;
+use crate::account::ADMIN;
+use crate::cluster::{self, ClusterFile, DataDir};
+use crate::keys::{self, Issuer};
+use crate::{members, partition};
+use anyhow::Context;
+use boomfs_client::{Client, NodeId};
+use boomfs_io::Io;
+use boomfs_io::keyring::CERTIFICATE;
+use boomfs_namenode::server::partition::{found, set_root_addresses};
+use boomfs_namenode::store::Folder;
+use boomfs_namenode::{Config, Founding, Server};
+use boomfs_wire::part;
+
+/// The running NameNodes of a further partition.
+pub struct Group {
+    folder: DataDir,
+    pub namenodes: Vec<Server>,
+}
+
+/// What a group of NameNodes is for.
+#[derive(Clone, Copy)]
+pub enum Role<'a> {
+    /// The root partition, with the settings of a new cluster.
+    Root(Founding),
+    /// A further partition, with the addresses of the root partition.
+    Partition(&'a [String]),
+}
+
+fn addresses(namenodes: &[Server]) -> Vec<String> {
+    namenodes
+        .iter()
+        .map(|server| server.addr().to_owned())
+        .collect()
+}
+
+/// Makes each NameNode a voting member of its group, unless it is one.
+pub async fn add_members(io: &Io, client: &Client, namenodes: &[Server]) -> anyhow::Result<()> {
+    for namenode in namenodes {
+        members::add(
+            io,
+            client,
+            &ADMIN,
+            namenode.addr(),
+            namenode.nonce(),
+            NodeId(0),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+pub struct Starter<'a> {
+    pub args: &'a Args,
+    pub issuer: &'a Issuer,
+}
+
+impl Starter<'_> {
+    /// Starts the NameNodes in `folder`, and formats the first if it is new. Returns the credentials of the last.
+    pub async fn namenodes(
+        &self,
+        folder: &DataDir,
+        role: Role<'_>,
+        running: &mut Vec<Server>,
+    ) -> anyhow::Result<Io> {
+        let there = folder.namenodes.max(1);
+        let asked = self.args.namenodes.map_or(there, |n| n as usize);
+        if asked < there {
+            tracing::warn!(
+                "starting {asked} of the {there} NameNodes in {}",
+                folder.path.display()
+            );
+        }
+        let mut io = Io::real();
+        for number in 1..=asked {
+            let mut config = Config::new(folder.namenode(number), folder.namenode_address(number));
+            io = self.issuer.member(&config.data, part::NAMENODE)?;
+            cluster::restrict_to_owner(&config.data, &cluster::WITH_NAMES);
+            match (
+                role,
+                number == 1 && !Folder::is_made(&io, &config.data).await,
+            ) {
+                (Role::Root(founding), true) => {
+                    boomfs_namenode::format(&io, &config.data, founding).await?;
+                }
+                (Role::Root(_), false) => {}
+                (Role::Partition(root), true) => {
+                    folder.check_new()?;
+                    found(&io, &config.data, root).await?;
+                }
+                (Role::Partition(root), false) => {
+                    set_root_addresses(&io, &config.data, root).await?
+                }
+            }
+            // Later NameNodes join the earlier ones, or announce their current address to them.
+            config.join = addresses(running);
+            let own = vec![config.data.join(CERTIFICATE)];
+            let namenode =
+                Server::start_with_options(io.clone(), config, self.args.queries.options()).await;
+            let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
+            keys::spawn_renewal(&io, own, vec![namenode.addr().to_owned()]);
+            running.push(namenode);
+        }
+        Ok(io)
+    }
+
+    async fn group(
+        &self,
+        io: &Io,
+        folder: &DataDir,
+        root: &[String],
+        groups: &mut Vec<Group>,
+    ) -> anyhow::Result<()> {
+        let folder = DataDir::open(io, &folder.partition(groups.len() + 1)).await?;
+        let Group { folder, namenodes } = groups.push_mut(Group {
+            folder,
+            namenodes: Vec::new(),
+        });
+        let started = self
+            .namenodes(folder, Role::Partition(root), namenodes)
+            .await;
+        started.with_context(|| folder.path.display().to_string())?;
+        let file = ClusterFile {
+            insecure: self.args.insecure,
+            ..ClusterFile::new(addresses(namenodes), Vec::new(), None, None)
+        };
+        file.write(io, &folder.path).await
+    }
+
+    /// Starts the further partitions in the data directory.
+    pub async fn stored_groups(
+        &self,
+        io: &Io,
+        folder: &DataDir,
+        root: &[String],
+        groups: &mut Vec<Group>,
+    ) -> anyhow::Result<()> {
+        while folder.partition(groups.len() + 1).is_dir() {
+            self.group(io, folder, root, groups).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the partitions of `--partition`, and waits until all partitions serve. `io` has an administrator's
+    /// certificate.
+    pub async fn partitions(
+        &self,
+        io: &Io,
+        folder: &DataDir,
+        client: &Client,
+        root: &[String],
+        groups: &mut Vec<Group>,
+    ) -> anyhow::Result<()> {
+        let owner = cluster::caller()?;
+        for path in &self.args.partition {
+            let known = client.partitions().await?;
+            if known
+                .iter()
+                .any(|known| known.number != 0 && known.path == path.bytes())
+            {
+                continue;
+            }
+            let add = async {
+                partition::empty_directory(client, &owner, path).await?;
+                // An interrupted start may have left a group without a directory.
+                let is_spare =
+                    |server: &&Server| known.iter().all(|known| known.cluster != server.cluster());
+                loop {
+                    match groups
+                        .iter()
+                        .filter_map(|group| group.namenodes.first())
+                        .find(is_spare)
+                    {
+                        Some(spare) => {
+                            return partition::attach(
+                                io,
+                                client,
+                                [&owner, &ADMIN],
+                                path,
+                                spare.addr(),
+                            )
+                            .await;
+                        }
+                        None => self.group(io, folder, root, groups).await?,
+                    }
+                }
+            };
+            add.await
+                .with_context(|| format!("cannot add the partition {path}"))?;
+        }
+        for known in client.partitions().await? {
+            let serves = |group: &&Group| {
+                group
+                    .namenodes
+                    .iter()
+                    .any(|server| server.cluster() == known.cluster)
+            };
+            if let Some(group) = groups.iter().find(serves) {
+                add_members(io, &client.select(known.number).await?, &group.namenodes).await?;
+                partition::await_datanodes(io, client, known.number).await?;
+            }
+        }
+        Ok(())
+    }
+}
