@@ -6,13 +6,15 @@ mod rot;
 use crate::cluster::found_at_first;
 use crate::faults::Fault;
 use anyhow::{Context, Result, bail};
-use boomfs_client::{Caller, Client, Config, Error, NodeId, errno};
+use boomfs_client::{Caller, Client, Config, Error, Ino, NodeId, errno};
 use boomfs_datanode::{DataNode, Scrub};
 use boomfs_io::Io;
 use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_io::trust::{Authority, Badge, Keys};
 use boomfs_namenode::planted::{Mistake, plant};
+use boomfs_namenode::server::partition;
+use boomfs_namenode::store::Folder;
 use boomfs_namenode::{Reads, Server};
 use boomfs_wire::part;
 use std::cell::{Cell, RefCell};
@@ -68,6 +70,10 @@ pub struct Group {
     authority: Rc<Authority>,
     /// The certificate ID of each node, which is also the nonce of its data directory.
     numbers: Rc<RefCell<Vec<u64>>>,
+    /// The NameNodes of the root partition, if this group serves another one.
+    root: Option<Vec<String>>,
+    /// The hosts of all groups of the cluster.
+    hosts: Rc<RefCell<Vec<String>>>,
 }
 
 /// The ID of a NameNode until it is replaced.
@@ -103,7 +109,13 @@ impl Group {
             made_again: false,
             reads,
             nodes: Rc::new(RefCell::new(nodes)),
+            root: None,
+            hosts: Rc::default(),
         };
+        group
+            .hosts
+            .borrow_mut()
+            .extend((0..group.count()).map(|at| group.host(at)));
         for at in 0..namenodes + datanodes {
             group.start_one(at).await?;
             if (1..namenodes).contains(&at) {
@@ -113,9 +125,58 @@ impl Group {
         Ok(group)
     }
 
+    /// Starts the first NameNode of a second group of `namenodes`, which has no directory yet.
+    pub async fn start_beside(&self, namenodes: usize) -> Result<Group> {
+        let numbers = (1_000..).map(|at| at * APART).take(namenodes);
+        let group = Group {
+            namenodes,
+            renewed: Rc::default(),
+            renewing: Rc::default(),
+            rotten: Rc::default(),
+            nodes: Rc::new(RefCell::new((0..namenodes).map(|_| None).collect())),
+            numbers: Rc::new(RefCell::new(numbers.collect())),
+            root: Some(self.addrs()),
+            ..self.clone()
+        };
+        group
+            .hosts
+            .borrow_mut()
+            .extend((0..namenodes).map(|at| group.host(at)));
+        group.start_one(0).await?;
+        Ok(group)
+    }
+
+    /// Hands a directory to a group from [`Group::start_beside`], and adds its other NameNodes.
+    pub async fn attach(&self, dir: Ino) -> Result<()> {
+        let root = self
+            .root
+            .clone()
+            .context("the root partition has no junction")?;
+        let client = Client::connect(self.user("admin")?, Config::new(root, "admin")).await?;
+        let own = Client::observer(
+            self.user("admin")?,
+            Config::new(vec![self.addr(0)], "admin"),
+        )
+        .await?;
+        client
+            .add_partition(&Caller::default(), dir, own.cluster(), &self.addr(0))
+            .await?;
+        client.close().await?;
+        for at in 1..self.namenodes {
+            self.start_one(at).await?;
+            self.admit(at).await?;
+        }
+        // Wait for the group, and until the DataNodes have heard of its members.
+        self.admin().await?.close().await?;
+        self.io.sleep(Duration::from_secs(3)).await;
+        Ok(())
+    }
+
     /// The host name of a node.
     pub fn host(&self, at: usize) -> String {
-        if at < self.namenodes {
+        if self.root.is_some() {
+            format!("pn{at}")
+        } else if at < self.namenodes {
             format!("nn{at}")
         } else {
             format!("dn{}", at - self.namenodes)
@@ -218,8 +279,12 @@ impl Group {
                 grant_period: GRANT_PERIOD,
                 ..boomfs_namenode::Config::new("/namenode", self.addr(at))
             };
-            if config.join.is_empty() {
-                found_at_first(&io, &config.data, 64 << 10).await?;
+            match &self.root {
+                _ if !config.join.is_empty() => {}
+                Some(root) if !Folder::is_made(&io, &config.data).await => {
+                    partition::found(&io, &config.data, root).await?;
+                }
+                _ => found_at_first(&io, &config.data, 64 << 10).await?,
             }
             io.create_dir_all(&config.data).await?;
             let authority = self.authority.to_pem();
@@ -386,8 +451,8 @@ impl Group {
     }
 
     fn everybody(&self) -> Vec<String> {
-        let nodes = (0..self.count()).map(|at| self.host(at));
-        nodes.chain(USERS.map(str::to_owned)).collect()
+        let nodes = self.hosts.borrow().clone();
+        nodes.into_iter().chain(USERS.map(str::to_owned)).collect()
     }
 
     fn alone(&self, host: &str) {

@@ -13,11 +13,21 @@ use std::os::unix::fs::MetadataExt;
 
 /// Runs a test against `boomfs up` with simple authentication. It gets the gateway's address.
 fn with_gateway(test: impl AsyncFnOnce(&Lab, &Up<'_>, &str) -> Result<()>) -> Result<()> {
+    with_gateway_and(&[], test)
+}
+
+fn with_gateway_and(
+    flags: &[&str],
+    test: impl AsyncFnOnce(&Lab, &Up<'_>, &str) -> Result<()>,
+) -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
     let (lab, port) = (lab()?, Port::take()?);
-    let up = Up::start(&lab, &["--hdfs", &port.addr(), "--hdfs-auth", "simple"])?;
+    let up = Up::start(
+        &lab,
+        &[&["--hdfs", &port.addr(), "--hdfs-auth", "simple"], flags].concat(),
+    )?;
     lab.sh(&up.mount, "chmod 1777 .")?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -289,4 +299,27 @@ fn a_gateway_is_secure_by_default() -> Result<()> {
     ensure!(again.to_string().contains("--force"), "{again}");
     gateway.stop(MINUTE)?;
     up.stop()
+}
+
+#[test]
+fn paths_lead_into_partitions() -> Result<()> {
+    with_gateway_and(&["--partition", "/a"], async |lab, up, addr| {
+        let client = client(addr, "root")?;
+        put(&client, "/a/tmp/part", b"inside").await?;
+        put(&client, "/outside", b"out").await?;
+        client.rename("/a/tmp/part", "/a/part", false).await?;
+        let crossing = client.rename("/a/part", "/part", false).await;
+        ensure!(
+            format!("{crossing:?}").contains("different partitions"),
+            "{crossing:?}"
+        );
+        assert_eq!(
+            client.read("/a/part").await?.read_range(0, 6).await?,
+            b"inside"[..]
+        );
+        assert_eq!(client.get_content_summary("/").await?.length, 9);
+        assert!(client.delete("/a/tmp", true).await?);
+        assert_eq!(lab.sh(&up.mount, "cat a/*")?, "inside");
+        Ok(())
+    })
 }

@@ -28,6 +28,7 @@ mod mount_options;
 mod mounts;
 mod olg;
 mod open_files;
+mod partitions;
 mod parts;
 mod permissions;
 mod placement;

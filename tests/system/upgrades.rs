@@ -69,6 +69,31 @@ fn directories_of_format_3_open_with_their_contents() -> Result<()> {
 }
 
 #[test]
+fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let (fixture, flags) = ("5069369/killed", ["--insecure", "--partition", "/new"]);
+    let lab = unpack(fixture)?;
+    let refusal = format!(
+        "{:?}",
+        Up::start(&lab, &["--insecure", "--partition", "/first"]).err()
+    );
+    ensure!(refusal.contains("the directory is not empty"), "{refusal}");
+    let up = Up::start(&lab, &flags)?;
+    lab.sh(&up.mount, "cp -a first new/ && sync new")?;
+    up.kill()?;
+    let up = Up::start(&lab, &flags)?;
+    lab.sh(&up.mount, "diff -r --no-dereference first new/first | grep -v '^File .* is a ' && exit 1; rm -r new/first")?;
+    up.boomfs(&["fsck", "--strict"])?;
+    let old = format!(
+        "'{FIXTURES}/contents.sh' mnt | diff '{FIXTURES}/{fixture}.contents' - | grep '^< [^.]\\|^< \\./' || true"
+    );
+    assert_eq!(lab.sh(&lab.path("."), &old)?, "");
+    up.stop()
+}
+
+#[test]
 fn directories_of_format_2_run_as_open_clusters_with_a_warning() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());

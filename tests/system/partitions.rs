@@ -1,0 +1,245 @@
+//! A partitioned namespace, through a mount and the command line.
+
+use crate::{MINUTE, lab};
+use anyhow::{Result, ensure};
+use boomfs_drill::cluster::Cluster;
+use boomfs_tests::{Fuse, Port, Tree, Up, differences, eventually, fuse};
+use serde_json::Value;
+
+const TWO: [&str; 4] = ["--partition", "/a", "--partition", "/deep/b"];
+
+fn refusal<T>(result: Result<T>) -> String {
+    result
+        .err()
+        .map_or_else(|| "no refusal".to_owned(), |why| format!("{why:#}"))
+}
+
+#[test]
+fn programs_see_one_tree() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let tree = Tree::generate(&lab.path("tree"), 60, 3)?;
+    let up = Up::start(&lab, &TWO)?;
+    let source = tree.path.display();
+    lab.sh(
+        &up.mount,
+        &format!("cp -a {source} a/ && cp -a a/tree . && mv a/tree deep/b/ && sync deep"),
+    )?;
+    lab.sh(&up.mount, "head -c 3000000 /dev/urandom >a/big; cp a/big deep/b/big; cmp a/big deep/b/big; sync a/big")?;
+    assert_eq!(
+        lab.sh(
+            &up.mount,
+            "chmod 710 a; ls -l | grep ' a$' | cut -c1-10; cd deep/b; cd -P ../../a; ls"
+        )?,
+        "drwx--x---\nbig\n"
+    );
+    for (script, error) in [
+        ("ln a/big big", "cross-device"),
+        ("mv deep other", "busy"),
+        ("rm a/big; rmdir a", "busy"),
+    ] {
+        let refusal = refusal(lab.sh(&up.mount, script));
+        ensure!(refusal.contains(error), "{refusal}");
+    }
+    up.kill()?;
+
+    let up = Up::start(&lab, &[])?;
+    assert_eq!(
+        differences(&tree.path, &up.mount.join("deep/b/tree"))?,
+        [""; 0]
+    );
+    assert_eq!(differences(&tree.path, &up.mount.join("tree"))?, [""; 0]);
+    lab.sh(&up.mount, "echo text >deep/b/f; ln -s /deep/b/f a/link")?;
+    assert_eq!(up.boomfs(&["fs", "cat", "/a/link"])?, "text\n");
+    let files = up.boomfs(&["query", "--json", "? paths(Path) :- file(Path, _, _);"])?;
+    assert_eq!(
+        format!("{}\n", files.lines().count()),
+        lab.sh(&up.mount, "find . -type f -printf '\\n' | wc -l")?
+    );
+    ensure!(
+        files
+            .lines()
+            .any(|line| line == r#"{"Partition":"/deep/b","Path":"/deep/b/f"}"#),
+        "{files}"
+    );
+    let status = up.status()?;
+    assert_eq!(
+        (&status["verdict"], &status["partitions"][2]["path"]),
+        (&"healthy".into(), &"/deep/b".into())
+    );
+    up.boomfs(&["fsck", "--strict"])?;
+    up.stop()
+}
+
+#[test]
+fn administration_covers_every_partition() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(
+        &lab,
+        &[
+            "--partition",
+            "/a",
+            "--datanodes",
+            "3",
+            "--replication",
+            "2",
+        ],
+    )?;
+    up.boomfs(&["trash", "enable"])?;
+    lab.sh(
+        &up.mount,
+        "for n in $(seq 12); do echo $n >f$n; echo $n >a/f$n; done; mkdir a/q; rm f1 a/f1",
+    )?;
+    assert_eq!(up.boomfs(&["trash", "ls", "--json"])?.lines().count(), 2);
+    up.boomfs(&["trash", "restore", "/a/f1"])?;
+    up.boomfs(&["quota", "/a/q", "--max-files", "5"])?;
+    ensure!(up.boomfs(&["quota"])?.contains("/a/q"));
+    ensure!(
+        refusal(up.boomfs(&["quota", "/", "--max-files", "99"])).contains("cannot span partitions")
+    );
+
+    let node = up.status()?["datanodes"][0]["node"].to_string();
+    up.boomfs(&["datanode", "drain", &node])?;
+    assert_eq!(up.status()?["datanodes"][0]["blocks"], 0);
+
+    up.boomfs(&["backup", "backup"])?;
+    lab.sh(
+        &up.mount,
+        "echo later >a/later; echo later >later; sync later a/later",
+    )?;
+    up.stop()?;
+    ensure!(
+        refusal(
+            lab.boomfs(&["restore", "backup.1", "--data", "data", "--replace"])?
+                .ok()
+        )
+        .contains("nothing was changed")
+    );
+    std::fs::remove_dir_all(lab.path("data/partition-1/namenode"))?;
+    lab.boomfs(&["restore", "backup.1", "--data", "data/partition-1"])?
+        .ok()?;
+    let up = Up::start(&lab, &[])?;
+    eventually(MINUTE, "the restore", || {
+        up.boomfs(&["restore", "finish", "--discard", "--partition", "/a"])
+    })?;
+    assert_eq!(
+        lab.sh(
+            &up.mount,
+            "echo new >a/new; cat a/f1 a/f12 a/new later; ls a | grep -c later || true"
+        )?,
+        "1\n12\nnew\nlater\n0\n"
+    );
+    up.boomfs(&["fsck", "--strict"])?;
+    up.stop()
+}
+
+#[test]
+fn a_running_cluster_gains_a_partition_and_refuses_mistakes() -> Result<()> {
+    let lab = lab()?;
+    let mut cluster = Cluster::start(&lab.plan(1, 1))?;
+    let root = cluster.addrs().join(",");
+    let boomfs = |args: &[&str]| lab.boomfs(&[args, &["--namenodes", &root]].concat())?.ok();
+    let start = |name: &str, flag: &str, others: &str| {
+        let port = Port::take()?;
+        let mut process = lab.start(&[
+            "namenode",
+            "--data",
+            name,
+            "--listen",
+            &port.addr(),
+            flag,
+            others,
+        ])?;
+        process.ready(MINUTE)?;
+        anyhow::Ok((port.addr(), process, port))
+    };
+    let refuses = |args: &[&str], why: &str| {
+        let refusal = refusal(boomfs(args));
+        ensure!(refusal.contains(why), "{args:?}: {refusal}");
+        Ok(())
+    };
+    let (first, mut process, _port) = start("first", "--partition-of", &root)?;
+    lab.boomfs(&["fs", "--namenodes", &root, "mkdir", "-p", "/full/d"])?
+        .ok()?;
+    refuses(
+        &["partition", "add", "/full", &first],
+        "the directory is not empty",
+    )?;
+    refuses(
+        &["partition", "add", "/a", &root],
+        "is a NameNode of a root partition",
+    )?;
+    boomfs(&["partition", "add", "/a", &first])?;
+    boomfs(&["partition", "add", "/a", &first])?;
+    refuses(
+        &["partition", "add", "/b", &first],
+        "already serves the partition /a",
+    )?;
+    ensure!(refusal(start("nested", "--partition-of", &first)).contains("partitions do not nest"));
+
+    let (second, _process, _port) = start("second", "--join", &first)?;
+    refuses(
+        &["namenode", "add", &second],
+        "it has joined the partition /a",
+    )?;
+    refuses(&["status", "--partition", "/b"], "the partitions are /, /a")?;
+    let mut stray = lab.start(&["datanode", "--data", "stray", "--namenodes", &first])?;
+    eventually(MINUTE, "the refusal", || {
+        ensure!(
+            stray
+                .stderr()
+                .concat()
+                .contains("addresses of the root partition")
+        );
+        Ok(())
+    })?;
+    stray.kill()?;
+
+    process.kill()?;
+    let status: Value = serde_json::from_str(&boomfs(&["status", "--json"])?)?;
+    ensure!(
+        status["verdict"]
+            .to_string()
+            .contains("partition /a: unavailable"),
+        "{status}"
+    );
+    refuses(
+        &["revoke", "12345", "--timeout", "2"],
+        "have not confirmed it: /a",
+    )?;
+    refuses(
+        &["query", "? file(P, I, S);", "--timeout", "2"],
+        "partition /a",
+    )?;
+    // The only NameNode returns at another address.
+    let (moved, _process, _port) = start("first", "--partition-of", &root)?;
+    std::fs::write(lab.path("text"), "text")?;
+    lab.boomfs(&["fs", "--namenodes", &root, "put", "text", "/a/text"])?
+        .ok()?;
+    ensure!(boomfs(&["partition", "list"])?.contains(&moved));
+    cluster.kill_datanode(0)
+}
+
+#[test]
+fn the_rest_of_the_tree_outlives_the_majority_of_a_partition() -> Result<()> {
+    let ran = lab()?.boomfs(&[
+        "drill",
+        "kill-partition",
+        "--rounds",
+        "1",
+        "--clients",
+        "2",
+        "--pause",
+        "0.02",
+    ])?;
+    ensure!(
+        ran.stderr.contains("killed 2 NameNode(s) of /partition"),
+        "{ran}"
+    );
+    ran.ok().map(drop)
+}
