@@ -2,6 +2,7 @@
 
 pub mod agg;
 pub mod changes;
+mod compaction;
 pub mod events;
 pub mod flows;
 mod gaps;

@@ -219,6 +219,12 @@ impl Node {
         self.state.flows_mut().take_view_changes();
     }
 
+    /// Does a bounded step of the merging that frees memory after changes have stopped. No row changes. Returns false if
+    /// nothing was left to do.
+    pub fn compact(&mut self) -> bool {
+        self.state.flows_mut().compact_step()
+    }
+
     /// Performs the first run. If the store is `new`, also inserts the facts of durable tables.
     ///
     /// # Errors

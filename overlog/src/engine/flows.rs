@@ -2,6 +2,7 @@
 
 use crate::api::{Options, RunError};
 use crate::digest::{self, Digest};
+use crate::engine::compaction::FEW_ROWS;
 use crate::engine::index::{self, Batches, Scan, Snapshot};
 use crate::engine::load::Loader;
 use crate::engine::recent::Recent;
@@ -224,6 +225,21 @@ impl Flows {
         self.touched.insert(rel);
         self.behind.insert(rel);
         self.catch_up_with(&[rel]);
+    }
+
+    /// Flushes a large write buffer or does one step of merging. Returns false if neither was needed.
+    pub(crate) fn compact_step(&mut self) -> bool {
+        let is_large = |id: &IndexId| self.recent.get(id.0).is_some_and(|r| r.rows() >= FEW_ROWS);
+        let mut behind = self.behind.iter().copied();
+        if let Some(rel) = behind.find(|rel| self.indexes.of(*rel).iter().any(is_large)) {
+            self.catch_up_with(&[rel]);
+            return true;
+        }
+        let merged = self.tables.values_mut().find_map(TableWriter::merge_step);
+        if let Some(cached) = merged.and_then(|id| self.batches.get_mut(id.0)) {
+            *cached = None;
+        }
+        merged.is_some()
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.

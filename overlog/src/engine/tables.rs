@@ -1,5 +1,6 @@
 //! Tables: an arrangement for each column order that rules use, which the dataflows of views import.
 
+use crate::engine::compaction::Backlog;
 use crate::engine::load::Loader;
 use crate::engine::recent::Recent;
 use crate::engine::spine::{
@@ -38,6 +39,7 @@ struct Arrangement {
     /// Whether batches get a hash index. Secondary indexes are only scanned, unless a join has set their key.
     hashed: bool,
     writer: TraceWriter<RowSpine<Tick>>,
+    backlog: Backlog,
 }
 
 /// Writes a table's arrangements. Building a batch would dominate a small tick, so changes are buffered until there are
@@ -56,7 +58,9 @@ impl TableWriter {
             let def = indexes.get(*id);
             let primary = arrangements.is_empty();
             let info = || OperatorInfo::new(id.0, id.0, Rc::from([id.0]));
-            let (trace, writer) = RowTrace::new(RowSpine::new(info(), None, None), info(), None);
+            let (mut spine, backlog) = (RowSpine::new(info(), None, None), Backlog::default());
+            spine.set_exert_logic(backlog.policy());
+            let (trace, writer) = RowTrace::new(spine, info(), None);
             traces.insert(*id, trace);
             arrangements.push(Arrangement {
                 id: *id,
@@ -65,6 +69,7 @@ impl TableWriter {
                 key_columns: def.key_columns,
                 identity: def.unique_width,
                 writer,
+                backlog,
             });
         }
         let flow = TableWriter {
@@ -101,6 +106,14 @@ impl TableWriter {
             }
         }
         self.now = now;
+    }
+
+    /// Does one step of merging, and returns the arrangement that needed it.
+    pub(crate) fn merge_step(&mut self) -> Option<IndexId> {
+        let mut arrangements = self.arrangements.iter_mut();
+        let arrangement = arrangements.find(|a| a.backlog.has_work())?;
+        arrangement.writer.exert();
+        Some(arrangement.id)
     }
 
     /// Inserts rows at time `now - 1` and advances the traces to `now`. The write buffers must be empty.

@@ -216,3 +216,35 @@ fn scans_of_a_queue_jump_over_deleted_rows_and_find_new_ones() {
     // Without gaps, the scans would pass 600,000 deleted rows.
     assert!(passed < 60_000, "{passed} deleted rows were passed");
 }
+
+#[test]
+fn compaction_frees_deleted_rows_and_changes_no_others() {
+    let mut sources = Sources::new();
+    sources.add("test.olg", PROGRAM);
+    let (program, _) = compile("test.olg", &sources, &[], CompileOptions::default()).unwrap();
+    let indexes = Arc::new(Schedule::new(&program).unwrap().1);
+    let rel = program.find("t").unwrap();
+    let options = Options::new(Value::addr("node"));
+    let mut flows = Flows::new(Arc::new(program), Arc::clone(&indexes), &options).unwrap();
+    let row = |n: i64| row((n, 0), &(format!("c{}", n % 5), n));
+    let (mut random, mut live) = (Random(5), 0..0);
+    for _ in 0..6 {
+        let end = live.end + random.below(30_000);
+        let start = live.start + random.below(end - live.start);
+        let inserted = (live.end..end).map(|n| (rel, row(n), true));
+        let deleted = (live.start..start).map(|n| (rel, row(n), false));
+        for changes in [Vec::from_iter(inserted), Vec::from_iter(deleted)] {
+            changes.chunks(100).for_each(|some| flows.change(some));
+        }
+        live = start..end;
+        assert!((0..10_000).any(|_| !flows.compact_step()), "it never ends");
+        for id in indexes.of(rel) {
+            let snapshot = flows.snapshot(*id);
+            let stored: usize = snapshot.batches.iter().map(|batch| batch.updates).sum();
+            let mut rows = all_rows(snapshot, indexes.get(*id));
+            rows.sort_unstable();
+            assert_eq!(rows, Vec::from_iter(live.clone().map(row)));
+            assert!(stored <= rows.len() * 9 / 7 + 512, "{stored} for {live:?}");
+        }
+    }
+}
