@@ -44,11 +44,14 @@ impl Row {
 
     /// Validates untrusted bytes. Returns `None` unless they are exactly `columns` packed values.
     pub fn check(bytes: Vec<u8>, columns: usize) -> Option<Row> {
-        let mut rest: &[u8] = &bytes;
-        for _ in 0..columns {
-            rest = pass(rest, 0)?;
-        }
+        let rest = (0..columns).try_fold(bytes.as_slice(), |rest, _| pass(rest, 0))?;
         rest.is_empty().then(|| Row::from_bytes(bytes))
+    }
+
+    /// Validates a row at the start of untrusted bytes. Returns it and the bytes that follow.
+    pub fn check_first(bytes: &[u8], columns: usize) -> Option<(Row, &[u8])> {
+        let rest = (0..columns).try_fold(bytes, |rest, _| pass(rest, 0))?;
+        Some((Row(bytes.get(..bytes.len() - rest.len())?.into()), rest))
     }
 
     /// The packed bytes.

@@ -3,7 +3,7 @@
 use super::StoreError;
 use crate::planted::next_level;
 use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, record_len};
-use overlog::{Row, packed};
+use overlog::Row;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -248,16 +248,9 @@ pub fn split(bytes: &[u8], count: u64, columns: u32) -> Option<Vec<Row>> {
     let mut rest = bytes;
     let mut rows = Vec::new();
     for _ in 0..count {
-        let mut len = 0;
-        for _ in 0..columns {
-            len += match packed::skip(rest.get(len..)?) {
-                0 => return None,
-                n => n,
-            };
-        }
-        let (row, behind) = rest.split_at_checked(len)?;
-        rows.push(Row::check(row.to_vec(), columns as usize)?);
-        rest = behind;
+        let row;
+        (row, rest) = Row::check_first(rest, columns as usize)?;
+        rows.push(row);
     }
     rest.is_empty().then_some(rows)
 }
