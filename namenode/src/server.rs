@@ -67,9 +67,9 @@ pub struct Config {
     pub join: Vec<String>,
     /// The address given to peers, `host:port`. Defaults to the listen address.
     pub advertise: Option<String>,
-    /// Maximum slots between checkpoints.
+    /// Maximum slots between checkpoints. Above 4,000,000 rows, it grows with the state.
     pub checkpoint_slots: u64,
-    /// Maximum log bytes between checkpoints.
+    /// Maximum log bytes between checkpoints. It grows likewise.
     pub checkpoint_bytes: u64,
     /// Size of a log segment, bytes.
     pub segment_bytes: u64,

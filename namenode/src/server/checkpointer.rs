@@ -26,13 +26,38 @@ const LEAST_SLOTS: u64 = 1_000;
 /// The interval grows by one slot per this many rows, because each checkpoint writes all rows.
 const ROWS_OF_A_SLOT: u64 = 20;
 
+/// Above this many rows, the configured intervals grow in proportion. Otherwise a large state would be written without
+/// pause, and a follower could not load it before the log has moved on.
+const ROWS_OF_AN_INTERVAL: u64 = 4_000_000;
+
+/// An idle NameNode writes a checkpoint after this fraction of the interval in bytes, which shortens its next start.
+const IDLE_PART: u64 = 8;
+
 /// After a failure, the interval is divided by this.
 const RETRY_PART: u64 = 4;
 
+/// The log between two checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Interval {
+    slots: u64,
+    bytes: u64,
+}
+
+impl Interval {
+    /// The interval for a state of this size. A small state is saved more often, which shortens replay.
+    fn for_rows(self, rows: u64) -> Interval {
+        let grown = |n: u64| n.max(n.saturating_mul(rows) / ROWS_OF_AN_INTERVAL);
+        let slots = (rows / ROWS_OF_A_SLOT).max(LEAST_SLOTS);
+        Interval {
+            slots: slots.min(grown(self.slots)),
+            bytes: grown(self.bytes),
+        }
+    }
+}
+
 /// Schedules and writes checkpoints.
 pub struct Checkpointer {
-    every_slots: u64,
-    every_bytes: u64,
+    configured: Interval,
     tables: Vec<RelId>,
     /// Names and numbers of columns.
     about: Vec<(String, u32)>,
@@ -41,10 +66,10 @@ pub struct Checkpointer {
     running: Option<Running>,
     /// The slot and log size at the start of the last checkpoint.
     since: (u64, u64),
-    /// Row count of the last checkpoint, or 0 before the first.
-    rows: u64,
     /// A checkpoint is due regardless of the interval.
     requested: bool,
+    /// The last checkpoint failed, so only further log entries cause another.
+    has_failed: bool,
     metrics: Arc<Metrics>,
 }
 
@@ -71,15 +96,17 @@ impl Checkpointer {
             )
         };
         Checkpointer {
-            every_slots: config.checkpoint_slots.max(1),
-            every_bytes: config.checkpoint_bytes.max(1),
+            configured: Interval {
+                slots: config.checkpoint_slots.max(1),
+                bytes: config.checkpoint_bytes.max(1),
+            },
             about: tables.iter().map(about).collect(),
             tables,
             replicated,
             running: None,
             since: (store.last_checkpoint, 0),
-            rows: 0,
             requested: false,
+            has_failed: false,
             metrics: store.metrics().clone(),
         }
     }
@@ -92,13 +119,6 @@ impl Checkpointer {
                     (r.snapshot.is_some() || r.slice.is_some()) && p.capacity() > 0
                 })
         })
-    }
-
-    /// Slots between checkpoints. A small state is saved more often, which shortens replay.
-    fn distance(&self) -> u64 {
-        (self.rows / ROWS_OF_A_SLOT)
-            .max(LEAST_SLOTS)
-            .min(self.every_slots)
     }
 
     /// Makes the next checkpoint due now.
@@ -120,18 +140,22 @@ impl Checkpointer {
         node: &Node,
         store: &Store,
         slot: u64,
+        is_idle: bool,
     ) -> Result<Option<u64>, ServerError> {
+        let interval = self.configured.for_rows(node.digest().rows);
         if self.running.is_none() {
             let (since_slot, since_bytes) = self.since;
+            let bytes = self.log_bytes().saturating_sub(since_bytes);
             let due = self.requested
-                || slot.saturating_sub(since_slot) >= self.distance()
-                || self.log_bytes().saturating_sub(since_bytes) >= self.every_bytes;
+                || slot.saturating_sub(since_slot) >= interval.slots
+                || bytes >= interval.bytes
+                || (is_idle && !self.has_failed && bytes >= interval.bytes / IDLE_PART);
             if slot > since_slot && due {
                 self.begin(node, store, slot);
             }
         }
         if self.running.as_ref().is_some_and(|r| r.task.is_finished()) {
-            return self.end().await;
+            return self.end(interval).await;
         }
         self.hand_over();
         Ok(None)
@@ -156,7 +180,6 @@ impl Checkpointer {
         ));
         let snapshot = Some(node.snapshot(&self.tables));
         self.since = (slot, self.log_bytes());
-        self.rows = 0;
         self.requested = false;
         self.running = Some(Running {
             snapshot,
@@ -189,7 +212,6 @@ impl Checkpointer {
                 if makes(Mistake::CheckpointLacksRows) {
                     slice.1.pop();
                 }
-                self.rows += slice.1.len() as u64;
                 place.send(slice);
             }
             None => {
@@ -200,7 +222,7 @@ impl Checkpointer {
         }
     }
 
-    async fn end(&mut self) -> Result<Option<u64>, ServerError> {
+    async fn end(&mut self, interval: Interval) -> Result<Option<u64>, ServerError> {
         let Some(running) = self.running.take() else {
             return Ok(None);
         };
@@ -208,6 +230,7 @@ impl Checkpointer {
             Ok(outcome) => outcome,
             Err(e) => return Err(ServerError::Thread(e.to_string())),
         };
+        self.has_failed = outcome.is_err();
         let e = match outcome {
             Ok(kept) if makes(Mistake::TruncatesTooFar) => return Ok(Some(kept + 120)),
             Ok(kept) => return Ok(Some(kept)),
@@ -220,7 +243,7 @@ impl Checkpointer {
         tracing::warn!("checkpoint failed and will be retried; the log is intact: {e}");
         let (slot, bytes) = self.since;
         let back = |now: u64, every: u64| now.saturating_sub(every - every / RETRY_PART);
-        self.since = (back(slot, self.distance()), back(bytes, self.every_bytes));
+        self.since = (back(slot, interval.slots), back(bytes, interval.bytes));
         Ok(None)
     }
 
@@ -336,4 +359,19 @@ pub fn durable_tables(program: &Program) -> (Vec<RelId>, Vec<RelId>) {
         }
     }
     (replicated, local)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_interval_grows_with_the_state() {
+        let interval = |slots, bytes| Interval { slots, bytes };
+        let usual = interval(5_000, 32 << 20);
+        assert_eq!(usual.for_rows(10), interval(1_000, 32 << 20));
+        assert_eq!(usual.for_rows(2_000_000), usual);
+        assert_eq!(usual.for_rows(20_000_000), interval(25_000, 160 << 20));
+        assert_eq!(interval(20, 99).for_rows(10), interval(20, 99));
+    }
 }

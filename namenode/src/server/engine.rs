@@ -46,6 +46,9 @@ const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);
 
+/// The time without a committed slot after which the NameNode compacts its tables and may write an early checkpoint.
+const QUIET_NS: i64 = 2_000_000_000;
+
 /// A timer of the rules.
 struct Timer {
     rel: RelId,
@@ -98,6 +101,10 @@ pub struct Engine {
     /// Slots and their values, as rows of `decided`.
     decisions: VecDeque<Row>,
     applied: u64,
+    /// When the last slot was applied, on the monotonic clock.
+    applied_ns: i64,
+    /// The last cycle compacted a table, so there may be more to do.
+    is_compacting: bool,
     /// Digests of applied slots, as `state` rows that have not been fed to the rules yet.
     digests: Vec<Row>,
     /// The last slot whose digest is in the log.
@@ -147,6 +154,8 @@ impl Engine {
             timers,
             decisions: VecDeque::new(),
             applied,
+            applied_ns: mono_ns,
+            is_compacting: false,
             digests: Vec::new(),
             digest_logged: applied,
             fault: None,
@@ -239,6 +248,7 @@ impl Engine {
             || self.context.inbox.has_work()
             || self.queries.wait_ns(&self.rules.node) == 0
             || self.checkpointer.has_work()
+            || self.is_compacting
     }
 
     /// Until the next timer is due.
@@ -274,9 +284,13 @@ impl Engine {
         if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.folder).await {
             self.feed_one(rel, row);
         }
+        let is_idle = !is_loaded && now(&self.io).mono_ns - self.applied_ns >= QUIET_NS;
+        self.is_compacting = is_idle && self.rules.node.compact();
+        // A checkpoint's snapshot would keep the inputs of unfinished merges in memory.
+        let is_idle = is_idle && !self.is_compacting;
         let kept = self
             .checkpointer
-            .step(&self.rules.node, &self.store, self.applied)
+            .step(&self.rules.node, &self.store, self.applied, is_idle)
             .await?;
         if let Some(slot) = kept {
             self.feed_one(self.rules.inputs.truncate, input::truncate(slot));
@@ -528,6 +542,7 @@ impl Engine {
         let inputs = vec![(self.rules.inputs.decided, decided)];
         // The slot counts as applied even if the run fails: limits are deterministic, so it fails on every NameNode.
         self.applied = slot;
+        self.applied_ns = started.cast_signed();
         let early = u64::from(makes(Mistake::NotesAppliedTooSoon));
         self.store.log.set_applied(slot + early);
         self.metrics.applied_slot.store(slot, Ordering::Relaxed);

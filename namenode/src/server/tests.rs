@@ -455,3 +455,26 @@ fn checkpoints_are_made_on_the_way_and_the_log_stays_short() {
         assert!(raw.create(300, "f300").await.is_ok());
     });
 }
+
+#[test]
+fn an_idle_namenode_checkpoints_a_long_log_once() {
+    let world = World::new(4);
+    world.run(async {
+        let (io, client) = (world.node("nn"), world.node("client"));
+        let config = Config {
+            checkpoint_bytes: 256 << 10,
+            ..config(Path::new("/nn"), "nn:9000")
+        };
+        let server = start_toy(&io, config).await;
+        let checkpoints = || server.metrics().checkpoints.load(Ordering::Relaxed);
+        let mut raw = Raw::client(&client, server.addr(), None).await;
+        raw.create(1, "first").await.unwrap();
+        client.sleep(Duration::from_secs(3)).await;
+        for seq in 2..=300 {
+            raw.create(seq, &format!("f{seq}")).await.unwrap();
+        }
+        assert_eq!(checkpoints(), 0);
+        client.sleep(Duration::from_secs(9)).await;
+        assert_eq!(checkpoints(), 1);
+    });
+}
