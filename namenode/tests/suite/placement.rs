@@ -105,6 +105,37 @@ fn a_new_block_goes_to_several_hosts_and_racks() {
 }
 
 #[test]
+fn a_sample_of_a_large_cluster_places_as_well_as_all_of_it() {
+    let name = |n: usize| &*n.to_string().leak();
+    // One rack, a second one with a single DataNode, and many.
+    let layouts: [(fn(usize) -> usize, usize); 3] = [(|_| 0, 1), (|n| n / 79, 2), (|n| n / 8, 3)];
+    for (rack, racks) in layouts {
+        let all = Vec::from_iter((0..80).map(|n| (name(n.min(78) / 2 + n / 79), name(rack(n)))));
+        let (mut c, mut a, nodes, sites) = cluster(3, &all);
+        let ino = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
+        let (mut used, mut fewest) = (BTreeSet::new(), usize::MAX);
+        for round in 0..5 {
+            pass(&mut c, &a, &nodes, 1);
+            let add = |n: i64| cmd("add_block", ino, "", [i((round * 30 + n) * 65_536), none()]);
+            let mut of_round = BTreeSet::new();
+            for added in c.batch(&mut a, &Vec::from_iter((0..30).map(add))) {
+                let block = Block::from(added.unwrap().as_slice()).nodes;
+                assert_eq!(distinct(&sites, &block), (3, racks), "{block:?}");
+                of_round.extend(block);
+            }
+            fewest = fewest.min(of_round.len());
+            used.extend(of_round);
+        }
+        assert!(fewest < 40, "{fewest} DataNodes are no sample");
+        assert!(used.len() > 60, "only {} got blocks", used.len());
+
+        let block = file(&mut c, &mut a, "short", &nodes[..1]);
+        obey(&mut c, &a, &nodes, 3);
+        assert_eq!(distinct(&sites, &having(&mut c, block)), (3, racks));
+    }
+}
+
+#[test]
 fn a_host_is_taken_twice_when_there_is_no_other_with_room() {
     let sites = [("h1", "r"), ("h1", "r"), ("h2", "r"), ("h3", "r")];
     let (mut c, mut a, nodes, sites) = cluster(3, &sites);
