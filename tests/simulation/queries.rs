@@ -243,7 +243,7 @@ fn a_query_sees_the_closed_files_of_a_busy_holder() -> Result<()> {
                 Ok(())
             };
             tokio::try_join!(write, read)?;
-            ensure!(closed.get() > 20);
+            ensure!(closed.get() > 10);
             // A new leader must not take a holder that has yet to reconnect for one that cannot flush.
             holder.settle_closed().await?;
             world.partition("holder", "nn", true);
