@@ -199,6 +199,7 @@ function partitionPanel(report) {
     return [partitions(rows)];
   });
   shown.element.hidden = true;
+  shown.element.classList.add("wide");
   return shown;
 }
 
