@@ -9,18 +9,18 @@ Each binary gets its own cluster with one NameNode. Their restarts alternate.
 
 import argparse
 import os
-import re
 import statistics
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
-from clusters import Processes
+from clusters import Processes, wait_for
 
 POPULATE = ROOT / "target/release/examples/populate"
 PER_DIRECTORY = 1000
@@ -31,6 +31,8 @@ SETTLE_SECONDS = 12
 class Cluster(Processes):
     """One NameNode of a binary."""
 
+    command_seconds = 3600
+
     def __init__(self, cleanup: ExitStack, binary: Path) -> None:
         super().__init__(cleanup)
         self.binary = binary
@@ -39,17 +41,12 @@ class Cluster(Processes):
         self.run(binary, "namenode", "format", "--data=nn")
         self.start("nn", binary, "namenode", "--data=nn", f"--listen={self.namenode}")
         time.sleep(SETTLE_SECONDS)
-        self.empty = self.memory("VmRSS")
-
-    def memory(self, field: str) -> int:
-        status = Path(f"/proc/{self.running['nn'].pid}/status").read_text()
-        [kibibytes] = re.findall(rf"{field}:\s*(\d+)", status)
-        return int(kibibytes) * 1024
+        self.empty = self.memory("nn")
 
     def growth(self) -> int:
         """Memory beyond that of an empty NameNode."""
         time.sleep(SETTLE_SECONDS)
-        return self.memory("VmRSS") - self.empty
+        return self.memory("nn") - self.empty
 
     def create_empty(self, files: int) -> None:
         self.run(POPULATE, self.namenode, "empty", str(files))
@@ -85,13 +82,38 @@ class Cluster(Processes):
         self.run(self.binary, "query", self.find, "? usage(Inodes, _);")
         return time.perf_counter() - start
 
+    def churn(self) -> int:
+        """Creates and deletes files for five seconds. Returns the commands per second."""
+        return int(self.run(POPULATE, self.namenode, "churn", "5"))
+
+    def restart_after_load(self) -> float:
+        self.churn()
+        return self.restart()
+
+    def block_reports(self) -> str:
+        """The seconds, and those of CPU time, from a restart to the last block report."""
+        self.restart()
+        start, cpu = time.perf_counter(), self.cpu_seconds("nn")
+        query = ["query", self.find, "--json", "? n(N) :- node(N, Reported: true);"]
+        wait_for("reports", lambda: self.run(self.binary, *query).count("\n") == 3)
+        return f"{time.perf_counter() - start:.1f}, {self.cpu_seconds('nn') - cpu:.1f}"
+
     def checkpoint_under_load(self) -> list[int]:
         """The commands per second in each five seconds until a checkpoint is complete."""
         folder = self.directory / "nn/checkpoints"
         before, rates = set(folder.glob("*.ckpt")), []
         while set(folder.glob("*.ckpt")) <= before:
-            rates.append(int(self.run(POPULATE, self.namenode, "churn", "5")))
+            rates.append(self.churn())
         return rates
+
+    def add_follower_under_load(self) -> float:
+        with ThreadPoolExecutor(1) as pool:
+            added = pool.submit(self.add_follower)
+            while not added.done():
+                # The load generator does not retry during the change of members.
+                with suppress(RuntimeError):
+                    self.churn()
+            return added.result()
 
     def add_follower(self) -> float:
         """The seconds until a new NameNode has the state and votes."""
@@ -117,19 +139,28 @@ def main() -> None:
         def show(label: str, values: list[object]) -> None:
             print(f"{label:40}" + "".join(f"{v!s:>20}" for v in values), flush=True)
 
+        def show_restarts(label: str, restart: Callable[[Cluster], float]) -> None:
+            rounds = [[restart(c) for c in clusters] for _ in range(args.rounds)]
+            medians = map(statistics.median, zip(*rounds, strict=True))
+            show(label, [f"{seconds:.2f}" for seconds in medians])
+
         for cluster in clusters:
             create = cluster.create_with_blocks if args.blocks else cluster.create_empty
             create(args.files)
         show("bytes per file, as created", [c.growth() // args.files for c in clusters])
-        rounds = [[c.restart() for c in clusters] for _ in range(args.rounds)]
-        medians = [statistics.median(times) for times in zip(*rounds, strict=True)]
-        show("restart, seconds", [f"{seconds:.2f}" for seconds in medians])
+        show_restarts("restart when idle, seconds", Cluster.restart)
+        if args.blocks:
+            show(
+                "block reports, seconds and CPU", [c.block_reports() for c in clusters]
+            )
         show("bytes per file, restarted", [c.growth() // args.files for c in clusters])
-        peaks = [c.memory("VmHWM") - c.empty for c in clusters]
+        peaks = [c.memory("nn", "VmHWM") - c.empty for c in clusters]
         show("peak bytes per file", [peak // args.files for peak in peaks])
         rates = [c.checkpoint_under_load() for c in clusters]
         show("commands/s until a checkpoint", [f"{min(r)} to {max(r)}" for r in rates])
-        show("new follower, seconds", [f"{c.add_follower():.1f}" for c in clusters])
+        show_restarts("restart after load, seconds", Cluster.restart_after_load)
+        seconds = [c.add_follower_under_load() for c in clusters]
+        show("new follower under load, seconds", [f"{s:.1f}" for s in seconds])
 
 
 if __name__ == "__main__":

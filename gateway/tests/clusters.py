@@ -1,6 +1,7 @@
 """Clusters of real processes for the Hadoop tests and the HDFS benchmark."""
 
 import os
+import re
 import socket
 import subprocess
 import tempfile
@@ -33,6 +34,7 @@ class Processes:
     """A temporary directory and processes in it, all removed when `cleanup` closes."""
 
     host = "127.0.0.1"
+    command_seconds = 5 * DEADLINE_SECONDS
 
     def __init__(self, cleanup: ExitStack) -> None:
         self.cleanup = cleanup
@@ -60,7 +62,7 @@ class Processes:
             env=self.environment,
             capture_output=True,
             text=True,
-            timeout=5 * DEADLINE_SECONDS,
+            timeout=self.command_seconds,
             check=False,
         )
         if done.returncode != 0:
@@ -87,6 +89,17 @@ class Processes:
     def kill(self, name: str) -> None:
         self.running[name].kill()
         self.running[name].wait(DEADLINE_SECONDS)
+
+    def cpu_seconds(self, name: str) -> float:
+        stat = Path(f"/proc/{self.running[name].pid}/stat").read_text()
+        ticks = stat.rpartition(")")[2].split()[11:13]
+        return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+    def memory(self, name: str, field: str = "VmRSS") -> int:
+        """A size in a process's status, in bytes."""
+        status = Path(f"/proc/{self.running[name].pid}/status").read_text()
+        [kibibytes] = re.findall(rf"{field}:\s*(\d+)", status)
+        return int(kibibytes) * 1024
 
     def java(self, source: Path, *arguments: str | Path) -> str:
         """Compiles and runs a Hadoop client with the configuration in `conf`."""
