@@ -101,6 +101,8 @@ impl What {
     pub fn steps(&self) -> usize {
         match self {
             What::Command { steps, .. } | What::Read { steps, .. } => *steps,
+            // The large events are block reports, and a replica in them takes about this many bytes.
+            What::Event(_, row) => row.as_bytes().len() / 10,
             _ => 0,
         }
     }

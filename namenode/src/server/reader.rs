@@ -50,7 +50,7 @@ const MESSAGE_DEADLINE: Duration = Duration::from_secs(60);
 const BURST: usize = 256;
 
 /// The most replicas in one event.
-const REPORT_PIECE: usize = 4_096;
+const REPORT_PIECE: usize = 1_024;
 
 /// Why reading ended.
 #[derive(Debug, thiserror::Error)]

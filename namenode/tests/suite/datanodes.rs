@@ -722,6 +722,68 @@ fn blocks_that_this_log_has_not_given_out_are_never_deleted() {
 }
 
 #[test]
+fn a_full_report_replaces_the_replicas_part_by_part_in_any_order() {
+    let (mut c, _, nodes) = cluster(1, 1);
+    let mut part = |ends, blocks: &[i64]| {
+        let replicas = Vec::from_iter(blocks.iter().map(|block| (1_000 + block, 1, 1)));
+        c.report("d1", nodes[0].1, ends, &replicas);
+        let rows = c.rows("replica");
+        Vec::from_iter(rows.iter().map(|row| row[0].as_int().unwrap() - 1_000))
+    };
+    assert_eq!(part((true, true), &[1, 2, 3, 5, 7, 9]), [1, 2, 3, 5, 7, 9]);
+    assert_eq!(part((true, false), &[3, 1]), [1, 3, 5, 7, 9]);
+    assert_eq!(part((false, false), &[6]), [1, 3, 6, 7, 9]);
+    assert_eq!(part((false, false), &[5]), [1, 3, 5, 6, 7, 9]);
+    assert_eq!(part((false, true), &[7]), [1, 3, 5, 6, 7]);
+    // A report that was cut off does not affect the next one.
+    assert_eq!(part((true, false), &[1, 3, 5]), [1, 3, 5, 6, 7]);
+    assert_eq!(part((true, false), &[]), [1, 3, 5, 6, 7]);
+    assert_eq!(part((false, true), &[6]), [6]);
+}
+
+#[test]
+fn neither_a_long_report_nor_a_pause_of_the_namenode_kills_a_datanode() {
+    let (mut c, _, nodes) = cluster(1, 1);
+    for part in 0..15 {
+        c.report(
+            "d1",
+            nodes[0].1,
+            (part == 0, false),
+            &[(1_000 + part, 1, 1)],
+        );
+        c.pass(1);
+    }
+    assert_eq!(c.rows("replica").len(), 15);
+    c.mono += 20_000_000_000;
+    c.pass(1);
+    assert_eq!(c.rows("up").len(), 1);
+    c.pass(1);
+    assert_eq!(c.rows("up").len(), 0);
+}
+
+#[test]
+fn the_replicas_of_a_dead_datanode_are_forgotten_in_steps() {
+    let (mut c, _, nodes) = cluster(1, 1);
+    let node = nodes[0].1;
+    let replicas = Vec::from_iter((1_000..2_100).map(|block| (block, 1, 1)));
+    let state = |c: &mut Real| ["replica", "up", "dying"].map(|table| c.rows(table).len());
+    c.report("d1", node, (true, true), &replicas);
+    c.pass(11);
+    assert_eq!(state(&mut c), [588, 1, 1]);
+    // A late report on the old connection is refused, but a new handshake ends the expiry.
+    c.report("d1", node, (true, true), &replicas);
+    assert_eq!(state(&mut c), [588, 1, 1]);
+    c.greet("d1", node, 1, "d1:1");
+    c.report("d1", node, (true, true), &replicas);
+    c.pass(10);
+    assert_eq!(state(&mut c), [1_100, 1, 0]);
+    c.pass(2);
+    assert_eq!(state(&mut c), [76, 1, 1]);
+    c.pass(1);
+    assert_eq!(state(&mut c), [0, 0, 0]);
+}
+
+#[test]
 fn blocks_of_other_partitions_are_never_deleted() {
     let (mut c, _, nodes) = cluster(1, 1);
     let (first, node) = (2 << 53, nodes[0].1);
