@@ -7,7 +7,7 @@ use boomfs_io::Io;
 use std::time::Duration;
 
 /// Timeout of a membership change. A new NameNode may have to fetch the whole state first.
-const IN_FORCE: Duration = Duration::from_secs(120);
+const IN_FORCE: Duration = Duration::from_secs(600);
 /// Timeout for reading the identity of a new NameNode.
 pub const IDENTIFY: Duration = Duration::from_secs(10);
 /// Polling interval.
@@ -127,7 +127,13 @@ async fn wait(
     fits: impl Fn(&[NameNodeStatus]) -> bool,
 ) -> anyhow::Result<()> {
     let started = io.mono_ns();
-    while !fits(&client.status().await?.namenodes) {
+    loop {
+        match client.status().await {
+            Ok(status) if fits(&status.namenodes) => return Ok(()),
+            // There is no leader while a NameNode that the majority needs is loading a large state.
+            Err(why) if why.errno() != errno::ETIMEDOUT => return Err(why.into()),
+            _ => {}
+        }
         if !in_time(io, started) {
             return Err(anyhow!(
                 "{missing} after {} s; check that it is running and that the other NameNodes can reach it",
@@ -136,5 +142,4 @@ async fn wait(
         }
         io.sleep(POLL).await;
     }
-    Ok(())
 }
