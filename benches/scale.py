@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -92,11 +92,12 @@ class Cluster(Processes):
 
     def block_reports(self) -> str:
         """The seconds, and those of CPU time, from a restart to the last block report."""
-        self.restart()
-        start, cpu = time.perf_counter(), self.cpu_seconds("nn")
+        self.kill("nn")
+        start = time.perf_counter()
+        self.start("nn")
         query = ["query", self.find, "--json", "? n(N) :- node(N, Reported: true);"]
         wait_for("reports", lambda: self.run(self.binary, *query).count("\n") == 3)
-        return f"{time.perf_counter() - start:.1f}, {self.cpu_seconds('nn') - cpu:.1f}"
+        return f"{time.perf_counter() - start:.1f}, {self.cpu_seconds('nn'):.1f}"
 
     def checkpoint_under_load(self) -> list[int]:
         """The commands per second in each five seconds until a checkpoint is complete."""
@@ -105,15 +106,6 @@ class Cluster(Processes):
         while set(folder.glob("*.ckpt")) <= before:
             rates.append(self.churn())
         return rates
-
-    def add_follower_under_load(self) -> float:
-        with ThreadPoolExecutor(1) as pool:
-            added = pool.submit(self.add_follower)
-            while not added.done():
-                # The load generator does not retry during the change of members.
-                with suppress(RuntimeError):
-                    self.churn()
-            return added.result()
 
     def add_follower(self) -> float:
         """The seconds until a new NameNode has the state and votes."""
@@ -159,8 +151,8 @@ def main() -> None:
         rates = [c.checkpoint_under_load() for c in clusters]
         show("commands/s until a checkpoint", [f"{min(r)} to {max(r)}" for r in rates])
         show_restarts("restart after load, seconds", Cluster.restart_after_load)
-        seconds = [c.add_follower_under_load() for c in clusters]
-        show("new follower under load, seconds", [f"{s:.1f}" for s in seconds])
+        seconds = [c.add_follower() for c in clusters]
+        show("new follower, seconds", [f"{s:.1f}" for s in seconds])
 
 
 if __name__ == "__main__":
