@@ -17,7 +17,7 @@ const SEEDS: u64 = 500;
 const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     (
         "promises and votes are told before they are stored",
-        179,
+        49,
         Some(Mistake::TellsBeforeStored),
     ),
     (
@@ -37,7 +37,7 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     ),
     (
         "an old leader still answers reads",
-        166,
+        170,
         Some(Mistake::ReadsWithoutLease),
     ),
     (
@@ -53,7 +53,7 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     ("one that lost its disk votes as before", 114, None),
     (
         "a retry is applied twice",
-        3,
+        6,
         Some(Mistake::Rule(
             "expects(Session, max(Next, Ack + 1), Ack, Old)",
             "expects(Session, Ack + 1, Ack, Old)",
