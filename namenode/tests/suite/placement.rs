@@ -108,9 +108,9 @@ fn a_new_block_goes_to_several_hosts_and_racks() {
 fn a_sample_of_a_large_cluster_places_as_well_as_all_of_it() {
     let name = |n: usize| &*n.to_string().leak();
     // One rack, a second one with a single DataNode, and many.
-    let layouts: [(fn(usize) -> usize, usize); 3] = [(|_| 0, 1), (|n| n / 79, 2), (|n| n / 8, 3)];
-    for (rack, racks) in layouts {
-        let all = Vec::from_iter((0..80).map(|n| (name(n.min(78) / 2 + n / 79), name(rack(n)))));
+    for (per_rack, racks) in [(80, 1), (79, 2), (8, 3)] {
+        let all =
+            Vec::from_iter((0..80).map(|n| (name(n.min(78) / 2 + n / 79), name(n / per_rack))));
         let (mut c, mut a, nodes, sites) = cluster(3, &all);
         let ino = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
         let (mut used, mut fewest) = (BTreeSet::new(), usize::MAX);
