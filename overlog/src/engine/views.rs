@@ -4,12 +4,15 @@
 mod aggregate;
 mod binding;
 mod body;
+mod local;
 mod merge;
 mod operators;
+mod pattern;
 mod totals;
+mod variables;
 
 use crate::engine::spine::{Diff, RowTrace, Tick};
-use crate::engine::tables::{Rows, arrange_by};
+use crate::engine::tables::{Rows, arrange_by, restore_order};
 use crate::ir::{Program, RelId, Rule};
 use crate::packed::Row;
 use crate::plan::graph::reads;
@@ -109,6 +112,8 @@ impl ViewFlow {
                     imported: BTreeMap::new(),
                     wholes: BTreeMap::new(),
                     sink: sink.clone(),
+                    is_recursive: false,
+                    follows_error: false,
                     made: BTreeMap::new(),
                 };
                 let mut results = Vec::new();
@@ -119,18 +124,23 @@ impl ViewFlow {
             };
             let mut exported = BTreeMap::new();
             for (rel, rows) in results {
-                for id in indexes.of(rel) {
+                for (at, id) in indexes.of(rel).iter().enumerate() {
                     let arranged = arrange_by(rows.clone(), indexes.get(*id));
-                    let stream = arranged.stream.clone().probe_with(&probe);
-                    drop(stream);
-                    exported.insert(*id, arranged.trace);
+                    exported.insert(*id, arranged.trace.clone());
+                    if at > 0 {
+                        arranged.stream.probe_with(&probe);
+                        continue;
+                    }
+                    // Opposite changes have cancelled in the arrangement, but not in `rows`.
+                    let (order, changes) =
+                        (indexes.get(*id).order.clone(), Rc::clone(&sink.changes));
+                    let net = arranged.as_collection(move |k, v| restore_order(k, v, &order));
+                    net.inner
+                        .inspect(move |(row, _, diff)| {
+                            changes.borrow_mut().push((rel, row.clone(), *diff))
+                        })
+                        .probe_with(&probe);
                 }
-                let changes = Rc::clone(&sink.changes);
-                rows.inner
-                    .inspect(move |(row, _, diff)| {
-                        changes.borrow_mut().push((rel, row.clone(), *diff))
-                    })
-                    .probe_with(&probe);
             }
             Ok::<_, (String, String)>(exported)
         })?;
@@ -186,6 +196,8 @@ fn recursive_views<'scope>(
             imported: BTreeMap::new(),
             wholes,
             sink: sink.clone(),
+            is_recursive: true,
+            follows_error: false,
             made: BTreeMap::new(),
         };
         let mut results = Vec::new();

@@ -1,7 +1,7 @@
 //! The access patterns of joins in kept views.
 
 use crate::ir::{Action, Program, RelId, RelKind, Term, VarId};
-use crate::plan::{Indexes, bound_columns, order};
+use crate::plan::{bound_columns, order};
 use std::collections::BTreeSet;
 
 /// Calls `note` with the relation and key columns of each join in a kept view.
@@ -25,7 +25,7 @@ fn note_joins(
     bound: &mut BTreeSet<VarId>,
     note: &mut dyn FnMut(RelId, BTreeSet<usize>),
 ) {
-    let Ok(ordered) = order::order_terms(program, &Indexes::default(), terms, bound) else {
+    let Ok(ordered) = order::order_for_dataflow(program, terms, bound) else {
         return;
     };
     for term in ordered {
@@ -37,7 +37,8 @@ fn note_joins(
                     RelKind::View { kept, .. } => kept,
                     _ => false,
                 };
-                if stored && !known.is_empty() {
+                // The first atom is read whole, even if it has constants.
+                if stored && !known.is_empty() && !bound.is_empty() {
                     note(a.rel, known);
                 }
             }

@@ -151,7 +151,8 @@ fn type_of(rule: &Rule, e: &Expr) -> Option<Type> {
     }
 }
 
-fn sure_term(rule: &Rule, term: &Term) -> bool {
+/// Whether a term cannot fail.
+pub(crate) fn sure_term(rule: &Rule, term: &Term) -> bool {
     match term {
         Term::Atom(_) | Term::Not(_) => true,
         Term::Test(e) => sure_bool(rule, e),
@@ -195,7 +196,8 @@ pub fn compares(op: BinaryOp) -> bool {
     )
 }
 
-fn sure_bool(rule: &Rule, e: &Expr) -> bool {
+/// Whether a condition cannot fail once its variables are bound.
+pub(crate) fn sure_bool(rule: &Rule, e: &Expr) -> bool {
     match e {
         Expr::Binary(BinaryOp::And | BinaryOp::Or, a, b) => {
             sure_bool(rule, a) && sure_bool(rule, b)

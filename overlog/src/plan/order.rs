@@ -49,6 +49,33 @@ pub fn order_terms<'a>(
     terms: &[&'a Term],
     bound: &BTreeSet<VarId>,
 ) -> Result<Vec<&'a Term>, String> {
+    order_by(terms, bound, |term, bound| {
+        cost(program, indexes, term, bound)
+    })
+}
+
+/// Orders the terms of a kept view. A dataflow is built before any relation has rows, so only the author knows which
+/// joins are small. Terms therefore keep their written order, except that conditions go first and cross products last.
+pub(crate) fn order_for_dataflow<'a>(
+    program: &Program,
+    terms: &[&'a Term],
+    bound: &BTreeSet<VarId>,
+) -> Result<Vec<&'a Term>, String> {
+    order_by(terms, bound, |term, bound| match term {
+        Term::Atom(atom) => {
+            let is_bound = |arg: &Arg| matches!(arg, Arg::Var(v) if bound.contains(v));
+            let is_product = !bound.is_empty() && !atom.args.iter().any(is_bound);
+            Some(2 + u32::from(is_product))
+        }
+        _ => cost(program, &Indexes::default(), term, bound).map(|cost| cost.min(2)),
+    })
+}
+
+fn order_by<'a>(
+    terms: &[&'a Term],
+    bound: &BTreeSet<VarId>,
+    cost: impl Fn(&Term, &BTreeSet<VarId>) -> Option<u32>,
+) -> Result<Vec<&'a Term>, String> {
     let mut bound = bound.clone();
     let mut left: Vec<&'a Term> = terms.to_vec();
     let mut ordered = Vec::new();
@@ -56,7 +83,7 @@ pub fn order_terms<'a>(
         let best = left
             .iter()
             .enumerate()
-            .filter_map(|(i, t)| Some((cost(program, indexes, t, &bound)?, i)))
+            .filter_map(|(i, t)| Some((cost(t, &bound)?, i)))
             .min();
         let Some((_, at)) = best else {
             return Err(

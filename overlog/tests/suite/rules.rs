@@ -271,6 +271,16 @@ fn an_error_in_a_view_is_reported_only_if_the_rest_of_the_body_holds<S: Subject>
     assert!(n.failed().is_empty());
     n.run(&[("f", row![1])]);
     assert_eq!(n.failed(), ["share"]);
+
+    let mut n = Host::<S>::new(
+        "event e(A: int, B: int); event f(A: int); table t(A: int, B: int); table u(A: int); t(A, B) :- e(A, B); u(A) :- f(A);
+         view v(A: int) kept; test: v(A) :- t(A, B), A / B > 0, notin u(A); sum: v(C) :- t(A, B), C := A / B, A + 1 > 5;",
+    );
+    n.run(&[("f", row![1])]);
+    n.run(&[("e", row![1, 0])]);
+    assert!(n.failed().is_empty());
+    n.run(&[("e", row![2, 0])]);
+    assert_eq!(n.failed(), ["test"]);
 }
 
 const TWO: &str = "table a(X: int, Y: int); table b(Y: int, Z: int); a(1, 1); a(1, 2); a(2, 1); b(1, 5); b(1, 6); b(2, 5);";

@@ -1,21 +1,23 @@
 //! Builds dataflow operators for kept views. A view is the union of its rules, and a body is a chain of joins and
 //! anti-joins.
+//!
+//! Arrangements take most of a dataflow's memory and time, so it builds few and keeps them narrow. A join uses existing
+//! arrangements on both sides if it can, and intermediate rows have only the variables that are still needed.
 
-use super::binding::{
-    add, extend, fresh_columns, key_first, keyed, known_columns, owned, run_local, slot, slots_of,
-    var,
-};
 use super::merge::merge_rows;
-use super::operators::{distinct, distinct_keys, join, reduce_arranged};
+use super::operators::{distinct, distinct_keys, join, reduce};
+use super::pattern::{Column, Pattern, Values};
+use super::variables::{Vars, derives_once, head_vars, term_vars, width};
 use super::{Sink, rules_of};
 use crate::engine::spine::{Diff, RowArranged};
-use crate::engine::tables::{Rows, arrange_by, arrange_pairs, permute, restore_order};
-use crate::functions::Function;
-use crate::ir::{Atom, Lattice as Merge, Program, RelId, RelKind, Rule, Term, VarId};
+use crate::engine::tables::{Rows, arrange_by, arrange_pairs, key_of, restore_order};
+use crate::functions::EvalError;
+use crate::ir::{Atom, Lattice as Merge, Program, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
-use crate::plan::{IndexDef, IndexId, Indexes, order};
-use differential_dataflow::AsCollection;
+use crate::plan::lag::sure_bool;
+use crate::plan::{IndexDef, IndexId, Indexes, bound_columns, order};
 use differential_dataflow::lattice::Lattice;
+use differential_dataflow::{AsCollection, VecCollection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use timely::dataflow::Scope;
@@ -23,11 +25,37 @@ use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::vec::{Map, ToStream};
 use timely::progress::Timestamp;
 
-/// The bindings of a body so far: packed values of the slots in `layout`.
+/// The bindings of a body so far: the rows of a source that match a pattern.
+#[derive(Clone)]
 pub(super) struct Bindings<'scope, T: Timestamp + Lattice> {
-    pub(super) rows: Rows<'scope, T>,
-    pub(super) layout: Vec<usize>,
+    pub(super) source: Source<'scope, T>,
+    pub(super) pattern: Pattern,
 }
+
+#[derive(Clone)]
+pub(super) enum Source<'scope, T: Timestamp + Lattice> {
+    /// One empty row, with which a body starts.
+    Unit,
+    /// The relation of the first atom, whose arrangements the next join may use.
+    Atom(Atom),
+    Rows(Rows<'scope, T>),
+}
+
+impl<'scope, T: Timestamp + Lattice> Bindings<'scope, T> {
+    pub(super) fn new(rows: Rows<'scope, T>, pattern: Pattern) -> Self {
+        let source = Source::Rows(rows);
+        Bindings { source, pattern }
+    }
+}
+
+/// One side of a join. The pattern has the arrangement's column order.
+pub(super) type Side<'scope, T> = (RowArranged<'scope, T>, Pattern);
+
+/// Pairs of key and value.
+pub(super) type Pairs<'scope, T> = VecCollection<'scope, T, (Row, Row), Diff>;
+
+/// Computes a pair from a binding.
+type Pairing = Box<dyn Fn(&Values<'_>) -> Result<(Row, Row), EvalError>>;
 
 pub(super) struct Builder<'a, 'scope, T: Timestamp + Lattice> {
     pub(super) scope: Scope<'scope, T>,
@@ -38,6 +66,9 @@ pub(super) struct Builder<'a, 'scope, T: Timestamp + Lattice> {
     pub(super) imported: BTreeMap<IndexId, RowArranged<'scope, T>>,
     pub(super) wholes: BTreeMap<RelId, Rows<'scope, T>>,
     pub(super) sink: Sink,
+    pub(super) is_recursive: bool,
+    /// The operators being built only decide whether an earlier error is reported.
+    pub(super) follows_error: bool,
     pub(super) made: BTreeMap<(RelId, Vec<usize>), RowArranged<'scope, T>>,
 }
 
@@ -57,10 +88,13 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             .map(|f| (Row::new(&f.row), T::minimum(), 1))
             .collect();
         let mut parts = Vec::new();
-        if !facts.is_empty() {
+        let has_facts = !facts.is_empty();
+        if has_facts {
             parts.push(facts.to_stream(self.scope));
         }
-        for rule in rules_of(program, &[rel]) {
+        let members = [rel];
+        let rules: Vec<&Rule> = rules_of(program, &members).collect();
+        for rule in &rules {
             parts.push(self.rule(rule)?.inner);
         }
         let all = self.scope.concatenate(parts).as_collection();
@@ -73,7 +107,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
                 .skip(def.key_columns)
                 .map(|c| relation.columns.get(*c).and_then(|x| x.lattice))
                 .collect();
-            let merged = reduce_arranged(
+            let merged = reduce(
                 "Merge",
                 arrange_by(all, &def),
                 Box::new(move |vals| Some(merge_rows(vals.iter().map(|(v, _)| *v), &merges))),
@@ -81,100 +115,140 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             let order = def.order;
             return Ok(merged.as_collection(move |k, v| restore_order(k, v, &order)));
         }
-        Ok(distinct(all))
+        let is_set = !has_facts && matches!(rules[..], [only] if derives_once(program, only));
+        // An iteration ends only if opposite changes cancel, which `distinct` ensures.
+        Ok(match is_set && !self.is_recursive {
+            true => all,
+            false => distinct(all),
+        })
     }
 
     fn rule(&mut self, rule: &Rule) -> Result<Rows<'scope, T>, Failed> {
-        let terms: Vec<&Term> = rule.body.iter().collect();
-        let unit = self.unit();
-        let bindings = self.body(rule, &terms, unit)?;
-        Ok(self.head(rule, bindings))
+        let unit = Bindings {
+            source: Source::Unit,
+            pattern: Pattern::default(),
+        };
+        let bindings = self.body(rule, &rule.body, unit, &head_vars(rule))?;
+        self.head(rule, bindings)
     }
 
-    fn unit(&mut self) -> Bindings<'scope, T> {
-        let one = vec![(Row::default(), T::minimum(), 1)]
-            .to_stream(self.scope)
-            .as_collection();
-        Bindings {
-            rows: one,
-            layout: Vec::new(),
-        }
-    }
-
-    pub(super) fn body(
+    /// Extends bindings by the terms of a body. The result has at least the `wanted` variables.
+    pub(super) fn body<'t>(
         &mut self,
         rule: &Rule,
-        terms: &[&Term],
-        mut bindings: Bindings<'scope, T>,
+        terms: impl IntoIterator<Item = &'t Term>,
+        mut b: Bindings<'scope, T>,
+        wanted: &Vars,
     ) -> Result<Bindings<'scope, T>, Failed> {
-        let bound: BTreeSet<VarId> = bindings.layout.iter().map(|s| var(*s)).collect();
-        let ordered = order::order_terms(self.program, self.indexes, terms, &bound)
+        let terms: Vec<&Term> = terms.into_iter().collect();
+        let ordered = order::order_for_dataflow(self.program, &terms, &b.pattern.vars())
             .map_err(|reason| (rule.name.clone(), reason))?;
-        for term in ordered {
-            bindings = self.term(rule, term, bindings)?;
+        for (at, term) in ordered.iter().enumerate() {
+            let mut live = wanted.clone();
+            let later = ordered.get(at + 1..).unwrap_or_default();
+            later.iter().for_each(|term| term_vars(term, &mut live));
+            let mut bound = b.pattern.vars();
+            order::binds(term, &mut bound);
+            let output = Pattern::of_vars(&bound & &live);
+            b = self.term(rule, term, later, b, output)?;
         }
-        Ok(bindings)
+        Ok(b)
     }
 
     fn term(
         &mut self,
         rule: &Rule,
         term: &Term,
-        b: Bindings<'scope, T>,
+        later: &[&Term],
+        mut b: Bindings<'scope, T>,
+        output: Pattern,
     ) -> Result<Bindings<'scope, T>, Failed> {
-        match term {
-            Term::Atom(atom) => self.join(rule, atom, b),
-            Term::Not(atom) => self.antijoin(rule, atom, b),
+        let rows = match term {
+            Term::Atom(atom) if matches!(b.source, Source::Unit) => {
+                b.source = Source::Atom(atom.clone());
+                b.pattern.columns = Pattern::of_args(&atom.args).columns;
+                return Ok(b);
+            }
+            Term::Test(e) if sure_bool(rule, e) => {
+                b.pattern.tests.push(e.clone());
+                return Ok(b);
+            }
+            Term::Atom(atom) => {
+                let known = bound_columns(atom, &b.pattern.vars());
+                let (arranged, def) = self.arranged(rule, atom.rel, &known)?;
+                let pattern = Pattern::of_args(&atom.args).permuted(&def.order);
+                self.join(rule, b, (arranged, pattern), known.len(), &output)?
+            }
+            Term::Not(atom) => self.antijoin(rule, atom, b, &output)?,
             Term::Agg {
                 var,
                 agg,
                 body,
                 outer,
-            } => self.aggregate(rule, *var, agg, body, outer, b),
-            Term::Test(_) | Term::Assign(..) | Term::Unnest { .. } => Ok(self.local(rule, term, b)),
+            } => {
+                let results = self.aggregate(rule, agg, body, outer, &b)?;
+                let pattern = Pattern::of_vars(outer.iter().copied().chain([*var]));
+                self.join(rule, b, (results, pattern), outer.len(), &output)?
+            }
+            Term::Test(_) | Term::Assign(..) | Term::Unnest { .. } => {
+                self.local(rule, term, later, b, output.clone())?
+            }
+        };
+        Ok(Bindings::new(rows, output))
+    }
+
+    pub(super) fn source(
+        &mut self,
+        rule: &Rule,
+        source: Source<'scope, T>,
+    ) -> Result<Rows<'scope, T>, Failed> {
+        match source {
+            Source::Unit => {
+                let one = vec![(Row::default(), T::minimum(), 1)];
+                Ok(one.to_stream(self.scope).as_collection())
+            }
+            Source::Atom(atom) => self.whole(rule, atom.rel),
+            Source::Rows(rows) => Ok(rows),
         }
     }
 
-    /// A term that needs only the binding.
-    fn local(&self, rule: &Rule, term: &Term, b: Bindings<'scope, T>) -> Bindings<'scope, T> {
-        let mut layout = b.layout.clone();
-        let before = b.layout;
-        let width = rule.vars.len();
-        let functions: Rc<Vec<Function>> = Rc::new(self.program.functions.clone());
-        let errors = Rc::clone(&self.sink.errors);
-        let name = rule.name.clone();
-        let term = term.clone();
-        match &term {
-            Term::Assign(v, _) => add(&mut layout, slot(*v)),
-            Term::Unnest { pos, item, .. } => {
-                pos.iter().for_each(|p| add(&mut layout, slot(*p)));
-                add(&mut layout, slot(*item));
+    /// Returns a function that reports the error of an inserted binding.
+    pub(super) fn reporter(&self, rule: &Rule) -> impl Fn(EvalError, Diff) + use<T> {
+        let (errors, name) = (Rc::clone(&self.sink.errors), rule.name.clone());
+        move |error, diff| {
+            if diff > 0 {
+                errors.borrow_mut().push((name.clone(), error.0));
             }
-            _ => {}
         }
-        let after = layout.clone();
-        let rows = b
-            .rows
-            .inner
-            .flat_map(move |(row, time, diff)| {
-                let mut results = Vec::new();
-                let slots = slots_of(row.as_bytes(), &before, width);
-                if let Err(error) = run_local(
-                    &term,
-                    &slots,
-                    &functions,
-                    &before,
-                    &after,
-                    &row,
-                    &mut results,
-                ) && diff > 0
-                {
-                    errors.borrow_mut().push((name.clone(), error.0));
-                }
-                results.into_iter().map(move |r| (r, time.clone(), diff))
-            })
-            .as_collection();
-        Bindings { rows, layout }
+    }
+
+    /// Maps each binding to a pair, and drops those for which that fails.
+    pub(super) fn pairs(
+        &mut self,
+        rule: &Rule,
+        b: Bindings<'scope, T>,
+        logic: Pairing,
+    ) -> Result<Pairs<'scope, T>, Failed> {
+        let (width, report) = (width(rule), self.reporter(rule));
+        let rows = self.source(rule, b.source)?.inner;
+        let pairs = rows.flat_map(move |(row, time, diff)| {
+            let mut values: Values<'_> = vec![&[]; width];
+            let matches = b.pattern.bind(row.as_bytes(), &[], &mut values);
+            let pair = matches.then(|| logic(&values))?;
+            Some((pair.map_err(|error| report(error, diff)).ok()?, time, diff))
+        });
+        Ok(pairs.as_collection())
+    }
+
+    /// Maps each binding to a row of each pattern.
+    pub(super) fn project(
+        &mut self,
+        rule: &Rule,
+        b: Bindings<'scope, T>,
+        key: Pattern,
+        val: Pattern,
+    ) -> Result<Pairs<'scope, T>, Failed> {
+        self.pairs(rule, b, Box::new(move |v| Ok((key.row(v), val.row(v)))))
     }
 
     /// The arrangement of a relation by these columns, and its column order.
@@ -226,23 +300,56 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         Ok(rows)
     }
 
+    /// Arranges bindings by a key, with at least those of the `wanted` variables that they have.
+    fn left_side(
+        &mut self,
+        rule: &Rule,
+        b: Bindings<'scope, T>,
+        key: &[Column],
+        wanted: &Vars,
+    ) -> Result<Side<'scope, T>, Failed> {
+        if let Source::Atom(atom) = &b.source {
+            for id in self.indexes.of(atom.rel) {
+                let def = self.indexes.get(*id);
+                let pattern = b.pattern.permuted(&def.order);
+                if def.order.len() == atom.args.len()
+                    && pattern.columns.get(..def.key_columns) == Some(key)
+                    && let Some(arranged) = self.imported(*id)
+                {
+                    return Ok((arranged, pattern));
+                }
+            }
+        }
+        let key = Pattern {
+            columns: key.to_vec(),
+            tests: Vec::new(),
+        };
+        let val = Pattern::of_vars(&(&b.pattern.vars() & wanted) - &key.vars());
+        let mut both = key.clone();
+        both.columns.extend(val.columns.iter().cloned());
+        Ok((arrange_pairs(self.project(rule, b, key, val)?), both))
+    }
+
+    /// Joins bindings with an arrangement whose key has this many columns.
     fn join(
         &mut self,
         rule: &Rule,
-        atom: &Atom,
         b: Bindings<'scope, T>,
-    ) -> Result<Bindings<'scope, T>, Failed> {
-        let known = known_columns(atom, &b.layout);
-        let (right, def) = self.arranged(rule, atom.rel, &known)?;
-        let left = arrange_pairs(keyed(b.rows, &b.layout, rule.vars.len(), atom, &def));
-        let mut layout = b.layout;
-        let fresh = fresh_columns(atom, &def, &mut layout);
-        let rows = join(
-            left,
-            right,
-            Box::new(move |_, binding, val| extend(binding, val, &fresh)),
-        );
-        Ok(Bindings { rows, layout })
+        (right, right_pattern): Side<'scope, T>,
+        key_columns: usize,
+        output: &Pattern,
+    ) -> Result<Rows<'scope, T>, Failed> {
+        let key = right_pattern.columns.get(..key_columns).unwrap_or_default();
+        let wanted = &output.vars() | &right_pattern.vars();
+        let (left, left_pattern) = self.left_side(rule, b, key, &wanted)?;
+        let (width, output) = (width(rule), output.clone());
+        let logic = move |key: &[u8], left: &[u8], right: &[u8]| {
+            let mut values: Values<'_> = vec![&[]; width];
+            let matches = left_pattern.bind(key, left, &mut values)
+                && right_pattern.bind(key, right, &mut values);
+            matches.then(|| output.row(&values))
+        };
+        Ok(join(left, right, Box::new(logic)))
     }
 
     fn antijoin(
@@ -250,8 +357,9 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         rule: &Rule,
         atom: &Atom,
         b: Bindings<'scope, T>,
-    ) -> Result<Bindings<'scope, T>, Failed> {
-        let known = known_columns(atom, &b.layout);
+        output: &Pattern,
+    ) -> Result<Rows<'scope, T>, Failed> {
+        let known = bound_columns(atom, &b.pattern.vars());
         let relation = self.program.relation(atom.rel);
         let stored = matches!(relation.kind, RelKind::Table(_));
         let (present, def) = if stored && relation.keys.iter().all(|k| known.contains(k)) {
@@ -260,24 +368,26 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         } else {
             let key: Vec<usize> = known.iter().copied().collect();
             let def = key_first(atom.rel, &key, relation.columns.len());
-            let (columns, width) = (def.order.clone(), def.key_columns);
-            let keys = self
-                .whole(rule, atom.rel)?
-                .map(move |row| permute(&row, &columns, width).0);
-            let keys = distinct_keys(keys);
-            (keys, def)
+            let rows = self.whole(rule, atom.rel)?;
+            let keys = rows.map(move |row| key_of(&row, &key, key.len()));
+            (distinct_keys(keys), def)
         };
-        let left = keyed(b.rows.clone(), &b.layout, rule.vars.len(), atom, &def);
-        let hit = join(
-            arrange_pairs(left),
-            present,
-            Box::new(|_, binding, _| Some(owned(binding))),
-        );
-        let rows = b.rows.concat(hit.negate());
-        Ok(Bindings {
-            rows,
-            layout: b.layout,
-        })
+        let key = def.order.get(..known.len()).unwrap_or_default();
+        let right = (present, Pattern::of_args(&atom.args).permuted(key));
+        let hit = self.join(rule, b.clone(), right, known.len(), output)?;
+        let all = self.project(rule, b, output.clone(), Pattern::default())?;
+        Ok(all.map(|(row, _)| row).concat(hit.negate()))
+    }
+}
+
+fn key_first(rel: RelId, key: &[usize], columns: usize) -> IndexDef {
+    let mut order = key.to_vec();
+    order.extend((0..columns).filter(|c| !key.contains(c)));
+    IndexDef {
+        rel,
+        order,
+        key_columns: key.len(),
+        unique_width: columns,
     }
 }
 

@@ -7,7 +7,6 @@ use super::binding::owned;
 use crate::engine::spine::{Diff, RowArranged, RowBuilder, RowSpine};
 use crate::engine::tables::{Rows, arrange_pairs};
 use crate::packed::Row;
-use differential_dataflow::VecCollection;
 use differential_dataflow::difference::Semigroup;
 use differential_dataflow::lattice::Lattice;
 use timely::progress::Timestamp;
@@ -26,16 +25,7 @@ pub(super) fn join<'scope, T: Timestamp + Lattice>(
     left.join_core(right, move |key, a, b| logic(key, a, b))
 }
 
-/// Returns pairs of key and output value.
 pub(super) fn reduce<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
-    name: &str,
-    input: RowArranged<'scope, T, R>,
-    logic: Reducer<R>,
-) -> VecCollection<'scope, T, (Row, Row), Diff> {
-    reduce_arranged(name, input, logic).as_collection(|key, val| (owned(key), owned(val)))
-}
-
-pub(super) fn reduce_arranged<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
     name: &str,
     input: RowArranged<'scope, T, R>,
     logic: Reducer<R>,
@@ -48,7 +38,7 @@ pub(super) fn reduce_arranged<'scope, T: Timestamp + Lattice, R: Semigroup + Ord
 }
 
 /// Arranges rows as keys without values.
-pub(super) fn arrange_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArranged<'_, T> {
+fn arrange_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArranged<'_, T> {
     arrange_pairs(rows.map(|row| (row, Row::default())))
 }
 
@@ -56,7 +46,7 @@ pub(super) fn arrange_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArra
 pub(super) fn distinct_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArranged<'_, T> {
     let exists: Reducer<Diff> =
         Box::new(|vals| vals.iter().any(|(_, n)| *n > 0).then(Row::default));
-    reduce_arranged("Distinct", arrange_keys(rows), exists)
+    reduce("Distinct", arrange_keys(rows), exists)
 }
 
 /// Removes duplicate rows.

@@ -1,23 +1,24 @@
 //! Maintains integer counts, sums and means as totals in each group's multiplicity. An update takes constant time, and
 //! the inputs are not stored.
 
+use super::body::Pairs;
+use super::variables::{has_one_match, plain_vars};
 use super::{Sink, operators};
 use crate::engine::agg::int_total;
-use crate::engine::spine::Diff;
+use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{arrange_pairs, columns_of};
 use crate::functions::EvalError;
-use crate::ir::{AggOp, Aggregate, Arg, BinaryOp, Expr, Program, Rule, Term, Type, UnaryOp, VarId};
+use crate::ir::{AggOp, Aggregate, Arg, BinaryOp, Expr, Program, Rule, Term, Type, UnaryOp};
 use crate::packed::{self, Row};
 use crate::value::Value;
+use differential_dataflow::AsCollection;
 use differential_dataflow::lattice::Lattice;
-use differential_dataflow::{AsCollection, VecCollection};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use timely::dataflow::operators::vec::Map;
 use timely::progress::Timestamp;
 
 /// The number of inputs, the number of non-int inputs (a host function may violate its signature), and then each
-/// aggregate's sum (0 for counts). With 128 bits, a sum stays exact even if it temporarily exceeds 64 bits.
+/// sum. With 128 bits, a sum stays exact even if it temporarily exceeds 64 bits.
 type Totals = Vec<i128>;
 
 /// Whether totals suffice for these aggregates: summed values must be ints, and counted values must be distinct.
@@ -30,7 +31,11 @@ pub(super) fn additive(
     aggs.iter().all(|agg| match (agg.op, agg.args.first()) {
         (AggOp::CountAll, _) => true,
         (AggOp::Sum | AggOp::Avg, Some(e)) => is_int(program, body, e),
-        (AggOp::Count, Some(Expr::Var(v))) => comes_once(program, body, group, *v),
+        (AggOp::Count, Some(Expr::Var(v))) => {
+            let mut given = plain_vars(group);
+            given.insert(*v);
+            has_one_match(program, body, &given)
+        }
         _ => false,
     })
 }
@@ -62,93 +67,79 @@ fn is_int(program: &Program, body: &[Term], e: &Expr) -> bool {
     }
 }
 
-/// Whether `counted` is unique within each group, because it and the group key determine the row of every atom.
-fn comes_once(program: &Program, body: &[Term], group: &[Expr], counted: VarId) -> bool {
-    let given = group.iter().filter_map(|e| match e {
-        Expr::Var(v) => Some(*v),
-        _ => None,
-    });
-    let given: BTreeSet<VarId> = given.chain([counted]).collect();
-    body.iter().all(|term| match term {
-        Term::Atom(atom) => {
-            let relation = program.relation(atom.rel);
-            // The keys of a view are an invariant, and may be violated.
-            let fixing = |c: usize| relation.is_view() || relation.keys.contains(&c);
-            atom.args.iter().enumerate().all(|(c, arg)| match arg {
-                Arg::Const(_) => true,
-                Arg::Var(v) => given.contains(v) || !fixing(c),
-                Arg::Any => !fixing(c),
-            })
-        }
-        Term::Unnest { .. } => false,
-        Term::Not(_) | Term::Test(_) | Term::Assign(..) | Term::Agg { .. } => true,
-    })
+/// The expressions that totals need from each binding.
+pub(super) fn summands(aggs: &[Aggregate]) -> Vec<Expr> {
+    let sums = aggs.iter().filter(|agg| is_sum(agg.op));
+    sums.flat_map(|agg| agg.args.iter().cloned()).collect()
 }
 
-/// Reduces contributions by group.
+fn is_sum(op: AggOp) -> bool {
+    matches!(op, AggOp::Sum | AggOp::Avg)
+}
+
+/// Reduces contributions by group. With `has_markers`, one empty contribution of each group is not counted.
 pub(super) fn reduce<'scope, T: Timestamp + Lattice>(
     rule: &Rule,
-    contributions: VecCollection<'scope, T, (Row, Row), Diff>,
-    aggs: Vec<Aggregate>,
+    contributions: Pairs<'scope, T>,
+    aggs: &[Aggregate],
+    has_markers: bool,
     sink: &Sink,
-) -> VecCollection<'scope, T, (Row, Row), Diff> {
-    let ops: Vec<(AggOp, usize)> = aggs.iter().map(|a| (a.op, a.args.len())).collect();
-    let arguments = ops.clone();
-    let weighed = contributions
-        .inner
-        .map(move |((group, args), time, diff)| {
-            let weight = weigh(&arguments, args.as_bytes(), diff);
-            ((group, Row::default()), time, weight)
+) -> RowArranged<'scope, T> {
+    let ops: Vec<AggOp> = aggs.iter().map(|agg| agg.op).collect();
+    let sums = ops.iter().filter(|op| is_sum(**op)).count();
+    let (errors, name) = (Rc::clone(&sink.errors), rule.name.clone());
+    let finish = move |totals: &[i128]| {
+        values(&ops, totals, has_markers).unwrap_or_else(|error| {
+            errors.borrow_mut().push((name.clone(), error.0));
+            Row::default()
         })
-        .as_collection();
-    let errors = Rc::clone(&sink.errors);
-    let name = rule.name.clone();
+    };
+    if sums == 0 {
+        // A plain multiplicity needs no allocation.
+        return operators::reduce(
+            "Count",
+            arrange_pairs(contributions),
+            Box::new(move |vals| Some(finish(&[vals.first()?.1 as i128, 0]))),
+        );
+    }
+    let weighed = contributions.inner.map(move |((group, args), time, diff)| {
+        let weight = weigh(sums, args.as_bytes(), diff);
+        ((group, Row::default()), time, weight)
+    });
     operators::reduce(
         "Totals",
-        arrange_pairs(weighed),
-        Box::new(move |vals| {
-            Some(values(&ops, &vals.first()?.1).unwrap_or_else(|error| {
-                errors.borrow_mut().push((name.clone(), error.0));
-                Row::default()
-            }))
-        }),
+        arrange_pairs(weighed.as_collection()),
+        Box::new(move |vals| Some(finish(&vals.first()?.1))),
     )
 }
 
-fn weigh(ops: &[(AggOp, usize)], args: &[u8], diff: Diff) -> Totals {
+fn weigh(sums: usize, args: &[u8], diff: Diff) -> Totals {
     let times = diff as i128;
-    let mut args = columns_of(args).into_iter();
-    let mut strange = 0;
-    let mut sums = Vec::with_capacity(ops.len());
-    for (op, arguments) in ops {
-        let argument = args.by_ref().take(*arguments).last();
-        sums.push(match (op, argument.and_then(packed::unpack_int)) {
-            (AggOp::Sum | AggOp::Avg, Some(i)) => i128::from(i) * times,
-            (AggOp::Sum | AggOp::Avg, None) => {
-                strange = times;
-                0
-            }
-            _ => 0,
-        });
-    }
-    [vec![times, strange], sums].concat()
+    let ints: Vec<_> = columns_of(args)
+        .into_iter()
+        .map(packed::unpack_int)
+        .collect();
+    let mut totals = vec![times, if ints.contains(&None) { times } else { 0 }];
+    totals.extend(ints.iter().map(|i| i128::from(i.unwrap_or(0)) * times));
+    totals.resize(2 + sums, 0);
+    totals
 }
 
-fn values(ops: &[(AggOp, usize)], totals: &Totals) -> Result<Row, EvalError> {
-    let [count, strange, sums @ ..] = totals.as_slice() else {
+fn values(ops: &[AggOp], totals: &[i128], has_marker: bool) -> Result<Row, EvalError> {
+    let [count, strange, sums @ ..] = totals else {
         return Ok(Row::default());
     };
     if *strange != 0 {
         return Err(EvalError("cannot sum a non-numeric value".to_string()));
     }
-    let count = i64::try_from(*count).unwrap_or(i64::MAX);
-    let mut out = Vec::new();
-    for ((op, _), sum) in ops.iter().zip(sums) {
-        match op {
-            AggOp::Sum | AggOp::Avg => {
-                out.extend(int_total(*op == AggOp::Avg, count, *sum)?.unwrap_or_default());
-            }
-            _ => packed::pack_int(count, &mut out),
+    let count = i64::try_from(*count - i128::from(has_marker)).unwrap_or(i64::MAX);
+    let (mut out, mut sums) = (Vec::new(), sums.iter().copied());
+    for op in ops {
+        if is_sum(*op) {
+            let total = int_total(*op == AggOp::Avg, count, sums.next().unwrap_or(0))?;
+            out.extend(total.unwrap_or_default());
+        } else {
+            packed::pack_int(count, &mut out);
         }
     }
     Ok(Row::from_bytes(out))

@@ -1,0 +1,84 @@
+//! What a rule's variables allow a dataflow to leave out: values that nothing reads, and the removal of duplicates.
+
+use crate::ir::{Arg, Atom, Expr, HeadArg, Program, Rule, Term, VarId};
+use crate::plan::order::{binds, expr_vars};
+use std::collections::BTreeSet;
+
+pub(super) type Vars = BTreeSet<VarId>;
+
+/// An additional variable, which carries an error message through the rest of a body.
+pub(super) fn error_var(rule: &Rule) -> VarId {
+    VarId(u32::try_from(rule.vars.len()).unwrap_or(u32::MAX))
+}
+
+/// The number of variables, including [`error_var`].
+pub(super) fn width(rule: &Rule) -> usize {
+    rule.vars.len() + 1
+}
+
+/// Adds the variables that a term reads or binds.
+pub(super) fn term_vars(term: &Term, vars: &mut Vars) {
+    binds(term, vars);
+    match term {
+        Term::Atom(_) => {}
+        Term::Not(atom) => vars.extend(atom.args.iter().filter_map(|arg| match arg {
+            Arg::Var(v) => Some(*v),
+            _ => None,
+        })),
+        Term::Test(e) | Term::Assign(_, e) | Term::Unnest { list: e, .. } => expr_vars(e, vars),
+        Term::Agg { outer, .. } => vars.extend(outer),
+    }
+}
+
+pub(super) fn head_vars(rule: &Rule) -> Vars {
+    let mut vars = Vars::new();
+    for arg in &rule.head.args {
+        match arg {
+            HeadArg::Expr(e) | HeadArg::Add(e) => expr_vars(e, &mut vars),
+            HeadArg::Agg(agg) => agg.args.iter().for_each(|e| expr_vars(e, &mut vars)),
+            HeadArg::Any => {}
+        }
+    }
+    vars
+}
+
+/// The expressions that are plain variables.
+pub(super) fn plain_vars<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Vars {
+    let var = |e: &Expr| match e {
+        Expr::Var(v) => Some(*v),
+        _ => None,
+    };
+    exprs.into_iter().filter_map(var).collect()
+}
+
+/// Whether at most one row matches an atom for any values of the given variables.
+pub(super) fn has_one_row(program: &Program, atom: &Atom, given: &Vars) -> bool {
+    let relation = program.relation(atom.rel);
+    // The keys of a view are an invariant, and may be violated.
+    let is_key = |c: usize| relation.is_view() || relation.keys.contains(&c);
+    atom.args.iter().enumerate().all(|(c, arg)| match arg {
+        Arg::Const(_) => true,
+        Arg::Var(v) => given.contains(v) || !is_key(c),
+        Arg::Any => !is_key(c),
+    })
+}
+
+/// Whether a body has at most one match for any values of the given variables.
+pub(super) fn has_one_match(program: &Program, body: &[Term], given: &Vars) -> bool {
+    body.iter().all(|term| match term {
+        Term::Atom(atom) => has_one_row(program, atom, given),
+        Term::Unnest { .. } => false,
+        Term::Not(_) | Term::Test(_) | Term::Assign(..) | Term::Agg { .. } => true,
+    })
+}
+
+/// Whether a rule derives each of its rows only once.
+pub(super) fn derives_once(program: &Program, rule: &Rule) -> bool {
+    let args = rule.head.args.iter();
+    let exprs = args.clone().filter_map(|arg| match arg {
+        HeadArg::Expr(e) => Some(e),
+        _ => None,
+    });
+    args.clone().any(|arg| matches!(arg, HeadArg::Agg(_)))
+        || has_one_match(program, &rule.body, &plain_vars(exprs))
+}
