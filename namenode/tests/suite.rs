@@ -27,6 +27,9 @@ mod helpers;
 #[path = "suite/bounds.rs"]
 mod bounds;
 
+#[path = "suite/plans.rs"]
+mod plans;
+
 #[path = "suite/namespace.rs"]
 mod namespace;
 

@@ -370,20 +370,3 @@ fn replicas_that_nobody_needs_are_looked_at_in_parts() {
     let node = status[1].as_list().unwrap()[0].as_list().unwrap();
     assert_eq!(node[5], i(60_000));
 }
-
-/// A rule that reads one of these tables by other columns adds an index, which costs memory for every file.
-#[test]
-fn the_large_tables_have_no_further_indexes() {
-    let program = boomfs_namenode::rules::program().unwrap();
-    let (_, indexes) = overlog::plan::Schedule::new(&program).unwrap();
-    let count = |table| indexes.of(program.find(table).unwrap()).len();
-    let tables = [
-        "inode",
-        "dentry",
-        "dirstat",
-        "fileblock",
-        "block",
-        "replica",
-    ];
-    assert_eq!(tables.map(count), [2, 3, 1, 2, 3, 2]);
-}

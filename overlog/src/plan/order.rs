@@ -174,7 +174,8 @@ fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet
             let (_, width) = indexes.best_for(atom, &known, None);
             let is_constant = |c: &usize| matches!(atom.args.get(*c), Some(Arg::Const(_)));
             if width == 0 && known.is_empty() {
-                100 + free
+                // Nothing tells which relation is smaller, so the first one written is scanned.
+                100
             } else if known.iter().all(is_constant) {
                 // A constant can match most of a table, so the elements of a list go first.
                 41
