@@ -46,7 +46,7 @@ const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The time without a committed slot after which the NameNode compacts its tables and may write an early checkpoint.
+/// The time without a slot or block report after which the NameNode compacts and may write an early checkpoint.
 const QUIET_NS: i64 = 2_000_000_000;
 
 /// A timer of the rules.
@@ -101,8 +101,8 @@ pub struct Engine {
     /// Slots and their values, as rows of `decided`.
     decisions: VecDeque<Row>,
     applied: u64,
-    /// When the last slot was applied, on the monotonic clock.
-    applied_ns: i64,
+    /// When the last slot or block report was applied, on the monotonic clock.
+    changed_ns: i64,
     /// The last cycle compacted a table, so there may be more to do.
     is_compacting: bool,
     /// Digests of applied slots, as `state` rows that have not been fed to the rules yet.
@@ -154,7 +154,7 @@ impl Engine {
             timers,
             decisions: VecDeque::new(),
             applied,
-            applied_ns: mono_ns,
+            changed_ns: mono_ns,
             is_compacting: false,
             digests: Vec::new(),
             digest_logged: applied,
@@ -269,6 +269,10 @@ impl Engine {
     async fn cycle(&mut self) -> Result<(), ServerError> {
         let feed = self.gather();
         let has_requests = !feed.commands.is_empty() || !feed.reads.is_empty();
+        let report = self.rules.inputs.report;
+        if feed.inputs.iter().any(|(rel, _)| *rel == report) {
+            self.changed_ns = now(&self.io).mono_ns;
+        }
         if !feed.inputs.is_empty() {
             self.run_feed(feed);
         }
@@ -284,7 +288,7 @@ impl Engine {
         if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.folder).await {
             self.feed_one(rel, row);
         }
-        let is_idle = !is_loaded && now(&self.io).mono_ns - self.applied_ns >= QUIET_NS;
+        let is_idle = !is_loaded && now(&self.io).mono_ns - self.changed_ns >= QUIET_NS;
         self.is_compacting = is_idle && self.rules.node.compact();
         // A checkpoint's snapshot would keep the inputs of unfinished merges in memory.
         let is_idle = is_idle && !self.is_compacting;
@@ -542,7 +546,7 @@ impl Engine {
         let inputs = vec![(self.rules.inputs.decided, decided)];
         // The slot counts as applied even if the run fails: limits are deterministic, so it fails on every NameNode.
         self.applied = slot;
-        self.applied_ns = started.cast_signed();
+        self.changed_ns = started.cast_signed();
         let early = u64::from(makes(Mistake::NotesAppliedTooSoon));
         self.store.log.set_applied(slot + early);
         self.metrics.applied_slot.store(slot, Ordering::Relaxed);

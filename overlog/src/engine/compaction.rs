@@ -6,6 +6,7 @@
 use differential_dataflow::trace::ExertionLogic;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use timely::WorkerConfig;
 
 /// The rows that one step merges at each level of a trace.
 const STEP_ROWS: usize = 1_024;
@@ -23,19 +24,64 @@ impl Backlog {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// The trace's policy. It gets the position, number of batches and rows of each level.
+    /// The trace's policy.
     pub fn policy(&self) -> ExertionLogic {
         let backlog = self.clone();
         Arc::new(move |levels| {
-            let rows = levels.iter().map(|(_, _, rows)| *rows);
-            let largest = rows.clone().max().unwrap_or(0);
-            let others = rows.sum::<usize>() - largest;
-            let is_merging = levels
-                .iter()
-                .any(|(_, batches, rows)| *batches > 1 && *rows >= FEW_ROWS);
-            let has_work = is_merging || others >= FEW_ROWS.max(largest / FRACTION);
+            let has_work = needs_merging(levels);
             backlog.0.store(has_work, Ordering::Relaxed);
             has_work.then_some(STEP_ROWS)
         })
     }
+}
+
+/// The backlog of all traces in dataflows. Their operators ask for work whenever they run, so they get it only between
+/// `begin` and `end`.
+#[derive(Default)]
+pub(crate) struct ViewBacklog {
+    /// The table rows that views have processed since their traces were last merged.
+    pub changes: usize,
+    is_idle: Arc<AtomicBool>,
+    has_worked: Arc<AtomicBool>,
+}
+
+impl ViewBacklog {
+    /// A worker configuration that gives this policy to every trace.
+    pub fn config(&self) -> WorkerConfig {
+        let (is_idle, has_worked) = (Arc::clone(&self.is_idle), Arc::clone(&self.has_worked));
+        let policy: ExertionLogic = Arc::new(move |levels| {
+            let has_work = is_idle.load(Ordering::Relaxed) && needs_merging(levels);
+            has_worked.fetch_or(has_work, Ordering::Relaxed);
+            has_work.then_some(STEP_ROWS)
+        });
+        let mut config = WorkerConfig::default();
+        config.set("differential/default_exert_logic".to_owned(), policy);
+        config
+    }
+
+    /// Lets the operators that run from now on merge.
+    pub fn begin(&self) {
+        self.is_idle.store(true, Ordering::Relaxed);
+    }
+
+    /// Ends a step of merging, and returns whether any trace needed it.
+    pub fn end(&mut self) -> bool {
+        self.is_idle.store(false, Ordering::Relaxed);
+        let has_worked = self.has_worked.swap(false, Ordering::Relaxed);
+        if !has_worked {
+            self.changes = 0;
+        }
+        has_worked
+    }
+}
+
+/// Each level has its position, its number of batches and its rows.
+fn needs_merging(levels: &[(usize, usize, usize)]) -> bool {
+    let rows = levels.iter().map(|(_, _, rows)| *rows);
+    let largest = rows.clone().max().unwrap_or(0);
+    let others = rows.sum::<usize>() - largest;
+    let is_merging = levels
+        .iter()
+        .any(|(_, batches, rows)| *batches > 1 && *rows >= FEW_ROWS);
+    is_merging || others >= FEW_ROWS.max(largest / FRACTION)
 }

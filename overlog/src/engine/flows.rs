@@ -2,7 +2,7 @@
 
 use crate::api::{Options, RunError};
 use crate::digest::{self, Digest};
-use crate::engine::compaction::FEW_ROWS;
+use crate::engine::compaction::{FEW_ROWS, ViewBacklog};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
 use crate::engine::load::Loader;
 use crate::engine::recent::Recent;
@@ -47,6 +47,7 @@ pub struct Flows {
     /// The hash seed of each replicated table.
     seeds: BTreeMap<RelId, u32>,
     views: Vec<ViewFlow>,
+    backlog: ViewBacklog,
     downstream: Downstream,
     /// Like `downstream`, without the views that may lag.
     at_once: Downstream,
@@ -84,11 +85,8 @@ impl Flows {
         indexes: Arc<Indexes>,
         options: &Options,
     ) -> Result<Flows, RunError> {
-        let mut worker = Worker::new(
-            timely::WorkerConfig::default(),
-            Allocator::Thread(Thread::default()),
-            None,
-        );
+        let backlog = ViewBacklog::default();
+        let mut worker = Worker::new(backlog.config(), Allocator::Thread(Thread::default()), None);
         let mut tables = BTreeMap::new();
         let mut traces = BTreeMap::new();
         for rel in ids(&program).filter(|r| program.relation(*r).is_table()) {
@@ -121,6 +119,7 @@ impl Flows {
             digest: Digest::default(),
             seeds: seeds(&program),
             views,
+            backlog,
             downstream,
             at_once,
             lagging,
@@ -166,6 +165,9 @@ impl Flows {
                 .iter()
                 .map(|(_, row, came)| (row, if *came { 1 } else { -1 }));
             self.feeds.changed(*rel, signed);
+            if self.feeds_views(*rel) {
+                self.backlog.changes += changes.len();
+            }
             if let Some(seed) = self.seeds.get(rel) {
                 for (_, row, came) in changes {
                     match came {
@@ -194,10 +196,14 @@ impl Flows {
         self.catch_up_with(&many);
     }
 
+    fn feeds_views(&self, rel: RelId) -> bool {
+        let downstream = self.downstream.get(&rel);
+        downstream.is_some_and(|(_, views)| !views.is_empty())
+    }
+
     /// A loader for a table.
     pub(crate) fn loader(&self, rel: RelId) -> Loader {
-        let views = self.downstream.get(&rel).map_or(0, |(_, all)| all.len());
-        Loader::new(Arc::clone(&self.program), rel, views > 0)
+        Loader::new(Arc::clone(&self.program), rel, self.feeds_views(rel))
     }
 
     /// Inserts the rows of a loader and updates all views of its table.
@@ -215,6 +221,7 @@ impl Flows {
         if let Some(table) = self.tables.get_mut(&rel) {
             table.load(&loader, self.now + 1);
         }
+        self.backlog.changes += loader.rows().count();
         drop(loader);
         for id in self.indexes.of(rel) {
             if let Some(recent) = self.recent.get_mut(id.0) {
@@ -239,7 +246,19 @@ impl Flows {
         if let Some(cached) = merged.and_then(|id| self.batches.get_mut(id.0)) {
             *cached = None;
         }
-        merged.is_some()
+        merged.is_some() || self.merge_views()
+    }
+
+    /// Does one step of merging in every trace of the dataflows that needs it.
+    fn merge_views(&mut self) -> bool {
+        if self.backlog.changes < FEW_ROWS {
+            return false;
+        }
+        self.catch_up();
+        self.backlog.begin();
+        // A new frontier runs every operator.
+        self.advance_all();
+        self.backlog.end()
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.

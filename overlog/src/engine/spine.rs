@@ -152,7 +152,8 @@ impl<const KEYS: bool> BatchContainer for Slab<KEYS> {
     }
 
     fn with_capacity(size: usize) -> Self {
-        Self::with_room(size, 0, KEYS)
+        // Dataflows build their batches this way. They only seek in order, and a hash would slow down their merges.
+        Self::with_room(size, 0, false)
     }
 
     fn merge_capacity(a: &Self, b: &Self) -> Self {

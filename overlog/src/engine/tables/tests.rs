@@ -220,10 +220,11 @@ fn scans_of_a_queue_jump_over_deleted_rows_and_find_new_ones() {
 #[test]
 fn compaction_frees_deleted_rows_and_changes_no_others() {
     let mut sources = Sources::new();
-    sources.add("test.olg", PROGRAM);
+    let view = "view v(A: int, B: int, C: string, D: int) kept; v(A, B, C, D) :- t(A, B, C, D);";
+    sources.add("test.olg", format!("{PROGRAM}{view}"));
     let (program, _) = compile("test.olg", &sources, &[], CompileOptions::default()).unwrap();
     let indexes = Arc::new(Schedule::new(&program).unwrap().1);
-    let rel = program.find("t").unwrap();
+    let (rel, view) = (program.find("t").unwrap(), program.find("v").unwrap());
     let options = Options::new(Value::addr("node"));
     let mut flows = Flows::new(Arc::new(program), Arc::clone(&indexes), &options).unwrap();
     let row = |n: i64| row((n, 0), &(format!("c{}", n % 5), n));
@@ -238,7 +239,7 @@ fn compaction_frees_deleted_rows_and_changes_no_others() {
         }
         live = start..end;
         assert!((0..10_000).any(|_| !flows.compact_step()), "it never ends");
-        for id in indexes.of(rel) {
+        for id in [indexes.of(rel), indexes.of(view)].concat().iter() {
             let snapshot = flows.snapshot(*id);
             let stored: usize = snapshot.batches.iter().map(|batch| batch.updates).sum();
             let mut rows = all_rows(snapshot, indexes.get(*id));
