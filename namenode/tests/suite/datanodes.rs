@@ -463,6 +463,19 @@ fn a_node_that_does_not_come_is_waited_for_30_s() {
     assert_eq!(c.copies(), [("d1".into(), block, 1, 100, nodes[1].1)]);
 }
 
+#[test]
+fn safe_mode_lasts_while_a_report_arrives() {
+    let (mut c, a, nodes, block) = restarted();
+    c.datanode_at("d1", nodes[0].1, 1, "host:1");
+    c.greet("d2", nodes[1].1, 2, "host:2");
+    c.report("d2", nodes[1].1, (true, false), &[]);
+    pass(&mut c, &a, &nodes[..2], 35);
+    assert_eq!(c.rows("settled").len(), 0);
+    c.report("d2", nodes[1].1, (false, true), &[(block, 1, 100)]);
+    pass(&mut c, &a, &nodes[..2], 1);
+    assert_eq!(c.rows("settled").len(), 1, "the third is not waited for");
+}
+
 // Copies.
 
 #[test]
