@@ -110,7 +110,10 @@ fn each_check_names_the_path_of_its_damage() {
             set("replica", block, 2, 0),
             &["corrupt_replicas /d/f", "under_replicated /d/f"],
         ),
-        (without("up", nodes[0].1), &["under_replicated /d/f"]),
+        (
+            changed("replica", &|rows| rows.truncate(1)),
+            &["under_replicated /d/f"],
+        ),
         (with("restoring", &[i(0), i(0), i(0)]), &["open_restore 0"]),
         (changed("usage", &|rows| rows[0][0] = i(1)), &["totals 0"]),
         (

@@ -319,6 +319,32 @@ fn maintenance_defers_repair_until_it_ends() {
 }
 
 #[test]
+fn maintenance_changes_many_replicas_in_steps_and_waits_for_the_whole_report() {
+    let mut m = Model::new(2, &["a", "b", "c"]);
+    m.file("many", 600, &[0, 1]);
+    m.admin("maintain_datanode", &[m.id(0), 3_600 * SECOND]);
+    let state = |m: &mut Model| ["under_replicated", "absent_replica"].map(|t| m.c.rows(t).len());
+    m.down.insert(0);
+    m.run(9);
+    assert_eq!(state(&mut m), [512, 512]);
+    m.run(3);
+    assert_eq!((state(&mut m), m.copies), ([600, 600], 0));
+
+    // The DataNode returns without one replica, and is resumed in the middle of its report.
+    m.down.clear();
+    m.stored[0].pop_last();
+    let told = Vec::from_iter(m.stored[0].iter().map(|block| (*block, 1, LENGTH)));
+    let node = m.c.greet_from(("a", "r"), "d1", m.id(0), 1, "d1:1");
+    m.c.report("d1", node, (true, false), &told[..100]);
+    m.admin("resume_datanode", &[node]);
+    m.run(3);
+    assert_eq!((state(&mut m), m.copies), ([500, 600], 0));
+    m.c.report("d1", node, (false, true), &told[100..]);
+    m.run(5);
+    assert_eq!((state(&mut m), m.copies), ([0, 0], 1));
+}
+
+#[test]
 fn the_balancer_evens_out_usage_within_its_bandwidth_and_survives_a_restart() {
     let mut m = Model::new(3, &["a", "b", "c", "a", "b", "c"]);
     m.file("f", 60, &[0, 1, 2]);
