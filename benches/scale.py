@@ -20,7 +20,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
-from clusters import Processes, wait_for
+from clusters import Processes
 
 POPULATE = ROOT / "target/release/examples/populate"
 PER_DIRECTORY = 1000
@@ -95,9 +95,36 @@ class Cluster(Processes):
         self.kill("nn")
         start = time.perf_counter()
         self.start("nn")
-        query = ["query", self.find, "--json", "? n(N) :- node(N, Reported: true);"]
-        wait_for("reports", lambda: self.run(self.binary, *query).count("\n") == 3)
+        self.until_live(3)
         return f"{time.perf_counter() - start:.1f}, {self.cpu_seconds('nn'):.1f}"
+
+    def idle_percent(self) -> str:
+        """The percentage of a core that the NameNode uses without clients."""
+        before = self.cpu_seconds("nn")
+        time.sleep(SETTLE_SECONDS)
+        return f"{100 * (self.cpu_seconds('nn') - before) / SETTLE_SECONDS:.0f}"
+
+    def until_live(self, datanodes: int) -> str:
+        """The CPU seconds and longest query until this many DataNodes have reported."""
+        query = "? n(N, Done) :- up(N), node(N, Reported: Done);"
+        before, longest = self.cpu_seconds("nn"), 0.0
+        deadline = time.perf_counter() + self.command_seconds
+        while (start := time.perf_counter()) < deadline:
+            rows = self.run(self.binary, "query", self.find, "--json", query)
+            longest = max(longest, time.perf_counter() - start)
+            if rows.count("\n") == datanodes and "false" not in rows:
+                return f"{self.cpu_seconds('nn') - before:.1f}, {longest:.1f}"
+            time.sleep(1)
+        raise TimeoutError(f"{datanodes} DataNodes did not report")
+
+    def restart_datanode(self) -> str:
+        self.kill("dn0")
+        self.start("dn0")
+        return self.until_live(3)
+
+    def lose_datanode(self) -> str:
+        self.kill("dn0")
+        return self.until_live(2)
 
     def checkpoint_under_load(self) -> list[int]:
         """The commands per second in each five seconds until a checkpoint is complete."""
@@ -148,6 +175,12 @@ def main() -> None:
         show("bytes per file, restarted", [c.growth() // args.files for c in clusters])
         peaks = [c.memory("nn", "VmHWM") - c.empty for c in clusters]
         show("peak bytes per file", [peak // args.files for peak in peaks])
+        show("idle, percent of a core", [c.idle_percent() for c in clusters])
+        if args.blocks:
+            costs = "CPU and longest query"
+            show(f"new report, {costs}", [c.restart_datanode() for c in clusters])
+            show(f"dead DataNode, {costs}", [c.lose_datanode() for c in clusters])
+            show("idle after that", [c.idle_percent() for c in clusters])
         rates = [c.checkpoint_under_load() for c in clusters]
         show("commands/s until a checkpoint", [f"{min(r)} to {max(r)}" for r in rates])
         show_restarts("restart after load, seconds", Cluster.restart_after_load)
