@@ -176,7 +176,7 @@ class BrowserTest(unittest.TestCase):
         expect(self.panel("Partitions")).to_contain_text(namenode.address)
         self.screenshot("partitions")
         self.follow("/logs")
-        expect(self.page.get_by_role("link", name="inner")).to_be_visible()
+        expect(self.panel("Entries").get_by_role("link", name="inner")).to_be_visible()
 
         self.follow("Query")
         paths = self.run_query("? paths(Path) :- file(Path, _, _);").locator("tbody tr")
