@@ -63,6 +63,9 @@ mod pages;
 #[path = "suite/datanodes.rs"]
 mod datanodes;
 
+#[path = "suite/deletions.rs"]
+mod deletions;
+
 #[path = "suite/leaving.rs"]
 mod leaving;
 

@@ -1,0 +1,220 @@
+//! Which replicas the NameNode orders DataNodes to delete.
+
+use crate::datanodes::{cluster, file, located, pass};
+use crate::driver::*;
+use crate::helpers::*;
+
+#[test]
+fn one_replica_too_many_goes_at_a_time() {
+    let (mut c, mut a, nodes) = cluster(1, 3);
+    let block = file(&mut c, &mut a, "f", &nodes);
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [("d3".into(), block, 1)]);
+    c.pass(1);
+    assert_eq!(c.deletions().len(), 2, "said again while it is not gone");
+    assert!(c.deletions().iter().all(|gone| gone.0 == "d3"));
+    c.received("d3", nodes[2].1, &[], &[block]);
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [("d2".into(), block, 1)]);
+    c.received("d2", nodes[1].1, &[], &[block]);
+    c.sent.clear();
+    pass(&mut c, &a, &nodes, 3);
+    assert_eq!(c.deletions(), [], "never the last");
+}
+
+#[test]
+fn replicas_of_dead_nodes_do_not_make_others_superfluous() {
+    let (mut c, mut a, nodes) = cluster(1, 2);
+    let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
+    let block = Block::from(
+        c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]))
+            .as_slice(),
+    )
+    .block;
+    c.attr(&mut a, commit(f, 100, &[(block, 1, 100)]));
+    c.received("d1", nodes[0].1, &[(block, 1, 100)], &[]);
+    c.received("d2", nodes[1].1, &[(block, 1, 100)], &[]);
+    pass(&mut c, &a, &nodes[1..], 12);
+    c.ok(&mut a, cmd("release", f, "", []));
+    c.sent.clear();
+    pass(&mut c, &a, &nodes[1..], 3);
+    assert_eq!(c.deletions(), []);
+}
+
+#[test]
+fn stale_replicas_go_when_there_are_enough_others() {
+    let (mut c, mut a, nodes) = cluster(2, 3);
+    let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
+    let block = Block::from(
+        c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]))
+            .as_slice(),
+    )
+    .block;
+    for (conn, node) in &nodes[..2] {
+        c.received(conn, *node, &[(block, 1, 100)], &[]);
+    }
+    c.ok(&mut a, cmd("reserve_generation", f, "", [i(block)]));
+    c.received("d3", nodes[2].1, &[(block, 2, 100)], &[]);
+    c.ok(
+        &mut a,
+        cmd(
+            "commit_generation",
+            f,
+            "",
+            [i(block), i(2), list([i(nodes[2].1)])],
+        ),
+    );
+    c.attr(&mut a, commit(f, 100, &[(block, 2, 100)]));
+    c.ok(&mut a, cmd("release", f, "", []));
+    c.sent.clear();
+    c.pass(1);
+    // One has it in the new generation, and two are wanted: the old ones may be the last resort.
+    assert_eq!(
+        (located(&mut c, block), c.deletions()),
+        (vec![nodes[2].1], vec![])
+    );
+    let copy = c.copies()[0].clone();
+    assert_eq!(
+        (copy.0.as_str(), copy.2),
+        ("d3", 2),
+        "from who has the new one"
+    );
+    let (target, stale) = if copy.4 == nodes[0].1 { (0, 1) } else { (1, 0) };
+    c.received(&nodes[target].0, nodes[target].1, &[(block, 2, 100)], &[]);
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [(nodes[stale].0.clone(), block, 1)]);
+}
+
+#[test]
+fn replicas_of_blocks_that_are_no_more_are_garbage() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let block = file(&mut c, &mut a, "f", &nodes);
+    c.ok(
+        &mut a,
+        setattr(
+            1,
+            "f",
+            Set {
+                size: Some(0),
+                ..Set::default()
+            },
+        ),
+    );
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [("d1".into(), block, 1)]);
+    c.received("d1", nodes[0].1, &[], &[block]);
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), []);
+}
+
+#[test]
+fn blocks_that_this_log_has_not_given_out_are_never_deleted() {
+    let (mut c, a, nodes) = cluster(1, 1);
+    let next = c.column("counter", 0)[0];
+    // The node was told of them by a leader that is ahead.
+    c.received(
+        "d1",
+        nodes[0].1,
+        &[(next - 1, 1, 1), (next, 1, 1), (next + 1, 1, 1)],
+        &[],
+    );
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [("d1".into(), next - 1, 1)]);
+    assert!(a.session > 0);
+}
+
+#[test]
+fn blocks_of_other_partitions_are_never_deleted() {
+    let (mut c, _, nodes) = cluster(1, 1);
+    let (first, node) = (2 << 53, nodes[0].1);
+    let counter = overlog::Row::new(&[i(first + 100), i(first + (1 << 46))]);
+    c.restart_with(|table, rows| {
+        if table == "counter" {
+            *rows = vec![counter.clone()]
+        }
+    });
+    c.greet("d1", node, 1, "d1:1");
+    let blocks = [17, first - 1, first + 17, 3 << 53].map(|block| (block, 1, 1));
+    c.report("d1", node, (true, true), &blocks);
+    c.pass(1);
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.deletions(), [("d1".into(), first + 17, 1)]);
+}
+
+#[test]
+fn a_node_deletes_at_most_4096_replicas_a_second() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    for n in 0..17 {
+        let commands: Vec<Command> = (0..250).map(|m| unlink(1, &format!("{n}.{m}"))).collect();
+        c.batch(&mut a, &commands);
+    }
+    let last = c.column("counter", 0)[0];
+    let dropped: Vec<Told> = (last - 4_196..last).map(|block| (block, 1, 1)).collect();
+    c.received("d1", nodes[0].1, &dropped, &[]);
+    c.sent.clear();
+    c.pass(1);
+    let gone: Vec<i64> = c.deletions().iter().map(|gone| gone.1).collect();
+    assert_eq!(gone, (last - 4_196..last - 100).collect::<Vec<_>>());
+}
+
+#[test]
+fn what_is_removed_is_on_its_way_back_until_its_nodes_have_deleted_it() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let returning = |c: &mut Real| {
+        let answer = c.ask_by(0, 0, &[], "statfs", 0, "", vec![]);
+        answer.unwrap().unwrap()[7].as_int().unwrap()
+    };
+    pass(&mut c, &a, &nodes, 20);
+    let block = file(&mut c, &mut a, "f", &nodes);
+    assert_eq!(returning(&mut c), 0);
+    c.ok(&mut a, unlink(1, "f"));
+    assert_eq!(returning(&mut c), 1, "the file");
+    pass(&mut c, &a, &nodes, 4);
+    assert_eq!(
+        (c.rows("orphan").len(), returning(&mut c)),
+        (0, 1),
+        "its replica"
+    );
+    c.received("d1", nodes[0].1, &[], &[block]);
+    assert_eq!(returning(&mut c), 0);
+}
+
+/// T9.
+#[test]
+fn a_datanode_does_not_make_up_replicas_without_end() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (conn, node) = (nodes[0].0.as_str(), nodes[0].1);
+    let part = |number: i64| -> Vec<Told> {
+        let first = 1_000_000 + number * 4_096;
+        (first..first + 4_096).map(|block| (block, 0, 10)).collect()
+    };
+    for number in 0..132 {
+        c.report(conn, node, (number == 0, false), &part(number));
+    }
+    let known = 524_288 + 4_096;
+    assert_eq!(c.rows("replica").len(), known);
+    // What a file has is noted all the same.
+    let file = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
+    let added = c.ok(&mut a, cmd("add_block", file, "", [i(0), none()]));
+    let block = added[1].as_int().unwrap();
+    c.received(conn, node, &[(block, 1, 10)], &[]);
+    assert_eq!(c.rows("replica").len(), known + 1);
+    // The rest is asked for when there is room for it.
+    c.sent.clear();
+    c.pass(1);
+    assert_eq!(c.got(conn, "lead"), 0);
+    for number in 0..66 {
+        let gone: Vec<i64> = part(number).iter().map(|told| told.0).collect();
+        c.received(conn, node, &[], &gone);
+    }
+    c.sent.clear();
+    c.pass(2);
+    assert_eq!(c.got(conn, "lead"), 1);
+}
