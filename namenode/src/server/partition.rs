@@ -61,7 +61,7 @@ impl Settings {
             io.create_dir_all(data).await?;
             io.write_atomic(
                 &path,
-                &encode_record(record::PARTITION, record::FORMAT, self)?,
+                &encode_record(record::PARTITION, record::BASE_FORMAT, self)?,
             )
             .await
         };

@@ -10,14 +10,14 @@ use std::path::Path;
 
 /// The newest directory format that this release opens. A directory's format is the version of its identity record.
 /// Each rule level has one, and a directory gets it only when the cluster is about to activate that level.
-pub const FORMAT: u16 = 4;
+pub const FORMAT: u16 = 5;
 
 /// The format of rule level 0.
 const LEVEL_0_FORMAT: u16 = 3;
 
 /// The format of a new directory, and the version of all records but the identity. It does not follow [`FORMAT`],
 /// because the previous release must be able to read whatever is written before an upgrade is finished.
-pub(super) const BASE_FORMAT: u16 = 4;
+pub(crate) const BASE_FORMAT: u16 = 4;
 
 fn newest_format() -> u16 {
     FORMAT + u16::from(next_level().is_some())
