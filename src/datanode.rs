@@ -56,7 +56,7 @@ struct Run {
     /// Maximum bytes per second read by background checksum verification; 0 disables it
     #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = cli::bytes)]
     scrub_rate: u64,
-    /// Comma-separated addresses of all NameNodes, as host or host:port
+    /// Comma-separated addresses of NameNodes, as host or host:port; the others are learned from them
     #[arg(long, value_name = "ADDR", value_delimiter = ',', required = true, value_parser = crate::cli::namenode)]
     namenodes: Vec<String>,
     /// Transfer block data unencrypted to other DataNodes and to mounts that request it. Set it on all DataNodes, and
@@ -166,9 +166,9 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     let io = keys::member(&config.data, part::DATANODE, &config.namenodes, &entry).await?;
     cluster::restrict_to_owner(&config.data, &cluster::WITH_BYTES);
     let own = vec![config.data.join(CERTIFICATE)];
-    keys::spawn_renewal(&io, own, config.namenodes.clone());
     let data = config.data.clone();
-    let node = DataNode::start(io, config).await?;
+    let node = DataNode::start(io.clone(), config).await?;
+    keys::spawn_renewal(&io, own, node.namenodes_source());
     let serving = async {
         let web = endpoint
             .start(&data, http::metrics::datanode(&node))

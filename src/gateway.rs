@@ -104,7 +104,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         clear_data: args.plaintext_data,
         ..cluster::config(&args.find, "gateway")?
     };
-    keys::spawn_renewal(&io, keys::files(&args.find)?, client.namenodes.clone());
+    let files = keys::files(&args.find)?;
     let unreachable = cluster::explain(&client);
     let config = Config {
         client,
@@ -117,11 +117,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let gateway = tokio::select! {
         biased;
         _ = signals.next() => return Ok(()),
-        started = Gateway::start(io, config) => started.map_err(|error| match error {
+        started = Gateway::start(io.clone(), config) => started.map_err(|error| match error {
             boomfs_gateway::StartError::Cluster(error) => unreachable(error),
             error => error.into(),
         })?,
     };
+    keys::spawn_renewal(&io, files, gateway.namenodes_source());
     output::ready(&format!("ready: gateway on hdfs://{}", gateway.addr()));
     let signal = signals.next().await;
     tracing::info!(signal, "stopping");

@@ -159,12 +159,17 @@ async fn enter(io: &Io, find: &Find, token: &Token) -> anyhow::Result<Credential
     Ok(given.credentials)
 }
 
-/// Spawns a task that checks daily whether the certificates need renewal.
-pub fn spawn_renewal(io: &Io, files: Vec<PathBuf>, namenodes: Vec<String>) {
+/// Spawns a task that checks daily whether the certificates need renewal. `namenodes` returns the current addresses.
+pub fn spawn_renewal(
+    io: &Io,
+    files: Vec<PathBuf>,
+    namenodes: impl Fn() -> Vec<String> + Send + 'static,
+) {
     let io = io.clone();
     boomfs_io::spawn(async move {
         let mut may_be_newer = false;
         loop {
+            let namenodes = namenodes();
             if let Err(why) = renew(&io, &files, &namenodes, may_be_newer).await {
                 tracing::warn!("certificate renewal failed: {why:#}; retrying in 24 hours");
             }
@@ -172,6 +177,11 @@ pub fn spawn_renewal(io: &Io, files: Vec<PathBuf>, namenodes: Vec<String>) {
             may_be_newer = true;
         }
     });
+}
+
+/// Addresses for [`spawn_renewal`] that never change.
+pub fn fixed(namenodes: Vec<String>) -> impl Fn() -> Vec<String> + Send {
+    move || namenodes.clone()
 }
 
 /// Renews the user's certificates if they are due, since no daemon may be doing so. A failure is only a warning.

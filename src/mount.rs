@@ -107,8 +107,7 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
     }
     let io = keys::client_io(&args.find).await?;
     let client = cluster::connect_as(io.clone(), &args.find, &purpose, args.clear_data).await?;
-    let namenodes = cluster::find(&args.find)?;
-    keys::spawn_renewal(&io, keys::files(&args.find)?, namenodes);
+    keys::spawn_renewal(&io, keys::files(&args.find)?, client.namenodes_source());
     let flags = mountpoint::flags(&args.options);
     let mount = Mount::with_flags(client.clone(), &path, options, &flags)?;
     let starting = async {

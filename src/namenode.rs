@@ -176,7 +176,7 @@ async fn serve(
     let own = vec![config.data.join(CERTIFICATE)];
     let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
     let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
-    keys::spawn_renewal(&io, own, vec![server.addr().to_owned()]);
+    keys::spawn_renewal(&io, own, keys::fixed(vec![server.addr().to_owned()]));
     let cluster = boomfs_console::Cluster::new(io.clone(), vec![server.addr().to_owned()]);
     let metrics = vec![http::metrics::namenode(&server)];
     let web = match console.start(None, &config.data, cluster, metrics).await {

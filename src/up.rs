@@ -250,7 +250,11 @@ async fn start(
             config.clear_data = true;
             let io = issuer.member(&config.data, part::DATANODE)?;
             cluster::restrict_to_owner(&config.data, &cluster::WITH_BYTES);
-            keys::spawn_renewal(&io, vec![config.data.join(CERTIFICATE)], namenodes.clone());
+            keys::spawn_renewal(
+                &io,
+                vec![config.data.join(CERTIFICATE)],
+                keys::fixed(namenodes.clone()),
+            );
             Ok(boomfs_io::spawn(DataNode::start(io, config)))
         })
         .collect::<anyhow::Result<_>>()?;
@@ -268,7 +272,7 @@ async fn start(
     let name = cluster::session_name(&format!("up {}", path.display()));
     let own = folder.path.join(keys::CLIENT);
     let person = issuer.client_io(&own)?;
-    keys::spawn_renewal(&person, vec![own], namenodes.clone());
+    keys::spawn_renewal(&person, vec![own], keys::fixed(namenodes.clone()));
     let config = Config {
         clear_data: true,
         ..Config::new(namenodes, name)

@@ -24,7 +24,7 @@ pub const SILENCE_LIMIT: Duration = Duration::from_secs(8);
 pub const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// If a connection lasted this long, the client reconnects without backoff.
 pub const STABLE_CONNECTION: Duration = Duration::from_secs(1);
-/// Maximum number of NameNode addresses learned from redirects.
+/// Maximum number of NameNode addresses learned from redirects, and from the leader's list of members.
 pub const LEARNED: usize = 16;
 /// Maximum length of a learned address, in bytes.
 pub const ADDRESS: usize = 300;

@@ -4,6 +4,7 @@ use crate::downstream::Idle;
 use crate::errno::{EAGAIN, EINVAL, Res, fail};
 use crate::grants::Grants;
 use crate::metrics::Metrics;
+use crate::namenodes::NameNodes;
 use crate::partitions::Partitions;
 use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
@@ -46,6 +47,7 @@ pub(crate) struct Context {
     pub reporter: Arc<Reporter>,
     pub scrubber: Scrubber,
     pub reads: ReadRates,
+    pub namenodes: NameNodes,
     pub partitions: Partitions,
     /// Held from the ballot check of a command to its end. A new leader's block report thus reflects every deletion
     /// by a former leader, and it does not delete a different replica of the same block.
@@ -77,6 +79,7 @@ impl Context {
             reporter,
             scrubber,
             reads: ReadRates::default(),
+            namenodes: NameNodes::default(),
             partitions: Partitions::default(),
             obeying: tokio::sync::Mutex::new(()),
             grants: Grants::default(),

@@ -6,6 +6,7 @@
 //! * `grants` verifies block access tokens.
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
+//! * `namenodes` learns the NameNodes of the root partition, and `root_links` keeps links to them.
 //! * `partitions` keeps links to the NameNodes of the other partitions.
 //! * `reporter` queues incremental block reports for the links.
 //! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
@@ -23,12 +24,14 @@ mod error;
 mod grants;
 mod link;
 mod metrics;
+mod namenodes;
 mod node;
 mod partitions;
 mod quarantine;
 mod read_rates;
 mod reporter;
 mod revocations;
+mod root_links;
 mod scrub;
 mod server;
 mod store;

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::BufReader;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 const CONNECT: Duration = Duration::from_secs(2);
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -66,6 +67,8 @@ enum Ended {
     Lost(String),
     /// A partition has not heard of this DataNode yet, which is normal for a second or two.
     Early(String),
+    /// Another link has reached this NameNode at another address.
+    Duplicate,
     /// The disk failed.
     Fatal(Error),
 }
@@ -134,11 +137,15 @@ impl Link {
                 _ = stop.wait_for(|s| *s) => return,
                 ended = self.once(&mut welcomed) => ended,
             };
+            if !welcomed {
+                self.context.namenodes.unreachable(&self.namenode);
+            }
             match ended {
                 Ended::Fatal(error) => {
                     self.context.store.shared().fail(error);
                     return;
                 }
+                Ended::Duplicate => failures = failures.saturating_add(1),
                 Ended::Early(_) if failures < QUIET_ATTEMPTS => failures += 1,
                 Ended::Lost(why) | Ended::Early(why) => {
                     let now_ns = self.context.io.mono_ns();
@@ -175,6 +182,15 @@ impl Link {
         let io = &self.context.io;
         let stream = io.connect(&self.namenode, part::NAMENODE, CONNECT).await?;
         self.fence.connect(&self.context, stream.met())?;
+        let _claim = match self.group {
+            None => Some(
+                self.context
+                    .namenodes
+                    .claim(&stream)
+                    .ok_or(Ended::Duplicate)?,
+            ),
+            Some(_) => None,
+        };
         let (reader, mut writer) = stream.into_split();
         let mut reader = BufReader::new(reader);
         let ballot = io
@@ -192,18 +208,22 @@ impl Link {
         self.queue.set_leads(ballot > 0);
         let (orders, received) = mpsc::channel(MAX_ORDERS);
         let (context, namenode) = (self.context.clone(), self.namenode.clone());
-        let fence = self.fence.clone();
-        let mut reading = boomfs_io::spawn(read_orders(context, namenode, fence, reader, orders));
+        let (fence, is_root) = (self.fence.clone(), self.group.is_none());
+        // Dropped with the link, so that a removed NameNode's connection closes.
+        let mut reading = JoinSet::new();
+        reading.spawn(boomfs_io::boxed(read_orders(
+            context, namenode, is_root, fence, reader, orders,
+        )));
         let obeying = boomfs_io::spawn(self.clone_for_orders().obey_all(received));
         let ended = tokio::select! {
             biased;
-            read = &mut reading => match read {
-                Ok(Err(e)) => Err(e.into()),
+            read = reading.join_next() => match read {
+                Some(Ok(Err(e))) => Err(e.into()),
                 _ => Ok(()),
             },
             spoken = self.speak(&mut writer) => spoken,
         };
-        reading.abort();
+        drop(reading);
         self.queue.set_leads(false);
         // Detach the task: the NameNode expects delivered commands to be executed.
         drop(obeying);
@@ -243,7 +263,8 @@ impl Link {
         write_message(writer, &hello, &[]).await?;
         let mut answer = read_known_message::<FromNameNode, _>(reader).await?;
         while let Some((said, _)) = &answer
-            && learn(&self.context, &self.namenode, said)
+            && (learn(&self.context, &self.namenode, said)
+                || self.context.namenodes.hear(&self.namenode, said))
         {
             answer = read_known_message::<FromNameNode, _>(reader).await?;
         }
@@ -416,6 +437,7 @@ fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
 async fn read_orders(
     context: Arc<Context>,
     namenode: String,
+    is_root: bool,
     fence: Arc<Fence>,
     mut reader: BufReader<ReadHalf>,
     orders: mpsc::Sender<(u64, LeaderMessage)>,
@@ -426,7 +448,9 @@ async fn read_orders(
             FromNameNode::Order { ballot, order } => (ballot, LeaderMessage::Order(order)),
             FromNameNode::Leads { ballot } => (ballot, LeaderMessage::Leads),
             other => {
-                learn(&context, &namenode, &other);
+                if !learn(&context, &namenode, &other) && is_root {
+                    context.namenodes.hear(&namenode, &other);
+                }
                 continue;
             }
         };

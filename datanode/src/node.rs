@@ -8,6 +8,7 @@ use crate::partitions;
 use crate::quarantine;
 use crate::reporter::Reporter;
 use crate::revocations;
+use crate::root_links::RootLinks;
 use crate::scrub::{self, Scrub, Scrubber};
 use crate::server;
 use crate::store::{Options, Store};
@@ -35,7 +36,7 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Host and rack. Where possible, a block's replicas go to distinct hosts and to more than one rack.
     pub site: Site,
-    /// Addresses of the NameNodes of the root partition, which name those of the others.
+    /// Addresses of NameNodes of the root partition. They name its other NameNodes, and those of other partitions.
     pub namenodes: Vec<String>,
     /// Maximum bytes for replicas; `None` allows the whole disk.
     pub capacity: Option<u64>,
@@ -122,6 +123,7 @@ impl DataNode {
         let revocations = revocations::File::load(context.clone(), &config.data).await?;
         let partitions =
             partitions::Links::load(context.clone(), &config.data, about.clone()).await?;
+        let root = RootLinks::load(context.clone(), &config.data, config.namenodes, about).await;
         tasks.spawn(boomfs_io::boxed(revocations.keep(stop.subscribe())));
         tasks.spawn(boomfs_io::boxed(server::serve(
             context.clone(),
@@ -153,10 +155,7 @@ impl DataNode {
         tasks.spawn(boomfs_io::boxed(async move {
             scrub::scrub(&scrubbed.scrubber, &scrubbed.store, stopped).await
         }));
-        for namenode in &config.namenodes {
-            let link = link::Link::new(context.clone(), namenode.clone(), None, about.clone());
-            tasks.spawn(boomfs_io::boxed(link.run(stop.subscribe())));
-        }
+        tasks.spawn(boomfs_io::boxed(root.keep(stop.subscribe())));
         tasks.spawn(boomfs_io::boxed(partitions.keep(stop.subscribe())));
         Ok(DataNode {
             addr,
@@ -170,6 +169,12 @@ impl DataNode {
     /// The advertised `host:port`.
     pub fn addr(&self) -> String {
         self.addr.clone()
+    }
+
+    /// A function that returns the configured NameNodes, and those of the root partition that have been learned.
+    pub fn namenodes_source(&self) -> impl Fn() -> Vec<String> + Send + use<> {
+        let known = self.context.namenodes.known.subscribe();
+        move || Vec::from_iter(known.get().addresses())
     }
 
     /// The node's counters.

@@ -117,6 +117,11 @@ impl Gateway {
         &self.context.own.addr
     }
 
+    /// See [`Client::namenodes_source`](boomfs_client::Client::namenodes_source).
+    pub fn namenodes_source(&self) -> impl Fn() -> Vec<String> + Send + use<> {
+        self.context.client.namenodes_source()
+    }
+
     /// Closes all connections and ends the session. Clients continue through other gateways.
     ///
     /// # Errors

@@ -29,6 +29,7 @@ mod reader;
 pub mod recovery;
 mod replay;
 mod restore;
+mod roster;
 #[cfg(test)]
 mod tests;
 mod transfer;

@@ -100,7 +100,7 @@ impl Starter<'_> {
             let namenode =
                 Server::start_with_options(io.clone(), config, self.args.queries.options()).await;
             let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
-            keys::spawn_renewal(&io, own, vec![namenode.addr().to_owned()]);
+            keys::spawn_renewal(&io, own, keys::fixed(vec![namenode.addr().to_owned()]));
             running.push(namenode);
         }
         Ok(io)

@@ -22,6 +22,8 @@ const GOLDEN: &str = include_str!("golden.txt");
 mod gateways;
 #[path = "golden/level1.rs"]
 mod level1;
+#[path = "golden/members.rs"]
+mod members;
 #[path = "golden/partitions.rs"]
 mod partitions;
 #[path = "golden/queries.rs"]
@@ -679,6 +681,7 @@ fn bytes_of_every_message() {
     partitions::messages(&mut book);
     queries::messages(&mut book);
     gateways::messages(&mut book);
+    members::messages(&mut book);
     let text = book
         .lines
         .iter()

@@ -46,6 +46,20 @@ impl Client {
         }
     }
 
+    /// The configured NameNodes of the selected partition, followed by those that this client has learned.
+    pub fn namenodes(&self) -> Vec<String> {
+        self.own.meta.session.state().addresses.candidates()
+    }
+
+    /// A function that returns the current [`Client::namenodes`], without keeping the client alive.
+    pub fn namenodes_source(&self) -> impl Fn() -> Vec<String> + Send + use<> {
+        let session = std::sync::Arc::downgrade(&self.own.meta.session);
+        move || match session.upgrade() {
+            Some(session) => session.state().addresses.candidates(),
+            None => Vec::new(),
+        }
+    }
+
     /// The identity of the connected NameNode.
     pub async fn identify(&self) -> Result<Identity, Error> {
         match self.read(&Caller::CHECKED, ReadOp::Identify).await? {
@@ -56,6 +70,9 @@ impl Client {
 
     /// Adds the NameNode at `addr` and returns its ID. `nonce` comes from [`Client::identify`] on that NameNode.
     /// `replaces` is the member to replace, or 0.
+    ///
+    /// # Errors
+    /// EINVAL if no live majority would remain; EBUSY during another change.
     pub async fn add_namenode(
         &self,
         caller: &Caller,
@@ -75,6 +92,9 @@ impl Client {
     }
 
     /// Removes a NameNode from the voting members.
+    ///
+    /// # Errors
+    /// As [`Client::add_namenode`].
     pub async fn remove_namenode(&self, caller: &Caller, node: NodeId) -> Result<(), Error> {
         let op = Op::RemoveNameNode { node };
         expect_done("remove NameNode", &self.command(caller, op).await?)
@@ -95,6 +115,9 @@ impl Client {
     }
 
     /// Starts a leadership transfer to another NameNode, without waiting for it to finish.
+    ///
+    /// # Errors
+    /// EINVAL if it has no vote or does not respond.
     pub async fn transfer(&self, caller: &Caller, node: NodeId) -> Result<(), Error> {
         let op = Op::Transfer { node };
         expect_done("transfer leadership", &self.command(caller, op).await?)

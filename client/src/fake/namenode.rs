@@ -156,7 +156,9 @@ impl Fake {
             ToNameNode::Renew { .. } if expired => FromNameNode::Refused {
                 failure: failure(errno::ESTALE, "session expired"),
             },
-            ToNameNode::Bringing { .. } | ToNameNode::Flushed { .. } => return Some(Vec::new()),
+            ToNameNode::Bringing { .. }
+            | ToNameNode::Flushed { .. }
+            | ToNameNode::WatchNameNodes => return Some(Vec::new()),
             ToNameNode::Renew { open, number, ends } => {
                 let known = state.sessions.entry(*session).or_default();
                 if std::mem::replace(&mut known.renewal, number) != number {

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Default)]
 pub struct Addresses {
     pub configured: Vec<String>,
+    /// The members, as the leader last named them.
+    members: Vec<String>,
     /// Leaders learned from redirects, oldest first.
     learned: VecDeque<String>,
     pub errors: BTreeMap<String, String>,
@@ -14,11 +16,21 @@ pub struct Addresses {
     pub warned_ns: Option<u64>,
 }
 
+fn is_valid(addr: &str) -> bool {
+    let port = addr.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
+    addr.len() <= limits::ADDRESS && matches!(port, Some(Ok(1..)))
+}
+
 impl Addresses {
     /// The configured addresses, followed by the learned ones.
     pub fn candidates(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
-        for addr in self.configured.iter().chain(&self.learned) {
+        for addr in self
+            .configured
+            .iter()
+            .chain(&self.members)
+            .chain(&self.learned)
+        {
             if !all.contains(addr) {
                 all.push(addr.clone());
             }
@@ -26,10 +38,19 @@ impl Addresses {
         all
     }
 
+    /// Replaces the members, and forgets former leaders.
+    pub fn set_members(&mut self, members: impl Iterator<Item = String>) {
+        let valid = members.filter(|addr| is_valid(addr));
+        self.members = valid.take(limits::LEARNED).collect();
+        self.learned
+            .retain(|addr| self.connected.as_ref() == Some(addr));
+        let known = self.candidates();
+        self.errors.retain(|addr, _| known.contains(addr));
+    }
+
     /// Records the target of a redirect. Returns false if the address is invalid.
     pub fn learn(&mut self, addr: &str) -> bool {
-        let port = addr.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
-        if addr.len() > limits::ADDRESS || !matches!(port, Some(Ok(1..))) {
+        if !is_valid(addr) {
             return false;
         }
         if self.configured.iter().any(|known| known == addr) {

@@ -239,9 +239,9 @@ impl<H: Hooks> Discovery<H> {
         candidate.ended_ns = now_ns;
         let wait = candidate.backoff.next(&self.session.io);
         self.retry(&addr, wait);
-        // The partition map may have brought new addresses.
-        let configured = self.session.state().addresses.configured.clone();
-        for addr in configured {
+        // The partition map or the current leader may have brought new addresses.
+        let known = self.session.state().addresses.candidates();
+        for addr in known {
             self.follow_new(&addr);
         }
         if let Some(failure) = self.permanent_refusal() {

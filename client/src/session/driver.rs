@@ -212,10 +212,15 @@ impl<H: Hooks> Session<H> {
         let mut renew_ns = self.io.mono_ns();
         let mut unsent = Bytes::new();
         let mut unsent_ns = renew_ns;
+        // An observer that accepts stale answers is meant to stay with the NameNodes that it was given.
+        let mut must_watch = !(self.observer && self.config.stale);
         loop {
             let now_ns = self.io.mono_ns();
             if unsent.is_empty() {
                 let mut batch = Vec::new();
+                if std::mem::take(&mut must_watch) {
+                    append_frame(&mut batch, &ToNameNode::WatchNameNodes);
+                }
                 let requested = {
                     let mut state = self.state();
                     // Must precede the first renewal, or the NameNode concludes that this client cannot flush.

@@ -313,6 +313,10 @@ impl<H: Hooks> State<H> {
             FromNameNode::Refused { failure } => return Effect::Refused(failure),
             FromNameNode::Renewed => self.renewals.confirm(),
             FromNameNode::NotLeader { leader } => return Effect::NotLeader(leader),
+            FromNameNode::NameNodes { members, .. } => {
+                let members = members.into_iter().map(|(_, addr)| addr);
+                self.addresses.set_members(members);
+            }
             other => self.hooks.received(other),
         }
         Effect::None

@@ -14,6 +14,7 @@ use super::query::{FlushEvents, PolicyEvents, Queries};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
+use super::roster::Roster;
 use super::{Config, Rulebook, ServerError};
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
@@ -131,6 +132,7 @@ pub async fn boot(
         outbox,
         inbox,
         peers,
+        roster: Roster::default(),
         uplink: Uplink::new(&rules.program),
         folder: store.shared(),
         grants: authority

@@ -9,6 +9,7 @@ use super::outbox::Outbox;
 use super::partition::Uplink;
 use super::peers::Peers;
 use super::queue::Queue;
+use super::roster::Roster;
 use crate::codec::output::Cluster;
 use crate::codec::{Inputs, PeerEvents};
 use crate::metrics::Metrics;
@@ -74,6 +75,8 @@ pub struct Context {
     pub inbox: Arc<Inbox>,
     /// The other NameNodes.
     pub peers: Arc<Peers>,
+    /// Who is told where the NameNodes are.
+    pub(super) roster: Roster,
     /// The link to the root partition.
     pub(super) uplink: Uplink,
     /// The data directory, for checkpoint transfers.

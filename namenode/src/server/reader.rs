@@ -321,6 +321,9 @@ impl Reader {
                 free,
             } => {
                 let new = node.0 == 0;
+                if new && self.context.role.get() != Role::Leads && !self.context.uplink.is_used() {
+                    self.context.roster.tell(&self.conn);
+                }
                 let says = hello::DataNode {
                     node: node.0,
                     nonce,
@@ -596,6 +599,10 @@ impl Reader {
     async fn reading(&mut self, message: ToNameNode, who: &'static str) -> Result<(), Gone> {
         match message {
             ToNameNode::Read { req, caller, op } => self.read(req, caller, op).await,
+            ToNameNode::WatchNameNodes => {
+                self.context.roster.watch(&self.conn);
+                Ok(())
+            }
             other => self.query_message(other, who).await,
         }
     }
@@ -631,7 +638,7 @@ impl Reader {
         ended: &mut watch::Receiver<Greeting>,
     ) -> Result<(), Gone> {
         let id = self.conn.id;
-        let mut period = None;
+        let (mut period, mut is_watching) = (None, false);
         while let Some(message) = self.next(IDLE_DEADLINE, ended).await? {
             // Heartbeats arrive every second, so key rotation needs no timer.
             if let Some(grants) = &self.context.grants {
@@ -671,7 +678,13 @@ impl Reader {
                     }
                 }
                 ToNameNode::Revoked { numbers } => self.revoked(node, numbers).await?,
-                ToNameNode::Used { bytes } => self.used(node, bytes).await?,
+                ToNameNode::Used { bytes } => {
+                    // A release that sends this skips messages that it does not know.
+                    if !std::mem::replace(&mut is_watching, true) {
+                        self.context.roster.watch(&self.conn);
+                    }
+                    self.used(node, bytes).await?;
+                }
                 ToNameNode::ReadRates { rates } => self.read_rates(node, &rates).await?,
                 _ => return Err(Gone::Unexpected("DataNode")),
             }

@@ -251,6 +251,8 @@ pub enum ToNameNode {
         /// At most [`MAX_READ_RATES`] blocks, each with its recent bytes per second.
         rates: Vec<(BlockId, u64)>,
     },
+    /// A client or observer asks for [`FromNameNode::NameNodes`], now and after each change.
+    WatchNameNodes,
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -445,6 +447,17 @@ pub enum FromNameNode {
         version: u64,
         /// All partitions but the root partition.
         partitions: Vec<PartitionAddresses>,
+    },
+    /// The NameNodes of the sender's partition, as far as it knows. Sent after [`ToNameNode::WatchNameNodes`] or a
+    /// DataNode's first [`ToNameNode::Used`], and on each change. A follower also sends it before `Welcome` to a new
+    /// DataNode, which only the leader can register.
+    NameNodes {
+        /// The nonce of the sender's data directory.
+        sender: u64,
+        /// The sender's ballot if it is the leader, otherwise 0.
+        ballot: u64,
+        /// The nonce of each member, and where it listens.
+        members: Vec<(u64, String)>,
     },
 }
 

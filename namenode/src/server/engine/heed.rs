@@ -71,6 +71,8 @@ impl Engine {
                 self.metrics.node.store(node, Ordering::Relaxed);
                 self.standing.others = hosts.keys().any(|nonce| *nonce != me);
                 self.context.peers.set(&hosts);
+                let members = hosts.into_keys().collect();
+                self.context.roster.set_members(&self.context, members);
             }
             (Said::Differs, [Value::Int(slot), Value::Int(mine), Value::Int(leaders)]) => {
                 self.fault = Some(ServerError::Differs {
@@ -94,6 +96,7 @@ impl Engine {
         tracing::info!("this NameNode is now the active leader (ballot {ballot})");
         self.standing.ballot = Some(ballot);
         self.context.about().ballot = ballot;
+        self.context.roster.refresh(&self.context);
         self.look_up_defaults();
     }
 
@@ -107,6 +110,7 @@ impl Engine {
         self.standing.asked_ns = 0;
         self.standing.refuses = false;
         self.context.about().ballot = 0;
+        self.context.roster.refresh(&self.context);
         self.context.role.set(Role::Follows(None));
         let context = self.context.clone();
         self.context.outbox.turn_away(|| context.not_leader());

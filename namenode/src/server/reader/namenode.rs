@@ -53,6 +53,7 @@ impl Reader {
         }
         if !addr.is_empty() {
             self.context.peers.heard(nonce, addr);
+            self.context.roster.refresh(&self.context);
         }
         self.conn.welcome(0);
         self.conn.push(Item::message(self.welcome()));

@@ -1,0 +1,68 @@
+//! Tells clients and DataNodes where the NameNodes of this group are, now and after each change.
+
+use super::conn::{Conn, Item};
+use super::context::Context;
+use boomfs_wire::FromNameNode;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// The members, and the connections that follow them.
+#[derive(Debug, Default)]
+pub struct Roster(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The nonces of the members.
+    members: Vec<u64>,
+    /// The current message, unless this NameNode knows of no member yet.
+    message: Option<FromNameNode>,
+    watchers: Vec<Weak<Conn>>,
+}
+
+impl Roster {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends the members once.
+    pub fn tell(&self, conn: &Conn) {
+        if let Some(message) = self.state().message.clone() {
+            conn.push(Item::message(message));
+        }
+    }
+
+    /// Sends the members now and after each change.
+    pub fn watch(&self, conn: &Arc<Conn>) {
+        let (mut state, watcher) = (self.state(), Arc::downgrade(conn));
+        state
+            .watchers
+            .retain(|other| other.strong_count() > 0 && !other.ptr_eq(&watcher));
+        state.watchers.push(watcher);
+        if let Some(message) = state.message.clone() {
+            conn.push(Item::message(message));
+        }
+    }
+
+    /// Replaces the members. Their addresses must be known to [`Context::peers`].
+    pub fn set_members(&self, context: &Context, nonces: Vec<u64>) {
+        self.state().members = nonces;
+        self.refresh(context);
+    }
+
+    /// Tells the watchers if an address or this NameNode's ballot has changed.
+    pub fn refresh(&self, context: &Context) {
+        let mut state = self.state();
+        let located = |nonce: &u64| Some((*nonce, context.peers.host(*nonce)?));
+        let message = FromNameNode::NameNodes {
+            sender: context.peers.me().nonce,
+            ballot: context.about().ballot,
+            members: state.members.iter().filter_map(located).collect(),
+        };
+        if state.members.is_empty() || state.message.as_ref() == Some(&message) {
+            return;
+        }
+        for conn in state.watchers.iter().filter_map(Weak::upgrade) {
+            conn.push(Item::message(message.clone()));
+        }
+        state.message = Some(message);
+    }
+}
