@@ -1,7 +1,7 @@
 //! Cluster membership changes.
 
 use crate::cluster;
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use boomfs_client::{Caller, Client, Error, NameNodeStatus, NodeId, errno};
 use boomfs_io::Io;
 use std::time::Duration;
@@ -35,6 +35,10 @@ pub async fn add(
             Err(why) => return Err(why).with_context(what),
         }
     };
+    ensure!(
+        node != replaces,
+        "NameNode {node} at {addr} cannot replace itself; give the address of a new NameNode"
+    );
     wait(
         io,
         client,
@@ -42,6 +46,11 @@ pub async fn add(
         |all| all.iter().any(|n| n.node == node && n.votes),
     )
     .await?;
+    // A NameNode that was a member before has replaced none.
+    let is_replaced = |n: &NameNodeStatus| n.node == replaces && n.votes;
+    if replaces.0 != 0 && client.status().await?.namenodes.iter().any(is_replaced) {
+        remove(io, client, replaces).await?;
+    }
     Ok(node)
 }
 

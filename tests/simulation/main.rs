@@ -20,6 +20,7 @@ mod lent;
 mod locks;
 mod losses;
 mod members;
+mod membership_changes;
 mod partitions;
 mod queries;
 mod seeds;

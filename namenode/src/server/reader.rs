@@ -548,6 +548,7 @@ impl Reader {
             principal.authorize(call, &mut caller)?;
             Ok((call.request(numbers, &caller, at_ns)?, call.cost()))
         });
+        let is_allowed = allowed.is_ok();
         let queued = allowed.or_else(|why| input::refused(numbers, &why).map(|row| (row, 0)));
         if let (Some(audit), Ok((row, _))) = (&self.context.audit, &queued) {
             // A denied command is recorded as requested, a malformed one as `refuse`.
@@ -556,6 +557,9 @@ impl Reader {
             let (row, call) = asked.as_ref().map_or((row, None), |asked| (asked, call));
             let (badge, now_ns) = (self.met.badge(), self.context.io.now_ns());
             audit.asks(self.conn.id, &self.from, badge, row, call, now_ns);
+        }
+        if is_allowed && let Op::AddNameNode { addr, nonce, .. } = op {
+            self.probe(numbers.arrival, *nonce, addr).await?;
         }
         let (seq, patient) = (numbers.seq, at_ns.is_some());
         match queued {

@@ -1,11 +1,12 @@
-//! Serves the connection of another NameNode, which may run another release.
+//! Serves the connection of another NameNode, which may run another release, and probes one that is to be added.
 
 use super::{Gone, OBSERVER_DEADLINE, Reader};
-use crate::codec::{errno, input};
+use crate::codec::{errno, event, input};
 use crate::metrics::Metrics;
 use crate::server::conn::{Greeting, Item};
 use crate::server::inbox::Rows;
-use crate::server::transfer;
+use crate::server::queue::What;
+use crate::server::{peers, transfer};
 use boomfs_io::watch;
 use boomfs_wire::{Failure, FromNameNode, PeerEvent, PeerRow, ToNameNode};
 use overlog::Row;
@@ -58,6 +59,29 @@ impl Reader {
         self.conn.welcome(0);
         self.conn.push(Item::message(self.welcome()));
         Ok(())
+    }
+
+    /// Tells the rules if the NameNode that a request would add cannot be reached (`rules/leader/live_majority.olg`).
+    pub(super) async fn probe(&mut self, arrival: u64, nonce: u64, addr: &str) -> Result<(), Gone> {
+        let context = self.context.clone();
+        let (me, event) = (
+            context.peers.me(),
+            event(&context.events.program, "probe_fails", 2),
+        );
+        // A server can run other rules than the filesystem's.
+        let Some(event) = event.ok().filter(|_| nonce != me.nonce) else {
+            return Ok(());
+        };
+        let host = context.peers.host(nonce).unwrap_or_else(|| addr.to_owned());
+        self.pass_on().await?;
+        let Err(why) = peers::open(&context.io, me, nonce, &host).await else {
+            return Ok(());
+        };
+        let why = format!("the leader cannot reach the new NameNode at {host} ({why})");
+        let mut row = input::Packer::new();
+        row.uint(arrival).text(why.as_bytes());
+        self.queue(What::Event(event, row.row().map_err(Gone::Refused)?))
+            .await
     }
 
     /// Reads the peer's messages until the connection ends.
