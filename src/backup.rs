@@ -1,5 +1,7 @@
 //! `boomfs backup`: writes the metadata of a running cluster to a file.
 
+mod files;
+
 use crate::cli::Find;
 use crate::failure::Tally;
 use crate::{cluster, keys, output};
@@ -11,7 +13,6 @@ use serde_json::json;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use tempfile::NamedTempFile;
 
 /// How often a download starts over after the leader has changed.
 const RESTARTS: usize = 2;
@@ -22,10 +23,10 @@ const SYNC_BYTES: usize = 4 << 20;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The file to write. It is readable only by its owner, and appears once it is complete and verified. Partition
-    /// N of a partitioned cluster goes to FILE.N
+    /// N of a partitioned cluster goes to FILE.N; with --partition, only if FILE is the backup of the root partition
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Replace FILE if it exists
+    /// Replace FILE if it exists, unless it is the backup of another cluster or partition
     #[arg(short, long)]
     force: bool,
     /// Leave out the private key of the CA; a restore then needs a copy of authority.pem
@@ -40,7 +41,10 @@ pub struct Args {
 
 /// Backs up each partition, even if another one fails.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    check_file(&args.file, args.force)?;
+    // With --partition, the name depends on the cluster.
+    if args.find.partition.is_none() {
+        files::check_free(&args.file, args.force)?;
+    }
     let client = cluster::observe(&args.find, "backup", false).await?;
     let outcome = back_up_all(&client, &args).await;
     let closed = client.close().await;
@@ -49,31 +53,18 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 async fn back_up_all(client: &Client, args: &Args) -> anyhow::Result<()> {
-    let scope = client.scope().await?;
-    let file = |partition: &Partition| {
-        let mut file = args.file.clone().into_os_string();
-        if scope.len() > 1 && partition.number != 0 {
-            file.push(format!(".{}", partition.number));
-        }
-        PathBuf::from(file)
-    };
-    scope
-        .iter()
-        .try_for_each(|(partition, _)| check_file(&file(partition), args.force))?;
-    let (mut tally, usual) = (Tally::default(), cluster::config(&args.find, "backup")?);
-    for (partition, own) in &scope {
-        // The configured addresses may be the only ones that this machine can reach.
-        let is_configured = partition.cluster == client.cluster() && args.find.partition.is_none();
-        let namenodes = if is_configured {
-            &usual.namenodes
-        } else {
-            &partition.namenodes
-        };
-        let config = Config {
-            namenodes: namenodes.clone(),
-            ..usual.clone()
-        };
-        let done = back_up(own, &config, args, &file(partition), partition).await;
+    let (io, scope) = (Io::real(), client.scope().await?);
+    let all = client.partitions().await?;
+    let root = all.first().map_or(client.cluster(), |root| root.cluster);
+    let mut names = Vec::new();
+    for (partition, _) in &scope {
+        let name = files::name(&io, &args.file, partition, root, scope.len() == 1).await?;
+        files::check(&io, &name, partition, args.force).await?;
+        names.push(name);
+    }
+    let mut tally = Tally::default();
+    for ((partition, own), name) in scope.iter().zip(&names) {
+        let done = back_up(own, args, name, partition).await;
         if scope.len() == 1 {
             return done;
         }
@@ -83,24 +74,9 @@ async fn back_up_all(client: &Client, args: &Args) -> anyhow::Result<()> {
     tally.end()
 }
 
-fn check_file(file: &Path, force: bool) -> anyhow::Result<()> {
-    let shown = file.display();
-    let there = file.symlink_metadata();
-    ensure!(
-        there.as_ref().map_or(true, |there| there.is_file()),
-        "{shown} is not a regular file; choose another name"
-    );
-    ensure!(
-        there.is_err() || force,
-        "{shown} exists; choose another name, or use --force to replace it"
-    );
-    Ok(())
-}
-
 /// Downloads, verifies and stores the backup of one partition.
 async fn back_up(
     client: &Client,
-    config: &Config,
     args: &Args,
     target: &Path,
     partition: &Partition,
@@ -113,10 +89,12 @@ async fn back_up(
     let io = keys::client_io(&args.find).await?;
     let mut restarts = 0..RESTARTS;
     let file = loop {
-        // Created with mode 0600.
-        let mut file =
-            NamedTempFile::with_prefix_in(".boomfs-backup-", dir).with_context(unwritable)?;
-        match download(&io, config, args, file.as_file_mut()).await {
+        let config = Config {
+            namenodes: client.namenodes(),
+            ..cluster::config(&args.find, "backup")?
+        };
+        let mut file = files::temporary(dir).with_context(unwritable)?;
+        match download(&io, &config, args, file.as_file_mut()).await {
             Ok(()) => break file,
             Err(why) if is_interrupted(&why) && restarts.next().is_some() => {
                 tracing::warn!("{why:#}; starting over");
@@ -129,6 +107,8 @@ async fn back_up(
         backup.header.cluster == partition.cluster,
         "a NameNode of another partition answered; try again"
     );
+    // Another backup may have taken the name meanwhile.
+    files::check(&io, target, partition, args.force).await?;
     let stored = match args.force {
         true => file.persist(&path),
         false => file.persist_noclobber(&path),

@@ -21,6 +21,8 @@ const HEADER_BYTES: usize = 64 << 10;
 const PIECE: usize = 256 << 10;
 /// The prefix of the subdirectory in which a restore keeps the previous contents of a data directory.
 pub const REPLACED: &str = "replaced-";
+/// The subdirectory in which a restore builds the new contents.
+pub const STAGE: &str = "restore.tmp";
 
 /// Starts a backup.
 #[derive(Clone, Serialize, Deserialize)]
@@ -35,6 +37,30 @@ pub struct Header {
     pub authority: Option<Fingerprint>,
     /// The CA's certificate and private key as PEM, unless they were left out.
     pub key: Option<String>,
+}
+
+impl Header {
+    /// Reads the start of a backup file, and verifies nothing after it.
+    ///
+    /// # Errors
+    /// It is unreadable, from a newer release or not a backup.
+    pub async fn read(io: &Io, path: &Path) -> Result<Header, BackupError> {
+        Ok(Header::read_record(io, path).await?.0)
+    }
+
+    /// Also returns the size of the record.
+    async fn read_record(io: &Io, path: &Path) -> Result<(Header, u64), StoreError> {
+        let file = io.open(path, Open::read()).await;
+        let file = file.map_err(StoreError::io("open", path))?;
+        let start = file.read_at(0, HEADER_BYTES).await;
+        let start = start.map_err(StoreError::io("read", path))?;
+        let first = record::slice_at(&start, 0);
+        let first = first.map_err(|Bad(why)| StoreError::corrupt(path, 0, why))?;
+        Ok((
+            record::decode_file(BACKUP, path, first)?,
+            first.len() as u64,
+        ))
+    }
 }
 
 /// Why a backup cannot be used.
@@ -84,17 +110,12 @@ impl Backup {
     /// # Errors
     /// It is unreadable, truncated, corrupt, from a newer release or not a backup.
     pub async fn open(io: &Io, path: &Path) -> Result<Backup, BackupError> {
-        let file = io.open(path, Open::read()).await;
-        let file = file.map_err(StoreError::io("open", path))?;
-        let start = file.read_at(0, HEADER_BYTES).await;
-        let start = start.map_err(StoreError::io("read", path))?;
-        let first = record::slice_at(&start, 0);
-        let first = first.map_err(|Bad(why)| StoreError::corrupt(path, 0, why))?;
+        let (header, checkpoint_at) = Header::read_record(io, path).await?;
         let mut backup = Backup {
-            header: record::decode_file(BACKUP, path, first)?,
+            header,
             rows: 0,
             path: path.to_owned(),
-            checkpoint_at: first.len() as u64,
+            checkpoint_at,
         };
         let mut reader = backup.checkpoint(io).await?;
         while reader.next().await?.is_some() {}
