@@ -53,7 +53,7 @@ async fn each_row<T: DeserializeOwned>(
 }
 
 /// The sorted rows of a status query. It does not wait for mounts to flush, and is repeated after a failover.
-async fn rows<T: DeserializeOwned>(client: &Client, text: &str) -> anyhow::Result<Vec<T>> {
+pub async fn rows<T: DeserializeOwned>(client: &Client, text: &str) -> anyhow::Result<Vec<T>> {
     loop {
         let request = QueryRequest {
             flush: false,
@@ -72,7 +72,8 @@ async fn rows<T: DeserializeOwned>(client: &Client, text: &str) -> anyhow::Resul
     }
 }
 
-fn errno_of(error: &anyhow::Error) -> Option<i32> {
+/// The errno of a client's error.
+pub fn errno_of(error: &anyhow::Error) -> Option<i32> {
     error.downcast_ref().map(boomfs_client::Error::errno)
 }
 

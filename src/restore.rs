@@ -1,6 +1,6 @@
 //! `boomfs restore` and `boomfs recover`: build a new first NameNode from a backup or from a surviving NameNode.
 
-mod review;
+pub mod review;
 mod target;
 
 use crate::failure::usage;

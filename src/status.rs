@@ -3,6 +3,7 @@
 use crate::cli::Find;
 use crate::partition::{self, Report};
 use crate::replication::Jobs;
+use crate::restore::review;
 use crate::{cluster, output};
 use anyhow::Context;
 use boomfs_client::{NameNodeStatus, NodeStatus, Status};
@@ -28,6 +29,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let status = total(&reports)?;
     let available = reports.iter().filter(|report| report.status.is_ok());
     let jobs = Jobs::read(&Vec::from_iter(available.map(|report| &report.client))).await?;
+    let restores = open_restores(&reports).await?;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
     client.close().await?;
     let insecure = cluster::is_insecure(&args.find)?;
@@ -40,13 +42,26 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             all.insert("insecure".to_owned(), insecure.into());
             all.insert(
                 "partitions".to_owned(),
-                reports.iter().map(partition_json).collect(),
+                reports.iter().zip(&restores).map(partition_json).collect(),
+            );
+            all.insert(
+                "restoring".to_owned(),
+                restores.iter().any(Option::is_some).into(),
             );
             jobs.add_to(all)?;
         }
         return output::json(&all);
     }
     output::line(&format!("cluster {id:016x}: {verdict}"))?;
+    for (report, since) in reports.iter().zip(&restores) {
+        if let Some(since) = since {
+            output::line(&format!(
+                "open restore: partition {} was restored as of {} UTC; review it with `boomfs restore status`, then run `boomfs restore finish`",
+                partition::name(&report.partition),
+                output::time(*since)
+            ))?;
+        }
+    }
     for report in &reports {
         let name = partition::name(&report.partition);
         match &report.status {
@@ -75,6 +90,18 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         output::line("insecure mode: connections are neither authenticated nor encrypted")?;
     }
     Ok(())
+}
+
+/// For each partition, the time of the restored state while its restore is open.
+async fn open_restores(reports: &[Report]) -> anyhow::Result<Vec<Option<i64>>> {
+    let mut all = Vec::new();
+    for report in reports {
+        all.push(match report.status {
+            Ok(_) => review::shown_since(&report.client).await?,
+            Err(_) => None,
+        });
+    }
+    Ok(all)
 }
 
 /// The status of the first partition that has one, with the counts of the others added.
@@ -117,9 +144,10 @@ fn overall(total: &Status, reports: &[Report]) -> String {
     }
 }
 
-fn partition_json(report: &Report) -> Value {
+fn partition_json((report, restored): (&Report, &Option<i64>)) -> Value {
     let mut object = report.json();
     if let (Some(object), Ok(status)) = (object.as_object_mut(), &report.status) {
+        object.insert("restoring".to_owned(), restored.is_some().into());
         let own = as_json(0, status);
         for key in [
             "namenodes",

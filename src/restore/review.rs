@@ -2,11 +2,12 @@
 
 use crate::account::ADMIN;
 use crate::cli::Find;
+use crate::failure::Tally;
 use crate::fsck::{each_row, until_settled};
 use crate::lost::rows;
-use crate::{cluster, output};
-use anyhow::ensure;
-use boomfs_client::Client;
+use crate::{cluster, output, partition, replication};
+use anyhow::{Context, bail, ensure};
+use boomfs_client::{Client, Partition, errno};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -21,7 +22,7 @@ pub enum Command {
         #[command(flatten)]
         find: Find,
     },
-    /// Accept the restored metadata and end the restore
+    /// Accept the restored metadata and end the restore, in every partition that has one
     Finish {
         /// Delete the blocks that are newer than the backup, and record missing blocks as lost
         #[arg(long)]
@@ -63,7 +64,15 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     let (client, outcome) = match command {
         Command::Status { json, find } => {
             let client = cluster::observe(&find, "restore", false).await?;
-            let outcome = status(&client, json).await;
+            let outcome = match each_open(&client, json, async |own, name| {
+                status(own, name, json).await
+            })
+            .await
+            {
+                Ok(false) if json => output::json(&json!({ "restoring": false })),
+                Ok(false) => output::line("no restore is in progress"),
+                outcome => outcome.map(drop),
+            };
             (client, outcome)
         }
         Command::Finish {
@@ -73,7 +82,12 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             find,
         } => {
             let client = cluster::connect(&find, "restore").await?;
-            let outcome = finish(&client, discard, force, json).await;
+            let each =
+                async |own: &Client, name: &str| finish(own, name, discard, force, json).await;
+            let outcome = each_open(&client, json, each).await.and_then(|any| {
+                ensure!(any, "no restore is in progress");
+                Ok(())
+            });
             (client, outcome)
         }
     };
@@ -82,19 +96,66 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     Ok(closed?)
 }
 
-/// `None` if no restore is in progress.
-async fn totals(client: &Client) -> anyhow::Result<Option<Totals>> {
-    until_settled(client).await?;
-    Ok(rows(client, TOTALS).await?.pop())
+/// The time of the restored state, if a partition has an open restore.
+async fn open_since(client: &Client) -> anyhow::Result<Option<i64>> {
+    let rows: Vec<(i64,)> = replication::rows(client, "? r(Since) :- restoring(Since, _);").await?;
+    Ok(rows.first().map(|(since,)| *since))
 }
 
-async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
-    let Some(totals) = totals(client).await? else {
-        return match as_json {
-            true => output::json(&json!({ "restoring": false })),
-            false => output::line("no restore is in progress"),
-        };
+/// The same for `boomfs status`, which also works without the right to query and with a release without restores.
+pub async fn shown_since(client: &Client) -> anyhow::Result<Option<i64>> {
+    match open_since(client).await {
+        Err(why)
+            if matches!(
+                replication::errno_of(&why),
+                Some(errno::EPERM | errno::EINVAL)
+            ) =>
+        {
+            Ok(None)
+        }
+        outcome => outcome,
+    }
+}
+
+/// Runs `work` in each partition of the client's scope that has an open restore, even if one fails. It gets the name
+/// of the partition. Returns whether there was any.
+async fn each_open(
+    client: &Client,
+    as_json: bool,
+    work: impl AsyncFn(&Client, &str) -> anyhow::Result<()>,
+) -> anyhow::Result<bool> {
+    let scope = client.scope().await?;
+    let one = async |partition: &Partition, own: &Client| {
+        if open_since(own).await?.is_none() {
+            return anyhow::Ok(false);
+        }
+        if scope.len() > 1 && !as_json {
+            output::line(&format!("partition {}:", partition::name(partition)))?;
+        }
+        work(own, &partition.name()).await.map(|()| true)
     };
+    if let [(partition, own)] = scope.as_slice() {
+        return one(partition, own).await;
+    }
+    let (mut tally, mut any) = (Tally::default(), false);
+    for (partition, own) in &scope {
+        let done = one(partition, own).await;
+        let done = done.with_context(|| format!("partition {}", partition::name(partition)));
+        any |= tally.take(done) == Some(true);
+    }
+    tally.end().map(|()| any)
+}
+
+async fn totals(client: &Client) -> anyhow::Result<Totals> {
+    until_settled(client).await?;
+    match rows(client, TOTALS).await?.pop() {
+        Some(totals) => Ok(totals),
+        None => bail!("the restore has just been finished"),
+    }
+}
+
+async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Result<()> {
+    let totals = totals(client).await?;
     let mut changed = 0_u64;
     each_row(client, CHANGES, |(path, ino, how): (String, u64, String)| {
         changed += 1;
@@ -121,6 +182,7 @@ async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
         return output::json(&json!({
             "restoring": true, "time": since, "changed": changed, "missing_blocks": missing_blocks,
             "newer_blocks": newer_blocks, "newer_bytes": newer_bytes, "waiting_for": waiting,
+            "partition": partition,
         }));
     }
     output::line(&format!(
@@ -137,16 +199,24 @@ async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
     })
 }
 
-async fn finish(client: &Client, discard: bool, force: bool, as_json: bool) -> anyhow::Result<()> {
+async fn finish(
+    client: &Client,
+    partition: &str,
+    discard: bool,
+    force: bool,
+    as_json: bool,
+) -> anyhow::Result<()> {
     let totals = totals(client).await?;
-    let (newer, missing) = totals.map_or((0, 0), |t| (t.newer_blocks, t.missing_blocks));
+    let (newer, missing) = (totals.newer_blocks, totals.missing_blocks);
     ensure!(
         discard || newer + missing == 0,
         "finishing would delete {newer} block(s) that are newer than the backup, and record {missing} missing block(s) as lost; see `boomfs restore status`, and pass --discard to accept that"
     );
     client.finish_restore(&ADMIN, force).await?;
     match as_json {
-        true => output::json(&json!({ "newer_blocks": newer, "missing_blocks": missing })),
+        true => output::json(
+            &json!({ "newer_blocks": newer, "missing_blocks": missing, "partition": partition }),
+        ),
         false => output::line(&format!(
             "the restore is finished; {newer} newer block(s) will be deleted"
         )),
