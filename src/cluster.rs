@@ -224,6 +224,18 @@ impl DataDir {
         self.path.join(format!("partition-{number}"))
     }
 
+    /// The numbers of the existing directories of further partitions, in order. A lost one leaves a gap.
+    pub fn partitions(&self) -> anyhow::Result<Vec<usize>> {
+        let unreadable = || format!("cannot read data directory {}", self.path.display());
+        let mut numbers = Vec::new();
+        for entry in std::fs::read_dir(&self.path).with_context(unreadable)? {
+            let name = entry.with_context(unreadable)?.file_name();
+            numbers.extend(partition_number(&name.to_string_lossy()));
+        }
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
     /// The listen address of a NameNode, numbered from 1: its previous one if that is free.
     pub fn namenode_address(&self, number: usize) -> String {
         free_or_any(
@@ -262,8 +274,14 @@ pub fn restrict_to_owner(data: &Path, folders: &[&str]) {
     }
 }
 
-/// The first has no number: most clusters have one.
-fn namenode_name(number: usize) -> String {
+/// N for the name `partition-N`.
+pub fn partition_number(name: &str) -> Option<usize> {
+    let number = name.strip_prefix("partition-")?.parse().ok();
+    number.filter(|number| *number > 0 && name == format!("partition-{number}"))
+}
+
+/// The name of a NameNode's directory. The first has no number: most clusters have one.
+pub fn namenode_name(number: usize) -> String {
     match number {
         1 => "namenode".to_owned(),
         _ => format!("namenode-{number}"),

@@ -1,6 +1,7 @@
 //! Loading, obtaining and renewing the certificates of this process.
 
 use crate::cli::Find;
+use crate::owner::Owner;
 use crate::token::{self, Token};
 use anyhow::{Context, bail, ensure};
 use boomfs_client::ask_admission;
@@ -85,7 +86,9 @@ fn of_folder(data: &Path) -> anyhow::Result<Option<Credentials>> {
         // The lock keeps concurrent commands from each issuing a certificate.
         let one = File::open(data.join(AUTHORITY)).with_context(|| data.display().to_string())?;
         one.lock()?;
-        return Issuer::open(data, false)?.admin(&path);
+        let own = Issuer::open(data, false)?.admin(&path)?;
+        Owner::of_file(&data.join(AUTHORITY)).give(&path)?;
+        return Ok(own);
     }
     Ok(keyring::read(&path)?)
 }

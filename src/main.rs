@@ -33,6 +33,7 @@ mod mountpoint;
 mod namenode;
 mod olg;
 mod output;
+mod owner;
 mod partition;
 mod query;
 mod query_options;

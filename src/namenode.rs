@@ -3,6 +3,7 @@
 use crate::cli::Find;
 use crate::keys::Entry;
 use crate::log::note;
+use crate::owner::Owner;
 use crate::signals::Signals;
 use crate::token::Token;
 use crate::{cli, cluster, http, keys, members, output};
@@ -232,9 +233,18 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
                 block_size,
             };
             boomfs_namenode::check_new(&io, &data).await?;
-            let issuer = keys::Issuer::open(&data, insecure)?;
-            let io = issuer.member(&data, part::NAMENODE)?;
-            let cluster = boomfs_namenode::format(&io, &data, founding).await?;
+            let (owner, issuer) = (
+                Owner::of_directory(&data),
+                keys::Issuer::open(&data, insecure)?,
+            );
+            owner.create_dir_all(&data)?;
+            let formatted = async {
+                let io = issuer.member(&data, part::NAMENODE)?;
+                anyhow::Ok(boomfs_namenode::format(&io, &data, founding).await?)
+            };
+            let formatted = formatted.await;
+            owner.give(&data)?;
+            let cluster = formatted?;
             issuer.keep()?;
             return output::line(&format!(
                 "created cluster {:016x}; start its NameNode with: boomfs namenode --data {}",

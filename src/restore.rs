@@ -1,15 +1,19 @@
 //! `boomfs restore` and `boomfs recover`: build a new first NameNode from a backup or from a surviving NameNode.
 
+mod place;
 pub mod review;
+mod swap;
 mod target;
 
 use crate::failure::usage;
+use crate::owner::Owner;
 use crate::{cli, output};
 use anyhow::{Context, bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::trust::Authority;
 use boomfs_namenode::server::recovery::Metadata;
+use boomfs_namenode::store::Folder;
 use boomfs_namenode::store::backup::{Backup, Header};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
@@ -31,7 +35,7 @@ struct Restore {
     /// A file that `boomfs backup` wrote
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Data directory for the new NameNode, or the data directory of a stopped `boomfs up`
+    /// Data directory for the new NameNode, or that of a stopped `boomfs up` (DIR/partition-N for partition N)
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Replace the NameNode that the directory holds. Its files move to a subdirectory
@@ -78,27 +82,42 @@ async fn restore(args: Restore) -> anyhow::Result<()> {
     let io = Io::real();
     let backup = Backup::open(&io, &args.file).await?;
     let mut target = Target::open(&io, &args.data).await?;
-    let is_known = target.check_cluster(&io, backup.header.cluster).await?;
-    check_cluster(&args, &backup.header, is_known)?;
-    let key = key(&args, &backup.header, target.first())?;
-    target.lock(&io, args.replace).await?;
     let metadata = Metadata::of_backup(&io, &backup).await?;
-    install(&io, &target, metadata, key, args.advertise, args.json).await
+    let is_known = target.check(&io, &metadata).await?;
+    check_cluster(&args, &backup.header, is_known)?;
+    let key = key(&args, &backup.header, target.authority())?;
+    target.lock(&io, args.replace).await?;
+    install(&io, &mut target, metadata, key, args.advertise, args.json).await
 }
 
 /// Makes a surviving NameNode the only member of its cluster.
 pub async fn recover(args: Recover) -> anyhow::Result<()> {
     let io = Io::real();
-    let mut target = Target::of_survivor(&io, &args.data).await?;
-    let metadata = Metadata::of_survivor(&io, &args.data).await?;
-    target.check_cluster(&io, metadata.cluster).await?;
+    let shown = args.data.display();
+    ensure!(
+        !place::is_up(&args.data),
+        "{shown} belongs to a `boomfs up`; name the directory of the survivor in it, such as {shown}/namenode-2"
+    );
+    let accessible = args.data.metadata();
+    accessible.with_context(|| format!("cannot access data directory {shown}"))?;
+    let mut target = Target::open(&io, &args.data).await?;
+    ensure!(
+        Folder::is_made(&io, &args.data).await || !Folder::is_made(&io, target.first()).await,
+        "{shown} holds no NameNode; if it has been recovered already, its metadata is now in {}",
+        target.first().display()
+    );
+    let metadata = Metadata::of_survivor(&io, &args.data).await;
+    // Loading creates the lock file if it is missing.
+    Owner::of_directory(&args.data).give(&args.data.join("lock"))?;
+    let metadata = metadata?;
+    target.check(&io, &metadata).await?;
     let has_key = [AUTHORITY, CERTIFICATE]
         .iter()
         .any(|name| args.data.join(name).exists());
     let key = has_key.then(|| read_key(&args.data.join(AUTHORITY)));
     let key = key.transpose()?.map(|authority| authority.to_pem());
     target.lock(&io, true).await?;
-    install(&io, &target, metadata, key, args.advertise, args.json).await
+    install(&io, &mut target, metadata, key, args.advertise, args.json).await
 }
 
 /// Refuses a backup of another cluster. If the data directory does not say which is meant, the user's certificates do.
@@ -125,7 +144,7 @@ fn read_key(path: &Path) -> anyhow::Result<Authority> {
 }
 
 /// The CA as PEM: from the backup, from `--authority` or from the data directory. `None` in an insecure cluster.
-fn key(args: &Restore, header: &Header, data: &Path) -> anyhow::Result<Option<String>> {
+fn key(args: &Restore, header: &Header, own: Option<PathBuf>) -> anyhow::Result<Option<String>> {
     let shown = args.file.display();
     let Some(fingerprint) = header.authority else {
         return Ok(None);
@@ -138,7 +157,6 @@ fn key(args: &Restore, header: &Header, data: &Path) -> anyhow::Result<Option<St
         }
         return Ok(header.key.clone());
     }
-    let own = Some(data.join(AUTHORITY)).filter(|path| path.exists());
     let Some(path) = args.authority.clone().or(own) else {
         bail!(
             "{shown} was taken with --no-key; pass --authority with a copy of the cluster's {AUTHORITY}"
@@ -155,7 +173,7 @@ fn key(args: &Restore, header: &Header, data: &Path) -> anyhow::Result<Option<St
 
 async fn install(
     io: &Io,
-    target: &Target,
+    target: &mut Target,
     mut metadata: Metadata,
     key: Option<String>,
     advertise: Option<String>,
@@ -165,17 +183,24 @@ async fn install(
     let (cluster, slot) = (format!("{:016x}", metadata.cluster.0), metadata.slot);
     let (time, addr) = (output::time(metadata.time_ns), metadata.addr.clone());
     let insecure = if key.is_none() { " --insecure" } else { "" };
+    let partition = metadata.partition.take();
     let replaced = target.install(io, metadata, key).await?;
     let data = target.data().display().to_string();
     if as_json {
         return output::json(&json!({
             "cluster": cluster, "slot": slot, "time": time, "data": data, "addr": addr,
+            "partition": partition.map_or_else(|| "/".to_owned(), |own| own.path),
             "replaced": replaced.map(|dir| dir.display().to_string()),
         }));
     }
-    output::line(&format!(
-        "restored cluster {cluster} as of {time} UTC (slot {slot})"
-    ))?;
+    let (what, root) = match &partition {
+        Some(own) => (
+            format!("partition {} ({cluster})", output::plain(&own.path)),
+            " --partition-of ROOT_NAMENODES",
+        ),
+        None => (format!("cluster {cluster}"), ""),
+    };
+    output::line(&format!("restored {what} as of {time} UTC (slot {slot})"))?;
     if let Some(dir) = replaced {
         output::line(&format!("the previous files are in {}", dir.display()))?;
     }
@@ -185,7 +210,7 @@ async fn install(
             format!("--data {data}"),
         ),
         false => (
-            format!("namenode --data {data} --listen {addr}"),
+            format!("namenode --data {data} --listen {addr}{root}"),
             format!("--data {data} --namenodes {addr}"),
         ),
     };

@@ -1,55 +1,35 @@
-//! The data directory that a restore writes: that of one NameNode, or of a `boomfs up`.
-//!
-//! **Invariant:** nothing is deleted, and nothing is moved until the new NameNode is complete in a subdirectory.
+//! The directories that a restore writes, and the checks that they are the right ones.
 
-use crate::cluster::{self, DataDir};
+use super::place::Place;
+use super::swap::{CONTENTS, IDENTITY, Swap};
+use crate::cluster::{self, ClusterFile, DataDir};
 use crate::keys::{CLIENT, Issuer};
+use crate::log::note;
 use crate::output;
+use crate::owner::Owner;
 use anyhow::{Context, bail, ensure};
 use boomfs_client::ClusterId;
-use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
+use boomfs_io::keyring::{self, AUTHORITY};
 use boomfs_io::{Io, LockGuard};
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::backup::REPLACED;
-use boomfs_namenode::store::{Folder, PARTITION};
+use boomfs_namenode::store::Folder;
+use boomfs_namenode::store::backup::{REPLACED, STAGE};
 use boomfs_wire::part;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The subdirectory in which the new NameNode is built.
-const STAGE: &str = "restore.tmp";
-/// Its presence implies a complete data directory, so it is moved out first and in last.
-const IDENTITY: &str = "identity";
 /// The most NameNodes of a `boomfs up`.
 const MAX_NAMENODES: usize = 7;
-/// The other entries of a NameNode's data directory.
-const CONTENTS: [&str; 9] = [
-    PARTITION,
-    "log",
-    "checkpoints",
-    "local",
-    "http",
-    "predates-certificates",
-    AUTHORITY,
-    CERTIFICATE,
-    CLIENT,
-];
 
 /// The directories of a restore.
 pub struct Target {
     up: Option<DataDir>,
-    /// The directory of the new NameNode.
-    first: PathBuf,
-    /// The other NameNodes of a `boomfs up`. They are emptied, and join at its next start.
-    others: Vec<PathBuf>,
-    locks: Vec<LockGuard>,
-}
-
-fn is_up(data: &Path) -> bool {
-    [cluster::FILE, "datanode-1"]
-        .iter()
-        .any(|name| data.join(name).exists())
+    /// N for the subdirectory `partition-N` of `up`.
+    partition: Option<usize>,
+    swap: Swap,
+    locks: BTreeMap<PathBuf, LockGuard>,
 }
 
 /// The names in a directory, except for those that a restore leaves alone. A missing directory is empty.
@@ -68,50 +48,83 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-fn move_entry(name: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
-    let (from, to) = (from.join(name), to.join(name));
-    fs::rename(&from, &to)
-        .with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
+/// The number of NameNodes that a partition of a `boomfs up` has or had; 0 if nothing is left of them.
+fn group_size(group: &Path) -> anyhow::Result<usize> {
+    let listed = ClusterFile::read(group)?.map_or(0, |file| file.namenodes.len());
+    let is_present = |number: &usize| group.join(cluster::namenode_name(*number)).is_dir();
+    Ok(listed.max((2..=MAX_NAMENODES).rfind(is_present).unwrap_or(0)))
+}
+
+/// The cluster of each NameNode in a partition of a `boomfs up`.
+async fn clusters_in(io: &Io, group: &Path) -> Vec<(ClusterId, PathBuf)> {
+    let names = (1..=MAX_NAMENODES).map(cluster::namenode_name);
+    clusters_of(io, names.map(|name| group.join(name))).await
+}
+
+/// Skips unreadable identities, which may be the reason for the restore.
+async fn clusters_of(io: &Io, dirs: impl Iterator<Item = PathBuf>) -> Vec<(ClusterId, PathBuf)> {
+    let mut found = Vec::new();
+    for dir in dirs {
+        found.extend(Folder::cluster_of(io, &dir).await.map(|id| (id, dir)));
+    }
+    found
+}
+
+/// Fails if a node belongs to another cluster. Returns whether there is any.
+fn all_belong_to(cluster: ClusterId, found: &[(ClusterId, PathBuf)]) -> anyhow::Result<bool> {
+    if let Some((other, dir)) = found.iter().find(|(id, _)| *id != cluster) {
+        bail!(
+            "{} belongs to cluster {:016x}, but the metadata is that of cluster {:016x}; nothing was changed",
+            dir.display(),
+            other.0,
+            cluster.0
+        );
+    }
+    Ok(!found.is_empty())
 }
 
 impl Target {
-    /// Finds the directories. That of a `boomfs up` is locked.
+    /// Finds the directories, and undoes an interrupted restore in them. That of a `boomfs up` is locked.
     pub async fn open(io: &Io, data: &Path) -> anyhow::Result<Target> {
-        let mut target = Target {
-            up: None,
-            first: std::path::absolute(data)?,
-            others: Vec::new(),
-            locks: Vec::new(),
+        let (up, partition, first, others) = match Place::of(data)? {
+            Place::NameNode(first) => (None, None, first, Vec::new()),
+            Place::Up(path, partition) => {
+                let up = DataDir::open(io, &path).await?;
+                Owner::of_directory(&up.path).give(&up.path.join("lock"))?;
+                let group = partition.map_or(up.path.clone(), |number| up.partition(number));
+                ensure!(
+                    !group.join(IDENTITY).exists(),
+                    "{0} holds the files of one NameNode, which `boomfs up` cannot start; move them to {0}/namenode",
+                    group.display()
+                );
+                let size = match group_size(&group)? {
+                    0 => group_size(&up.path)?,
+                    size => size,
+                };
+                let dir = |number| group.join(cluster::namenode_name(number));
+                (Some(up), partition, dir(1), (2..=size).map(dir).collect())
+            }
         };
-        if is_up(data) {
-            let up = DataDir::open(io, data).await?;
-            let listed = up.file.as_ref().map_or(0, |file| file.namenodes.len());
-            let present = (1..=MAX_NAMENODES).rfind(|number| up.namenode(*number).is_dir());
-            let last = listed.max(present.unwrap_or(0));
-            target.first = up.namenode(1);
-            target.others = (2..=last).map(|number| up.namenode(number)).collect();
-            target.up = Some(up);
+        let owner = Owner::of_directory(&first);
+        let mut target = Target {
+            up,
+            partition,
+            swap: Swap {
+                first,
+                others,
+                owner,
+            },
+            locks: BTreeMap::new(),
+        };
+        if target.swap.stage().exists() {
+            target.hold(io, &target.swap.first.clone()).await?;
+            if target.swap.roll_back()? {
+                note!("boomfs: moved back the files that an interrupted restore had set aside");
+            }
+            target.swap.owner = Owner::of_directory(&target.swap.first);
+            target.locks.clear();
         }
         Ok(target)
-    }
-
-    /// The directory of a surviving NameNode, or the `boomfs up` that it belongs to.
-    pub async fn of_survivor(io: &Io, data: &Path) -> anyhow::Result<Target> {
-        let shown = data.display();
-        ensure!(
-            !is_up(data),
-            "{shown} belongs to a `boomfs up`; name the directory of the survivor in it, such as {shown}/namenode-2"
-        );
-        let data = data
-            .canonicalize()
-            .with_context(|| format!("cannot access data directory {shown}"))?;
-        Target::open(
-            io,
-            data.parent()
-                .filter(|parent| is_up(parent))
-                .unwrap_or(&data),
-        )
-        .await
     }
 
     pub fn is_up(&self) -> bool {
@@ -120,68 +133,109 @@ impl Target {
 
     /// The directory of the new NameNode.
     pub fn first(&self) -> &Path {
-        &self.first
+        &self.swap.first
     }
 
     /// The value of `--data` for later commands.
     pub fn data(&self) -> &Path {
-        self.up.as_ref().map_or(&self.first, |up| &up.path)
+        self.up.as_ref().map_or(self.first(), |up| &up.path)
     }
 
-    fn namenodes(&self) -> Vec<PathBuf> {
-        [std::slice::from_ref(&self.first), &self.others].concat()
+    /// A copy of the CA in these directories.
+    pub fn authority(&self) -> Option<PathBuf> {
+        let root = self.up.as_ref().map(|up| up.namenode(1));
+        let dirs = self.swap.directories().chain(&root);
+        dirs.map(|dir| dir.join(AUTHORITY))
+            .find(|path| path.exists())
     }
 
-    /// Fails if a node here belongs to another cluster. Returns whether any belongs to this one.
-    pub async fn check_cluster(&self, io: &Io, cluster: ClusterId) -> anyhow::Result<bool> {
-        let mut found = Vec::new();
-        for dir in self.namenodes() {
-            // An unreadable identity may be the reason for the restore.
-            found.extend(Folder::cluster_of(io, &dir).await.map(|id| (id, dir)));
+    /// Fails if the directories belong to another cluster or partition. Returns whether they identify this cluster.
+    pub async fn check(&self, io: &Io, metadata: &Metadata) -> anyhow::Result<bool> {
+        let own = clusters_of(io, self.swap.directories().cloned()).await;
+        let is_known = all_belong_to(metadata.cluster, &own)?;
+        let Some(up) = &self.up else {
+            return Ok(is_known);
+        };
+        if !is_known {
+            self.check_partition(io, up, metadata).await?;
         }
-        if let Some(up) = &self.up {
-            for dir in (1..=up.datanodes).map(|number| up.datanode(number)) {
-                found.extend(
-                    boomfs_datanode::cluster_of(io, &dir)
-                        .await?
-                        .map(|id| (id, dir)),
-                );
+        let mut shared = match self.partition {
+            Some(_) => clusters_in(io, &up.path).await,
+            None => Vec::new(),
+        };
+        for dir in (1..=up.datanodes).map(|number| up.datanode(number)) {
+            let cluster = boomfs_datanode::cluster_of(io, &dir).await?;
+            shared.extend(cluster.map(|id| (id, dir)));
+        }
+        let root = metadata.partition.as_ref().map(|own| own.root);
+        Ok(all_belong_to(root.unwrap_or(metadata.cluster), &shared)? || is_known)
+    }
+
+    /// Checks that a lost partition returns to its own place in a `boomfs up`.
+    async fn check_partition(
+        &self,
+        io: &Io,
+        up: &DataDir,
+        metadata: &Metadata,
+    ) -> anyhow::Result<()> {
+        let wrong = |what: &str, right: &Path| {
+            anyhow::anyhow!(
+                "the metadata is that of {what}; nothing was changed; restore it with --data {}",
+                right.display()
+            )
+        };
+        let Some(own) = &metadata.partition else {
+            return match self.partition {
+                Some(_) => Err(wrong("the root partition", &up.path)),
+                None => Ok(()),
+            };
+        };
+        let what = format!("partition {} ({})", own.number, output::plain(&own.path));
+        // Another group may have the directory with this number.
+        let (usual, mut is_taken) = (own.number as usize, false);
+        for number in up.partitions()? {
+            let found = clusters_in(io, &up.partition(number)).await;
+            if found.iter().any(|(id, _)| *id == metadata.cluster) {
+                return Err(wrong(&what, &up.partition(number)));
             }
+            is_taken |= number == usual && !found.is_empty();
         }
-        if let Some((other, dir)) = found.iter().find(|(id, _)| *id != cluster) {
-            bail!(
-                "{} belongs to cluster {:016x}, but the metadata is that of cluster {:016x}; nothing was changed",
-                dir.display(),
-                other.0,
-                cluster.0
-            );
+        match self.partition {
+            Some(number) if number == usual || is_taken => Ok(()),
+            _ => Err(wrong(&what, &up.partition(usual))),
         }
-        Ok(!found.is_empty())
+    }
+
+    /// Locks a NameNode's directory, unless this has been done.
+    async fn hold(&mut self, io: &Io, dir: &Path) -> anyhow::Result<()> {
+        if self.locks.contains_key(dir) {
+            return Ok(());
+        }
+        let (shown, path) = (dir.display(), dir.join("lock"));
+        let lock = match io.lock(&path).await {
+            Err(why) if why.kind() == ErrorKind::WouldBlock => {
+                bail!("data directory {shown} is in use by a NameNode or a restore; stop it first")
+            }
+            lock => lock.with_context(|| format!("cannot lock {shown}"))?,
+        };
+        self.locks.insert(dir.to_owned(), lock);
+        self.swap.owner.give(&path)
     }
 
     /// Checks the contents of the NameNodes' directories, and locks those that have any.
     pub async fn lock(&mut self, io: &Io, replace: bool) -> anyhow::Result<()> {
-        for dir in self.namenodes() {
+        for dir in Vec::from_iter(self.swap.directories().cloned()) {
             let (shown, names) = (dir.display(), entries(&dir)?);
             if names.is_empty() {
                 continue;
             }
-            let other = names
-                .iter()
-                .find(|name| *name != IDENTITY && !CONTENTS.contains(&name.as_str()));
+            let other = names.iter().find(|name| !CONTENTS.contains(&name.as_str()));
             if let Some(name) = other.filter(|_| !dir.join("checkpoints").is_dir()) {
                 bail!(
                     "{shown} is not a NameNode data directory: it holds {name}; use an empty directory"
                 );
             }
-            match io.lock(&dir.join("lock")).await {
-                Err(why) if why.kind() == ErrorKind::WouldBlock => {
-                    bail!("data directory {shown} is in use by a NameNode; stop it first")
-                }
-                lock => self
-                    .locks
-                    .push(lock.with_context(|| format!("cannot lock {shown}"))?),
-            }
+            self.hold(io, &dir).await?;
             ensure!(
                 replace,
                 "{shown} holds a NameNode, which may be newer than the backup; use `boomfs recover` to keep its metadata, or --replace to set it aside"
@@ -193,80 +247,45 @@ impl Target {
     /// Builds the new NameNode and moves it into place. `key` is the CA as PEM. Returns where the previous files of its
     /// directory are, if it had any.
     pub async fn install(
-        &self,
+        &mut self,
         io: &Io,
         metadata: Metadata,
         key: Option<String>,
     ) -> anyhow::Result<Option<PathBuf>> {
-        let stage = self.first.join(STAGE);
-        // An interrupted restore may have left it behind.
-        let _ = fs::remove_dir_all(&stage);
-        if let Err(why) = build(io, &stage, metadata, key).await {
-            let _ = fs::remove_dir_all(&stage);
+        let (first, stage, owner) = (self.swap.first.clone(), self.swap.stage(), self.swap.owner);
+        // The stage keeps `boomfs up` from taking the new directory for that of a new partition.
+        owner.create_dir_all(&stage)?;
+        self.hold(io, &first).await?;
+        if let Err(why) = build(&stage, metadata, key).await {
+            let _ = self.swap.remove_stage();
             return Err(why);
         }
-        let name = REPLACED.to_owned() + &output::time(io.now_ns()).replace([' ', ':'], "-");
-        for dir in &self.others {
-            set_aside(io, dir, &name).await?;
-        }
-        let replaced = set_aside(io, &self.first, &name).await?;
-        for name in entries(&stage)?.iter().filter(|name| *name != IDENTITY) {
-            move_entry(name, &stage, &self.first)?;
-        }
-        io.sync_dir(&self.first).await?;
-        move_entry(IDENTITY, &stage, &self.first)?;
-        io.sync_dir(&self.first).await?;
-        fs::remove_dir_all(&stage).with_context(|| format!("cannot remove {}", stage.display()))?;
-        if let Some(up) = &self.up
-            && let Some(admin) = keyring::read(&self.first.join(CLIENT))?
+        if let (Some(up), None) = (&self.up, self.partition)
+            && let Some(admin) = keyring::read(&stage.join(CLIENT))?
         {
             keyring::write(&up.path.join(CLIENT), admin.to_pem())?;
+            owner.give(&up.path.join(CLIENT))?;
         }
-        Ok(replaced)
+        let time = output::time(io.now_ns()).replace([' ', ':'], "-");
+        let swapped = self.swap.run(&time);
+        swapped.context("the restore is incomplete; repeat the command")
     }
 }
 
 /// Writes a complete data directory with new certificates for the NameNode and an administrator.
-async fn build(io: &Io, dir: &Path, metadata: Metadata, key: Option<String>) -> anyhow::Result<()> {
-    io.create_dir_all(dir)
-        .await
-        .with_context(|| format!("cannot create {}", dir.display()))?;
+async fn build(dir: &Path, metadata: Metadata, key: Option<String>) -> anyhow::Result<()> {
     if let Some(key) = &key {
         keyring::write(&dir.join(AUTHORITY), key)?;
     }
     let issuer = Issuer::open(dir, key.is_none())?;
     // Formatting accepts no other certificate in the directory, so this one is issued in a subdirectory.
-    let aside = dir.join(REPLACED);
-    let admin = issuer.client_io(&aside.join(CLIENT))?.number();
-    metadata
-        .write(
-            &issuer.member(dir, part::NAMENODE)?,
-            dir,
-            admin.unwrap_or(0),
-        )
-        .await?;
-    match admin {
-        Some(_) => move_entry(CLIENT, &aside, dir),
-        None => Ok(()),
+    let aside = dir.join(REPLACED).join(CLIENT);
+    let admin = issuer.client_io(&aside)?.number();
+    let own = issuer.member(dir, part::NAMENODE)?;
+    metadata.write(&own, dir, admin.unwrap_or(0)).await?;
+    if admin.is_some() {
+        fs::rename(&aside, dir.join(CLIENT))
+            .with_context(|| format!("cannot move {}", aside.display()))?;
     }
-}
-
-/// Moves a NameNode's files to a new subdirectory, and returns it if there were any. Creates a missing directory.
-async fn set_aside(io: &Io, dir: &Path, name: &str) -> anyhow::Result<Option<PathBuf>> {
-    let mut aside = dir.join(name);
-    while aside.exists() {
-        aside.as_mut_os_string().push("+");
-    }
-    let names = [IDENTITY].into_iter().chain(CONTENTS);
-    let names: Vec<_> = names.filter(|name| dir.join(name).exists()).collect();
-    let needed = if names.is_empty() { dir } else { &aside };
-    io.create_dir_all(needed)
-        .await
-        .with_context(|| format!("cannot create {}", needed.display()))?;
-    for name in &names {
-        move_entry(name, dir, &aside)?;
-    }
-    io.sync_dir(needed).await?;
-    io.sync_dir(dir).await?;
-    Ok((!names.is_empty()).then_some(aside))
+    Ok(())
 }

@@ -13,6 +13,7 @@ use boomfs_namenode::server::partition::{found, set_root_addresses};
 use boomfs_namenode::store::Folder;
 use boomfs_namenode::{Config, Founding, Server};
 use boomfs_wire::part;
+use std::path::Path;
 
 /// The running NameNodes of a further partition.
 pub struct Group {
@@ -76,12 +77,14 @@ impl Starter<'_> {
         let mut io = Io::real();
         for number in 1..=asked {
             let mut config = Config::new(folder.namenode(number), folder.namenode_address(number));
+            let is_new = number == 1 && !Folder::is_made(&io, &config.data).await;
+            if is_new {
+                // No certificate is written into a directory that will be refused.
+                Folder::check_new(&io, &config.data).await?;
+            }
             io = self.issuer.member(&config.data, part::NAMENODE)?;
             cluster::restrict_to_owner(&config.data, &cluster::WITH_NAMES);
-            match (
-                role,
-                number == 1 && !Folder::is_made(&io, &config.data).await,
-            ) {
+            match (role, is_new) {
                 (Role::Root(founding), true) => {
                     boomfs_namenode::format(&io, &config.data, founding).await?;
                 }
@@ -109,11 +112,11 @@ impl Starter<'_> {
     async fn group(
         &self,
         io: &Io,
-        folder: &DataDir,
+        path: &Path,
         root: &[String],
         groups: &mut Vec<Group>,
     ) -> anyhow::Result<()> {
-        let folder = DataDir::open(io, &folder.partition(groups.len() + 1)).await?;
+        let folder = DataDir::open(io, path).await?;
         let Group { folder, namenodes } = groups.push_mut(Group {
             folder,
             namenodes: Vec::new(),
@@ -137,8 +140,9 @@ impl Starter<'_> {
         root: &[String],
         groups: &mut Vec<Group>,
     ) -> anyhow::Result<()> {
-        while folder.partition(groups.len() + 1).is_dir() {
-            self.group(io, folder, root, groups).await?;
+        for number in folder.partitions()? {
+            self.group(io, &folder.partition(number), root, groups)
+                .await?;
         }
         Ok(())
     }
@@ -183,7 +187,13 @@ impl Starter<'_> {
                             )
                             .await;
                         }
-                        None => self.group(io, folder, root, groups).await?,
+                        None => {
+                            // The directory of a lost partition stays free for its restore.
+                            let taken = known.iter().map(|known| known.number as usize);
+                            let last = taken.chain(folder.partitions()?).max().unwrap_or(0);
+                            self.group(io, &folder.partition(last + 1), root, groups)
+                                .await?;
+                        }
                     }
                 }
             };

@@ -334,7 +334,10 @@ fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
     }
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
+    // A killed backup has left this behind.
+    fs::write(lab.path(".boomfs-partial-1"), "key")?;
     up.boomfs(&["backup", "foreign"])?;
+    ensure!(!lab.path(".boomfs-partial-1").exists());
     up.stop()?;
     lab.script("$BOOMFS restore foreign --data data --replace")?
         .ok()?;
@@ -348,6 +351,7 @@ fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
     )?
     .ok()?;
     ensure!(lab.script("grep -q PRIVATE backup")?.code == Some(1));
+    ensure!(up.boomfs(&["backup", "foreign", "--force"]).is_err());
     let refuses = |args: &str, said: &str| {
         let list = || {
             lab.sh(
@@ -387,4 +391,41 @@ fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
     );
     ensure!(up.boomfs(&["fsck", "--strict"]).is_err() && up.boomfs(&["fsck", "/nothing"]).is_err());
     up.stop()
+}
+
+#[test]
+fn offline_commands_of_root_leave_a_directory_to_its_owner_and_can_be_repeated() -> Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let (lab, port) = (lab()?, Port::take()?);
+    let addr = port.addr();
+    let run = |script: &str| {
+        let script = format!("{script}\nfind service ! -user 65534 -o ! -group 65533 >&2");
+        let ran = lab.script(&script)?;
+        let foreign = ran.stderr.lines().any(|line| line.starts_with("service"));
+        ensure!(ran.code == Some(0) && !foreign, "{script}: {ran}");
+        Ok(())
+    };
+    run("mkdir service; chown 65534:65533 service; $BOOMFS namenode format --data service/nn")?;
+    // The server runs as root, so it gets a copy.
+    run("cp -r service/nn copy")?;
+    let mut namenode = lab.start(&["namenode", "--data", "copy", "--listen", &addr])?;
+    namenode.ready(MINUTE)?;
+    run(&format!(
+        "$BOOMFS backup backup --data service/nn --namenodes {addr}"
+    ))?;
+    namenode.stop(MINUTE)?;
+    run("$BOOMFS restore backup --data service/nn --replace")?;
+    run("$BOOMFS restore backup --data service/lost/nn")?;
+
+    // A recovery that was killed after its first two moves.
+    run(
+        "cd service/nn; mkdir restore.tmp replaced-then; touch restore.tmp/identity
+        printf 'replaced-then\\nidentity' > restore.tmp/journal
+        mv identity authority.pem replaced-then; chown -R 65534:65533 .; cd ../..",
+    )?;
+    let started = lab.boomfs(&["namenode", "--data", "service/nn", "--listen", &addr])?;
+    ensure!(started.stderr.contains("must be repeated"), "{started}");
+    run("$BOOMFS recover --data service/nn; test ! -e service/nn/replaced-then")
 }

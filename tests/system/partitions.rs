@@ -108,25 +108,53 @@ fn administration_covers_every_partition() -> Result<()> {
     assert_eq!(up.status()?["datanodes"][0]["blocks"], 0);
 
     up.boomfs(&["backup", "backup"])?;
+    lab.script(
+        "cp backup root; rm backup.1
+        $BOOMFS backup backup --force --partition /a --data data
+        cmp backup root",
+    )?
+    .ok()?;
+    let swapped = up.boomfs(&["backup", "backup.1", "--force", "--partition", "/"]);
+    ensure!(refusal(swapped).contains("another cluster or partition"));
     lab.sh(
         &up.mount,
         "echo later >a/later; echo later >later; sync later a/later",
     )?;
     up.stop()?;
-    ensure!(
-        refusal(
-            lab.boomfs(&["restore", "backup.1", "--data", "data", "--replace"])?
-                .ok()
-        )
-        .contains("nothing was changed")
-    );
-    std::fs::remove_dir_all(lab.path("data/partition-1/namenode"))?;
+    let refuses = |args: &str, why: &str| {
+        let refusal = refusal(lab.script(&format!("$BOOMFS restore {args}"))?.ok());
+        ensure!(refusal.contains(why), "{args}: {refusal}");
+        Ok(())
+    };
+    refuses("backup.1 --data data --replace", "nothing was changed")?;
+    std::fs::remove_dir_all(lab.path("data/partition-1"))?;
+    refuses(
+        "backup --data data/partition-1",
+        "that of the root partition",
+    )?;
+    refuses("backup.1 --data data/partition-2", "data/partition-1")?;
+    refuses("backup.1 --data data/other", "inside the data directory")?;
     lab.boomfs(&["restore", "backup.1", "--data", "data/partition-1"])?
         .ok()?;
     let up = Up::start(&lab, &[])?;
+    let status = up.status()?;
+    let restoring = [&status, &status["partitions"][0], &status["partitions"][1]];
+    assert_eq!(
+        restoring.map(|of| of["restoring"] == true),
+        [true, false, true]
+    );
+    ensure!(
+        up.boomfs(&["status"])?
+            .contains("open restore: partition /a")
+    );
+    ensure!(
+        up.boomfs(&["restore", "status"])?
+            .starts_with("partition /a:\n")
+    );
     eventually(MINUTE, "the restore", || {
-        up.boomfs(&["restore", "finish", "--discard", "--partition", "/a"])
+        up.boomfs(&["restore", "finish", "--discard"])
     })?;
+    assert_eq!(up.status()?["restoring"], false);
     assert_eq!(
         lab.sh(
             &up.mount,

@@ -33,6 +33,18 @@ pub struct Metadata {
     pub time_ns: i64,
     /// The address under which the surviving NameNode, or else the first one, is listed.
     pub addr: String,
+    /// Which partition it is, unless it is the root partition.
+    pub partition: Option<OwnPartition>,
+}
+
+/// The partition that a group of NameNodes serves.
+pub struct OwnPartition {
+    /// Its number, or 0 if the group has no directory yet.
+    pub number: u32,
+    /// The path of its top directory.
+    pub path: String,
+    /// The ID of its root partition.
+    pub root: ClusterId,
 }
 
 fn failed(why: impl ToString) -> ServerError {
@@ -54,6 +66,26 @@ fn rows(rules: &mut Rules, table: &str) -> Result<Vec<Vec<Value>>, ServerError> 
     let rel = rel.ok_or_else(|| failed(format!("the rules have no table {table}")))?;
     let rows = rules.node.rows(rel).map_err(failed)?;
     Ok(rows.iter().map(Row::values).collect())
+}
+
+fn own_partition(rules: &mut Rules) -> Result<Option<OwnPartition>, ServerError> {
+    let (own, all) = (rows(rules, "own_partition")?, rows(rules, "partition")?);
+    let Some([Value::Int(number), ..]) = own.first().map(Vec::as_slice) else {
+        return Ok(None);
+    };
+    let row = |number| {
+        all.iter()
+            .find(|row| row.first() == Some(&Value::Int(number)))
+    };
+    let Some([_, Value::Int(root), ..]) = row(0).map(Vec::as_slice) else {
+        return Err(failed("it does not name its root partition"));
+    };
+    let path = row(*number).and_then(|row| row.get(3)?.as_bytes());
+    Ok(Some(OwnPartition {
+        number: u32::try_from(*number).map_err(failed)?,
+        path: String::from_utf8_lossy(path.unwrap_or_default()).into_owned(),
+        root: ClusterId(root.cast_unsigned()),
+    }))
 }
 
 impl Metadata {
@@ -100,6 +132,7 @@ impl Metadata {
             return Err(failed("it has not received the state of a cluster"));
         };
         Ok(Metadata {
+            partition: own_partition(&mut rules)?,
             rules,
             options,
             cluster,

@@ -101,6 +101,10 @@ async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
         folder: root.display().to_string(),
         why,
     };
+    if io.exists(&root.join(super::backup::STAGE)).await {
+        let why = "`boomfs restore` or `boomfs recover` was interrupted in it and must be repeated";
+        return Err(foreign(why.to_owned()));
+    }
     for item in io
         .read_dir(root)
         .await
