@@ -20,13 +20,14 @@ fn unpack(fixture: &str) -> Result<Lab> {
     Ok(lab)
 }
 
-/// Runs `contents.sh` or `commands.sh`, and compares its output with that of the fixture's release.
+/// Runs a script of the fixtures, and compares its output with that of the fixture's release.
 fn compare(lab: &Lab, fixture: &str, script: &str) -> Result<()> {
     let binary = env!("CARGO_BIN_EXE_boomfs");
     // Keys may be added to JSON output.
     let without_new_keys = r#"sed -E 's/"max_(files|bytes)":[0-9]+,//g'"#;
     let diff = format!(
-        "BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {without_new_keys} | diff '{FIXTURES}/{fixture}.{script}' -"
+        "{without_new_keys} '{FIXTURES}/{fixture}.{script}' >expected && \
+         BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {without_new_keys} | diff expected -"
     );
     lab.sh(&lab.path("."), &diff).map(drop)
 }
@@ -36,6 +37,7 @@ fn upgrade<'a>(lab: &'a Lab, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
     let up = Up::start(lab, flags)?;
     compare(lab, fixture, "contents")?;
     eventually(MINUTE, "the rule level", || {
+        up.boomfs(&["upgrade", "finish"])?;
         let active = up.boomfs(&["query", "--json", "? rule_level(supported_level());"])?;
         ensure!(active.contains("Level"), "{active}");
         Ok(())
@@ -66,6 +68,45 @@ fn directories_of_format_3_open_with_their_contents() -> Result<()> {
         ensure!(identity[6] > 3, "the old release must refuse the directory");
     }
     Ok(())
+}
+
+#[test]
+fn directories_of_format_4_open_with_their_contents() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    for fixture in ["231360c/killed", "231360c/uneven"] {
+        let lab = unpack(fixture)?;
+        upgrade(&lab, fixture, &["--insecure"])
+            .context(fixture)?
+            .stop()?;
+        let identity = fs::read(lab.path("data/namenode/identity"))?;
+        ensure!(identity[6] > 4, "the old release must refuse the directory");
+    }
+    Ok(())
+}
+
+#[test]
+fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let (fixture, flags) = ("231360c/partitioned", ["--insecure"]);
+    let lab = unpack(fixture)?;
+    let up = Up::start(&lab, &flags)?;
+    compare(&lab, fixture, "contents")?;
+    compare(&lab, fixture, "administration")?;
+    up.stop()?;
+    for (file, data) in [("backup", "data"), ("backup.1", "data/partition-1")] {
+        let ran = lab.boomfs(&["restore", file, "--data", data, "--replace"])?;
+        ensure!(ran.code == Some(0), "{ran}");
+    }
+    let up = upgrade(&lab, fixture, &flags)?;
+    for deleted in ["first/deleted", "logs/second/deleted"] {
+        up.boomfs(&["trash", "restore", &format!("/{deleted}")])?;
+        lab.sh(&up.mount, &format!("seq 30000 | cmp - {deleted}"))?;
+    }
+    up.stop()
 }
 
 #[test]
@@ -113,13 +154,17 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = unpack("5069369/clean")?;
-    // Another test starts the same fixture, and both would try its recorded ports.
-    let any_port = r#"sed -i -E 's/:[0-9]+"/:0"/' data/cluster.json"#;
-    lab.sh(&lab.path("."), any_port)?;
-    let up = Up::start(&lab, &["--insecure"])?;
-    compare(&lab, "5069369/clean", "commands")?;
-    up.stop()
+    for fixture in ["5069369/clean", "231360c/clean"] {
+        let lab = unpack(fixture)?;
+        // Another test starts the same fixture, and both would try its recorded ports.
+        let any_port = r#"sed -i -E 's/:[0-9]+"/:0"/' data/cluster.json"#;
+        lab.sh(&lab.path("."), any_port)?;
+        let up = Up::start(&lab, &["--insecure"])?;
+        compare(&lab, fixture, "contents").context(fixture)?;
+        compare(&lab, fixture, "commands").context(fixture)?;
+        up.stop()?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -127,7 +172,13 @@ fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = unpack("5069369/secure")?;
+    ["5069369/secure", "231360c/secure"]
+        .into_iter()
+        .try_for_each(|fixture| upgrade_secure(fixture).context(fixture))
+}
+
+fn upgrade_secure(fixture: &str) -> Result<()> {
+    let lab = unpack(fixture)?;
     lab.mountpoint("mnt")?;
     let is_refused = || {
         let ran = lab.boomfs(&["up", "--mount", "mnt", "--data", "data"])?;
@@ -162,5 +213,5 @@ fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
         &lab.path("data/namenode").join(AUTHORITY),
         &authority.to_pem(),
     )?;
-    upgrade(&lab, "5069369/secure", &[])?.stop()
+    upgrade(&lab, fixture, &[])?.stop()
 }

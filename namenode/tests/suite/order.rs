@@ -82,8 +82,9 @@ pub struct Draw {
     again: usize,
 }
 
-/// The number of choices of an operation at rule level 0, and in total.
+/// The number of choices of an operation at rule levels 0 and 1, and in total.
 pub const LEVEL_0_OPS: usize = 31;
+pub const LEVEL_1_OPS: usize = 43;
 const ALL_OPS: usize = 43;
 
 pub fn draw(ops: usize) -> impl Strategy<Value = Draw> {
