@@ -7,6 +7,8 @@
     clippy::indexing_slicing
 )]
 
+#[path = "cluster/generations.rs"]
+mod generations;
 #[path = "cluster/peers.rs"]
 mod peers;
 
@@ -22,7 +24,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 #[test]
-fn three_nodes_write_together_and_the_namenode_knows_before_the_close_is_answered() {
+fn three_nodes_write_together_and_report_their_replicas() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), &cluster.addrs[..3]);
         let mut client = Peerage::to(&io, &nodes[0].addr).await;
