@@ -315,10 +315,8 @@ impl Connection {
     }
 
     async fn open(&mut self, open: ToDataNode) -> Res<FromDataNode> {
-        if let Some(before) = self.pipeline.take() {
-            before.abandon().await;
-        }
-        let (pipeline, opened) = Pipeline::open(&self.context, open).await?;
+        let before = self.pipeline.take();
+        let (pipeline, opened) = Pipeline::open(&self.context, open, before).await?;
         self.pipeline = Some(pipeline);
         Ok(opened)
     }

@@ -20,6 +20,22 @@ pub struct Opening {
     pub grant: Option<Grant>,
 }
 
+impl Opening {
+    fn request(&self, pool: &Pool, head: &NodeAddr, rest: &[NodeAddr]) -> ToDataNode {
+        ToDataNode::OpenPipeline {
+            cluster: pool.cluster,
+            block: self.block,
+            generation: self.generation,
+            existing: self.existing,
+            block_size: self.block_size,
+            node: head.node,
+            rest: rest.to_vec(),
+            copy: false,
+            grant: self.grant.clone(),
+        }
+    }
+}
+
 /// An open pipeline. Dropping it without [`Pipeline::close`] breaks its connection.
 pub struct Pipeline {
     conn: DataConn,
@@ -27,6 +43,10 @@ pub struct Pipeline {
     pub block_start: u64,
     /// In pipeline order.
     pub members: Vec<NodeAddr>,
+    /// Existing data was overwritten under the current generation.
+    pub has_overwritten: bool,
+    /// A generation that was reserved ahead of its use, with the monotonic time of that in ns.
+    pub reserved: Option<(u64, LocatedBlock)>,
 }
 
 /// The options of one packet.
@@ -70,17 +90,7 @@ impl Pipeline {
             let Ok(within) = write_timeout(&pool.io, deadline) else {
                 break;
             };
-            let message = ToDataNode::OpenPipeline {
-                cluster: pool.cluster,
-                block: opening.block,
-                generation: opening.generation,
-                existing: opening.existing,
-                block_size: opening.block_size,
-                node: head.node,
-                rest: rest.to_vec(),
-                copy: false,
-                grant: opening.grant.clone(),
-            };
+            let message = opening.request(pool, head, rest);
             match pool.call(&head.addr, &message, &[], within).await {
                 Ok((conn, FromDataNode::Opened { members, failed }, _))
                     if members.contains(&head.node) =>
@@ -92,6 +102,8 @@ impl Pipeline {
                         conn,
                         block_start,
                         members: joined.cloned().collect(),
+                        has_overwritten: false,
+                        reserved: None,
                     };
                     return (Some(pipeline), errors);
                 }
@@ -100,6 +112,23 @@ impl Pipeline {
             }
         }
         (None, errors)
+    }
+
+    /// Has all members adopt a new generation over the open connections. After an error the pipeline is unusable.
+    pub async fn reopen(
+        &mut self,
+        pool: &Pool,
+        opening: &Opening,
+        deadline: Deadline,
+    ) -> Result<(), Failed> {
+        let (head, rest) = self.members.split_first().ok_or_else(Failed::new)?;
+        let request = opening.request(pool, head, rest);
+        self.send(&request, &[], deadline).await?;
+        match self.answer(deadline).await? {
+            FromDataNode::Opened { failed, .. } if failed.is_empty() => Ok(()),
+            FromDataNode::Opened { failed, .. } => Err(refusals(failed)),
+            answer => Err(self.head_failed(NodeError::unexpected(&answer))),
+        }
     }
 
     /// Writes extents at block offsets and waits until every member acknowledges. After an error the pipeline is
@@ -181,13 +210,17 @@ impl Pipeline {
     }
 
     async fn await_ack(&mut self, deadline: Deadline) -> Result<(), Failed> {
-        let within = write_timeout(&self.conn.io, deadline).map_err(|e| self.head_failed(e))?;
-        match self.conn.answer(within).await {
-            Ok((FromDataNode::Written { failed }, _)) if failed.is_empty() => Ok(()),
-            Ok((FromDataNode::Written { failed }, _)) => Err(refusals(failed)),
-            Ok((answer, _)) => Err(self.head_failed(NodeError::unexpected(&answer))),
-            Err(error) => Err(self.head_failed(error)),
+        match self.answer(deadline).await? {
+            FromDataNode::Written { failed } if failed.is_empty() => Ok(()),
+            FromDataNode::Written { failed } => Err(refusals(failed)),
+            answer => Err(self.head_failed(NodeError::unexpected(&answer))),
         }
+    }
+
+    async fn answer(&mut self, deadline: Deadline) -> Result<FromDataNode, Failed> {
+        let within = write_timeout(&self.conn.io, deadline).map_err(|e| self.head_failed(e))?;
+        let answer = self.conn.answer(within).await;
+        Ok(answer.map_err(|e| self.head_failed(e))?.0)
     }
 
     /// Attributes a connection failure to the first member, to which the client is connected.

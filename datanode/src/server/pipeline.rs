@@ -109,11 +109,21 @@ struct Behind {
 }
 
 impl Pipeline {
-    /// Opens the pipeline locally and downstream, concurrently.
-    pub async fn open(context: &Arc<Context>, open: ToDataNode) -> Res<(Pipeline, FromDataNode)> {
+    /// Opens the pipeline locally and downstream, concurrently. `before`: the pipeline that was open on the connection.
+    pub async fn open(
+        context: &Arc<Context>,
+        open: ToDataNode,
+        before: Option<Pipeline>,
+    ) -> Res<(Pipeline, FromDataNode)> {
         let Some(request) = Request::from(open) else {
             return Err(fail(EINVAL, "expected an OpenPipeline request"));
         };
+        let mut next = None;
+        match before {
+            Some(before) if before.is_continued_by(&request) => next = before.next,
+            Some(before) => before.abandon().await,
+            None => {}
+        }
         let me = context
             .check_node(request.cluster, request.node, &request.rest)
             .await?;
@@ -123,8 +133,13 @@ impl Pipeline {
             deadline,
             detached(open_here(context.clone(), request.clone())),
         );
-        let (here, behind) =
-            tokio::join!(biased; here, open_downstream(context, &request, deadline));
+        let behind = async {
+            match next {
+                Some(next) => continue_downstream(&context.io, &request, next, deadline).await,
+                None => open_downstream(context, &request, deadline).await,
+            }
+        };
+        let (here, behind) = tokio::join!(biased; here, behind);
         let late = |e| {
             let why = format!("block {}: cannot open the replica: {e}", request.block);
             // Not ETIMEDOUT, which would make clients exclude a DataNode that is still responding.
@@ -149,6 +164,16 @@ impl Pipeline {
             failed: Vec::new(),
         };
         Ok((pipeline, opened))
+    }
+
+    /// Whether a request only moves this pipeline to a new generation.
+    fn is_continued_by(&self, request: &Request) -> bool {
+        let next = self.next.as_ref().map(|next| next.node().node);
+        request.block == self.writer.replica.block
+            && request.existing.is_some()
+            && !(request.copy || self.copy)
+            && self.failed.is_empty()
+            && request.rest.first().map(|first| first.node) == next
     }
 
     /// Writes a packet locally and downstream.
@@ -386,6 +411,30 @@ async fn open_here(context: Arc<Context>, request: Arc<Request>) -> Res<Writer> 
     Ok(writer)
 }
 
+/// Passes a new generation down the existing connection. It is never reconnected: a member that has restarted may have
+/// lost overwrites, and must not get the generation that vouches for them.
+async fn continue_downstream(
+    io: &Io,
+    request: &Request,
+    mut next: Downstream,
+    deadline: Duration,
+) -> Behind {
+    let node = next.node().node;
+    let open = request.for_next(node, request.rest.get(1..).unwrap_or_default());
+    let answer = next.ask(io, &open, &[], deadline).await;
+    match answer.and_then(|answer| opened(next, answer)) {
+        Ok((next, members, failed)) => Behind {
+            next: Some(next),
+            members,
+            failed,
+        },
+        Err(failure) => Behind {
+            failed: vec![(node, failure)],
+            ..Behind::default()
+        },
+    }
+}
+
 /// Opens the pipeline at the first reachable downstream node, which opens the rest.
 async fn open_downstream(context: &Context, request: &Request, deadline: Duration) -> Behind {
     let io = &context.io;
@@ -490,6 +539,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Stored { .. } => "Stored",
         FromDataNode::Found { .. } => "Found",
         FromDataNode::Holes { .. } => "Holes",
+        FromDataNode::Recovered { .. } => "Recovered",
     };
     fail(
         EIO,

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub enum ToDataNode {
     /// Opens a write pipeline; forwarded to `rest[0]` with `rest[1..]`. Answered by [`FromDataNode::Opened`] once every
     /// reachable member has durably adopted the generation. The connection then carries [`ToDataNode::Packet`]s and a
-    /// final [`ToDataNode::ClosePipeline`].
+    /// final [`ToDataNode::ClosePipeline`]. Sent on an open pipeline of the same block, it moves that to a new
+    /// generation once its overwrites are durable.
     OpenPipeline {
         /// Must match the DataNode's cluster.
         cluster: ClusterId,

@@ -35,8 +35,12 @@ impl Writer {
     /// If that fails too, the NameNode repairs the block: its bytes were already acknowledged.
     async fn close_pipeline(&self, sender: &mut Sender, cached: Cached) {
         let pool = &self.pool;
+        let block_start = cached.pipeline.block_start;
+        if cached.pipeline.has_overwritten {
+            sender.pipelines.push(cached);
+            return self.close_under_new_generation(sender, block_start).await;
+        }
         let mut pipeline = cached.pipeline;
-        let block_start = pipeline.block_start;
         if pool.excluded_among(&pipeline.members).is_empty() {
             let Err(mut failed) = pipeline.close(self.deadline()).await else {
                 pool.put_back(pipeline.into_conn());
@@ -50,6 +54,10 @@ impl Writer {
             }
         }
         drop((pipeline, cached.slot));
+        self.close_under_new_generation(sender, block_start).await;
+    }
+
+    async fn close_under_new_generation(&self, sender: &mut Sender, block_start: u64) {
         // Boxed because opening a pipeline may close another.
         let again = Box::pin(self.send_empty(sender, block_start, PacketFlags::CLOSE));
         if let Err(error) = again.await {

@@ -320,19 +320,16 @@ impl Writer {
         }
         let silent = self.pool.excluded_among(&targets);
         targets.retain(|node| !silent.contains(&node.node));
-        let op = Op::ReserveGeneration {
-            ino: self.ino,
-            block: at.block,
-            nodes: targets.iter().map(|node| node.node).collect(),
-        };
-        let reserved = self.block_command(op, attempt.deadline).await?;
+        let deadline = attempt.deadline;
+        let reserved = self
+            .reserve_generation(at.block, &targets, deadline)
+            .await?;
         let existing = Some((at.generation, at.length));
         let opening = Opening {
             generation: reserved.generation,
             grant: reserved.grant.clone(),
             ..self.opening(&at, existing)
         };
-        let deadline = attempt.deadline;
         let (mut pipeline, failed) =
             Pipeline::open(&self.pool, &opening, block_start, &targets, deadline).await;
         if pipeline.is_none() {
@@ -352,20 +349,8 @@ impl Writer {
             self.state().drop_members(block_start, |_| true);
             return Ok(Opened::Wait);
         };
-        let members: Vec<NodeId> = pipeline.members.iter().map(|node| node.node).collect();
-        let op = Op::CommitGeneration {
-            ino: self.ino,
-            block: at.block,
-            generation: reserved.generation,
-            members,
-        };
-        self.command(op, attempt.deadline).await?;
-        if let Some(block) = self.state().blocks.get_mut(&block_start) {
-            block.at.generation = reserved.generation;
-            block.at.grant = reserved.grant;
-            block.at.nodes.clone_from(&pipeline.members);
-            block.committed.clone_from(&pipeline.members);
-        }
+        self.commit_generation(block_start, reserved, &pipeline.members, attempt.deadline)
+            .await?;
         Ok(Opened::Pipeline(Box::new(pipeline)))
     }
 
@@ -381,9 +366,19 @@ impl Writer {
         let mut intact = Vec::new();
         let mut failed = Failed::new();
         let mut lost = Vec::new();
+        let overwrite = self.state().verifiable_overwrite(block_start);
+        let range = overwrite.as_ref().map_or(0..1, |(range, _)| range.clone());
+        let lacks = |bytes: &[u8]| {
+            let expected = overwrite.as_ref();
+            expected.is_some_and(|(_, crc)| crc32c::crc32c(bytes) != *crc)
+        };
         for node in committed {
-            let read = read_replica(&self.pool, node, at, 0..1, limits::READ_DEADLINE);
+            let read = read_replica(&self.pool, node, at, range.clone(), limits::READ_DEADLINE);
             match read.await {
+                Ok((bytes, length)) if length >= at.length && lacks(&bytes) => lost.push(format!(
+                    "DataNode {} lost an overwrite that it had acknowledged",
+                    node.node
+                )),
                 Ok((_, length)) if length >= at.length => intact.push(node.clone()),
                 Ok((_, length)) => lost.push(format!(
                     "DataNode {} lost bytes that it had acknowledged: its replica has {length} of {} bytes",

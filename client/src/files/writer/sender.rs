@@ -4,6 +4,7 @@ use crate::blocks::pipeline::PacketFlags;
 use crate::blocks::tails::Tail;
 use crate::error::Error;
 use crate::files::writer::attempt::Attempt;
+use crate::files::writer::overwrite::SendError;
 use crate::files::writer::shared::{Cached, Sender, Writer};
 use crate::files::writer::state::{Block, Packet};
 use crate::limits;
@@ -92,7 +93,7 @@ impl Writer {
                 sender.cursor = end;
                 self.pool.note_progress();
                 let mut state = self.state();
-                state.acknowledged(how.sync);
+                state.acknowledged(how);
                 if self.pool.budgets.writers() > limits::OPEN_TAILS {
                     state.tail = Tail::default();
                 }
@@ -157,7 +158,10 @@ impl Writer {
                 let Some(mut pipeline) = open.take() else {
                     return Ok(());
                 };
-                match pipeline.packet(packet, how, attempt.deadline).await {
+                match self
+                    .send_packet(&mut pipeline, packet, how, attempt.deadline)
+                    .await
+                {
                     Ok(()) => {
                         match slot.filter(|_| !how.close) {
                             Some(slot) => sender.pipelines.push(Cached {
@@ -169,7 +173,8 @@ impl Writer {
                         }
                         return Ok(());
                     }
-                    Err(failed) => {
+                    Err(SendError::Fatal(error)) => return Err(error),
+                    Err(SendError::Members(failed)) => {
                         let members = std::mem::take(&mut pipeline.members);
                         drop(pipeline);
                         self.members_failed(block_start, &members, failed, &mut attempt)

@@ -2,12 +2,13 @@
 
 use crate::blocks::budget::Permit;
 use crate::blocks::fetch::Written;
+use crate::blocks::pipeline::PacketFlags;
 use crate::blocks::tails::Tail;
 use crate::blocks::unsynced::{Unsynced, cut};
 use crate::error::Error;
 use crate::files::writer::dirty::{Dirty, clip};
 use crate::limits::PACKET;
-use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PARTS, NodeAddr};
+use boomfs_wire::{Attr, BlockId, CHUNK, Generation, LocatedBlock, MAX_PARTS, NodeAddr};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,6 +25,8 @@ pub struct Block {
     pub holes: u64,
     /// It may have holes and has changed since they were counted.
     pub needs_count: bool,
+    /// The start of the last acknowledged overwrite under this generation, as a range in the block and its CRC-32C.
+    pub last_overwrite: Option<(Range<u64>, u32)>,
 }
 
 impl Block {
@@ -34,6 +37,7 @@ impl Block {
             committed_length: at.length,
             holes: 0,
             needs_count: false,
+            last_overwrite: None,
             at,
         }
     }
@@ -190,14 +194,20 @@ impl WriterState {
     }
 
     /// Records that all members acknowledged the packet in flight.
-    pub fn acknowledged(&mut self, synced: bool) {
+    pub fn acknowledged(&mut self, flags: PacketFlags) {
         for (offset, bytes) in std::mem::take(&mut self.sending) {
             let (start, end) = (self.block_start(offset), offset + bytes.len() as u64);
             if let Some(block) = self.blocks.get_mut(&start) {
                 self.is_sparse |= offset - start > block.at.length;
                 block.needs_count |= self.is_sparse;
+                // A sync or close has moved the block to a new generation.
+                if offset - start < block.at.length && !(flags.sync || flags.close) {
+                    let sample = bytes.slice(..bytes.len().min(CHUNK));
+                    let range = offset - start..offset - start + sample.len() as u64;
+                    block.last_overwrite = Some((range, crc32c::crc32c(&sample)));
+                }
                 block.at.length = block.at.length.max(end - start);
-                if synced {
+                if flags.sync {
                     self.unsynced.remove(&start);
                 } else {
                     self.unsynced.insert(start, block.at.clone());
@@ -207,6 +217,15 @@ impl WriterState {
             self.tail.wrote(offset, &bytes, self.acked_size);
         }
         self.release_memory();
+    }
+
+    /// A block's last overwrite, unless the packet in flight may have replaced it.
+    pub fn verifiable_overwrite(&self, block_start: u64) -> Option<(Range<u64>, u32)> {
+        let (range, crc) = self.blocks.get(&block_start)?.last_overwrite.clone()?;
+        let in_file = block_start + range.start..block_start + range.end;
+        let mut sending = self.sending.iter();
+        let is_replaced = sending.any(|(start, bytes)| clip(*start, bytes, &in_file).is_some());
+        (!is_replaced).then_some((range, crc))
     }
 
     /// Removes failed members from a block.
@@ -466,7 +485,7 @@ mod tests {
                 all.len() - taken.iter().sum::<usize>()
             );
             taken.push(packet.len());
-            state.acknowledged(false);
+            state.acknowledged(PacketFlags::default());
         }
         assert_eq!(taken, [MAX_PARTS, 39, 1, 5]);
     }

@@ -338,6 +338,7 @@ impl Replica {
     ) -> Res<u64> {
         self.shared.check()?;
         let _turn = self.syncing.lock().await;
+        self.sync_unjournaled_overwrites().await?;
         let _alone = self.gate.write().await;
         let (wanted, length, token) = {
             let mut m = lock(&self.meta);

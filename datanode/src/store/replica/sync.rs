@@ -34,6 +34,20 @@ impl Replica {
         Ok(())
     }
 
+    /// Prepares a new generation, which must not become durable before the overwrites of the previous one. Its record
+    /// follows those that are in the journal, so only the others need a sync. The caller holds `syncing`.
+    pub(super) async fn sync_unjournaled_overwrites(&self) -> Res<()> {
+        let is_needed = {
+            let m = lock(&self.meta);
+            m.overwritten && (m.logged != m.length || m.floor < chunks_of(m.length) || m.sync_owed)
+        };
+        if !is_needed {
+            return Ok(());
+        }
+        let synced = self.sync_in_turn().await;
+        synced.inspect_err(|_| lock(&self.meta).overwritten = true)
+    }
+
     /// The caller holds `syncing`.
     async fn sync_in_turn(&self) -> Res<()> {
         if self.is_copy() {
