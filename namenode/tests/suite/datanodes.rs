@@ -649,7 +649,7 @@ fn a_file_that_is_being_written_is_left_alone() {
         c.ok(&mut a, cmd("release", row[1].as_int().unwrap(), "", []));
     }
     c.sent.clear();
-    c.pass(1);
+    pass(&mut c, &a, &nodes, 2);
     assert_eq!(
         c.copies().iter().map(|copy| copy.1).collect::<Vec<_>>(),
         [few]

@@ -1,6 +1,6 @@
 //! Which replicas the NameNode orders DataNodes to delete.
 
-use crate::datanodes::{cluster, file, located, pass};
+use crate::datanodes::{Nodes, cluster, file, located, pass};
 use crate::driver::*;
 use crate::helpers::*;
 
@@ -9,19 +9,75 @@ fn one_replica_too_many_goes_at_a_time() {
     let (mut c, mut a, nodes) = cluster(1, 3);
     let block = file(&mut c, &mut a, "f", &nodes);
     c.sent.clear();
-    c.pass(1);
+    pass(&mut c, &a, &nodes, 2);
     assert_eq!(c.deletions(), [("d3".into(), block, 1)]);
-    c.pass(1);
+    pass(&mut c, &a, &nodes, 1);
     assert_eq!(c.deletions().len(), 2, "said again while it is not gone");
     assert!(c.deletions().iter().all(|gone| gone.0 == "d3"));
     c.received("d3", nodes[2].1, &[], &[block]);
     c.sent.clear();
-    c.pass(1);
+    pass(&mut c, &a, &nodes, 1);
     assert_eq!(c.deletions(), [("d2".into(), block, 1)]);
     c.received("d2", nodes[1].1, &[], &[block]);
     c.sent.clear();
     pass(&mut c, &a, &nodes, 3);
     assert_eq!(c.deletions(), [], "never the last");
+}
+
+/// A block with two replicas whose replication factor has just been lowered to 1.
+fn lowered(silent_for: i64) -> (Real, Client, Nodes, i64) {
+    let (mut c, mut a, nodes) = cluster(2, 2);
+    let block = file(&mut c, &mut a, "f", &nodes);
+    pass(&mut c, &a, &nodes, 1);
+    pass(&mut c, &a, &nodes[1..], silent_for);
+    let ino = c.column("block", 1)[0];
+    c.ok(&mut a, cmd("set_replication", ino, "", [i(1)]));
+    c.sent.clear();
+    (c, a, nodes, block)
+}
+
+#[test]
+fn a_crashed_datanode_does_not_make_a_live_replica_excess() {
+    for silent_for in [0, 1, 5] {
+        let (mut c, a, nodes, block) = lowered(silent_for);
+        pass(&mut c, &a, &nodes[1..], 15);
+        assert_eq!(c.deletions(), [], "{silent_for}");
+        assert_eq!(located(&mut c, block), [nodes[1].1]);
+    }
+}
+
+#[test]
+fn a_restarted_datanode_confirms_its_replicas_with_its_block_report() {
+    let (mut c, a, nodes, block) = lowered(0);
+    c.greet("d1", nodes[0].1, 1, "d1:1");
+    pass(&mut c, &a, &nodes, 4);
+    assert_eq!(c.deletions(), []);
+    c.report("d1", nodes[0].1, (true, true), &[(block, 1, 100)]);
+    pass(&mut c, &a, &nodes, 1);
+    assert_eq!(c.deletions(), [("d2".into(), block, 1)]);
+}
+
+#[test]
+fn a_slow_deletion_is_never_followed_by_that_of_another_replica() {
+    let (mut c, mut a, nodes, block) = lowered(0);
+    pass(&mut c, &a, &nodes, 2);
+    c.ok(&mut a, cmd("drain_datanode", 0, "", [i(nodes[0].1)]));
+    pass(&mut c, &a, &nodes, 35);
+    let mut ordered = c.deletions();
+    ordered.dedup();
+    assert_eq!(ordered, [("d2".into(), block, 1)]);
+}
+
+#[test]
+fn a_datanode_is_not_removed_while_the_other_replica_is_unconfirmed() {
+    let (mut c, mut a, nodes) = cluster(2, 2);
+    file(&mut c, &mut a, "f", &nodes);
+    pass(&mut c, &a, &nodes[1..], 12);
+    pass(&mut c, &a, &[], 3);
+    let remove = || cmd("remove_datanode", 0, "", [i(nodes[0].1), b(false)]);
+    assert_eq!(c.err(&mut a, remove()), "EAGAIN");
+    pass(&mut c, &a, &nodes[1..], 1);
+    c.ok(&mut a, remove());
 }
 
 #[test]
@@ -85,6 +141,8 @@ fn stale_replicas_go_when_there_are_enough_others() {
     c.received(&nodes[target].0, nodes[target].1, &[(block, 2, 100)], &[]);
     c.sent.clear();
     c.pass(1);
+    assert_eq!(c.deletions(), [], "the valid replicas are not confirmed");
+    pass(&mut c, &a, &nodes, 2);
     assert_eq!(c.deletions(), [(nodes[stale].0.clone(), block, 1)]);
 }
 

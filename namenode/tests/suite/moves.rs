@@ -239,7 +239,7 @@ fn a_drain_with_nowhere_to_go_says_so_and_continues_later() {
     assert_eq!(m.progress_of(0), r#"["blocked", 5, 5, 0]"#);
     assert_eq!((m.counts(), m.copies), (vec![5, 5, 5, 0], 0));
     m.admin("resume_datanode", &[m.id(3)]);
-    m.run(4);
+    m.run(5);
     assert_eq!(
         (m.progress_of(0), m.counts()),
         (READY.to_owned(), vec![0, 5, 5, 5])
@@ -262,7 +262,7 @@ fn a_drain_recalls_the_lease_of_a_file_that_stays_open() {
     assert!(m.c.got("a", "recall") > 0);
     m.c.ok(&mut m.a, cmd("release", ino, "", []));
     assert_eq!(m.c.err(&mut m.a, cmd("acquire", ino, "", [])), "EAGAIN");
-    m.run(3);
+    m.run(4);
     m.c.ok(&mut m.a, cmd("acquire", ino, "", []));
     assert_eq!(
         (m.progress_of(0), m.counts()),
@@ -275,7 +275,7 @@ fn a_deletion_in_flight_is_not_followed_by_another() {
     let mut m = Model::new(2, &["a", "b", "c"]);
     m.file("f", 1, &[0, 1, 2]);
     m.c.sent.clear();
-    pass(&mut m.c, &m.a, &m.nodes, 1);
+    pass(&mut m.c, &m.a, &m.nodes, 2);
     let ordered = m.c.deletions();
     let other = m
         .nodes

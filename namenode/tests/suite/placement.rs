@@ -172,7 +172,7 @@ fn replicas_that_share_a_host_are_moved_apart_once() {
     );
     assert_eq!(c.deletions(), [], "not before the copy is there");
     c.received("d3", nodes[2].1, &[(block, 1, 100)], &[]);
-    assert_eq!(obey(&mut c, &a, &nodes, 1), 1);
+    assert_eq!(obey(&mut c, &a, &nodes, 2), 1);
     assert_eq!(having(&mut c, block), [nodes[0].1, nodes[2].1]);
     assert_eq!(obey(&mut c, &a, &nodes, 60), 0, "it rests");
 }
@@ -182,7 +182,7 @@ fn replicas_that_are_all_in_one_rack_are_moved_apart_once() {
     let sites = [("h1", "r1"), ("h2", "r1"), ("h3", "r1"), ("h4", "r2")];
     let (mut c, mut a, nodes, sites) = cluster(3, &sites);
     let block = file(&mut c, &mut a, "f", &nodes[..3]);
-    assert_eq!(obey(&mut c, &a, &nodes, 3), 2, "a copy and a removal");
+    assert_eq!(obey(&mut c, &a, &nodes, 4), 2, "a copy and a removal");
     let now = having(&mut c, block);
     assert_eq!((now.len(), distinct(&sites, &now)), (3, (3, 2)));
     assert_eq!(obey(&mut c, &a, &nodes, 60), 0, "it rests");
