@@ -158,14 +158,28 @@ async fn resume(client: &Client, target: &Target) -> anyhow::Result<()> {
     }
 }
 
+async fn partitions(client: &Client) -> anyhow::Result<Vec<Client>> {
+    let mut partitions = Vec::new();
+    for partition in client.partitions().await? {
+        partitions.push(client.select(partition.number).await?);
+    }
+    Ok(partitions)
+}
+
+async fn has_open_restore(client: &Client) -> anyhow::Result<bool> {
+    for partition in partitions(client).await? {
+        let open: Vec<(i64,)> = rows(&partition, "? open(Since) :- restoring(Since);").await?;
+        if !open.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Result<()> {
     let node = target.node;
     let poll = async || {
-        let mut partitions = Vec::new();
-        for partition in client.partitions().await? {
-            partitions.push(client.select(partition.number).await?);
-        }
-        let found = all(&Vec::from_iter(&partitions))
+        let found = all(&Vec::from_iter(&partitions(client).await?))
             .await?
             .into_iter()
             .find(|row| row.node == node);
@@ -179,6 +193,11 @@ async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Res
     .await?;
     let mode = &last.mode;
     match last.state.as_str() {
+        "blocked" if mode == "drain" && has_open_restore(client).await? => bail!(
+            "the drain of DataNode {node} is blocked: {} replica(s) have nowhere to go, or belong to no file and are \
+             kept until the open restore is finished; see `boomfs restore status`",
+            last.stuck
+        ),
         "blocked" => bail!(
             "the {mode} of DataNode {node} is blocked: {} replica(s) have nowhere to go, because every other DataNode \
              in service is full or already has the block; it continues when you add a DataNode, free space or lower \

@@ -121,9 +121,7 @@ fn newer_blocks_and_missing_blocks_wait_for_the_finish() {
         pass(&mut c, a, &nodes, 1);
         c.report("d1", nodes[0].1, (true, true), &has);
     }
-    let mut deleted = c.deletions();
-    deleted.dedup();
-    assert_eq!(deleted, [("d1".to_owned(), next - 1, 1)]);
+    assert_eq!(c.deletions(), []);
     assert_eq!(c.rows("newer_block"), [[i(next), i(7)]]);
     assert_eq!(c.column("missing", 1), [gone]);
 
@@ -135,8 +133,35 @@ fn newer_blocks_and_missing_blocks_wait_for_the_finish() {
         pass(&mut c, a, &nodes, 1);
         c.report("d1", nodes[0].1, (true, true), &has);
     }
-    assert!(c.deletions().contains(&("d1".to_owned(), next, 1)));
+    for block in [next - 1, next] {
+        assert!(c.deletions().contains(&("d1".to_owned(), block, 1)));
+    }
     assert_eq!(c.column("lost", 1), [gone]);
+}
+
+#[test]
+fn a_drain_during_the_review_copies_whole_replicas_and_waits_for_newer_blocks() {
+    let (mut c, mut a, nodes) = cluster(1, 2);
+    let (_, block) = file(&mut c, &mut a, "appended");
+    let newer = restore(&mut c, AGE);
+    returns(&mut c, &nodes[0], &[(block, 1, 500), (newer, 1, 7)]);
+    returns(&mut c, &nodes[1], &[]);
+    let a = &mut c.client("a");
+    c.ok(a, cmd("drain_datanode", 0, "", [i(nodes[0].1)]));
+    pass(&mut c, a, &nodes, 3);
+    assert_eq!(c.copies(), [("d1".into(), block, 1, 500, nodes[1].1)]);
+    // A shorter copy does not replace the replica, although that is being drained.
+    c.received("d2", nodes[1].1, &[(block, 1, 100)], &[]);
+    pass(&mut c, a, &nodes, 2);
+    assert_eq!(c.deletions(), [("d2".into(), block, 1)]);
+    c.received("d2", nodes[1].1, &[], &[block]);
+    c.received("d2", nodes[1].1, &[(block, 1, 500)], &[]);
+    c.sent.clear();
+    pass(&mut c, a, &nodes, 1);
+    assert_eq!(c.deletions(), [("d1".into(), block, 1)]);
+    c.received("d1", nodes[0].1, &[], &[block]);
+    pass(&mut c, a, &nodes, 2);
+    assert_eq!(c.rows("drain_status")[0][2..5], [s("blocked"), i(1), i(1)]);
 }
 
 #[test]
