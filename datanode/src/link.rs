@@ -307,7 +307,7 @@ impl Link {
         let mut full_at = None;
         let mut beat_at = None;
         let mut told = None;
-        let mut told_load = [None, None];
+        let mut told_load = [None, None, None];
         loop {
             let mut batch = queue.take();
             let now = io.mono_ns();
@@ -355,11 +355,15 @@ impl Link {
         }
     }
 
-    /// What the balancer and replication policies need to know.
-    fn load(&self, now_ns: u64) -> [ToNameNode; 2] {
+    /// The reports that are sent when they have changed.
+    fn load(&self, now_ns: u64) -> [ToNameNode; 3] {
         let (_, bytes) = self.context.store.size();
         let rates = self.context.reads.rates(now_ns);
-        [ToNameNode::Used { bytes }, ToNameNode::ReadRates { rates }]
+        [
+            ToNameNode::Used { bytes },
+            ToNameNode::ReadRates { rates },
+            self.context.store.journal_position(),
+        ]
     }
 
     async fn send(&self, writer: &mut WriteHalf, message: &ToNameNode) -> Result<(), Ended> {

@@ -30,7 +30,7 @@ use crate::error::Error;
 use crate::metrics::{Metrics, count};
 use crate::reporter::Reporter;
 use boomfs_io::{Io, watch};
-use boomfs_wire::{BlockId, ClusterId, Generation, NodeId, ReplicaInfo};
+use boomfs_wire::{BlockId, ClusterId, Generation, NodeId, ReplicaInfo, ToNameNode};
 use journal::Record;
 use layout::{CHUNK64, Header, Layout};
 use replica::Place;
@@ -67,6 +67,10 @@ pub(crate) struct Store {
     flushing: tokio::sync::Mutex<flush::Pending>,
     /// Replicas whose headers were corrupt at startup.
     unreadable: Vec<BlockId>,
+    /// Distinguishes this process from others that have used the directory or a copy of it.
+    run: u64,
+    /// The journal's next LSN as it was found at startup.
+    opened_lsn: u64,
 }
 
 /// Deletions that could not be journaled yet, with the replicas' sizes. The next delete command retries them.
@@ -118,12 +122,15 @@ impl Store {
         ballot: u64,
         old: Option<flush::Old>,
         unreadable: Vec<BlockId>,
+        opened_lsn: u64,
     ) -> Arc<Store> {
         let index = replicas
             .into_iter()
             .map(|r| (r.block, Arc::new(r)))
             .collect();
         Arc::new(Store {
+            run: shared.io.random_u64() >> 1,
+            opened_lsn,
             shared,
             index: Mutex::new(index),
             stripes: (0..16)
@@ -144,6 +151,15 @@ impl Store {
 
     pub async fn identity(&self) -> Identity {
         *self.identity.lock().await
+    }
+
+    /// The report from which NameNodes tell that the directory was replaced with an older copy.
+    pub fn journal_position(&self) -> ToNameNode {
+        ToNameNode::JournalPosition {
+            run: self.run,
+            opened: self.opened_lsn,
+            durable: self.shared.journal.durable(),
+        }
     }
 
     /// Persists the cluster and node IDs that a NameNode assigned. Fails if they conflict with the stored IDs.

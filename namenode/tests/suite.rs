@@ -90,6 +90,9 @@ mod policies;
 #[path = "suite/mends.rs"]
 mod mends;
 
+#[path = "suite/rollback.rs"]
+mod rollback;
+
 #[path = "suite/salvage.rs"]
 mod salvage;
 

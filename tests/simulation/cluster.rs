@@ -10,7 +10,7 @@ use boomfs_namenode::{Founding, Server};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::future::Future;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Block size of the cluster, bytes: small, so that a small file has several blocks.
@@ -103,6 +103,18 @@ impl Cluster {
         self.datanodes.remove(&number);
     }
 
+    /// A snapshot of a DataNode's disk.
+    pub fn snapshot(&self, number: u32) -> Snapshot {
+        self.world.seen(&datanode(number))
+    }
+
+    /// Stops a DataNode and starts it on a snapshot.
+    pub async fn roll_back(&mut self, number: u32, snapshot: &Snapshot) -> Result<()> {
+        self.crash_datanode(number);
+        load_snapshot(&self.world, &datanode(number), snapshot).await?;
+        self.start_datanode(number).await
+    }
+
     /// A client with a session, on a node of its own.
     pub async fn client(&self, name: &str) -> Result<Client> {
         let config = boomfs_client::Config::new(vec![NAMENODE.to_owned()], name);
@@ -118,6 +130,24 @@ impl Cluster {
         namenode.shutdown().await?;
         Ok(())
     }
+}
+
+/// The files of a disk, with their contents.
+pub type Snapshot = Vec<(PathBuf, Vec<u8>)>;
+
+/// Replaces a node's disk.
+pub async fn load_snapshot(world: &World, name: &str, snapshot: &Snapshot) -> Result<()> {
+    world.crash_and_lose_disk(name);
+    let io = world.node(name);
+    for (path, bytes) in snapshot {
+        let directory = path.parent().context("a file has no directory")?;
+        io.create_dir_all(directory).await?;
+        io.write_atomic(path, bytes).await?;
+        for above in directory.ancestors() {
+            io.sync_dir(above).await?;
+        }
+    }
+    Ok(())
 }
 
 fn datanode(number: u32) -> String {

@@ -23,6 +23,7 @@ mod members;
 mod membership_changes;
 mod partitions;
 mod queries;
+mod rollback;
 mod seeds;
 mod shortage;
 mod smoke;

@@ -50,6 +50,17 @@ fn lose_behind(replica: &Path, chunks: u64) -> Result<()> {
     Ok(())
 }
 
+/// Empties a journal file. Its position moves ahead, because one that went back would show an outdated directory.
+fn drop_records(journal: &Path) -> Result<()> {
+    let mut header = std::fs::read(journal)?;
+    header.truncate(64);
+    let first = u64::from_le_bytes(header[24..32].try_into()?) + (1 << 20);
+    header[24..32].copy_from_slice(&first.to_le_bytes());
+    let sum = crc32c(&header[..60]);
+    header[60..].copy_from_slice(&sum.to_le_bytes());
+    Ok(std::fs::write(journal, header)?)
+}
+
 #[test]
 fn a_file_that_lost_its_end_everywhere_is_shorter_and_named() -> Result<()> {
     let lab = lab()?;
@@ -84,11 +95,11 @@ fn a_file_that_lost_its_end_everywhere_is_shorter_and_named() -> Result<()> {
     }
     for (number, chunks) in [(1, 10), (2, 30), (3, 0)] {
         let data = lab.path(&format!("dn{number}"));
-        // Remove the journal too: if it recorded a longer synced length, the replica would count as corrupt.
+        // If the journal recorded a longer synced length, the replica would count as corrupt.
         for item in std::fs::read_dir(&data)? {
             let path = item?.path();
             if path.file_stem().is_some_and(|stem| stem == "journal") {
-                std::fs::remove_file(path)?;
+                drop_records(&path)?;
             }
         }
         let replica = only_file(&data.join("blocks"))?;

@@ -218,7 +218,13 @@ pub(super) async fn open(
         .count(replicas.iter().map(Replica::footprint).sum());
     let unreadable = recovered.unreadable;
     Ok(Store::assemble(
-        shared, replicas, identity, ballot, old, unreadable,
+        shared,
+        replicas,
+        identity,
+        ballot,
+        old,
+        unreadable,
+        journals.next_lsn,
     ))
 }
 

@@ -139,7 +139,9 @@ impl NameNode {
                 );
                 all.retain(|b, _| !gone.contains(b));
             }
-            ToNameNode::Used { .. } | ToNameNode::ReadRates { .. } => {}
+            ToNameNode::Used { .. }
+            | ToNameNode::ReadRates { .. }
+            | ToNameNode::JournalPosition { .. } => {}
             other => panic!("a DataNode sent {other:?}"),
         }
     }

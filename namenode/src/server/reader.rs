@@ -690,6 +690,11 @@ impl Reader {
                     self.used(node, bytes).await?;
                 }
                 ToNameNode::ReadRates { rates } => self.read_rates(node, &rates).await?,
+                ToNameNode::JournalPosition {
+                    run,
+                    opened,
+                    durable,
+                } => self.journal_position(node, [run, opened, durable]).await?,
                 _ => return Err(Gone::Unexpected("DataNode")),
             }
         }

@@ -1,43 +1,45 @@
 //! Rule levels: a log entry means to today's rules what it meant to the release that wrote it.
 
 use crate::driver::*;
-use crate::order::{LEVEL_0_OPS, draw, seed, stage};
+use crate::order::{LEVEL_0_OPS, LEVEL_1_OPS, draw, seed, stage};
+use crate::salvage::{comes_back, file, judge};
 use overlog::ir::{Program, RelKind};
 use overlog::{CompileOptions, Row, Value, compile};
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 use std::collections::BTreeSet;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 
-const LEVEL_0: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../tests/fixtures/5069369/rules.tar.gz"
-);
+/// The release of each earlier rule level.
+const RELEASES: [&str; 2] = ["5069369", "231360c"];
 
-fn untar(args: &[&str]) -> String {
+fn untar(level: usize, args: &[&str]) -> String {
+    let root = env!("CARGO_MANIFEST_DIR");
+    let rules = format!("{root}/../tests/fixtures/{}/rules.tar.gz", RELEASES[level]);
     let mut tar = std::process::Command::new("tar");
-    let ran = tar.args(["-xzf", LEVEL_0]).args(args).output().unwrap();
+    let ran = tar.args(["-xzf", &rules]).args(args).output().unwrap();
     assert!(ran.status.success(), "{ran:?}");
     String::from_utf8(ran.stdout).unwrap()
 }
 
-fn released(file: &str) -> Arc<Program> {
+fn released(level: usize, file: &str) -> Arc<Program> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
-    untar(&["-C", path]);
+    untar(level, &["-C", path]);
     let compiled = compile(file, &read_folder(path), &[], CompileOptions::default());
     Arc::new(compiled.unwrap().0)
 }
 
-/// A new store that runs the released rules of level 0.
-fn old_store() -> Real {
-    static RULES: LazyLock<Arc<Program>> = LazyLock::new(|| released("main.olg"));
-    Real::running(Arc::clone(&RULES))
+/// A new store that runs the released rules of a level.
+fn old_store(level: usize) -> Real {
+    static RULES: [OnceLock<Arc<Program>>; RELEASES.len()] = [const { OnceLock::new() }; _];
+    let rules = RULES[level].get_or_init(|| released(level, "main.olg"));
+    Real::running(Arc::clone(rules))
 }
 
 /// Applies a log under both programs and compares the replicated tables after every slot. Returns today's store.
-fn replay(log: &[Value]) -> Real {
-    let (mut old, mut new) = (old_store(), Real::blank());
+fn replay(level: usize, log: &[Value]) -> Real {
+    let (mut old, mut new) = (old_store(level), Real::blank());
     for batch in log {
         old.decide(batch.clone());
         new.decide(batch.clone());
@@ -63,22 +65,31 @@ fn replay(log: &[Value]) -> Real {
 
 #[test]
 fn random_logs_of_level_0_keep_their_meaning() {
+    replay_random_logs(0, LEVEL_0_OPS);
+}
+
+#[test]
+fn random_logs_of_level_1_keep_their_meaning() {
+    replay_random_logs(1, LEVEL_1_OPS);
+}
+
+fn replay_random_logs(level: usize, ops: usize) {
     let config = ProptestConfig {
         failure_persistence: None,
         ..ProptestConfig::with_cases(cases().div_ceil(8))
     };
     let mut runner =
         TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &seed()));
-    let batches = prop::collection::vec(prop::collection::vec(draw(LEVEL_0_OPS), 1..12), 40);
+    let batches = prop::collection::vec(prop::collection::vec(draw(ops), 1..12), 40);
     let check = |batches: Vec<Vec<_>>| {
-        let mut stage = stage(old_store().configured(2));
+        let mut stage = stage(old_store(level).configured(2));
         let mut log = stage.cluster.log.clone();
         for (stamp, draws) in (stage.cluster.wall + 1..).zip(&batches) {
             let batch = list([i(stamp), list(stage.proposal(draws))]);
             stage.cluster.decide(batch.clone());
             log.push(batch);
         }
-        replay(&log);
+        replay(level, &log);
         Ok(())
     };
     runner.run(&batches, check).unwrap();
@@ -124,8 +135,8 @@ fn whiteout(dir: i64, from: &str, to: &str) -> Command {
 
 #[test]
 fn new_behaviour_starts_when_the_level_is_decided() {
-    let mut log = old_store().configured(1).log;
-    let mut c = replay(&log);
+    let mut log = old_store(0).configured(1).log;
+    let mut c = replay(0, &log);
     c.govern();
     c.datanode("d", 1);
     assert_eq!(probe(&mut c, "a"), (0o666, 0o2666, false, false, 9000));
@@ -136,15 +147,41 @@ fn new_behaviour_starts_when_the_level_is_decided() {
     );
     // The old rules agree with everything that was proposed so far.
     log.append(&mut c.log);
-    replay(&log);
+    replay(0, &log);
     c.pass(1);
     assert_eq!(c.column("rule_level", 0), [1]);
     assert_eq!(probe(&mut c, "b"), (0o2666, 0o666, true, true, 808));
 }
 
 #[test]
+fn level_1_logs_only_what_its_release_understands_until_the_upgrade_is_finished() {
+    let mut log = old_store(1).configured(1).log;
+    let mut c = replay(1, &log);
+    c.govern();
+    let nodes = vec![("d1".to_owned(), c.datanode("d1", 1))];
+    let mut a = c.client("a");
+    let (ino, _) = file(&mut c, &mut a, "f", &nodes, &[100]);
+    let report = vec![Value::addr("d1"), i(nodes[0].1), list([1, 1, 1].map(i))];
+    c.feed("reports_position", report);
+    comes_back(&mut c, &nodes[0], &[]);
+    judge(&mut c, &a, &nodes, 40);
+    assert_eq!(
+        c.column("missing", 1),
+        [ino],
+        "a salvage could not be undone"
+    );
+    log.append(&mut c.log);
+    replay(1, &log);
+    let members = list(c.column("namenode", 0).into_iter().map(i));
+    crate::restore::by_leader(&mut c, "set_level", 0, list([i(2), members]));
+    judge(&mut c, &a, &nodes, 35);
+    assert_eq!(c.column("lost", 1), [ino]);
+    assert_eq!(c.column("logged_position", 0), [nodes[0].1]);
+}
+
+#[test]
 fn the_level_waits_for_every_namenode() {
-    let mut c = replay(&old_store().configured(1).log);
+    let mut c = replay(0, &old_store(0).configured(1).log);
     c.feed("begins", vec![list([i(1), i(9)])]);
     let tick = c.row("every_second", vec![i(c.wall)]);
     let proposed = c.proposal(vec![tick]);
@@ -196,7 +233,8 @@ fn a_retry_gets_its_errno_also_when_the_message_is_gone() {
 #[test]
 fn released_tables_and_views_keep_their_columns_and_keys() {
     let today = boomfs_namenode::rules::program().unwrap();
-    for old in &released("namenode.olg").relations {
+    let released = [0, 1].map(|level| released(level, "namenode.olg"));
+    for old in released.iter().flat_map(|program| &program.relations) {
         if matches!(old.kind, RelKind::Event { .. }) || old.name.starts_with('$') {
             continue;
         }
@@ -227,7 +265,7 @@ fn queries_see_the_same_constants() {
             .map(str::to_owned)
             .collect()
     };
-    let released = names(&untar(&["-O"]));
+    let released = names(&untar(0, &["-O"]));
     assert!(released.contains("SET_GID"));
     assert_eq!(names(&boomfs_namenode::rules::text()), released);
 }

@@ -6,10 +6,10 @@ use crate::helpers::*;
 use crate::leaving::refused;
 use overlog::Value;
 
-const BLOCK: i64 = 65_536;
+pub const BLOCK: i64 = 65_536;
 
 /// A closed file whose blocks have these lengths; its number and theirs.
-fn file(
+pub fn file(
     c: &mut Real,
     a: &mut Client,
     name: &str,
@@ -33,14 +33,14 @@ fn file(
 }
 
 /// A node comes back after a power cut, with this.
-fn comes_back(c: &mut Real, (conn, node): &(String, i64), has: &[Told]) {
+pub fn comes_back(c: &mut Real, (conn, node): &(String, i64), has: &[Told]) {
     let nonce = conn[1..].parse().expect("the nonce in its name");
     c.greet(conn, *node, nonce, &format!("{conn}:1"));
     c.report(conn, *node, (true, true), has);
 }
 
 /// Seconds pass; nodes that are asked what they have say it.
-fn judge(c: &mut Real, a: &Client, nodes: &[(String, i64)], seconds: i64) {
+pub fn judge(c: &mut Real, a: &Client, nodes: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
         c.sent.retain(|(event, _)| event != "lead");
         pass(c, a, nodes, 1);
@@ -57,7 +57,7 @@ fn judge(c: &mut Real, a: &Client, nodes: &[(String, i64)], seconds: i64) {
 }
 
 /// Number, inode, offset, length, and whether they are held.
-fn lost(c: &mut Real) -> Vec<(i64, i64, i64, bool)> {
+pub fn lost(c: &mut Real) -> Vec<(i64, i64, i64, bool)> {
     let rows = c.rows("lost");
     let int = |value: &Value| value.as_int().unwrap();
     let one = |row: &Vec<Value>| {

@@ -253,6 +253,16 @@ pub enum ToNameNode {
     },
     /// A client or observer asks for [`FromNameNode::NameNodes`], now and after each change.
     WatchNameNodes,
+    /// The position of a DataNode's journal, sent after each `Welcome` and on changes, at most once per second. It goes
+    /// backward only if the data directory is replaced with an older copy.
+    JournalPosition {
+        /// A random number that identifies the process.
+        run: u64,
+        /// The number of the next record when the process opened the journal.
+        opened: u64,
+        /// The number of the last durable record.
+        durable: u64,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].

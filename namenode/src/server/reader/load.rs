@@ -1,4 +1,4 @@
-//! A DataNode's reports of its used space and read rates (`rules/datanodes/load.olg`).
+//! A DataNode's reports of its used space, read rates and journal position (`rules/datanodes`).
 
 use super::{Gone, Reader};
 use crate::codec::event;
@@ -25,6 +25,16 @@ impl Reader {
         }
         row.close();
         self.queue_load("reports_reads", row).await
+    }
+
+    pub(super) async fn journal_position(
+        &mut self,
+        node: u64,
+        report: [u64; 3],
+    ) -> Result<(), Gone> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).ints(report);
+        self.queue_load("reports_position", row).await
     }
 
     /// A server can run other rules than the filesystem's, so the event is optional.
