@@ -3,7 +3,7 @@
 use crate::cli::Find;
 use crate::keys::Entry;
 use crate::log::note;
-use crate::replication::drain;
+use crate::replication::{drain, recover};
 use crate::signals::Signals;
 use crate::token::Token;
 use crate::{cli, cluster, http, keys, members, output};
@@ -88,6 +88,8 @@ enum Admin {
         #[command(flatten)]
         find: Find,
     },
+    /// Recover missing blocks from replicas that DataNodes deleted in the last ten minutes
+    Recover(recover::Args),
     /// Verify the checksums of all replicas now and replace corrupt ones; `boomfs status` shows the progress
     Scrub {
         /// DataNode IDs, as shown by `boomfs status` [default: all live DataNodes]
@@ -103,6 +105,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(Admin::Remove { node, force, find }), _) => remove(NodeId(node), force, &find).await,
         (Some(Admin::Service(command)), _) => drain::run(command).await,
+        (Some(Admin::Recover(args)), _) => recover::run(args).await,
         (Some(Admin::Scrub { nodes, find }), _) => scrub(&nodes, &find).await,
         (None, Some(run)) => serve(run, &args.endpoint).await,
         (None, None) => Err(crate::failure::usage("--data DIR is required")),

@@ -1,8 +1,9 @@
-//! What `boomfs datanode drain`, `boomfs balance` and `boomfs policy` share, and their part of `boomfs status`.
+//! What `boomfs datanode drain` and `recover`, `boomfs balance` and `boomfs policy` share, and their part of `boomfs status`.
 
 pub mod balance;
 pub mod drain;
 pub mod policy;
+pub mod recover;
 
 use crate::cli::{self, Find};
 use crate::{cluster, output};

@@ -187,6 +187,8 @@ pub const PIPELINES: usize = 16;
 pub const PIPELINES_MIN: usize = 4;
 /// Open pipelines, divided equally among all writers.
 pub const PIPELINES_TOTAL: usize = 64;
+/// The time that a DataNode gets to verify and recover a batch of deleted replicas.
+pub const RECOVERY_DEADLINE: Duration = Duration::from_secs(600);
 /// An idle pipeline is closed after this long, before its DataNodes time out.
 pub const PIPELINE_IDLE: Duration = Duration::from_secs(10);
 /// Interval of write-back scheduling and cache expiry.

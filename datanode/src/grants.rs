@@ -169,8 +169,13 @@ impl Grants {
                 EACCES,
                 "starting a scrub requires an admin certificate",
             )),
+            ToDataNode::Recover { .. } if !visit.is(part::ADMIN) => Err(fail(
+                EACCES,
+                "recovering deleted replicas requires an admin certificate",
+            )),
             // Packets belong to a pipeline that was authorized at open, and syncing existing data is harmless.
             ToDataNode::Scrub { .. }
+            | ToDataNode::Recover { .. }
             | ToDataNode::Packet { .. }
             | ToDataNode::ClosePipeline
             | ToDataNode::Sync { .. } => Ok(()),
@@ -188,6 +193,7 @@ impl Grants {
             | ToDataNode::OpenPipeline { grant, .. } => grant.is_some(),
             ToDataNode::Store { blocks, .. } => blocks.iter().any(|new| new.grant.is_some()),
             ToDataNode::Scrub { .. }
+            | ToDataNode::Recover { .. }
             | ToDataNode::Packet { .. }
             | ToDataNode::ClosePipeline
             | ToDataNode::Sync { .. } => false,
@@ -369,6 +375,12 @@ mod tests {
         let scrub = || ToDataNode::Scrub { cluster };
         assert_eq!(check(&holder, 2, 1050, scrub()), Err(EACCES));
         assert_eq!(check(&met(part::ADMIN, 11), 2, 1050, scrub()), Ok(()));
+        let recover = || ToDataNode::Recover {
+            cluster,
+            replicas: Vec::new(),
+        };
+        assert_eq!(check(&holder, 2, 1050, recover()), Err(EACCES));
+        assert_eq!(check(&met(part::ADMIN, 11), 2, 1050, recover()), Ok(()));
         // Another NameNode has sent newer keys.
         let newer = GrantKeys {
             keys: vec![(6, KEY)],

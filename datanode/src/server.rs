@@ -259,6 +259,9 @@ impl Connection {
                 return None;
             }
             ToDataNode::Scrub { cluster } => self.scrub(cluster).await.map(plain),
+            ToDataNode::Recover { cluster, replicas } => {
+                self.recover(cluster, replicas).await.map(plain)
+            }
             ToDataNode::Packet { parts, sync } => match &mut self.pipeline {
                 Some(pipeline) => pipeline.packet(parts, sync, body).await.map(plain),
                 None => Err(no_pipeline()),
@@ -329,6 +332,13 @@ impl Connection {
         }
         let why = "scrubbing is disabled: this DataNode was started with --scrub-rate 0";
         Err(fail(EINVAL, why))
+    }
+
+    async fn recover(&self, cluster: ClusterId, replicas: Vec<ReplicaInfo>) -> Res<FromDataNode> {
+        self.context.check_cluster(cluster).await?;
+        let store = self.context.store.clone();
+        let (blocks, failed) = detached(async move { Ok(store.undelete(&replicas).await) }).await?;
+        Ok(FromDataNode::Recovered { blocks, failed })
     }
 
     async fn read(

@@ -17,6 +17,7 @@ mod sparse;
 mod stall;
 #[cfg(test)]
 mod tests;
+mod undelete;
 
 pub(crate) use identity::Identity;
 pub use identity::cluster_of;

@@ -38,6 +38,7 @@ mod queries;
 mod query_guide;
 mod query_tool;
 mod ranges;
+mod recovered_replicas;
 mod replication;
 mod rolling_upgrades;
 mod rot;

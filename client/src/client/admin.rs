@@ -7,10 +7,18 @@ use crate::error::{Error, expect_done, unexpected};
 use crate::limits;
 use boomfs_io::trust::digest;
 use boomfs_wire::{
-    Answer, Caller, FromDataNode, Identity, Ino, Limits, NodeId, Op, ReadOp, Status, ToDataNode,
-    errno,
+    Answer, BlockId, Caller, Failure, FromDataNode, Identity, Ino, Limits, NodeId, Op, ReadOp,
+    ReplicaInfo, Status, ToDataNode, errno,
 };
 use std::time::Duration;
+
+fn unexpected_from_datanode(what: String, answer: &FromDataNode) -> Error {
+    Error::Protocol {
+        what,
+        who: "the DataNode".to_owned(),
+        got: variant_name(answer),
+    }
+}
 
 impl Client {
     /// Starts a scrub of all replicas on a DataNode. [`Client::status`] shows progress and results.
@@ -22,17 +30,52 @@ impl Client {
         let message = ToDataNode::Scrub {
             cluster: self.cluster(),
         };
+        match self
+            .ask_datanode(addr, &what, &message, limits::READ_DEADLINE)
+            .await?
+        {
+            FromDataNode::Scrubs => Ok(()),
+            other => Err(unexpected_from_datanode(what, &other)),
+        }
+    }
+
+    /// Has a DataNode return deleted replicas from its trash to service, if they have at least these generations and
+    /// lengths. Returns the recovered blocks, and those whose deleted replicas are of no use.
+    ///
+    /// # Errors
+    /// EIO if the DataNode is unreachable; EACCES without an administrator's certificate.
+    pub async fn recover_replicas(
+        &self,
+        addr: &str,
+        replicas: &[ReplicaInfo],
+    ) -> Result<(Vec<BlockId>, Vec<(BlockId, Failure)>), Error> {
+        let what = format!("recovery of replicas on the DataNode at {addr}");
+        let message = ToDataNode::Recover {
+            cluster: self.cluster(),
+            replicas: replicas.to_vec(),
+        };
+        match self
+            .ask_datanode(addr, &what, &message, limits::RECOVERY_DEADLINE)
+            .await?
+        {
+            FromDataNode::Recovered { blocks, failed } => Ok((blocks, failed)),
+            other => Err(unexpected_from_datanode(what, &other)),
+        }
+    }
+
+    async fn ask_datanode(
+        &self,
+        addr: &str,
+        what: &str,
+        message: &ToDataNode,
+        within: Duration,
+    ) -> Result<FromDataNode, Error> {
         let pool = &self.own.blocks.pool;
-        match pool.call(addr, &message, &[], limits::READ_DEADLINE).await {
-            Ok((conn, FromDataNode::Scrubs, _)) => {
+        match pool.call(addr, message, &[], within).await {
+            Ok((conn, answer, _)) => {
                 pool.put_back(conn);
-                Ok(())
+                Ok(answer)
             }
-            Ok((_, other, _)) => Err(Error::Protocol {
-                what,
-                who: "the DataNode".to_owned(),
-                got: variant_name(&other),
-            }),
             Err(NodeError::Failed(failure)) => Err(Error::Refused(failure)),
             Err(error) => Err(Error::data(errno::EIO, what, error)),
         }

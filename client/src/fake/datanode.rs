@@ -237,6 +237,9 @@ impl State {
                 FromDataNode::Synced { failed: lacking }
             }
             ToDataNode::Scrub { .. } => FromDataNode::Scrubs,
+            ToDataNode::Recover { .. } => {
+                FromDataNode::Failed(failed(errno::EINVAL, "this node has no trash"))
+            }
             ToDataNode::CountHoles { .. } => FromDataNode::Holes { bytes: 0 },
             ToDataNode::Seek { what, offset, .. } => FromDataNode::Found {
                 // The fake does not track holes.

@@ -67,6 +67,18 @@ impl TrashEntry {
     }
 }
 
+/// A trash entry that is exempt from purging, because its replica is being recovered.
+pub(super) struct Withdrawn {
+    pub path: PathBuf,
+    entry: TrashEntry,
+}
+
+impl Withdrawn {
+    pub fn block(&self) -> BlockId {
+        self.entry.block
+    }
+}
+
 #[derive(Debug, Default)]
 struct Level {
     /// The last measurement, minus later allocations.
@@ -348,6 +360,34 @@ impl Room {
             level.thrown_bytes = level.thrown_bytes.saturating_add(thrown.bytes);
         }
         Ok(())
+    }
+
+    /// Takes the matching entries off the trash's books, the newest generation first. Their files stay where they are.
+    pub(super) async fn withdraw(
+        &self,
+        matches: impl Fn(BlockId, Generation) -> bool,
+    ) -> Vec<Withdrawn> {
+        let _turn = self.emptying.lock().await;
+        let mut level = lock(&self.level);
+        let taken = level
+            .thrown
+            .extract_if(.., |(_, entry)| matches(entry.block, entry.generation));
+        let mut taken: Vec<TrashEntry> = taken.map(|(_, entry)| entry).collect();
+        taken.sort_by_key(|entry| std::cmp::Reverse((entry.generation, entry.bytes)));
+        let bytes = taken.iter().map(|entry| entry.bytes).sum();
+        level.thrown_bytes = level.thrown_bytes.saturating_sub(bytes);
+        let withdrawn = |entry: TrashEntry| Withdrawn {
+            path: self.trash.join(entry.name()),
+            entry,
+        };
+        taken.into_iter().map(withdrawn).collect()
+    }
+
+    /// Returns an entry to the trash. Its retention starts over.
+    pub(super) fn put_back(&self, withdrawn: Withdrawn) {
+        let mut level = lock(&self.level);
+        level.thrown.insert((self.io.mono_ns(), withdrawn.entry));
+        level.thrown_bytes = level.thrown_bytes.saturating_add(withdrawn.entry.bytes);
     }
 
     /// Purges the trash until `bytes` are available. Returns whether anything was removed.

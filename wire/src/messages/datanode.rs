@@ -133,6 +133,13 @@ pub enum ToDataNode {
         /// The access token for reading the block.
         grant: Option<Grant>,
     },
+    /// Returns deleted replicas from the DataNode's trash to service. Answered by [`FromDataNode::Recovered`].
+    Recover {
+        /// Must match the DataNode's cluster.
+        cluster: ClusterId,
+        /// The blocks, each with the least generation and length that is of use; at most [`MAX_SYNCED`].
+        replicas: Vec<ReplicaInfo>,
+    },
 }
 
 /// The target of a seek. An all-zero chunk counts as a hole even if it was written.
@@ -231,5 +238,12 @@ pub enum FromDataNode {
     Holes {
         /// Bytes in whole chunks that contain only zeros.
         bytes: u64,
+    },
+    /// The result of a recovery. Blocks that are in neither list have no such replica in the trash.
+    Recovered {
+        /// The blocks whose replicas are in service again.
+        blocks: Vec<BlockId>,
+        /// The blocks whose replicas stay in the trash, and why.
+        failed: Vec<(BlockId, Failure)>,
     },
 }

@@ -40,6 +40,26 @@ pub fn messages(book: &mut Book) {
             end_ns: 8,
         },
     );
+    let position = ToNameNode::JournalPosition {
+        run: 5,
+        opened: 6,
+        durable: 7,
+    };
+    book.add("journal_position", &position);
+    let recover = ToDataNode::Recover {
+        cluster: ClusterId(1),
+        replicas: vec![ReplicaInfo {
+            block: BlockId(6),
+            generation: Generation(2),
+            length: 3,
+        }],
+    };
+    book.add("recover", &recover);
+    let recovered = FromDataNode::Recovered {
+        blocks: vec![BlockId(6)],
+        failed: Vec::new(),
+    };
+    book.add("recovered", &recovered);
     book.add("used", &ToNameNode::Used { bytes: 4096 });
     book.add(
         "read_rates",

@@ -1,0 +1,97 @@
+//! Recovery of deleted replicas from the trash.
+
+use super::Store;
+use super::layout::{HEADER_LEN, Header, Layout, Parsed};
+use super::recover::tail::verify_tail;
+use super::replica::{Place, Replica};
+use super::room::Withdrawn;
+use super::sparse::Holes;
+use crate::errno::{EIO, Res, disk, fail};
+use boomfs_io::Open;
+use boomfs_wire::{BlockId, Failure, ReplicaInfo};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+impl Store {
+    /// Returns replicas with at least these generations and lengths from the trash to service. Returns the blocks that
+    /// were recovered, and those whose files are of no use.
+    pub async fn undelete(
+        &self,
+        wanted: &[ReplicaInfo],
+    ) -> (Vec<BlockId>, Vec<(BlockId, Failure)>) {
+        let wanted: BTreeMap<_, _> = wanted.iter().map(|info| (info.block, *info)).collect();
+        let (mut recovered, mut failed) = (BTreeSet::new(), BTreeMap::new());
+        let room = &self.shared.room;
+        let is_wanted = |block, generation| {
+            let least = wanted.get(&block);
+            least.is_some_and(|least| generation >= least.generation)
+        };
+        for entry in room.withdraw(is_wanted).await {
+            let block = entry.block();
+            let least = wanted.get(&block).filter(|_| !recovered.contains(&block));
+            let outcome = match least {
+                Some(least) => self.install(&entry, least).await,
+                None => Ok(false),
+            };
+            match outcome {
+                Ok(true) => {
+                    recovered.insert(block);
+                    failed.remove(&block);
+                    continue;
+                }
+                Ok(false) => {}
+                Err(failure) => drop(failed.insert(block, failure)),
+            }
+            room.put_back(entry);
+        }
+        (Vec::from_iter(recovered), Vec::from_iter(failed))
+    }
+
+    /// Verifies a file where it is, and moves it into place. Returns false if the block has a replica that is as good.
+    async fn install(&self, entry: &Withdrawn, least: &ReplicaInfo) -> Res<bool> {
+        let block = least.block;
+        let loaded = self.load_deleted(entry).await;
+        let copy = loaded.map_err(|e| disk("cannot use the deleted replica", block, &e))?;
+        if !copy.info().is_some_and(|info| {
+            info.block == block
+                && info.generation >= least.generation
+                && info.length >= least.length
+        }) {
+            let why = format!(
+                "block {block}: the deleted replica is incomplete; generation {} with {} bytes is required",
+                least.generation, least.length
+            );
+            return Err(fail(EIO, why));
+        }
+        copy.verify().await?;
+        let replica = self.finish_copy(&copy).await?;
+        if copy.told().is_some() {
+            return Ok(false);
+        }
+        self.shared.room.count(replica.footprint());
+        if let Some(info) = replica.info() {
+            self.shared.reporter.changed_now(info);
+        }
+        Ok(true)
+    }
+
+    /// The header is written only when the chunks of its generation are in place, so it describes the file even if
+    /// later changes were still in the journal at the deletion.
+    async fn load_deleted(&self, entry: &Withdrawn) -> io::Result<Replica> {
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "its header is unreadable");
+        let file = self.shared.io.open(&entry.path, Open::read()).await?;
+        let Parsed::Good(header) = Header::parse(&file.read_at(0, HEADER_LEN).await?) else {
+            return Err(invalid());
+        };
+        let layout = Layout::new(header.block_size).ok_or_else(invalid)?;
+        if header.bad {
+            let why = "it is marked bad";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        let tail = verify_tail(Some(&file), layout, header.synced, &BTreeMap::new()).await?;
+        let place = Place::Copy(entry.path.clone());
+        let copy = Replica::new(&self.shared, place, header, tail.length, false);
+        let holes = Holes::of(&file, layout).await?;
+        Ok(copy.ok_or_else(invalid)?.with_holes(holes))
+    }
+}
