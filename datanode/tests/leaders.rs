@@ -88,6 +88,7 @@ impl Link {
                 ToNameNode::Heartbeat { .. }
                 | ToNameNode::Disk(_)
                 | ToNameNode::Used { .. }
+                | ToNameNode::JournalPosition { .. }
                 | ToNameNode::ReadRates { .. }
                 | ToNameNode::Received { .. } => {}
                 other => panic!("{other:?}"),

@@ -354,6 +354,7 @@ impl State {
             .find(|block| block.id == open.block);
         if let Some(known) = known
             && !open.is_new
+            && !body.is_empty()
             && (known.generation != open.generation || known.members != open.members)
         {
             self.wrong.push(format!(
