@@ -7,6 +7,9 @@ use overlog::Value;
 /// DataNodes with their connections.
 pub type Nodes = Vec<(String, i64)>;
 
+/// The first block ID of another partition. Replicas of such blocks are recorded, and cause no orders.
+const FOREIGN: i64 = 1 << 53;
+
 /// Nodes that have reported nothing, a client, and a store that has settled.
 pub fn cluster(replication: i64, count: i64) -> (Real, Client, Nodes) {
     let mut c = Real::new(replication);
@@ -412,10 +415,10 @@ fn a_greeting_that_comes_late_on_a_connection_that_was_left_is_mended() {
 fn a_full_report_replaces_the_replicas_part_by_part_in_any_order() {
     let (mut c, _, nodes) = cluster(1, 1);
     let mut part = |ends, blocks: &[i64]| {
-        let replicas = Vec::from_iter(blocks.iter().map(|block| (1_000 + block, 1, 1)));
+        let replicas = Vec::from_iter(blocks.iter().map(|block| (FOREIGN + block, 1, 1)));
         c.report("d1", nodes[0].1, ends, &replicas);
         let rows = c.rows("replica");
-        Vec::from_iter(rows.iter().map(|row| row[0].as_int().unwrap() - 1_000))
+        Vec::from_iter(rows.iter().map(|row| row[0].as_int().unwrap() - FOREIGN))
     };
     assert_eq!(part((true, true), &[1, 2, 3, 5, 7, 9]), [1, 2, 3, 5, 7, 9]);
     assert_eq!(part((true, false), &[3, 1]), [1, 3, 5, 7, 9]);
@@ -436,7 +439,7 @@ fn neither_a_long_report_nor_a_pause_of_the_namenode_kills_a_datanode() {
             "d1",
             nodes[0].1,
             (part == 0, false),
-            &[(1_000 + part, 1, 1)],
+            &[(FOREIGN + part, 1, 1)],
         );
         c.pass(1);
     }
@@ -452,7 +455,7 @@ fn neither_a_long_report_nor_a_pause_of_the_namenode_kills_a_datanode() {
 fn the_replicas_of_a_dead_datanode_are_forgotten_in_steps() {
     let (mut c, _, nodes) = cluster(1, 1);
     let node = nodes[0].1;
-    let replicas = Vec::from_iter((1_000..2_100).map(|block| (block, 1, 1)));
+    let replicas = Vec::from_iter((FOREIGN..FOREIGN + 1_100).map(|block| (block, 1, 1)));
     let state = |c: &mut Real| ["replica", "up", "dying"].map(|table| c.rows(table).len());
     c.report("d1", node, (true, true), &replicas);
     c.pass(11);

@@ -3,6 +3,7 @@
 use crate::datanodes::{Nodes, cluster, file, located, pass};
 use crate::driver::*;
 use crate::helpers::*;
+use crate::leaving::refused;
 
 #[test]
 fn one_replica_too_many_goes_at_a_time() {
@@ -171,20 +172,19 @@ fn replicas_of_blocks_that_are_no_more_are_garbage() {
 }
 
 #[test]
-fn blocks_that_this_log_has_not_given_out_are_never_deleted() {
-    let (mut c, a, nodes) = cluster(1, 1);
-    let next = c.column("counter", 0)[0];
-    // The node was told of them by a leader that is ahead.
-    c.received(
-        "d1",
-        nodes[0].1,
-        &[(next - 1, 1, 1), (next, 1, 1), (next + 1, 1, 1)],
-        &[],
-    );
+fn blocks_that_this_log_has_not_allocated_are_never_deleted_or_reused() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (next, node) = (c.column("counter", 0)[0], nodes[0].1);
     c.sent.clear();
-    c.pass(1);
-    assert_eq!(c.deletions(), [("d1".into(), next - 1, 1)]);
-    assert!(a.session > 0);
+    c.received("d1", node, &[(next + 1, 1, 1)], &[]);
+    assert_eq!(c.refusals("d1"), ["ENODEV"]);
+    let ino = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
+    let add = cmd("add_block", ino, "", [i(0), none()]);
+    assert_eq!(c.err(&mut a, add), "EAGAIN");
+    assert!(c.column("counter", 0)[0] > next + 1);
+    assert_eq!(refused(&mut c, "again", node, 1, "d1:1"), ["ENODEV"]);
+    pass(&mut c, &a, &[], 3);
+    assert_eq!(c.deletions(), []);
 }
 
 #[test]

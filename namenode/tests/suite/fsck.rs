@@ -101,7 +101,7 @@ fn each_check_names_the_path_of_its_damage() {
     let without = |table, key| changed(table, &|rows| rows.retain(|row| row[0] != i(key)));
     let with = |table, row: &[Value]| changed(table, &|rows| rows.push(row.to_vec()));
     let lost = [i(9), i(file), i(0), i(5), i(0), b(true)];
-    let cases: [(State, &[&str]); 19] = [
+    let cases: [(State, &[&str]); 20] = [
         (sound.clone(), &[]),
         (without("orphan", nameless), &[]),
         (without("replica", block), &["missing_blocks /d/f"]),
@@ -113,6 +113,10 @@ fn each_check_names_the_path_of_its_damage() {
         (
             changed("replica", &|rows| rows.truncate(1)),
             &["under_replicated /d/f"],
+        ),
+        (
+            with("ahead_of_log", &[i(nodes[0].1)]),
+            &["outdated_namenode 0"],
         ),
         (with("restoring", &[i(0), i(0), i(0)]), &["open_restore 0"]),
         (changed("usage", &|rows| rows[0][0] = i(1)), &["totals 0"]),
