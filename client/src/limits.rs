@@ -28,7 +28,8 @@ pub const STABLE_CONNECTION: Duration = Duration::from_secs(1);
 pub const LEARNED: usize = 16;
 /// Maximum length of a learned address, in bytes.
 pub const ADDRESS: usize = 300;
-/// Commands that are queued, in flight, or answered ahead of an earlier command.
+/// Commands that are queued, in flight, or answered ahead of an earlier command. Those that overtake a held command may
+/// exceed this while they are queued.
 pub const COMMANDS_IN_FLIGHT: usize = 1024;
 /// Read requests and queries in progress.
 pub const READS_IN_FLIGHT: usize = 1024;
@@ -103,6 +104,8 @@ pub const FREE_SPACE_TTL: Duration = Duration::from_secs(1);
 pub const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(200);
 /// After a background close fails, closes are synchronous for this long, so that applications see the errors.
 pub const CLOSING_PAUSE: Duration = Duration::from_secs(10);
+/// Files that are remembered as having lost data in a background close.
+pub const INCOMPLETE_FILES: usize = 4096;
 /// With more locked ranges than this, other clients see the whole file as locked.
 pub const LOCKS: usize = 512;
 /// How long new local lock owners yield to other clients that are waiting.

@@ -3,7 +3,9 @@
 //! Operations in a delegated directory complete locally and are sent to the NameNode afterwards. Other requests go
 //! through the session and are retried while the NameNode recalls a conflicting lease or delegation.
 
+mod background;
 pub mod cache;
+mod closes;
 mod delegations;
 mod directory;
 mod existing;

@@ -23,6 +23,29 @@ pub struct Locations {
     pub lost: Vec<(u64, u64)>,
 }
 
+impl Locations {
+    /// Converts the reply to [`ReadOp::Locate`].
+    pub fn of(ino: Ino, answer: Answer) -> Result<Locations, Error> {
+        match answer {
+            Answer::Blocks {
+                size,
+                block_size,
+                blocks,
+                lost,
+            } if block_size > 0 => {
+                let blocks = blocks.into_iter().map(|at| (at.offset, at)).collect();
+                Ok(Locations {
+                    size,
+                    block_size,
+                    blocks,
+                    lost,
+                })
+            }
+            other => Err(unexpected(Subject::ino("locate blocks", ino), &other)),
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct CachedRange {
     /// The byte range that `locations` covers.
@@ -99,26 +122,8 @@ impl Layout {
             offset: asked.start,
             length: asked.end - asked.start,
         };
-        let locations = match meta.read(&Caller::CHECKED, op).await? {
-            Answer::Blocks {
-                size,
-                block_size,
-                blocks,
-                lost,
-            } if block_size > 0 => {
-                let blocks = blocks
-                    .into_iter()
-                    .map(|block| (block.offset, block))
-                    .collect();
-                Arc::new(Locations {
-                    size,
-                    block_size,
-                    blocks,
-                    lost,
-                })
-            }
-            other => return Err(unexpected(Subject::ino("locate blocks", self.ino), &other)),
-        };
+        let answer = meta.read(&Caller::CHECKED, op).await?;
+        let locations = Arc::new(Locations::of(self.ino, answer)?);
         let mut state = self.state.lock();
         // A reply that raced with a change must not be cached.
         if state.0 == version {

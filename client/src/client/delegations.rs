@@ -83,7 +83,8 @@ impl Client {
     }
 
     /// Returns a guard if the file may be closed in the background: it must be small and in a delegated directory.
-    /// Recalls wait until the guard is dropped. This call waits while too many closes are in progress.
+    /// The caller must then flush or close the file promptly, because later renames and links are committed only after
+    /// its data. Recalls wait until the guard is dropped. This call waits while too many closes are in progress.
     pub async fn close_behind(&self, ino: Ino) -> Option<Closing> {
         let layers = self.router.known(ino);
         layers.files.closings.start(&layers.files.table, ino).await

@@ -92,7 +92,7 @@ impl Client {
 
     /// Creates a hard link. May flush the file first, and fails if the flush does.
     pub async fn link(&self, caller: &Caller, ino: Ino, at: &At) -> Result<Attr, Error> {
-        self.flush_closed(ino, at.base).await?;
+        self.prepare_name(ino, false).await?;
         let op = Op::Link {
             ino,
             at: at.clone(),

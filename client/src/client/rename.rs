@@ -3,11 +3,13 @@
 use crate::client::layer::Client;
 use crate::error::{Error, expect_attr};
 use crate::files::tasks::flush_before;
+use crate::partitions::layer::Layers;
 use boomfs_wire::{At, Attr, Caller, Ino, Kind, Op};
 
 impl Client {
     /// Renames an entry and returns its attributes. With `no_replace`, an existing target is EEXIST; with `exchange`,
     /// the entries are swapped. A file that replaces another is synced first, and the rename fails if the sync does.
+    /// The rename is committed after the data written to the file, and after that of all files closed earlier.
     pub async fn rename(
         &self,
         caller: &Caller,
@@ -50,7 +52,7 @@ impl Client {
         Ok(self.patched(attr))
     }
 
-    /// Flushes a file that replaces another one or leaves a delegated directory.
+    /// Syncs a file that replaces another one, and prepares the moved entries for their new names.
     async fn flush_for_rename(
         &self,
         caller: &Caller,
@@ -59,26 +61,28 @@ impl Client {
         no_replace: bool,
         exchange: bool,
     ) -> Result<(), Error> {
-        let replaces = !no_replace && !self.router.all().all(|layers| layers.files.is_quiet());
-        let leaves = self.leaves_delegation(from.base, to.base);
+        let has_work = |layers: &Layers| {
+            let may_flush = match no_replace {
+                true => layers.blocks.pool.budgets.writers() > 0,
+                false => !layers.files.is_quiet(),
+            };
+            may_flush || layers.meta.has_incomplete_files()
+        };
+        if !self.router.all().any(|layers| has_work(&layers)) {
+            return Ok(());
+        }
         // The rename itself reports lookup errors.
-        if (replaces || leaves)
-            && let Ok(moved) = self.lookup(caller, from, false).await
-        {
-            if replaces {
-                self.sync_before_rename(caller, &moved, to).await?;
-            }
-            if leaves {
-                self.flush_closed(moved.ino, to.base).await?;
-            }
+        let Ok(moved) = self.lookup(caller, from, false).await else {
+            return Ok(());
+        };
+        if !no_replace {
+            self.sync_before_rename(caller, &moved, to).await?;
         }
-        if exchange
-            && self.leaves_delegation(to.base, from.base)
-            && let Ok(moved) = self.lookup(caller, to, false).await
-        {
-            self.flush_closed(moved.ino, from.base).await?;
+        if exchange && let Ok(other) = self.lookup(caller, to, false).await {
+            self.prepare_name(other.ino, other.kind == Kind::Dir)
+                .await?;
         }
-        Ok(())
+        self.prepare_name(moved.ino, moved.kind == Kind::Dir).await
     }
 
     /// Applications that replace a file expect either the old or the new contents after a crash.
@@ -97,22 +101,27 @@ impl Client {
         self.sync_file(caller, ino).await
     }
 
-    /// Whether a rename moves an entry out of the delegated directories, where a background close may be pending.
-    fn leaves_delegation(&self, from: Ino, to: Ino) -> bool {
-        self.is_delegated(from) && !self.is_delegated(to)
-    }
-
-    /// Flushes a file before it gets a name in `dir`, because its background close may be pending. This is unnecessary
-    /// if `dir` is delegated, since other clients cannot read there without a recall.
-    pub(super) async fn flush_closed(&self, ino: Ino, dir: Ino) -> Result<(), Error> {
+    /// Orders the data of a file that is still open before its new name, and fails if a closed file is incomplete. The
+    /// command queue orders the data of closed files.
+    pub(super) async fn prepare_name(&self, ino: Ino, is_directory: bool) -> Result<(), Error> {
         let layers = self.router.known(ino);
-        if !layers.files.closings.in_progress() || self.is_delegated(dir) {
-            return Ok(());
+        let files = &layers.files;
+        if let Some((slot, writer)) = files.table.writer(ino)
+            && writer.has_lease()
+            && !writer.is_closing_in_background()
+            && writer.state().has_unsent()
+        {
+            let closing = files.closings.start(&files.table, ino).await;
+            let flushed = flush_before((slot, writer));
+            match closing {
+                None => flushed.await?,
+                Some(closing) => drop(boomfs_io::spawn(async move {
+                    if flushed.await.is_err() {
+                        closing.failed();
+                    }
+                })),
+            }
         }
-        match layers.files.table.writer(ino) {
-            // The file may have been reopened and be written continuously.
-            Some(writer) => flush_before(writer).await,
-            None => Ok(()),
-        }
+        layers.meta.check_complete(ino, is_directory)
     }
 }

@@ -48,15 +48,12 @@ pub struct Closing {
 }
 
 impl Closing {
-    /// Records that the close lost data. The next sync reports the error, and closes are synchronous for a while.
+    /// Records that the close lost data. The next sync reports the error, as does a rename or link of the file, and
+    /// closes are synchronous for a while.
     pub fn failed(&self) {
         let until_ns = self.closings.meta.io.mono_ns() + nanos(limits::CLOSING_PAUSE);
         self.closings.pause_until(until_ns);
-        let why = format!(
-            "data written to inode {} was lost after the file was closed",
-            self.ino
-        );
-        self.closings.meta.defer_error(&why);
+        self.closings.meta.fail_close(self.ino);
     }
 }
 
@@ -94,10 +91,6 @@ impl Closings {
         let number = state.last;
         state.in_flight.insert(number);
         Begun::Yes(number)
-    }
-
-    pub fn in_progress(&self) -> bool {
-        !self.state.lock().in_flight.is_empty()
     }
 
     /// Waits for the closes that are in progress now.
@@ -138,8 +131,7 @@ impl Closings {
                     };
                     // Any later recall waits for this close, but one may have started already.
                     self.meta.cached_attr(ino)?;
-                    writer.close_in_background();
-                    return Some(closing);
+                    return writer.close_in_background().then_some(closing);
                 }
                 Begun::No => return None,
                 Begun::Later => {

@@ -1,16 +1,18 @@
 //! Keeps delegations and leases consistent with the session's command queue. No I/O.
 
-use crate::describe::Subject;
+use crate::describe::{Subject, at_inode};
+use crate::metadata::closes::{Closes, is_barrier, precedes_data, stores_data};
 use crate::metadata::delegations::Delegations;
 use crate::metadata::first_blocks::{First, may_drop_block};
 use crate::metadata::flushes::Flushes;
 use crate::metadata::leases::Leases;
 use crate::metadata::local_ops::Local;
 use crate::metadata::races::Touch;
+use crate::metadata::setattr::SetAttr;
 use crate::session::hooks::{Command, Hooks, Reply};
 use crate::session::state::State;
 use boomfs_wire::{
-    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, SetTime, ToNameNode,
+    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, SetTime, ToNameNode, errno,
 };
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +20,8 @@ use tokio::sync::Notify;
 
 /// The result that was reported for a command before it was committed.
 pub struct Prediction {
-    pub answer: Answer,
+    /// `None` if no caller has seen a result.
+    pub answer: Option<Answer>,
     pub ticket: u64,
     /// The inodes that the command changes.
     pub changes: Vec<Ino>,
@@ -28,7 +31,10 @@ impl Prediction {
     /// Compares with the NameNode's result. Times may differ after a clock error, and the allocated size of a large
     /// file is known only after its commit.
     pub fn matches(&self, answer: &Answer) -> bool {
-        match (&self.answer, answer) {
+        let Some(predicted) = &self.answer else {
+            return true;
+        };
+        match (predicted, answer) {
             (Answer::Attr(predicted), Answer::Attr(actual)) => {
                 let comparable = |attr: &Attr| Attr {
                     allocated: 0,
@@ -52,6 +58,8 @@ pub struct Tag {
     prediction: Option<Box<Prediction>>,
     /// How often delegations had been returned when the command was queued.
     returns: u64,
+    /// For a barrier, the last background close that it waits for.
+    after_close: u64,
 }
 
 /// The metadata state that is guarded by the session's lock.
@@ -60,6 +68,7 @@ pub struct Cache {
     pub(super) delegations: Delegations,
     pub(super) leases: Leases,
     pub(super) flushes: Flushes,
+    pub(super) closes: Closes,
     /// Files whose locks another client changed (false) or wants (true).
     pub(super) lock_notices: BTreeMap<Ino, bool>,
     /// Notified when a recall arrives.
@@ -87,6 +96,35 @@ impl Hooks for Cache {
         command.must_send = command.at_ns.is_some()
             || matches!(command.op, Op::ReturnLoans | Op::DelegateExisting { .. });
         command.tag.returns = self.delegations.returns;
+        if let Op::SetAttr {
+            at, size: Some(0), ..
+        } = &command.op
+        {
+            self.closes.take_incomplete(at.base);
+        }
+    }
+
+    fn enqueue(&mut self, mut command: Command<Tag>, queue: &mut VecDeque<Command<Tag>>) {
+        if is_barrier(&command.op) {
+            command.tag.after_close = self.closes.add_barrier();
+        }
+        if self.closes.is_holding() {
+            if let Some(file) = stores_data(&command.op) {
+                return self.overtake(command, file, queue);
+            }
+            if let Op::Create { ino, .. } = &command.op {
+                self.closes.hold_create(*ino);
+            }
+        }
+        queue.push_back(command);
+    }
+
+    fn is_held(&self, command: &Command<Tag>) -> bool {
+        self.closes.is_pending(command.tag.after_close)
+    }
+
+    fn overtakes(&self, op: &Op) -> bool {
+        stores_data(op).is_some() && self.closes.is_holding()
     }
 
     fn replied(&mut self, command: &Command<Tag>, reply: Reply) -> Result<Answer, Failure> {
@@ -96,6 +134,9 @@ impl Hooks for Cache {
             result => (result, false),
         };
         self.committed.notify_waiters();
+        if let Op::Create { ino, .. } = op {
+            self.closes.forget_create(*ino);
+        }
         if let Some(prediction) = &tag.prediction {
             self.verify(prediction, op, &result);
         } else if let Ok(Answer::Delegated { dirs, now_ns }) = &result {
@@ -156,7 +197,7 @@ impl Hooks for Cache {
     }
 
     fn may_delay(&self, mono_ns: u64) -> bool {
-        self.urgent == 0 && !self.delegations.is_paused(mono_ns)
+        self.urgent == 0 && !self.delegations.is_paused(mono_ns) && !self.closes.is_holding()
     }
 
     fn next_message(&mut self) -> Option<ToNameNode> {
@@ -178,7 +219,12 @@ impl Hooks for Cache {
             if let Op::Mkdir { lend, .. } = &mut command.op {
                 *lend = false;
             }
+            // The data that a barrier publishes may be lost. No session has epoch 0, so it fails.
+            if command.tag.after_close > 0 {
+                command.epoch = Some(0);
+            }
         }
+        self.closes.lose();
         self.delegations.lose();
         self.leases.lose();
         self.committed.notify_waiters();
@@ -186,10 +232,101 @@ impl Hooks for Cache {
 
     fn closed(&mut self) {
         self.delegations.first_blocks.0.clear();
+        self.closes.lose();
     }
 }
 
+/// The error of a barrier whose caller is still waiting when an earlier close fails.
+fn incomplete_data() -> Failure {
+    let why = "a file that was closed earlier could not be stored; see the mount's log";
+    errno::failure(errno::EIO, why.to_owned())
+}
+
 impl Cache {
+    /// Refuses a barrier if a close has failed since [`Closes::losses`] had this value.
+    pub(super) fn check_losses(&self, op: &Op, losses: u64) -> Result<(), Failure> {
+        match is_barrier(op) && self.closes.losses != losses {
+            true => Err(incomplete_data()),
+            false => Ok(()),
+        }
+    }
+
+    /// Queues a command that stores data of `file` before the first waiting barrier that it may overtake.
+    fn overtake(&mut self, command: Command<Tag>, file: Ino, queue: &mut VecDeque<Command<Tag>>) {
+        let earliest = queue.iter().rposition(|next| precedes_data(&next.op, file));
+        let mut candidates = queue
+            .iter()
+            .enumerate()
+            .skip(earliest.map_or(0, |at| at + 1));
+        let held = candidates.find(|(_, next)| self.is_held(next));
+        let at = held.map_or(queue.len(), |(at, _)| at);
+        if let Op::Commit { size, mtime, .. } | Op::CommitSparse { size, mtime, .. } = command.op {
+            let (mut changed_ns, mut sets_mtime) = (None, false);
+            for overtaken in queue.range_mut(at..) {
+                if let Some(prediction) = &mut overtaken.tag.prediction
+                    && prediction.changes.contains(&file)
+                {
+                    changed_ns = overtaken.at_ns;
+                    sets_mtime |= matches!(overtaken.op, Op::SetAttr { mtime: Some(_), .. });
+                    if let Some(Answer::Attr(attr)) = &mut prediction.answer
+                        && attr.ino == file
+                    {
+                        attr.size = size;
+                    }
+                }
+            }
+            let written_ns = match mtime {
+                Some(SetTime::At(ns)) => Some(ns),
+                _ => None,
+            };
+            if let Some(at_ns) = command.at_ns.or(written_ns)
+                && let Some(changed_ns) = changed_ns
+                && (changed_ns < at_ns || sets_mtime && mtime.is_some())
+            {
+                let at_ns = at_ns.max(changed_ns);
+                queue.push_back(self.restore_times(&command, file, mtime, at_ns));
+            }
+        }
+        queue.insert(at, command);
+    }
+
+    /// The command that repeats the timestamps of a commit, after the older changes that it overtook have replaced them.
+    fn restore_times(
+        &mut self,
+        commit: &Command<Tag>,
+        file: Ino,
+        mtime: Option<SetTime>,
+        at_ns: i64,
+    ) -> Command<Tag> {
+        let set = SetAttr {
+            mtime,
+            ..SetAttr::default()
+        };
+        let op = set.op(at_inode(file));
+        let prediction = Prediction {
+            answer: None,
+            ticket: self.delegations.issue_ticket(&op, &[file]),
+            changes: vec![file],
+        };
+        let mut command = Command::<Tag>::new(&Caller::CHECKED, op, commit.epoch);
+        command.at_ns = Some(at_ns);
+        command.tag.prediction = Some(Box::new(prediction));
+        command
+    }
+
+    /// Forgets what a locally completed command did, apart from the cached entries.
+    fn revert(&mut self, op: &Op, changes: &[Ino]) {
+        match (op, changes) {
+            (Op::Create { ino, .. }, _) => {
+                self.delegations.first_blocks.0.remove(ino);
+                self.closes.forget_create(*ino);
+            }
+            // The NameNode still has the delegation, and may recall it.
+            (Op::Rmdir { .. }, [_, dir]) => _ = self.delegations.held.insert(*dir, 0),
+            _ => {}
+        }
+    }
+
     /// Checks a prediction against the NameNode's result.
     fn verify(&mut self, prediction: &Prediction, op: &Op, result: &Result<Answer, Failure>) {
         self.delegations
@@ -197,6 +334,7 @@ impl Cache {
         let subject = Subject::of(op);
         match result {
             Ok(answer) if prediction.matches(answer) => {}
+            Err(_) if prediction.answer.is_none() => {}
             Ok(answer) => {
                 self.mispredictions += 1;
                 let predicted = &prediction.answer;
@@ -253,7 +391,7 @@ impl State<Cache> {
             return (Local::Answered(Ok(answer)), false);
         }
         let prediction = Prediction {
-            answer: answer.clone(),
+            answer: Some(answer.clone()),
             ticket: self.hooks.delegations.issue_ticket(&op, &changes),
             changes,
         };
@@ -262,6 +400,39 @@ impl State<Cache> {
         command.tag.prediction = Some(Box::new(prediction));
         self.enqueue(command, true, mono_ns);
         (Local::Answered(Ok(answer)), true)
+    }
+
+    /// Handles a background close that lost data. Barriers whose callers still wait for it fail. If one that was reported
+    /// as successful names the file, it is dropped with all later local operations, which may depend on it.
+    pub fn fail_close(&mut self, file: Ino) {
+        let why = format!("data written to inode {file} was lost after the file was closed");
+        self.hooks.defer_error(&why);
+        self.hooks.closes.note_loss(file);
+        let Some(first) = self.hooks.closes.end(file, u64::MAX) else {
+            return;
+        };
+        let mut dropped = 0;
+        self.withdraw(|cache, command| {
+            let waits = command.tag.after_close >= first;
+            let Some(prediction) = &command.tag.prediction else {
+                return waits.then(incomplete_data);
+            };
+            let names_file =
+                matches!(&prediction.answer, Some(Answer::Attr(attr)) if attr.ino == file);
+            if dropped == 0 && !(waits && names_file) {
+                return None;
+            }
+            dropped += 1;
+            cache.revert(&command.op, &prediction.changes);
+            Some(incomplete_data())
+        });
+        if dropped > 0 {
+            tracing::error!(
+                "{why}; its new name is dropped, {dropped} uncommitted metadata changes in all"
+            );
+            self.hooks.delegations.evict_all();
+            self.hooks.committed.notify_waiters();
+        }
     }
 
     /// What uncommitted commands may change. The entries of a cached directory already reflect them.
@@ -344,7 +515,7 @@ impl Command<Tag> {
         };
         *atime = next_atime.or(atime.map(then));
         *mtime = next_mtime.or(mtime.map(then));
-        prediction.answer = answer.clone();
+        prediction.answer = Some(answer.clone());
         self.at_ns = Some(at_ns);
         true
     }

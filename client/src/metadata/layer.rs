@@ -7,6 +7,7 @@ use crate::limits;
 use crate::metadata::cache::Cache;
 use crate::metadata::local_ops::Local;
 use crate::retry::{Backoff, Deadline};
+use crate::session::hooks::Command;
 use crate::session::layer::Session;
 use crate::session::state::State;
 use boomfs_io::trust::Badge;
@@ -112,6 +113,7 @@ impl Metadata {
         epoch: Option<u64>,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
+        let losses = self.state().hooks.closes.losses;
         if self.may_load() {
             self.state()
                 .hooks
@@ -120,15 +122,20 @@ impl Metadata {
                 .note_change(self.io.mono_ns());
             self.prepare_command(&op, deadline).await;
         }
-        if let Some(answer) = self.apply_locally(caller, &op, epoch, deadline).await {
+        if let Some(answer) = self
+            .apply_locally(caller, &op, epoch, losses, deadline)
+            .await
+        {
             return answer;
         }
         let subject = Subject::of(&op);
         let mut pause = Backoff::for_conflict();
         loop {
+            let command = Command::new(caller, op.clone(), epoch);
+            let check = |cache: &Cache| cache.check_losses(&op, losses);
             let pending = self
                 .session
-                .submit(caller, op.clone(), epoch, deadline)
+                .submit_checked(command, false, deadline, check)
                 .await?;
             let busy = match self.session.answer(pending).await {
                 Err(Error::Refused(failure)) if failure.errno == errno::EAGAIN => failure,
@@ -301,11 +308,6 @@ impl Metadata {
         self.state().renewals.is_alive(self.io.mono_ns())
     }
 
-    /// Records the failure of an operation that was reported as successful. [`Metadata::settle`] returns it once.
-    pub fn defer_error(&self, why: &str) {
-        self.state().hooks.defer_error(why);
-    }
-
     /// How often the NameNode's result differed from the local one.
     pub fn mispredictions(&self) -> u64 {
         self.state().hooks.mispredictions
@@ -336,6 +338,7 @@ impl Metadata {
         caller: &Caller,
         op: &Op,
         epoch: Option<u64>,
+        losses: u64,
         deadline: Deadline,
     ) -> Option<Result<Answer, Error>> {
         loop {
@@ -353,19 +356,22 @@ impl Metadata {
                 }
             };
             let mono_ns = self.io.mono_ns();
-            let (local, is_first, is_used) = {
+            let (local, wakes, is_used) = {
                 let mut state = self.state();
                 if epoch.is_some_and(|epoch| epoch != state.epoch) {
                     return None;
                 }
+                if let Err(failure) = state.hooks.check_losses(op, losses) {
+                    return Some(Err(failure.into()));
+                }
                 let was_empty = state.delay_ns(mono_ns) == 0;
                 let (local, is_used) = state.apply_locally(caller, op, mono_ns);
-                (local, was_empty, is_used)
+                (local, was_empty || state.delay_ns(mono_ns) == 0, is_used)
             };
             if is_used {
                 // Returned through `State::take_freed`.
                 permit.forget();
-                if is_first {
+                if wakes {
                     self.session.work.notify_one();
                 }
             }
@@ -417,7 +423,9 @@ impl Metadata {
     /// Like [`Metadata::wait_committed`], but also reports a deferred error once, as EIO.
     pub async fn settle(&self) -> Result<(), Error> {
         self.wait_committed().await?;
-        match self.state().hooks.deferred_error.take() {
+        let cache = &mut self.state().hooks;
+        cache.closes.has_unreported_loss = false;
+        match cache.deferred_error.take() {
             None => Ok(()),
             Some(why) => Err(Error::data(errno::EIO, "commit delegated operations", why)),
         }

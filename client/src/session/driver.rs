@@ -340,6 +340,9 @@ impl<H: Hooks> Session<H> {
                 if state.connection != number {
                     return End::Stopped;
                 }
+                if state.is_window_full() {
+                    self.work.notify_one();
+                }
                 let effect = state.receive(message, self.io.mono_ns());
                 (effect, state.take_freed())
             };

@@ -74,6 +74,12 @@ pub trait Hooks: Default + Send + 'static {
     fn connected(&mut self, block_size: u64, replication: u32);
     /// A submitted command is about to be queued.
     fn submitted(&mut self, command: &mut Command<Self::Tag>, mono_ns: u64);
+    /// Adds a command to the queue. May add commands of its own.
+    fn enqueue(&mut self, command: Command<Self::Tag>, queue: &mut VecDeque<Command<Self::Tag>>);
+    /// Whether a queued command must not be sent yet. Those behind it wait too.
+    fn is_held(&self, command: &Command<Self::Tag>) -> bool;
+    /// Whether a command would overtake held ones. It then needs no window permit, because they may have taken all.
+    fn overtakes(&self, op: &Op) -> bool;
     /// A command got its reply. Returns the result for the caller.
     fn replied(&mut self, command: &Command<Self::Tag>, reply: Reply) -> Result<Answer, Failure>;
     /// A command will never get a reply.

@@ -162,22 +162,44 @@ impl<H: Hooks> Session<H> {
         may_delay: bool,
         deadline: Deadline,
     ) -> Result<Pending, Error> {
-        let subject = Subject::of(&op);
+        let command = Command::new(caller, op, epoch);
+        self.submit_checked(command, may_delay, deadline, |_| Ok(()))
+            .await
+    }
+
+    /// Like [`Session::submit_batched`]. `check` can refuse the command at the moment at which it would be queued.
+    pub async fn submit_checked(
+        &self,
+        command: Command<H::Tag>,
+        may_delay: bool,
+        deadline: Deadline,
+        check: impl FnOnce(&H) -> Result<(), Failure>,
+    ) -> Result<Pending, Error> {
+        let subject = Subject::of(&command.op);
         if self.observer {
             let why = "the client is connected as a read-only observer";
             return Err(Error::invalid(errno::EPERM, subject, why));
         }
         self.check_refused()?;
-        match self.within(deadline, self.window.acquire()).await {
-            None => return Err(self.timed_out(subject, deadline)),
-            Some(Err(_)) => return Err(self.closed(subject)),
-            // Returned through `State::take_freed`.
-            Some(Ok(permit)) => permit.forget(),
-        }
-        let command = Command::new(caller, op, epoch);
+        let overtakes = self.state().hooks.overtakes(&command.op);
+        let permit = match overtakes {
+            true if self.window.is_closed() => return Err(self.closed(subject)),
+            true => None,
+            false => match self.within(deadline, self.window.acquire()).await {
+                None => return Err(self.timed_out(subject, deadline)),
+                Some(Err(_)) => return Err(self.closed(subject)),
+                Some(Ok(permit)) => Some(permit),
+            },
+        };
         let mono_ns = self.io.mono_ns();
         let (answer, wakes) = {
             let mut state = self.state();
+            check(&state.hooks)?;
+            match permit {
+                // Returned through `State::take_freed`.
+                Some(permit) => permit.forget(),
+                None => state.overdrawn += 1,
+            }
             let was_delayed = state.delay_ns(mono_ns) > 0;
             let answer = state.submit(command, may_delay, mono_ns);
             (answer, !was_delayed || state.delay_ns(mono_ns) == 0)

@@ -68,6 +68,8 @@ pub struct State<H: Hooks> {
     resend: VecDeque<u64>,
     /// Permits to return to the command window.
     freed: usize,
+    /// Commands that were queued without a permit. As many freed permits are not returned.
+    pub(super) overdrawn: usize,
     next_req: u64,
     reads: BTreeMap<u64, PendingRead>,
     unsent_reads: VecDeque<u64>,
@@ -113,7 +115,25 @@ impl<H: Hooks> State<H> {
         } else if self.queue.is_empty() {
             self.delayed_since_ns = Some(mono_ns);
         }
-        self.queue.push_back(command);
+        let expected = self.queue.len() + 1;
+        self.hooks.enqueue(command, &mut self.queue);
+        self.overdrawn += self.queue.len().saturating_sub(expected);
+    }
+
+    /// Removes the unsent commands for which `refuse` returns an error.
+    pub fn withdraw(
+        &mut self,
+        mut refuse: impl FnMut(&mut H, &Command<H::Tag>) -> Option<Failure>,
+    ) {
+        for command in std::mem::take(&mut self.queue) {
+            match refuse(&mut self.hooks, &command) {
+                None => self.queue.push_back(command),
+                Some(failure) => {
+                    self.freed += 1;
+                    self.discard(command, Outcome::Answered(Err(failure)));
+                }
+            }
+        }
     }
 
     /// Queues a read request and returns its ID.
@@ -163,7 +183,14 @@ impl<H: Hooks> State<H> {
 
     /// The number of window permits freed since the last call.
     pub fn take_freed(&mut self) -> usize {
-        std::mem::take(&mut self.freed)
+        let repaid = self.freed.min(self.overdrawn);
+        self.overdrawn -= repaid;
+        std::mem::take(&mut self.freed) - repaid
+    }
+
+    /// Whether the NameNode could not keep the reply to another command.
+    pub(super) fn is_window_full(&self) -> bool {
+        self.next_seq - 1 - self.acked >= limits::COMMANDS_IN_FLIGHT as u64
     }
 
     /// The remaining batching delay of the queue.
@@ -186,7 +213,7 @@ impl<H: Hooks> State<H> {
 
     /// Appends pending messages until none remain or `out` reaches `limit` bytes.
     pub fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
-        let held = self.delay_ns(mono_ns) > 0;
+        let is_delayed = self.delay_ns(mono_ns) > 0;
         while out.len() < limit {
             if let Some(message) = self.streams.next_message() {
                 append_frame(out, &message);
@@ -194,7 +221,7 @@ impl<H: Hooks> State<H> {
                 if let Some(Ok(frame)) = self.sent.get(&seq).map(|s| s.frame(seq, self.acked)) {
                     out.extend_from_slice(&frame);
                 }
-            } else if !held && let Some(next) = self.queue.pop_front() {
+            } else if !is_delayed && let Some(next) = self.pop_sendable() {
                 self.send(next, out);
             } else if let Some(req) = self.unsent_reads.pop_front() {
                 if let Some(read) = self.reads.get(&req) {
@@ -204,6 +231,13 @@ impl<H: Hooks> State<H> {
                 return;
             }
         }
+    }
+
+    fn pop_sendable(&mut self) -> Option<Command<H::Tag>> {
+        if self.is_window_full() || self.hooks.is_held(self.queue.front()?) {
+            return None;
+        }
+        self.queue.pop_front()
     }
 
     /// Assigns a sequence number to a command and appends it.

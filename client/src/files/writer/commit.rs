@@ -39,7 +39,12 @@ impl Writer {
         &self,
         release: bool,
     ) -> Result<Option<(ToCommit, Pending)>, Error> {
-        let Some(mut commit) = self.state().to_commit() else {
+        let (commit, sent_close) = {
+            let state = self.state();
+            (state.to_commit(), state.sent_close)
+        };
+        let Some(mut commit) = commit else {
+            self.end_close(sent_close);
             return Ok(None);
         };
         let holes = self.count_holes(&mut commit).await;
@@ -67,6 +72,7 @@ impl Writer {
         let pending = session
             .submit_batched(&self.caller, op, Some(self.epoch), may_delay, deadline)
             .await?;
+        self.end_close(sent_close);
         Ok(Some((commit, pending)))
     }
 
@@ -80,17 +86,9 @@ impl Writer {
         };
         let answer = self.answer(pending).await;
         let attr = answer.and_then(|answer| expect_attr("commit", answer));
-        let mut state = self.state();
-        match attr {
-            Ok(attr) => {
-                state.committed(&commit, attr.contents);
-                Ok(())
-            }
-            Err(error) => {
-                state.fail(&error);
-                Err(error)
-            }
-        }
+        let attr = attr.inspect_err(|error| self.fail(error))?;
+        self.state().committed(&commit, attr.contents);
+        Ok(())
     }
 
     /// Whether a block has data although the NameNode still knows it as empty.

@@ -110,7 +110,7 @@ impl Writer {
                     .send_empty(sender, block_start, PacketFlags::SYNC)
                     .await
             {
-                self.state().fail(&error);
+                self.fail(&error);
                 return Err(error);
             }
             self.state().unsynced.remove(&block_start);
@@ -153,6 +153,7 @@ impl Writer {
         }
         if let Err(error) = &result {
             self.opens.fail(error, self.state().has_lost());
+            self.fail(error);
         }
         self.hand_over();
         result

@@ -5,6 +5,7 @@ use crate::blocks::layout::{Locations, read_end};
 use crate::error::Error;
 use crate::files::writer::shared::Writer;
 use crate::files::writer::state::{covers, overlay};
+use boomfs_wire::{Caller, ReadOp};
 use bytes::Bytes;
 
 impl LocalBlocks for Writer {
@@ -29,7 +30,18 @@ impl LocalBlocks for Writer {
 impl Writer {
     /// Replaces the block access token of a block, which may have expired.
     pub(super) async fn renew_token(&self, start: u64) -> Result<(), Error> {
-        let locations = self.layout.locations(&self.meta, start..start + 1).await?;
+        let op = ReadOp::Locate {
+            ino: self.ino,
+            offset: start,
+            length: 1,
+        };
+        // An ordinary read request would wait for a queued rename of the file, which waits for this data.
+        let answer = self
+            .meta
+            .session
+            .ask(&Caller::CHECKED, op, self.deadline())
+            .await?;
+        let locations = Locations::of(self.ino, answer)?;
         self.update_tokens(&locations);
         Ok(())
     }

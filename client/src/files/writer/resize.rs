@@ -4,9 +4,10 @@ use crate::blocks::layout::check_range;
 use crate::blocks::pipeline::PacketFlags;
 use crate::describe::at_inode;
 use crate::error::{Error, expect_attr};
-use crate::files::writer::shared::Writer;
+use crate::files::writer::shared::{Sender, Writer};
+use crate::limits;
 use crate::metadata::setattr::SetAttr;
-use boomfs_wire::{Attr, Caller, Op};
+use boomfs_wire::{Answer, Attr, Caller, Op};
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ impl Writer {
             None => None,
         };
         let op = set.op(at_inode(self.ino));
-        let answer = self.meta.command(caller, op, Some(self.epoch)).await;
+        let answer = self.command_with_sender(&mut sender, caller, op).await;
         if answer.is_err() && wrote_ns.is_some() {
             self.state().mtime_ns = wrote_ns;
         }
@@ -56,6 +57,30 @@ impl Writer {
             self.layout.forget();
         }
         Ok(attr)
+    }
+
+    /// Runs a command that may be queued behind a rename which waits for this file's background close. That close cannot
+    /// get the sender lock, so its data is sent from here.
+    async fn command_with_sender(
+        &self,
+        sender: &mut Sender,
+        caller: &Caller,
+        op: Op,
+    ) -> Result<Answer, Error> {
+        let mut command = self.meta.command(caller, op, Some(self.epoch));
+        loop {
+            if let Ok(answer) = self.io.timeout(limits::BATCH_DELAY, &mut command).await {
+                return answer;
+            }
+            let is_closing = self.state().pending_close.is_some();
+            // Errors are sticky, so the close reports them.
+            if is_closing
+                && self.drain(sender, PacketFlags::default()).await.is_ok()
+                && let Ok(submitted) = self.submit_commit(false).await
+            {
+                let _ = self.committed(submitted).await;
+            }
+        }
     }
 
     /// Makes a range read as zeros. The caller must hold the gate exclusively.

@@ -25,6 +25,9 @@ impl Writer {
     ) -> Result<bool, Error> {
         let taken = {
             let mut state = self.state();
+            if state.dirty.is_empty() && state.failed.is_none() {
+                state.sent_close = state.pending_close;
+            }
             state.take(sender.cursor, false).map(|packet| {
                 let of_block =
                     |(offset, _): &(u64, Bytes)| state.dirty.has_block(state.block_start(*offset));
@@ -100,7 +103,7 @@ impl Writer {
             }
             Err(error) => {
                 tracing::warn!(ino = %self.ino, "write failed: {error}");
-                self.state().fail(error);
+                self.fail(error);
             }
         }
         self.buffer_space.notify_waiters();
@@ -146,7 +149,9 @@ impl Writer {
                 _ => None,
             };
             let route = self.route(block_start, whole.is_some());
-            let mut attempt = Attempt::start(&self.pool, route, self.deadline()).await;
+            let deadline = self.deadline();
+            self.meta.wait_for_create(self.ino, deadline).await?;
+            let mut attempt = Attempt::start(&self.pool, route, deadline).await;
             // A pipeline with an unresponsive member is abandoned; the other members get a new one.
             open.take_if(|pipeline| !pool.excluded_among(&pipeline.members).is_empty());
             loop {

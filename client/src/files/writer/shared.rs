@@ -159,6 +159,9 @@ impl Writer {
 
     /// Saves the state that later readers and writers need.
     pub(super) fn hand_over(&self) {
+        // A close may have begun while the last commit was in flight.
+        let pending = self.state().pending_close;
+        self.end_close(pending);
         let (unsynced, tail, contents) = {
             let mut state = self.state();
             let unsynced = std::mem::take(&mut state.unsynced);
@@ -189,8 +192,38 @@ impl Writer {
         state.failed.is_none() && is_small && has_space && self.has_lease()
     }
 
-    pub fn close_in_background(&self) {
+    /// Makes later renames and links wait for the data written so far. Returns false if the writer has failed.
+    pub fn close_in_background(&self) -> bool {
+        let mut state = self.state();
+        if state.failed.is_some() {
+            return false;
+        }
+        if state.has_unsent() {
+            state.pending_close = self.meta.begin_close(self.ino, self.epoch);
+            if state.pending_close.is_none() {
+                return false;
+            }
+        }
         self.in_background.store(true, Ordering::Relaxed);
+        true
+    }
+
+    /// Releases the commands that wait for background closes up to this one.
+    pub(super) fn end_close(&self, number: Option<u64>) {
+        let mut state = self.state();
+        if let Some(number) = number.filter(|_| state.pending_close.is_some()) {
+            state.pending_close.take_if(|last| *last == number);
+            self.meta.end_close(self.ino, number);
+        }
+    }
+
+    /// Records a sticky error, which fails the pending background closes.
+    pub(super) fn fail(&self, error: &Error) {
+        let mut state = self.state();
+        state.fail(error);
+        if state.pending_close.take().is_some() {
+            self.meta.fail_close(self.ino);
+        }
     }
 
     /// Whether the file was closed in the background and not written since.

@@ -92,6 +92,10 @@ pub struct WriterState {
     pub mtime_deferred: bool,
     /// A task is committing deferred mtimes.
     pub mtime_task_runs: bool,
+    /// The last background close whose commit is not queued yet.
+    pub pending_close: Option<u64>,
+    /// The last background close whose data is acknowledged.
+    pub sent_close: Option<u64>,
 }
 
 /// The arguments of [`Op::Commit`](boomfs_wire::Op::Commit).

@@ -1,0 +1,149 @@
+//! Orders the data of background closes before the commands that publish it under a name. No I/O.
+//!
+//! A close is *pending* until the commit of its data is queued. A rename, link or symlink is a *barrier*: it stays in the
+//! queue, with everything behind it, while an earlier close is pending. Only the commands that store data overtake it.
+//!
+//! **Invariant:** a pending close needs nothing that waits for a later barrier. Its file was created earlier, its
+//! commands overtake the barrier and need no window permit, and a file that was created behind a barrier takes no
+//! connection budget until its `Create` can be sent.
+
+use crate::limits;
+use boomfs_wire::{Ino, Op};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// Whether a command gives existing data a new name.
+pub fn is_barrier(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Rename { .. } | Op::RenameWhiteout { .. } | Op::Link { .. } | Op::Symlink { .. }
+    )
+}
+
+/// The file whose data a command stores. Such commands overtake barriers.
+pub fn stores_data(op: &Op) -> Option<Ino> {
+    match op {
+        Op::AddBlock { ino, .. }
+        | Op::CopyBlock { ino, .. }
+        | Op::ReserveGeneration { ino, .. }
+        | Op::CommitGeneration { ino, .. }
+        | Op::Commit { ino, .. }
+        | Op::CommitSparse { ino, .. } => Some(*ino),
+        _ => None,
+    }
+}
+
+/// Whether later commands that store data of `file` must stay behind this one.
+pub fn precedes_data(op: &Op, file: Ino) -> bool {
+    match op {
+        Op::Create { ino, .. } | Op::Punch { ino, .. } => *ino == file,
+        Op::SetAttr { at, size, .. } => size.is_some() && at.base == file,
+        op => stores_data(op) == Some(file),
+    }
+}
+
+/// The background closes of a session, numbered from 1 in the order in which they began.
+#[derive(Debug, Default)]
+pub struct Closes {
+    last: u64,
+    pending: BTreeMap<u64, Ino>,
+    /// The last close that the newest barrier waits for.
+    awaited: u64,
+    /// For each file that was created behind a barrier, the last close that its `Create` waits for.
+    held_creates: HashMap<Ino, u64>,
+    /// Notified when a barrier may have been released.
+    pub released: Arc<Notify>,
+    /// How often a close has lost data.
+    pub losses: u64,
+    /// The files that lost data, until a rename or link has reported that.
+    incomplete: BTreeSet<Ino>,
+    /// Neither a sync nor the rename of a directory has reported the last loss.
+    pub has_unreported_loss: bool,
+}
+
+impl Closes {
+    /// Registers a close and returns its number.
+    pub fn begin(&mut self, file: Ino) -> u64 {
+        self.last += 1;
+        self.pending.insert(self.last, file);
+        self.last
+    }
+
+    /// Ends the pending closes of a file up to this number. Returns the first of them.
+    pub fn end(&mut self, file: Ino, last: u64) -> Option<u64> {
+        let was_holding = self.is_holding();
+        let ended = self.pending.extract_if(..=last, |_, ino| *ino == file);
+        let first = ended.map(|(number, _)| number).min();
+        if was_holding {
+            self.release();
+        }
+        first
+    }
+
+    fn release(&mut self) {
+        if !self.is_holding() {
+            self.held_creates.clear();
+        }
+        self.released.notify_waiters();
+    }
+
+    /// Registers a barrier and returns the last close that it waits for.
+    pub fn add_barrier(&mut self) -> u64 {
+        self.awaited = self.last;
+        self.last
+    }
+
+    /// Whether a close up to this number is pending.
+    pub fn is_pending(&self, last: u64) -> bool {
+        let first = self.pending.first_key_value();
+        first.is_some_and(|(first, _)| *first <= last)
+    }
+
+    /// Whether a barrier is waiting.
+    pub fn is_holding(&self) -> bool {
+        self.is_pending(self.awaited)
+    }
+
+    /// Records a `Create` that is queued while a barrier is waiting.
+    pub fn hold_create(&mut self, file: Ino) {
+        self.held_creates.insert(file, self.awaited);
+    }
+
+    pub fn forget_create(&mut self, file: Ino) {
+        self.held_creates.remove(&file);
+    }
+
+    /// Whether the file's `Create` is behind a waiting barrier.
+    pub fn is_create_held(&self, file: Ino) -> bool {
+        let awaited = self.held_creates.get(&file);
+        awaited.is_some_and(|last| self.is_pending(*last))
+    }
+
+    /// Records that a close of the file lost data.
+    pub fn note_loss(&mut self, file: Ino) {
+        self.losses += 1;
+        self.has_unreported_loss = true;
+        self.incomplete.insert(file);
+        if self.incomplete.len() > limits::INCOMPLETE_FILES {
+            self.incomplete.pop_first();
+        }
+    }
+
+    pub fn has_incomplete_files(&self) -> bool {
+        !self.incomplete.is_empty() || self.has_unreported_loss
+    }
+
+    /// Forgets that a file lost data, and returns whether it had.
+    pub fn take_incomplete(&mut self, file: Ino) -> bool {
+        self.incomplete.remove(&file)
+    }
+
+    /// The session has expired, and with it the data of all pending closes.
+    pub fn lose(&mut self) {
+        for file in std::mem::take(&mut self.pending).into_values() {
+            self.note_loss(file);
+        }
+        self.release();
+    }
+}
