@@ -32,14 +32,16 @@ impl Files {
     pub fn start(blocks: &Arc<Blocks>, shared: &Arc<SharedLocking>) -> Arc<Files> {
         let Blocks { meta, pool, .. } = &**blocks;
         let table = Arc::new(FileTable::new(Arc::clone(pool)));
+        let closings = Arc::new(Closings::new(Arc::clone(meta)));
         let files = Arc::new(Files {
             meta: Arc::clone(meta),
             blocks: Arc::clone(blocks),
             writeback: Arc::new(Writeback::new(Arc::clone(pool), Arc::clone(&table))),
-            closings: Arc::new(Closings::new(Arc::clone(meta))),
+            closings: Arc::clone(&closings),
             locks: Arc::new(Locks::new(
                 Arc::clone(blocks),
                 Arc::clone(&table),
+                closings,
                 Arc::clone(shared),
             )),
             table,

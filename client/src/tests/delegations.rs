@@ -76,9 +76,9 @@ fn settling_waits_for_files_that_were_closed() {
     nothing_wrong(&fake);
 }
 
-/// S25. An unlock need not wait for background closes, because a recall does.
+/// S25. The next holder of a lock finds the closed files, even if this client crashes after the unlock.
 #[test]
-fn a_lock_is_let_go_while_closed_files_are_on_their_way() {
+fn an_unlock_waits_for_background_closes() {
     let fake = Fake::new(52, 3, 4096);
     fake.world.run(async {
         fake.start().await;
@@ -94,18 +94,15 @@ fn a_lock_is_let_go_while_closed_files_are_on_their_way() {
         assert!(matches!(locking, Locking::Taken(_)), "{locking:?}");
         client.borrow_directories();
         let (_, writer, closing) = closed_behind(&client).await;
-        let away = |is_away: bool| {
-            let mut state = fake.state();
-            let nodes = state.nodes.values_mut();
-            nodes.for_each(|node| node.dead = is_away);
-        };
-        // Any data sent now would be lost.
-        away(true);
-        client.unlock(locked, by.owner, 0, 9).await;
-        away(false);
+        let unlocking = client.unlock(locked, by.owner, 0, 9);
+        tokio::pin!(unlocking);
+        let io = fake.world.node("clock");
+        let early = io.timeout(Duration::from_secs(1), unlocking.as_mut()).await;
+        assert!(early.is_err(), "the data has not been sent");
         writer.close().await.unwrap();
-        assert_eq!(fake.contents(writer.ino()), pattern(1, 100));
         drop(closing);
+        unlocking.await;
+        assert_eq!(fake.contents(writer.ino()), pattern(1, 100));
     });
     nothing_wrong(&fake);
 }

@@ -385,7 +385,11 @@ impl State {
             && !self.sync
             && let Some(closing) = self.client.close_behind(file.ino).await
         {
-            *file.closing.lock().unwrap_or_else(PoisonError::into_inner) = Some(closing);
+            // The guard of an earlier close must outlive its data, and its flush covers this close too.
+            file.closing
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .get_or_insert(closing);
             self.changed();
             let state = self.clone();
             self.runtime.spawn(boomfs_io::boxed(async move {
@@ -431,7 +435,7 @@ impl State {
     }
 
     /// Makes the writes of all this mount's handles durable on every replica. With `data_only`, the modification time
-    /// may be committed later.
+    /// may be committed later. Also waits for the operations and closes that completed under a delegation.
     pub(crate) async fn fsync(&self, file: &OpenFile, data_only: bool) -> Result<(), Errno> {
         let result = match file.writer.get() {
             Some(writer) => {
@@ -444,7 +448,7 @@ impl State {
             }
             None => self.client.sync_file(&Caller::CHECKED, file.ino).await,
         };
-        let result = result.and(self.client.settle().await);
+        let result = result.and(self.client.settle_closed().await);
         self.changed();
         result.map_err(|error| failed_inode("fsync", &error))
     }

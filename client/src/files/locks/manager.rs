@@ -3,6 +3,7 @@
 use crate::blocks::layer::Blocks;
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
+use crate::files::closing::Closings;
 use crate::files::locks::ranges::{Held, Locker, Table, exclude};
 use crate::files::locks::state::{LockState, LockedFile};
 use crate::files::table::FileTable;
@@ -40,8 +41,8 @@ pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 /// What the locks in all partitions of a client share.
 #[derive(Default)]
 pub struct SharedLocking {
-    /// The open files of each partition.
-    tables: Mutex<Vec<Arc<FileTable>>>,
+    /// The open files and background closes of each partition.
+    partitions: Mutex<Vec<(Arc<FileTable>, Arc<Closings>)>>,
     pub is_mapped: OnceLock<IsMapped>,
 }
 
@@ -54,8 +55,13 @@ pub struct Locks {
 }
 
 impl Locks {
-    pub fn new(blocks: Arc<Blocks>, table: Arc<FileTable>, shared: Arc<SharedLocking>) -> Locks {
-        shared.tables.lock().push(table);
+    pub fn new(
+        blocks: Arc<Blocks>,
+        table: Arc<FileTable>,
+        closings: Arc<Closings>,
+        shared: Arc<SharedLocking>,
+    ) -> Locks {
+        shared.partitions.lock().push((table, closings));
         Locks {
             meta: Arc::clone(&blocks.meta),
             blocks,
@@ -283,16 +289,24 @@ impl Locks {
         file.freed.notify_waiters();
     }
 
-    /// Flushes every file, because a lock may protect data in other files, even in other partitions.
+    /// Flushes every file and delegated operation, because a lock may protect other files, even in other partitions.
     async fn flush_all(&self) {
-        let tables = self.shared.tables.lock().clone();
-        let mut flushing: Vec<_> = tables.iter().flat_map(|table| table.writers()).collect();
-        // Background closes can be skipped: other clients reach those files only after a recall, which waits for them.
+        let partitions = self.shared.partitions.lock().clone();
+        let mut flushing: Vec<_> = partitions
+            .iter()
+            .flat_map(|(table, _)| table.writers())
+            .collect();
+        // Background closes are already being flushed.
         flushing.retain(|(_, writer)| {
             writer.state().has_unsent() && !writer.is_closing_in_background()
         });
         // Errors stay with each file and are reported to its writers.
-        let flushed = flush_many(flushing, flush_before);
+        let flushed = async {
+            let _ = flush_many(flushing, flush_before).await;
+            for (_, closings) in &partitions {
+                closings.flush().await;
+            }
+        };
         // A large unrelated file must not delay the unlock indefinitely.
         let _ = self
             .meta
