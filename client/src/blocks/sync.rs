@@ -29,6 +29,12 @@ impl SyncStatus {
     }
 }
 
+fn is_on_disk(status: &HashMap<BlockId, SyncStatus>, at: &LocatedBlock) -> bool {
+    status
+        .get(&at.block)
+        .is_some_and(|status| status.on_disk > 0)
+}
+
 /// Syncs all replicas of these blocks, with batched requests to each DataNode.
 pub async fn sync_blocks<'a>(
     pool: &Arc<Pool>,
@@ -115,47 +121,63 @@ impl Blocks {
     pub async fn forget_synced(self: Arc<Self>, due: Vec<(Ino, Unsynced)>) {
         let blocks = due.iter().flat_map(|(_, blocks)| blocks.values());
         let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;
+        let mut unconfirmed = Vec::new();
         for (ino, mut blocks) in due {
-            let mut missing = Unsynced::new();
-            blocks.retain(|start, at| {
-                let on_disk = status
-                    .get(&at.block)
-                    .is_some_and(|status| status.on_disk > 0);
-                if !on_disk {
-                    missing.insert(*start, at.clone());
-                }
-                on_disk
-            });
+            let missing = blocks
+                .extract_if(.., |_, at| !is_on_disk(&status, at))
+                .collect();
             self.closed.lock().forget(ino, &blocks);
-            for at in self.forget_removed(ino, missing).await.values() {
-                let failed = status.get(&at.block).map(|status| &status.failed);
+            unconfirmed.push((ino, missing));
+        }
+        // A drain, the balancer or a repair may have moved every replica since it was written.
+        let mut moved = Vec::new();
+        for (ino, blocks) in &mut unconfirmed {
+            moved.extend(self.relocate(*ino, blocks).await);
+        }
+        let current = sync_blocks(&self.pool, moved.iter(), self.meta.deadline()).await;
+        for (ino, mut blocks) in unconfirmed {
+            let synced = blocks
+                .extract_if(.., |_, at| is_on_disk(&current, at))
+                .collect();
+            self.closed.lock().forget(ino, &synced);
+            for at in blocks.values() {
+                let status = current.get(&at.block).or(status.get(&at.block));
+                let failed = status.map(|status| &status.failed);
                 tracing::warn!(%ino, block = %at.block, ?failed, "no replica of a closed file is confirmed on disk");
             }
         }
     }
 
-    /// Stops tracking the blocks that no longer belong to the file, and returns the rest.
-    async fn forget_removed(&self, ino: Ino, mut blocks: Unsynced) -> Unsynced {
-        let mut removed = Unsynced::new();
-        for (start, at) in &blocks {
+    /// Stops tracking the blocks that no longer belong to the file, and removes them from `blocks`. Returns those that
+    /// have replicas on other DataNodes than they were written to, with these DataNodes.
+    async fn relocate(&self, ino: Ino, blocks: &mut Unsynced) -> Vec<LocatedBlock> {
+        let (mut removed, mut moved) = (Unsynced::new(), Vec::new());
+        for (start, at) in &*blocks {
             // Bypasses the location cache, which may be stale.
             let locations = Layout::new(ino)
                 .locations(&self.meta, *start..*start + 1)
                 .await;
-            let is_removed = match locations {
-                Ok(locations) => locations
-                    .blocks
-                    .get(start)
-                    .is_none_or(|now| now.block != at.block),
-                Err(error) => matches!(error.errno(), errno::ENOENT | errno::ESTALE),
+            let current = match &locations {
+                Ok(locations) => locations.blocks.get(start),
+                Err(error) if matches!(error.errno(), errno::ENOENT | errno::ESTALE) => None,
+                Err(_) => continue,
             };
-            if is_removed {
+            let Some(current) = current.filter(|current| current.block == at.block) else {
                 removed.insert(*start, at.clone());
+                continue;
+            };
+            let mut nodes = current.nodes.clone();
+            nodes.retain(|node| !at.nodes.contains(node));
+            if !nodes.is_empty() {
+                moved.push(LocatedBlock {
+                    nodes,
+                    ..at.clone()
+                });
             }
         }
         self.closed.lock().forget(ino, &removed);
         blocks.retain(|start, _| !removed.contains_key(start));
-        blocks
+        moved
     }
 
     /// Syncs the data that earlier writers left unsynced. Returns false if a replica failed.
@@ -173,9 +195,11 @@ impl Blocks {
             |at: &LocatedBlock| status.get(&at.block).is_some_and(SyncStatus::is_synced);
         let mut failed = Vec::new();
         for (ino, mut blocks) in files {
-            let late = blocks.extract_if(.., |_, at| !is_synced(at)).collect();
+            let mut late = blocks.extract_if(.., |_, at| !is_synced(at)).collect();
             self.closed.lock().forget(ino, &blocks);
-            if !self.forget_removed(ino, late).await.is_empty() {
+            // Moved replicas do not help: an old one may return without the data, so the block needs a new generation.
+            self.relocate(ino, &mut late).await;
+            if !late.is_empty() {
                 failed.push(ino);
             }
         }
