@@ -80,6 +80,14 @@ pub const BURST_GAP: Duration = Duration::from_secs(1);
 /// How long a recalled directory is not requested again, at first and at most.
 pub const RECALL_BACKOFF: Duration = Duration::from_secs(10);
 pub const RECALL_BACKOFF_MAX: Duration = Duration::from_secs(640);
+/// Minimum interval between requests for the leader's clock, which accompany renewals.
+pub const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+/// A reading of the leader's clock is replaced at this age, even by one that was delayed more.
+pub const CLOCK_SAMPLE_AGE: Duration = Duration::from_secs(10);
+/// Timestamps are ordered across partitions whose clocks differ by at most this much.
+pub const CLOCK_SKEW: Duration = Duration::from_millis(100);
+/// A command takes longer than this to reach a NameNode, so it need not wait for a clock that lags by less.
+pub const CLOCK_SLACK: Duration = Duration::from_micros(10);
 /// Inode numbers reserved at a time.
 pub const INODE_BATCH: u32 = 65_536;
 /// The usual kernel page size, in bytes.

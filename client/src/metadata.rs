@@ -5,6 +5,7 @@
 
 mod background;
 pub mod cache;
+mod clock;
 mod closes;
 mod delegations;
 mod directory;

@@ -466,6 +466,8 @@ pub enum Answer {
     },
     /// The result of [`ReadOp::SyncPartition`]: a packed row for the rules of the partition that asked.
     SharedState(Blob),
+    /// The result of [`ReadOp::ClusterTime`], in nanoseconds since the Unix epoch.
+    Time(i64),
 }
 
 /// The result of [`ReadOp::ReadDelegated`].

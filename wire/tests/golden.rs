@@ -478,6 +478,8 @@ fn to_name_node(book: &mut Book) {
     book.read("xattrs", ReadOp::Xattrs { ino: Ino(17) });
     book.read("read_link", ReadOp::ReadLink { ino: Ino(17) });
     book.read("stat_fs", ReadOp::StatFs);
+    book.read("cluster_time", ReadOp::ClusterTime);
+    book.answer("time", Answer::Time(17));
     book.read(
         "locate",
         ReadOp::Locate {

@@ -9,10 +9,10 @@ use crate::metadata::leases::Leases;
 use crate::metadata::local_ops::Local;
 use crate::metadata::races::Touch;
 use crate::metadata::setattr::SetAttr;
-use crate::session::hooks::{Command, Hooks, Reply};
+use crate::session::hooks::{Command, HOOK_REQUESTS, Hooks, Reply};
 use crate::session::state::State;
 use boomfs_wire::{
-    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, SetTime, ToNameNode, errno,
+    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, ReadOp, SetTime, ToNameNode, errno,
 };
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -88,6 +88,7 @@ impl Hooks for Cache {
     fn connected(&mut self, block_size: u64, replication: u32) {
         (self.delegations.block_size, self.delegations.replication) = (block_size, replication);
         self.flushes.reconnect();
+        self.delegations.clock.reconnect();
     }
 
     fn submitted(&mut self, command: &mut Command<Tag>, mono_ns: u64) {
@@ -137,6 +138,13 @@ impl Hooks for Cache {
         if let Op::Create { ino, .. } = op {
             self.closes.forget_create(*ino);
         }
+        if let Ok(Answer::Attr(attr)) = &result {
+            let clock = &mut self.delegations.clock;
+            match command.at_ns.is_none() && always_sets_ctime(op) {
+                true => clock.observe(attr.ctime_ns, reply.mono_ns),
+                false => clock.reach(attr.ctime_ns),
+            }
+        }
         if let Some(prediction) = &tag.prediction {
             self.verify(prediction, op, &result);
         } else if let Ok(Answer::Delegated { dirs, now_ns }) = &result {
@@ -185,8 +193,15 @@ impl Hooks for Cache {
         }
     }
 
-    fn received(&mut self, message: FromNameNode) {
+    fn received(&mut self, message: FromNameNode, mono_ns: u64) {
         match message {
+            FromNameNode::ReadAnswered {
+                req,
+                result: Ok(Answer::Time(now_ns)),
+            } => {
+                let clock = &mut self.delegations.clock;
+                return clock.synchronize(now_ns, req.saturating_sub(HOOK_REQUESTS), mono_ns);
+            }
             FromNameNode::Flush { number } => self.flushes.request(number),
             FromNameNode::Recall { ino, locks: false } => self.leases.recall(ino),
             FromNameNode::Recall { ino, locks: true } => _ = self.lock_notices.insert(ino, true),
@@ -204,9 +219,19 @@ impl Hooks for Cache {
         self.flushes.next_message()
     }
 
-    fn renewal_message(&mut self, mono_ns: u64) -> Option<ToNameNode> {
+    fn renewal_messages(&mut self, mono_ns: u64) -> Vec<ToNameNode> {
         let inodes = self.leases.returning(mono_ns);
-        (!inodes.is_empty()).then_some(ToNameNode::Bringing { inodes })
+        let mut messages =
+            Vec::from_iter((!inodes.is_empty()).then_some(ToNameNode::Bringing { inodes }));
+        if self.delegations.clock.should_ask(mono_ns) {
+            messages.push(ToNameNode::Read {
+                // The reply thus tells when the request was sent.
+                req: HOOK_REQUESTS.saturating_add(mono_ns),
+                caller: Caller::default(),
+                op: ReadOp::ClusterTime,
+            });
+        }
+        messages
     }
 
     fn session_lost(&mut self, queued: &mut VecDeque<Command<Tag>>) {
@@ -234,6 +259,25 @@ impl Hooks for Cache {
         self.delegations.first_blocks.0.clear();
         self.closes.lose();
     }
+}
+
+/// Whether the attributes in the reply to a command have the command's timestamp.
+fn always_sets_ctime(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Mkdir { .. }
+            | Op::Create {
+                exclusive: true,
+                ..
+            }
+            | Op::TmpFile { .. }
+            | Op::Symlink { .. }
+            | Op::Link { .. }
+            | Op::Unlink { .. }
+            | Op::SetAttr { .. }
+            | Op::Commit { .. }
+            | Op::CommitSparse { .. }
+    )
 }
 
 /// The error of a barrier whose caller is still waiting when an earlier close fails.

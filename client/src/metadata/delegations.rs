@@ -6,6 +6,7 @@
 //! directories reads it back later (`loading.rs`).
 
 use crate::limits;
+use crate::metadata::clock::Clock;
 use crate::metadata::directory::{Dir, Quota, Target};
 use crate::metadata::first_blocks::FirstBlocks;
 use crate::metadata::policy::Policy;
@@ -24,35 +25,6 @@ pub struct CachedInode {
     pub attr: Attr,
     /// The parent of each link of a file.
     pub dirs: Vec<Ino>,
-}
-
-/// An estimate of cluster time that is never ahead of the leader, provided that clocks run at the same rate.
-#[derive(Debug, Default)]
-pub(super) struct Clock {
-    observed_ns: i64,
-    observed_mono_ns: u64,
-    last_ns: i64,
-}
-
-impl Clock {
-    /// Synchronizes with the timestamp of a reply that just arrived.
-    pub fn observe(&mut self, stamp_ns: i64, mono_ns: u64) {
-        (self.observed_ns, self.observed_mono_ns) = (stamp_ns, mono_ns);
-        self.reach(stamp_ns);
-    }
-
-    /// Makes all later timestamps exceed a committed one.
-    pub fn reach(&mut self, stamp_ns: i64) {
-        self.last_ns = self.last_ns.max(stamp_ns);
-    }
-
-    /// A timestamp later than all earlier ones.
-    pub fn next(&mut self, mono_ns: u64) -> i64 {
-        let since = i64::try_from(mono_ns.saturating_sub(self.observed_mono_ns)).unwrap_or(0);
-        let now_ns = self.observed_ns.saturating_add(since);
-        self.last_ns = now_ns.max(self.last_ns + 1);
-        self.last_ns
-    }
 }
 
 #[derive(Debug, Default)]
@@ -100,9 +72,10 @@ impl Delegations {
         self.free_inodes = first.0..first.0.saturating_add(count);
     }
 
-    /// Replaces attributes in a reply with newer cached ones.
-    pub fn overlay(&self, answer: &mut Answer) {
-        let newer = |attr: &mut Attr| {
+    /// Replaces attributes in a reply with newer cached ones. Later timestamps exceed those in the reply.
+    pub fn overlay(&mut self, answer: &mut Answer) {
+        let mut newer = |attr: &mut Attr| {
+            self.clock.reach(attr.ctime_ns);
             if let Some(known) = self.inodes.get(&attr.ino) {
                 attr.clone_from(&known.attr);
             }
@@ -136,7 +109,6 @@ impl Delegations {
     /// Records the delegation of a new directory. `returns` is the count when the `Mkdir` was queued; a later return
     /// covers this delegation too.
     pub fn begin(&mut self, attr: &Attr, place: (Ino, Name), returns: u64, mono_ns: u64) {
-        self.clock.observe(attr.ctime_ns, mono_ns);
         if returns != self.returns {
             return;
         }
@@ -195,7 +167,7 @@ impl Delegations {
             }
             Op::SetAttr { .. } => self
                 .predict_truncate(op, mono_ns)
-                .then_some(self.clock.last_ns),
+                .then_some(self.clock.last()),
             Op::Mkdir { at, lend, .. } => {
                 *lend = self.enabled && !self.is_paused(mono_ns) && at.path.len() == 1;
                 None

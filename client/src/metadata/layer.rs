@@ -6,7 +6,7 @@ use crate::error::{Error, unexpected};
 use crate::limits;
 use crate::metadata::cache::Cache;
 use crate::metadata::local_ops::Local;
-use crate::retry::{Backoff, Deadline};
+use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::hooks::Command;
 use crate::session::layer::Session;
 use crate::session::state::State;
@@ -73,6 +73,8 @@ impl Metadata {
     /// The same layer for another partition. It connects in the background.
     pub fn beside(&self, partition: &Partition) -> Metadata {
         let session = Session::start_beside(&self.session, partition);
+        let shared_ns = Arc::clone(&self.state().hooks.delegations.clock.shared_ns);
+        session.state().hooks.delegations.clock.shared_ns = shared_ns;
         Metadata::new(self.io.clone(), session, self.timeout)
     }
 
@@ -93,6 +95,16 @@ impl Metadata {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State<Cache>> {
         self.session.state()
+    }
+
+    /// The timestamp of a write.
+    pub fn timestamp(&self) -> i64 {
+        let (wall_ns, mono_ns) = (self.io.now_ns(), self.io.mono_ns());
+        self.state()
+            .hooks
+            .delegations
+            .clock
+            .next_or(wall_ns, mono_ns)
     }
 
     /// Runs a command; `epoch` binds it to a session.
@@ -127,6 +139,16 @@ impl Metadata {
             .await
         {
             return answer;
+        }
+        // The leader stamps the command, which must not become older than a change in another partition.
+        let lag_ns = self
+            .state()
+            .hooks
+            .delegations
+            .clock
+            .lag_ns(self.io.mono_ns());
+        if lag_ns > nanos(limits::CLOCK_SLACK) {
+            self.io.sleep(Duration::from_nanos(lag_ns)).await;
         }
         let subject = Subject::of(&op);
         let mut pause = Backoff::for_conflict();
@@ -214,7 +236,7 @@ impl Metadata {
                     }
                 }
                 Ok(mut answer) => {
-                    let delegations = &self.state().hooks.delegations;
+                    let delegations = &mut self.state().hooks.delegations;
                     // After an eviction, neither the reply nor the cache may have an earlier change.
                     let has_attributes = matches!(answer, Answer::Attr(_) | Answer::Entries { .. });
                     if !has_attributes || delegations.evicted.min(started) <= before {

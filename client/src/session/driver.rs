@@ -296,7 +296,7 @@ impl<H: Hooks> Session<H> {
         let mut state = self.state();
         let mut messages = state.renewals.renewal(limits::RENEW_INODES);
         state.renewals.note_renewal(self.io.mono_ns());
-        messages.extend(state.hooks.renewal_message(self.io.mono_ns()));
+        messages.extend(state.hooks.renewal_messages(self.io.mono_ns()));
         for message in &messages {
             append_frame(batch, message);
         }

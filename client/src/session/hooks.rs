@@ -5,6 +5,9 @@ use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Op, ToNameNode};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
+/// Replies to read requests with this or a higher ID go to [`Hooks::received`].
+pub const HOOK_REQUESTS: u64 = 1 << 62;
+
 /// How a request ended.
 #[derive(Debug)]
 pub enum Outcome {
@@ -85,13 +88,13 @@ pub trait Hooks: Default + Send + 'static {
     /// A command will never get a reply.
     fn discarded(&mut self, tag: Self::Tag);
     /// The NameNode sent a message that the session does not handle.
-    fn received(&mut self, message: FromNameNode);
+    fn received(&mut self, message: FromNameNode, mono_ns: u64);
     /// Whether commands may be delayed to form a batch.
     fn may_delay(&self, mono_ns: u64) -> bool;
     /// A message to send ahead of the next batch.
     fn next_message(&mut self) -> Option<ToNameNode>;
-    /// A message to send with a renewal.
-    fn renewal_message(&mut self, mono_ns: u64) -> Option<ToNameNode>;
+    /// The messages to send with a renewal. Read requests among them must have IDs from [`HOOK_REQUESTS`] on.
+    fn renewal_messages(&mut self, mono_ns: u64) -> Vec<ToNameNode>;
     /// The session expired. `queued` holds the unsent commands, which may run in the next session.
     fn session_lost(&mut self, queued: &mut VecDeque<Command<Self::Tag>>);
     /// The client was closed.

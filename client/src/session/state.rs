@@ -6,7 +6,7 @@
 use crate::limits;
 use crate::retry::nanos;
 use crate::session::addresses::Addresses;
-use crate::session::hooks::{Command, Hooks, Outcome, Reply};
+use crate::session::hooks::{Command, HOOK_REQUESTS, Hooks, Outcome, Reply};
 use crate::session::renewals::Renewals;
 use crate::session::streams::Streams;
 use crate::traffic::Traffic;
@@ -331,7 +331,7 @@ impl<H: Hooks> State<H> {
     pub fn receive(&mut self, message: FromNameNode, mono_ns: u64) -> Effect {
         match message {
             FromNameNode::Answered { seq, result } => return self.answered(seq, result, mono_ns),
-            FromNameNode::ReadAnswered { req, result } => {
+            FromNameNode::ReadAnswered { req, result } if req < HOOK_REQUESTS => {
                 if let Some(read) = self.reads.remove(&req) {
                     let _ = read.reply.send(Outcome::Answered(result));
                 }
@@ -351,7 +351,7 @@ impl<H: Hooks> State<H> {
                 let members = members.into_iter().map(|(_, addr)| addr);
                 self.addresses.set_members(members);
             }
-            other => self.hooks.received(other),
+            other => self.hooks.received(other, mono_ns),
         }
         Effect::None
     }

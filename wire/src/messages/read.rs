@@ -150,4 +150,6 @@ pub enum ReadOp {
         /// While a DataNode is to be removed: the live DataNodes, and the number of blocks without a live replica.
         health: Option<(Vec<NodeId>, u64)>,
     },
+    /// The clock from which the leader takes timestamps. Answer: [`Answer::Time`].
+    ClusterTime,
 }

@@ -72,7 +72,7 @@ impl Writer {
         state.space_wanted |= !fits;
         if fits {
             state.memory.merge(memory);
-            state.insert(offset, part, io.now_ns(), io.mono_ns());
+            state.insert(offset, part, self.meta.timestamp(), io.mono_ns());
             // Another descriptor may have started a background close while this write waited.
             self.in_background.store(false, Ordering::Relaxed);
         }

@@ -58,7 +58,8 @@ impl Writer {
             copied += part;
         }
         if copied > 0 {
-            self.state().copied(to + copied, self.io.now_ns());
+            let now_ns = self.meta.timestamp();
+            self.state().copied(to + copied, now_ns);
             self.flush().await?;
             self.layout.forget();
         }
