@@ -22,13 +22,16 @@ mod losses;
 mod members;
 mod membership_changes;
 mod partitions;
+mod publishing;
 mod queries;
 mod rollback;
 mod seeds;
 mod shortage;
 mod smoke;
 mod space;
+mod timestamps;
 mod trace;
+mod unsynced;
 mod user;
 
 /// As in the binary.

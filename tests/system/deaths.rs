@@ -39,7 +39,8 @@ enum Step {
     Mode(String, u32),
     Owner(String, u32),
     Time(String, i64),
-    Sync,
+    /// An `fsync` of a file or directory.
+    Sync(String),
 }
 
 /// A path of up to three components, from few names so that steps collide.
@@ -68,8 +69,9 @@ impl Step {
             30 | 31 => Step::PointTo(one, other),
             32 | 33 => Step::Mode(one, numbers.pick(&[0o755, 0o700, 0o2750]).map_or(0, |m| *m)),
             34 | 35 => Step::Owner(one, u32::try_from(numbers.below(5)).unwrap_or(0)),
-            36..=38 => Step::Time(one, i64::try_from(numbers.below(1_000)).unwrap_or(0)),
-            _ => Step::Sync,
+            36 | 37 => Step::Time(one, i64::try_from(numbers.below(1_000)).unwrap_or(0)),
+            38 => Step::Sync(one),
+            _ => Step::Sync(".".to_owned()),
         }
     }
 
@@ -92,7 +94,17 @@ impl Step {
                 let time = UNIX_EPOCH + Duration::from_secs(seconds.unsigned_abs());
                 File::open(at(path))?.set_times(FileTimes::new().set_modified(time))
             }
-            Step::Sync => File::open(root)?.sync_all(),
+            Step::Sync(path) => File::open(at(path))?.sync_all(),
+        }
+    }
+
+    /// Whether the step, which has just succeeded, made a name that must follow the data of all earlier steps.
+    fn publishes(&self, root: &Path) -> bool {
+        match self {
+            // A rename between two names of one file has no effect.
+            Step::Rename(from, _) => root.join(from).symlink_metadata().is_err(),
+            Step::Link(..) | Step::PointTo(..) => true,
+            _ => false,
         }
     }
 }
@@ -119,7 +131,7 @@ fn work(root: &Path, seed: u64, done: &AtomicUsize) -> Result<Run> {
         let step = Step::draw(&mut numbers);
         let error = step.take(run.steps.len(), &root).err();
         let error = error.map(|e| e.raw_os_error().unwrap_or(-1));
-        let synced = matches!(step, Step::Sync) && error.is_none();
+        let synced = matches!(step, Step::Sync(_)) && error.is_none();
         run.steps.push((step, error));
         if error.is_some_and(|error| DEAD.contains(&error)) {
             return Ok(run);
@@ -193,6 +205,7 @@ fn same(left: &Node, was: &Node, certain: usize) -> bool {
 fn find(run: &Run, left: &BTreeMap<PathBuf, Node>, local: &Path) -> Result<usize> {
     fs::create_dir(local)?;
     let mut closest = (usize::MAX, String::new());
+    let mut stored = run.certain;
     for (number, (step, error)) in run.steps.iter().enumerate() {
         let last = number + 1 == run.steps.len();
         let here = step.take(number, local).err();
@@ -203,6 +216,9 @@ fn find(run: &Run, left: &BTreeMap<PathBuf, Node>, local: &Path) -> Result<usize
                 "step {number}, {step:?}: {error:?}, and {here:?} on a local disk"
             );
         }
+        if here.is_none() && step.publishes(local) {
+            stored = stored.max(number);
+        }
         if number + 1 < run.certain {
             continue;
         }
@@ -211,7 +227,7 @@ fn find(run: &Run, left: &BTreeMap<PathBuf, Node>, local: &Path) -> Result<usize
         let differ: Vec<_> = all
             .into_iter()
             .filter(|path| match (left.get(*path), was.get(*path)) {
-                (Some(left), Some(was)) => !same(left, was, run.certain),
+                (Some(left), Some(was)) => !same(left, was, stored),
                 _ => true,
             })
             .collect();
