@@ -10,10 +10,11 @@ use boomfs_drill::drill::{
     self, ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, Settings,
     UPGRADE, Upgrade,
 };
+use boomfs_drill::everything::{self, Length};
 use boomfs_drill::given::Given;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::Course;
-use boomfs_io::keyring;
+use boomfs_io::{Io, keyring};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,6 +31,12 @@ pub struct Args {
     /// Number of times to inject the fault
     #[arg(long, value_name = "N", default_value_t = 20)]
     rounds: u32,
+    /// For the `everything` scenario: start no further round after this time, such as 15m
+    #[arg(long, value_name = "DURATION", value_parser = cli::duration, conflicts_with_all = ["rounds", "schedule"])]
+    duration: Option<Duration>,
+    /// For the `everything` scenario: inject only these comma-separated faults
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(everything::fault_names()), conflicts_with = "schedule")]
+    faults: Vec<String>,
     /// Inject faults at fixed times, without waiting for recovery. Each line of FILE has a time in seconds and a
     /// scenario
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scenario", "rounds", "interval"])]
@@ -87,13 +94,15 @@ pub struct Args {
     json: Option<PathBuf>,
 }
 
-/// A fixed fault, faults that follow from the lineage of a write, the restarts of an upgrade, or outages of a partition.
+/// A fixed fault, faults that follow from the lineage of a write, the restarts of an upgrade, outages of a partition,
+/// or a mix of all features and faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
     Fixed(Scenario),
     Lineage,
     Upgrade,
     KillPartition,
+    Everything,
 }
 
 fn scenario(name: &str) -> Result<Choice, String> {
@@ -102,9 +111,11 @@ fn scenario(name: &str) -> Result<Choice, String> {
         None if name == LINEAGE => Ok(Choice::Lineage),
         None if name == UPGRADE => Ok(Choice::Upgrade),
         None if name == KILL_PARTITION => Ok(Choice::KillPartition),
+        None if name == everything::NAME => Ok(Choice::Everything),
         None => Err(format!(
-            "{}, {KILL_PARTITION}, {LINEAGE}, {UPGRADE}",
-            Scenario::names()
+            "{}, {KILL_PARTITION}, {LINEAGE}, {UPGRADE}, {}",
+            Scenario::names(),
+            everything::NAME
         )),
     }
 }
@@ -120,6 +131,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
                 (KILL_PARTITION, ABOUT_KILL_PARTITION),
                 (LINEAGE, ABOUT_LINEAGE),
                 (UPGRADE, ABOUT_UPGRADE),
+                (everything::NAME, everything::ABOUT),
             ])
             .try_for_each(|(name, about)| output::line(&format!("{name:widest$}  {about}")));
     }
@@ -128,12 +140,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             "the upgrade scenario and --to FILE must be given together",
         ));
     }
+    check_everything(&args)?;
     let course = match &args.schedule {
         Some(path) => Course::read(path)?,
         None => Course::Rounds {
             scenario: match args.scenario {
                 Choice::Fixed(scenario) => scenario,
-                Choice::Lineage | Choice::Upgrade | Choice::KillPartition => Scenario::Calm,
+                Choice::Lineage | Choice::Upgrade | Choice::KillPartition | Choice::Everything => {
+                    Scenario::Calm
+                }
             },
             rounds: args.rounds,
             interval: args.interval,
@@ -207,6 +222,9 @@ async fn drill(
         mount: args.mount,
         files: args.files,
     };
+    if args.scenario == Choice::Everything {
+        return drill_everything(args, &settings.plan, stop).await;
+    }
     let tell = |line: &str| note!("{line}");
     let report = match (args.scenario, args.to.clone()) {
         (Choice::Lineage, _) => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
@@ -223,18 +241,58 @@ async fn drill(
         std::fs::write(path, report.html())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    let json = serde_json::to_string_pretty(&report)?;
-    match &args.json {
-        Some(path) if path.as_os_str() == "-" => output::line(&json)?,
-        Some(path) => {
-            std::fs::write(path, json + "\n")
-                .with_context(|| format!("cannot write {}", path.display()))?;
-            output::line(&report.text())?;
-        }
-        None => output::line(&report.text())?,
-    }
+    print(args, serde_json::to_string_pretty(&report)?, &report.text())?;
     if !report.is_clean() {
         bail!("the drill failed its checks; see the report");
     }
     Ok(())
+}
+
+/// Prints a report, and writes its JSON if that was requested.
+fn print(args: &Args, json: String, text: &str) -> anyhow::Result<()> {
+    match &args.json {
+        Some(path) if path.as_os_str() == "-" => output::line(&json),
+        Some(path) => {
+            std::fs::write(path, json + "\n")
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            output::line(text)
+        }
+        None => output::line(text),
+    }
+}
+
+/// Refuses options that only the `everything` scenario has, or that it lacks.
+fn check_everything(args: &Args) -> anyhow::Result<()> {
+    let why = if args.scenario != Choice::Everything {
+        (args.duration.is_some() || !args.faults.is_empty())
+            .then_some("--duration and --faults require the everything scenario")
+    } else if args.cluster.is_some() || args.namespaces || args.disks || args.html.is_some() {
+        Some(
+            "the everything scenario starts its own cluster and writes no web page; omit --cluster, --namespaces, --disks and --html",
+        )
+    } else {
+        (usize::from(args.namenodes) > everything::testbed::NAMENODES)
+            .then_some("--namenodes must be at most 3 in the everything scenario")
+    };
+    why.map_or(Ok(()), |why| Err(usage(why)))
+}
+
+async fn drill_everything(
+    args: &Args,
+    plan: &Plan,
+    stop: impl Future<Output = &'static str>,
+) -> anyhow::Result<()> {
+    let length = args
+        .duration
+        .map_or(Length::Rounds(args.rounds), Length::Time);
+    let mut settings = everything::Settings::new(Io::real().random_u64(), length);
+    settings.faults.clone_from(&args.faults);
+    settings.namenodes = plan.namenodes;
+    let tell = |line: &str| note!("{line}");
+    let summary = everything::run_processes(plan, &settings, tell, stop).await?;
+    print(
+        args,
+        serde_json::to_string_pretty(&summary)?,
+        &summary.text(),
+    )
 }

@@ -12,6 +12,7 @@ pub mod cluster;
 mod cross;
 mod disk;
 pub mod drill;
+pub mod everything;
 pub mod given;
 mod ground;
 pub mod hdfs;

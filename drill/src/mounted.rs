@@ -32,11 +32,24 @@ impl Mount {
     ///
     /// # Errors
     /// The mount fails. The error includes the process's output.
-    pub fn start(mut boomfs: Command, place: &Path, namenodes: &[String]) -> Result<Mount> {
+    pub fn start(boomfs: Command, place: &Path, namenodes: &[String]) -> Result<Mount> {
+        Mount::start_with(boomfs, place, namenodes, OPERATION, &[])
+    }
+
+    /// Like [`Mount::start`], with a timeout for calls and further arguments of `boomfs mount`.
+    pub(crate) fn start_with(
+        mut boomfs: Command,
+        place: &Path,
+        namenodes: &[String],
+        timeout: Duration,
+        args: &[&str],
+    ) -> Result<Mount> {
         fs::create_dir_all(place).with_context(|| format!("cannot create {}", place.display()))?;
         boomfs.arg("mount").arg(place);
         boomfs.args(["--namenodes", &namenodes.join(",")]);
-        boomfs.args(["--timeout", &OPERATION.as_secs().to_string()]);
+        boomfs
+            .args(["--timeout", &timeout.as_secs().to_string()])
+            .args(args);
         let mut process = Process::start("mount", &mut boomfs)?;
         process.ready(MOUNT)?;
         Ok(Mount {

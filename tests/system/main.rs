@@ -11,6 +11,7 @@ mod crashes;
 mod deaths;
 mod disks;
 mod docs;
+mod everything;
 mod failover;
 mod files;
 mod hdfs;

@@ -1,0 +1,108 @@
+//! The table of faults, and those that leave all disks intact.
+//!
+//! A fault returns with all nodes running and all clients mounted.
+
+use super::run::{CLIENTS, DATANODES, Run};
+use super::testbed::{Node, Task};
+use super::workload::{WORK_MS, work, work_as, work_without};
+use super::{audit, disks, members, restore};
+use anyhow::{Context, Result};
+use futures_util::future::{try_join, try_join_all};
+
+/// The name and code of a fault.
+pub type Fault = (&'static str, for<'a> fn(&'a Run<'a>) -> Task<'a, ()>);
+
+pub const FAULTS: &[Fault] = &[
+    ("crash-namenode", |run| Box::pin(crash_namenode(run))),
+    ("crash-datanode", |run| {
+        Box::pin(crash(run, vec![run.any_datanode()]))
+    }),
+    ("crash-servers", |run| Box::pin(crash(run, servers(run)))),
+    ("crash-client", |run| Box::pin(crash_client(run))),
+    ("pause-server", |run| Box::pin(pause_server(run))),
+    ("change-namenodes", |run| {
+        Box::pin(during_work(run, members::change(run)))
+    }),
+    ("empty-trash", |run| Box::pin(empty_trash(run))),
+    ("lose-datanode", |run| Box::pin(disks::lose(run))),
+    ("roll-back-datanode", |run| Box::pin(disks::roll_back(run))),
+    ("outdated-copy", |run| {
+        Box::pin(disks::run_on_outdated_copy(run))
+    }),
+    ("restore", |run| Box::pin(restore::accept_backup(run))),
+    ("restore-twice", |run| Box::pin(restore::change_backup(run))),
+];
+
+/// The longest outages: a usual one, and one after which a DataNode counts as dead.
+const OUTAGES_MS: [usize; 3] = [1_500, 1_500, 14_000];
+
+fn servers(run: &Run<'_>) -> Vec<Node> {
+    let namenodes = run.namenodes.borrow().clone();
+    namenodes
+        .into_iter()
+        .chain((0..DATANODES).map(Node::DataNode))
+        .collect()
+}
+
+/// Injects a fault at a random moment of the workload, and works again after it.
+async fn during_work(run: &Run<'_>, fault: impl Future<Output = Result<()>>) -> Result<()> {
+    let delayed = async {
+        run.delay(WORK_MS).await;
+        fault.await
+    };
+    try_join(work(run), delayed).await?;
+    work(run).await
+}
+
+async fn outage(run: &Run<'_>) {
+    run.delay(run.pick(&OUTAGES_MS).unwrap_or_default()).await;
+}
+
+/// Crashes nodes at the same time, and restarts them.
+async fn crash(run: &Run<'_>, nodes: Vec<Node>) -> Result<()> {
+    let fault = async {
+        try_join_all(nodes.iter().map(|node| run.crash(*node))).await?;
+        outage(run).await;
+        try_join_all(nodes.iter().map(|node| run.start(*node))).await?;
+        Ok(())
+    };
+    during_work(run, fault).await
+}
+
+async fn crash_namenode(run: &Run<'_>) -> Result<()> {
+    let node = run.pick(&run.members(run.any_partition()));
+    crash(run, node.into_iter().collect()).await
+}
+
+async fn crash_client(run: &Run<'_>) -> Result<()> {
+    let client = run.below(CLIENTS);
+    let victim = async {
+        tokio::select! {
+            biased;
+            () = run.delay(WORK_MS) => {}
+            done = work_as(run, client) => done?,
+        }
+        run.crash_client(client);
+        run.mount(client).await
+    };
+    try_join(victim, work_without(run, Some(client))).await?;
+    work(run).await
+}
+
+async fn pause_server(run: &Run<'_>) -> Result<()> {
+    let node = run.pick(&servers(run)).context("there is no server")?;
+    let fault = async {
+        run.testbed.tell(&format!("  pause {node}"));
+        run.testbed.pause(node, true).await?;
+        outage(run).await;
+        run.testbed.pause(node, false).await
+    };
+    during_work(run, fault).await
+}
+
+/// Deletes the trash. The blocks of undeleted files must survive that.
+async fn empty_trash(run: &Run<'_>) -> Result<()> {
+    work(run).await?;
+    audit::empty_trash(run).await?;
+    work(run).await
+}
