@@ -8,6 +8,7 @@ mod changed;
 mod clocks;
 mod cluster;
 mod deaths;
+mod everything;
 mod existing;
 mod failover;
 mod faults;

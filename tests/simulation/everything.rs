@@ -1,0 +1,79 @@
+//! The mix of all features and faults (`drill/src/everything.rs`) on a simulated cluster.
+
+#[path = "everything/machines.rs"]
+mod machines;
+#[path = "everything/mount.rs"]
+mod mount;
+
+use crate::seeds::{first, number, scaled};
+use crate::trace;
+use anyhow::{Result, ensure};
+use boomfs_drill::everything::{Length, Settings, Summary, run};
+use boomfs_io::sim::World;
+use machines::Machines;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+/// The faults of one seed.
+const ROUNDS: u32 = 2;
+
+/// The cluster and faults of a seed. Most seeds start with one NameNode per partition, which costs far less time.
+fn settings(seed: u64, faults: &str) -> Settings {
+    let mut settings = Settings::new(seed, Length::Rounds(ROUNDS));
+    settings.namenodes = if seed.is_multiple_of(5) { 3 } else { 1 };
+    settings.replication = 1 + (seed % 3) as u32;
+    settings.faults = faults.split_terminator(',').map(str::to_owned).collect();
+    settings
+}
+
+/// Runs a seed. An error lists the faults that led to it.
+fn simulate(settings: &Settings) -> (World, Result<Summary>) {
+    let world = World::new(settings.seed);
+    let outcome = world.run(async {
+        let machines = Machines::new(&world);
+        let outcome = run(&machines, settings).await;
+        outcome.map_err(|why| anyhow::anyhow!("{why:#}\nfaults:\n{}", machines.told()))
+    });
+    (world, outcome)
+}
+
+#[test]
+fn synced_data_survives_all_features_and_faults() -> Result<()> {
+    let from = number("BOOMFS_SIM_SEED", 1)?;
+    let count = number("BOOMFS_SIM_SEEDS", scaled(20)?)?;
+    let faults = std::env::var("BOOMFS_EVERYTHING_FAULTS").unwrap_or_default();
+    let failed = Mutex::new(BTreeSet::new());
+    first(from..=from + count - 1, |seed| {
+        let (world, outcome) = simulate(&settings(seed, &faults));
+        if std::env::var_os("BOOMFS_EVERYTHING_TRACE").is_some() {
+            println!("{}", world.trace());
+        }
+        match outcome {
+            Ok(summary) => println!(
+                "seed {seed} passed after {:.0?}: {:?}, {} reported losses",
+                world.elapsed(),
+                summary.faults.keys(),
+                summary.reported_losses
+            ),
+            Err(why) => {
+                println!(
+                    "seed {seed} failed: {why:#}\nreplay: BOOMFS_SIM_SEED={seed} BOOMFS_SIM_SEEDS=1 BOOMFS_EVERYTHING_FAULTS={faults} cargo test --workspace --test simulation synced_data_survives"
+                );
+                failed.lock().unwrap().insert(seed);
+            }
+        }
+        None::<()>
+    });
+    let failed = failed.into_inner()?;
+    ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
+    Ok(())
+}
+
+#[test]
+fn a_seed_replays_exactly() -> Result<()> {
+    let mut settings = settings(1, "crash-client");
+    settings.length = Length::Rounds(1);
+    let [(one, outcome), (other, _)] = [(); 2].map(|()| simulate(&settings));
+    outcome?;
+    trace::same(&one.trace(), &other.trace())
+}
