@@ -60,6 +60,7 @@ pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     let (mounts, how) = match name {
         "mount.boomfs" | "mount.fuse.boomfs" => (true, MOUNT_USAGE),
         "umount.boomfs" | "umount.fuse.boomfs" => (false, UMOUNT_USAGE),
+        _ if is_remount_by_mount_fuse(&args) => (true, MOUNT_USAGE),
         _ => return Ok(Some(args)),
     };
     let wrong = || usage(format!("{name} {how}"));
@@ -91,6 +92,17 @@ pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     Ok(Some(out))
 }
 
+/// Without an fstab entry, mount(8) takes the type `fuse.boomfs` from the kernel and calls mount.fuse, which runs
+/// `boomfs SOURCE DIR -o OPTIONS`.
+fn is_remount_by_mount_fuse(args: &[OsString]) -> bool {
+    let [_, source, _, flag, options] = args else {
+        return false;
+    };
+    let words = mountpoint::split(&[options.to_string_lossy().into_owned()]);
+    let is_source = source != "mount" && !source.as_encoded_bytes().starts_with(b"-");
+    is_source && flag == "-o" && mountpoint::is_remount(&words)
+}
+
 impl Helper {
     fn mount(&self, source: &OsStr) -> Vec<OsString> {
         let mut out: Vec<OsString> = vec!["mount".into(), "--background".into()];
@@ -120,7 +132,10 @@ impl Helper {
         }
         kept.extend(self.read_only.then_some("ro"));
         kept.extend(self.writable.then_some("rw"));
-        out.extend(["--namenodes".into(), source.into()]);
+        // The source of an existing mount can be any name.
+        if !mountpoint::is_remount(&words) {
+            out.extend(["--namenodes".into(), source.into()]);
+        }
         out.extend(["-o".into(), kept.join(",").into()]);
         out
     }
@@ -157,6 +172,17 @@ mod tests {
                 .unwrap(),
             "boomfs umount --lazy --force -- /mnt"
         );
+    }
+
+    #[test]
+    fn a_remount_by_mount_fuse_is_told_from_a_subcommand() {
+        assert_eq!(
+            given("boomfs backup /mnt -o ro,remount").unwrap().unwrap(),
+            format!("boomfs mount --background -o fsname=backup,{OMITTED},ro,remount -- /mnt")
+        );
+        for line in ["boomfs mount /mnt -o remount,ro", "boomfs mont /mnt -o ro"] {
+            assert_eq!(given(line).unwrap().unwrap(), line);
+        }
     }
 
     #[test]

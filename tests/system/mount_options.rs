@@ -88,6 +88,11 @@ fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
         format!("unshare -m {helper} -N {here} -o {options},user=alice; {helper} -o remount,ro");
     lab.script(&script)?.ok()?;
     assert_eq!(flags(&lab, "other")?, shown(&format!("ro,noexec,{always}")));
+
+    // Without an fstab entry, mount.fuse runs the program under its own name, with the flags that the kernel shows.
+    let direct = format!("$BOOMFS boomfs $PWD/other -o rw,remount,{always},user_id=0,allow_other");
+    lab.script(&direct)?.ok()?;
+    assert_eq!(flags(&lab, "other")?, shown(&format!("rw,{always}")));
     lab.boomfs(&["umount", "other"])?.ok()?;
     up.stop()
 }
