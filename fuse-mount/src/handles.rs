@@ -1,10 +1,10 @@
 //! Open file and directory handles.
 
 use crate::convert::Opened;
-use boomfs_client::{Closing, FileReader, FileWriter, Ino};
+use boomfs_client::{Closing, FileReader, FileWriter, Ino, Turn};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::OnceCell;
 
 /// A handle table. Numbers are never reused.
@@ -63,6 +63,30 @@ impl OpenFile {
     pub(crate) fn take_closing(&self) -> Option<Closing> {
         let mut closing = self.closing.lock().unwrap_or_else(PoisonError::into_inner);
         closing.take()
+    }
+}
+
+/// The writers of the handles that are being released.
+#[derive(Default)]
+pub(crate) struct Releasing(Mutex<HashMap<Ino, FileWriter>>);
+
+impl Releasing {
+    fn table(&self) -> MutexGuard<'_, HashMap<Ino, FileWriter>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn begin(&self, writer: &FileWriter) {
+        self.table().insert(writer.ino(), writer.clone());
+    }
+
+    pub(crate) fn end(&self, ino: Ino) {
+        self.table().remove(&ino);
+    }
+
+    /// The last lease period of a file that is being released.
+    pub(crate) fn last_turn(&self, ino: Ino) -> Option<Turn> {
+        let writer = self.table().get(&ino)?.clone();
+        Some(writer.last_turn())
     }
 }
 

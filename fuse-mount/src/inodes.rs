@@ -270,12 +270,18 @@ impl Inodes {
     }
 
     /// Records the version found at open. `fresh` means that the open created or truncated the file, so no pages are
-    /// cached.
-    pub(crate) fn opened(&self, ino: Ino, version: Version, fresh: bool) -> OpenAdvice {
+    /// cached. `turn` is this mount's current write lease.
+    pub(crate) fn opened(
+        &self,
+        ino: Ino,
+        version: Version,
+        fresh: bool,
+        turn: Option<Turn>,
+    ) -> OpenAdvice {
         self.with(|table| {
             let inode = table.entry(ino).or_default();
             let advice = OpenAdvice {
-                keep_cache: fresh || inode.data == Some(version.contents),
+                keep_cache: fresh || inode.holds(version.contents, turn),
                 forget_attributes: inode.told.is_some_and(|told| told != version),
             };
             inode.data = Some(version.contents);
@@ -451,7 +457,7 @@ mod tests {
 
     fn open(inodes: &Inodes, version: Version, fresh: bool) -> OpenAdvice {
         inodes.opening(INO);
-        inodes.opened(INO, version, fresh)
+        inodes.opened(INO, version, fresh, None)
     }
 
     fn advice(keep_cache: bool, forget_attributes: bool) -> OpenAdvice {
@@ -512,6 +518,20 @@ mod tests {
         inodes.committed(INO, turn(1, 9));
         inodes.closed(INO);
         assert_eq!(open(&inodes, version(9, 100), false), advice(true, false));
+    }
+
+    #[test]
+    fn an_open_during_a_background_commit_keeps_the_pages() {
+        let inodes = Inodes::default();
+        open(&inodes, version(1, 0), true);
+        inodes.wrote(INO, &wrote(turn(1, 1), 100));
+        // Under a delegation, attributes show the new version as soon as the commit is queued.
+        let during = inodes.opened(INO, version(5, 100), false, Some(turn(1, 1)));
+        assert!(during.keep_cache);
+        inodes.committed(INO, turn(1, 5));
+        assert!(open(&inodes, version(5, 100), false).keep_cache);
+        let later = inodes.opened(INO, version(7, 100), false, Some(turn(7, 7)));
+        assert!(!later.keep_cache, "another mount wrote in between");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use crate::convert;
 use crate::dirs::{Listings, OpenDir};
-use crate::handles::{Handles, OpenFile};
+use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
 use crate::lingering::Lingering;
 use crate::notify::Notify;
@@ -37,6 +37,7 @@ pub(crate) struct State {
     pub sync: bool,
     pub inodes: Inodes,
     pub files: Handles<OpenFile>,
+    pub releasing: Releasing,
     pub dirs: Handles<OpenDir>,
     pub listings: Listings,
     prefetched: std::sync::Mutex<Prefetched>,
@@ -62,6 +63,7 @@ impl State {
             sync,
             inodes: Inodes::default(),
             files: Handles::default(),
+            releasing: Releasing::default(),
             dirs: Handles::default(),
             listings: Listings::default(),
             prefetched: std::sync::Mutex::default(),
@@ -119,11 +121,15 @@ impl State {
     /// Applies uncommitted local writes to `attr`, since the kernel rereads the size right after a write. Returns this
     /// mount's write lease, if any.
     pub(crate) fn lay_over(&self, attr: &mut Attr) -> Option<Turn> {
-        if attr.kind == Kind::File {
-            self.client.lay_over(attr)
-        } else {
-            None
+        if attr.kind != Kind::File {
+            return None;
         }
+        let turn = self.client.lay_over(attr);
+        // The lease ends before its release returns. A version from that last commit is not another mount's.
+        if let Some(ended) = self.releasing.last_turn(attr.ino) {
+            self.inodes.committed(attr.ino, ended);
+        }
+        turn
     }
 
     /// Prepares attributes for a reply. `looked_up` increments the lookup count, which must happen before the reply

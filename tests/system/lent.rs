@@ -2,11 +2,13 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
+use boomfs_fuse_mount::Call;
 use boomfs_tests::{Fuse, Mounts, Up, eventually, fuse};
 use std::fs::{self, File, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+use std::time::Instant;
 
 fn names(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
@@ -65,6 +67,17 @@ fn the_last_page_of_what_was_just_written_needs_no_datanode() -> Result<()> {
     // The kernel keeps the first page, and not the second, which is not full.
     let written = "0123456789".repeat(500);
     fs::write(&file, &written)?;
+    // No open during the background close may take its commit for another mount's change and drop the first page.
+    let began = Instant::now();
+    loop {
+        let _open = File::open(&file)?;
+        let stats = boomfs_fuse_mount::stats(&here)?;
+        let releases = stats.calls.get(&Call::Release);
+        if stats.traffic.undecided == 0 && releases.is_some_and(|all| all.waiting() == 0) {
+            break;
+        }
+        ensure!(began.elapsed() < MINUTE, "the close does not finish");
+    }
     File::open(&file)?.sync_all()?;
     mounts.kill_datanodes()?;
     ensure!(fs::read_to_string(&file)? == written);

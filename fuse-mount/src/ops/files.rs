@@ -12,7 +12,7 @@ use crate::procfs;
 use crate::state::{State, failed, failed_inode};
 use boomfs_client::{
     At, Attr, Caller, CreateFile, Error, FileWriter, Ino, Kind, Mode, Original, Seek, StillComes,
-    Wrote, errno,
+    Turn, Wrote, errno,
 };
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FopenFlags};
@@ -96,7 +96,7 @@ impl State {
         } else {
             self.client.getattr(&Caller::CHECKED, file.ino).await?
         };
-        self.lay_over(&mut attr);
+        let turn = self.lay_over(&mut attr);
         if attr.nlink == 0 && !is_current && self.inodes.opens(file.ino) <= 1 {
             // Another mount just unlinked the file. ESTALE makes the kernel repeat the lookup and honor O_CREAT.
             let what = format!("open inode {}", file.ino);
@@ -111,7 +111,7 @@ impl State {
         } else {
             self.publish_growth(file, &attr).await;
         }
-        Ok(self.open_flags(file, &attr, file.opened.truncate))
+        Ok(self.open_flags(file, &attr, file.opened.truncate, turn))
     }
 
     /// Tells the kernel that another mount has extended a file. A write with `RWF_APPEND` goes to the kernel's size
@@ -140,9 +140,15 @@ impl State {
         self.set_size(&Caller::CHECKED, file.ino, 0).await
     }
 
-    fn open_flags(&self, file: &OpenFile, attr: &Attr, fresh: bool) -> FopenFlags {
+    fn open_flags(
+        &self,
+        file: &OpenFile,
+        attr: &Attr,
+        fresh: bool,
+        turn: Option<Turn>,
+    ) -> FopenFlags {
         self.inodes.note_privileges(attr);
-        let advice = self.inodes.opened(file.ino, Version::of(attr), fresh);
+        let advice = self.inodes.opened(file.ino, Version::of(attr), fresh, turn);
         if !advice.keep_cache {
             self.client.forget_places(file.ino);
         }
@@ -245,7 +251,7 @@ impl State {
         if file.opened.truncate && attr.size > 0 {
             attr = self.set_size(caller, file.ino, 0).await?;
         }
-        let flags = self.open_flags(file, &attr, attr.size == 0);
+        let flags = self.open_flags(file, &attr, attr.size == 0, None);
         Ok((attr, flags))
     }
 
@@ -594,6 +600,7 @@ impl State {
     pub(crate) async fn end_open(&self, file: &OpenFile) {
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {
+            self.releasing.begin(writer);
             let result = writer
                 .close_lazily()
                 .await
@@ -605,6 +612,7 @@ impl State {
                 }
             }
             self.record_flush(writer, &result);
+            self.releasing.end(file.ino);
             self.changed();
         }
         self.inodes.closed(file.ino);
