@@ -33,6 +33,14 @@ pub(crate) fn file_attr(attr: &Attr) -> FileAttr {
     }
 }
 
+/// How long the kernel may cache a name. It opens FIFOs and devices without a request that could check the name.
+pub(crate) fn entry_ttl(attr: &FileAttr, ttl: Duration) -> Duration {
+    match attr.kind == FileType::NamedPipe || attr.rdev != 0 {
+        true => Duration::ZERO,
+        false => ttl,
+    }
+}
+
 pub(crate) fn file_type(kind: Kind) -> FileType {
     match kind {
         Kind::File => FileType::RegularFile,

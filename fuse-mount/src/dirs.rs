@@ -92,6 +92,8 @@ pub(crate) struct Page {
     limit: u32,
     /// Entries from this cookie on were created after the listing started. `None` before the first page.
     pub stop: Option<u64>,
+    /// When `opendir` finished reading this page, until the first `readdir`.
+    pub preloaded: Option<Instant>,
 }
 
 impl Page {

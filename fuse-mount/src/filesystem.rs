@@ -2,7 +2,6 @@
 
 use crate::caller::Requester;
 use crate::convert::{self, Opened};
-use crate::dirs::OpenDir;
 use crate::handles::OpenFile;
 use crate::ops::locks::LockRequest;
 use crate::requests::Ticket;
@@ -11,11 +10,11 @@ use crate::state::{State, name_at};
 use boomfs_client::{Ino, Locker, Mode, SetAttr};
 use bytes::Bytes;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
-    Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags,
+    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite,
+    ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use rustix::fs::XattrFlags;
 use std::ffi::OsStr;
@@ -26,7 +25,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// Maximum bytes per write request, equal to the kernel's own limit.
 const MAX_WRITE: u32 = 1 << 20;
@@ -64,6 +63,10 @@ fn reply_xattr(reply: ReplyXattr, value: &[u8], size: u32) {
         Ok(length) if length <= size => reply.data(value),
         _ => reply.error(Errno::ERANGE),
     }
+}
+
+fn reply_entry(reply: ReplyEntry, ttl: Duration, attr: &FileAttr) {
+    reply.entry_with_ttls(&ttl, &convert::entry_ttl(attr, ttl), attr, GENERATION);
 }
 
 /// The filesystem that fuser serves.
@@ -115,17 +118,12 @@ macro_rules! answer {
         $self.serve($ticket.call, async move {
             let mut work = pin!(async {
                 $ticket.predecessors().await;
+                $state.recognize_retry(&$ticket).await;
                 $work.await
             });
             match $ticket.run(work.as_mut()).await {
                 Some(Ok($value)) => $done,
-                Some(Err(error)) => {
-                    if error == Errno::ESTALE {
-                        // The kernel repeats the lookup, which must not find the same inode among prefetched ones.
-                        $state.changed();
-                    }
-                    $reply.error(error)
-                }
+                Some(Err(error)) => $reply.error($state.conclude(&$ticket, error).await),
                 None => {
                     $reply.error(Errno::EINTR);
                     let _result = work.await;
@@ -174,8 +172,7 @@ impl Filesystem for Kernel {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let ticket = self.begin(Call::Lookup, request, parent);
-        let thread = request.pid();
-        answer!(self, ticket, reply, |state| state.lookup(thread, at), (attr, ttl) => reply.entry(&ttl, &attr, GENERATION),
+        answer!(self, ticket, reply, |state| state.lookup(&ticket, at), (attr, ttl) => reply_entry(reply, ttl, &attr),
             else (attr, _) => state.discard_entry(&attr));
     }
 
@@ -242,8 +239,12 @@ impl Filesystem for Kernel {
         let by_handle =
             handle.is_some_and(|handle| self.file(handle).is_ok_and(|file| file.opened.write));
         let ticket = self.begin(Call::Setattr, request, number);
-        answer!(self, ticket, reply, |state| state.setattr(&who, ino(number), change, by_handle, kill_set_id),
-            attr => reply.attr(&state.ttl, &attr));
+        answer!(self, ticket, reply, |state| async {
+            if !by_handle {
+                state.check_change(&ticket, ino(number), size.is_some()).await?;
+            }
+            state.setattr(&who, ino(number), change, by_handle, kill_set_id).await
+        }, attr => reply.attr(&state.ttl, &attr));
     }
 
     fn readlink(&self, request: &Request, number: INodeNo, reply: ReplyData) {
@@ -268,7 +269,7 @@ impl Filesystem for Kernel {
         let caller = self.state.creator(&who, ino(parent), mode);
         let ticket = self.begin(Call::Mknod, request, parent);
         answer!(self, ticket, reply, |state| state.mknod(caller, at, kind, new_mode(mode, umask), rdev),
-            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -286,7 +287,7 @@ impl Filesystem for Kernel {
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Mkdir, request, parent);
         answer!(self, ticket, reply, |state| state.mkdir(caller, at, new_mode(mode, umask)),
-            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -318,7 +319,7 @@ impl Filesystem for Kernel {
         let target = target.as_os_str().as_bytes().to_vec();
         let ticket = self.begin(Call::Symlink, request, parent);
         answer!(self, ticket, reply, |state| state.symlink(caller, at, target),
-            attr => reply.entry(&state.ttl, &attr, GENERATION),
+            attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -355,8 +356,8 @@ impl Filesystem for Kernel {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Link, request, parent).and(number);
-        answer!(self, ticket, reply, |state| state.link(caller, ino(number), at),
-            attr => reply.entry(&state.ttl, &attr, GENERATION),
+        answer!(self, ticket, reply, |state| state.link(&ticket, caller, ino(number), at),
+            attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -372,7 +373,7 @@ impl Filesystem for Kernel {
         let ticket = self
             .begin(Call::Open, request, number)
             .truncating(Opened::new(flags).truncate);
-        answer!(self, ticket, reply, |state| state.open(&who, ino(number), Opened::new(flags), kill_set_id),
+        answer!(self, ticket, reply, |state| state.open(&ticket, &who, ino(number), Opened::new(flags), kill_set_id),
             (handle, flags) => reply.opened(FileHandle(handle), flags),
             else (handle, _) => state.release(handle).await);
     }
@@ -508,9 +509,13 @@ impl Filesystem for Kernel {
         });
     }
 
-    fn opendir(&self, _request: &Request, number: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let handle = self.state.dirs.add(OpenDir::new(ino(number)));
-        reply.opened(FileHandle(handle), FopenFlags::empty());
+    fn opendir(&self, request: &Request, number: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        // opendir(3) and fts(3) pass this flag. Opens for `fsync` or `openat` usually do not.
+        let will_list = flags.0 & libc::O_NONBLOCK != 0;
+        let ticket = self.begin(Call::Open, request, number);
+        answer!(self, ticket, reply, |state| state.opendir(&ticket, ino(number), will_list),
+            handle => reply.opened(FileHandle(handle), FopenFlags::empty()),
+            else handle => state.dirs.remove(handle));
     }
 
     fn readdir(
@@ -541,7 +546,7 @@ impl Filesystem for Kernel {
         let ticket = self.begin(Call::Readdir, request, number);
         answer!(self, ticket, reply, |state| state.list(&dir, offset, true), rows => {
             for row in rows.iter() {
-                let (attr, ttl) = state.present_row(&row, rows.fetched);
+                let (attr, ttl) = state.present_row(ino(number), &row, rows.fetched);
                 if reply.add(attr.ino, row.offset, row.name, &ttl, &attr, GENERATION) {
                     state.take_back_row(&row);
                     break;
@@ -700,7 +705,10 @@ impl Filesystem for Kernel {
         let who = Requester::of(request);
         let (name, value) = (name.as_bytes().to_vec(), value.to_vec());
         let ticket = self.begin(Call::Setxattr, request, number);
-        answer!(self, ticket, reply, |state| state.setxattr(&who, ino(number), &name, &value, there), () => reply.ok());
+        answer!(self, ticket, reply, |state| async {
+            state.check_change(&ticket, ino(number), false).await?;
+            state.setxattr(&who, ino(number), &name, &value, there).await
+        }, () => reply.ok());
     }
 
     fn getxattr(
@@ -731,7 +739,10 @@ impl Filesystem for Kernel {
         let who = Requester::of(request);
         let name = name.as_bytes().to_vec();
         let ticket = self.begin(Call::Removexattr, request, number);
-        answer!(self, ticket, reply, |state| state.removexattr(&who, ino(number), &name), () => reply.ok());
+        answer!(self, ticket, reply, |state| async {
+            state.check_change(&ticket, ino(number), false).await?;
+            state.removexattr(&who, ino(number), &name).await
+        }, () => reply.ok());
     }
 
     fn copy_file_range(

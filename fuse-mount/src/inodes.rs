@@ -261,6 +261,14 @@ impl Inodes {
         self.with(|table| table.get(&ino).map_or(0, |inode| inode.opens))
     }
 
+    /// Whether any process may have a descriptor. Only those of regular files are counted.
+    pub(crate) fn may_be_open(&self, ino: Ino) -> bool {
+        self.with(|table| {
+            let inode = table.get(&ino);
+            inode.is_some_and(|inode| inode.opens > 0 || inode.last.is_some())
+        })
+    }
+
     /// All inodes with an open handle.
     pub(crate) fn open(&self) -> BTreeSet<Ino> {
         self.with(|table| {

@@ -4,13 +4,14 @@
 //! example for a NameNode failover, continues as a tokio task and does not block other requests.
 //!
 //! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks the kernel's inode
-//! references, open handles and cached file versions, and briefly keeps directory pages.
+//! references, open handles, cached names and file versions, and briefly keeps directory pages.
 //!
 //! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
 
 mod acl;
 mod caller;
 mod convert;
+mod dentries;
 mod dirs;
 mod error;
 mod filesystem;
@@ -31,6 +32,7 @@ mod retries;
 mod running;
 mod state;
 mod stats;
+mod system_call;
 
 pub use error::Error;
 pub use flags::Flags;

@@ -6,6 +6,7 @@ mod files;
 mod listing;
 pub(crate) mod locks;
 mod names;
+mod revalidate;
 mod set_id;
 mod xattrs;
 

@@ -96,6 +96,11 @@ impl Prefetched {
         })
     }
 
+    /// Records that the attributes taken last saved no round trip after all.
+    pub(crate) fn discarded(&mut self) {
+        self.credit -= ROUND_TRIP;
+    }
+
     /// Records that a file was looked up at the NameNode. Returns the cookie and size of a page to read ahead, which
     /// must be reported with [`Prefetched::advance`].
     pub(crate) fn missed(&mut self, dir: Ino, now: Instant, ttl: Duration) -> Option<(u64, u32)> {

@@ -7,8 +7,12 @@
 )]
 
 use boomfs_client::Ino;
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -110,9 +114,19 @@ pub(crate) fn is_being_killed(thread: u32) -> Option<bool> {
 /// The signal is no longer pending while the dying thread closes its files.
 fn exits_on_signal(stat: &[u8]) -> Option<bool> {
     const PF_SIGNALED: u32 = 0x400;
+    Some(parse_flags(stat)? & PF_SIGNALED != 0)
+}
+
+/// False if the thread is not visible.
+pub(crate) fn is_kernel_thread(thread: u32) -> bool {
+    const PF_KTHREAD: u32 = 0x0020_0000;
+    let flags = read(thread, "stat").and_then(|stat| parse_flags(&stat));
+    flags.is_some_and(|flags| flags & PF_KTHREAD != 0)
+}
+
+fn parse_flags(stat: &[u8]) -> Option<u32> {
     let after_name = std::str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-    let flags: u32 = after_name.split_ascii_whitespace().nth(6)?.parse().ok()?;
-    Some(flags & PF_SIGNALED != 0)
+    after_name.split_ascii_whitespace().nth(6)?.parse().ok()
 }
 
 fn has_fatal_signal(status: &[u8]) -> bool {
@@ -126,9 +140,30 @@ fn has_fatal_signal(status: &[u8]) -> bool {
     (set(b"SigPnd:") | set(b"ShdPnd:")) & !survived != 0
 }
 
+/// The number and arguments of the system call that a thread sleeps in, or `running`; `None` if it is not visible.
+pub(crate) fn system_call_line(thread: u32) -> Option<String> {
+    thread_local! {
+        /// Opening the file costs several times as much as reading it, and one caller often sends many requests.
+        static LAST: RefCell<Option<(u32, File)>> = const { RefCell::new(None) };
+    }
+    let line_of = |file: &File| {
+        let mut line = [0; 256];
+        let length = file.read_at(&mut line, 0).ok()?;
+        Some(std::str::from_utf8(line.get(..length)?).ok()?.to_owned())
+    };
+    LAST.with_borrow_mut(|last| {
+        let kept = last.as_ref().filter(|(known, _)| *known == thread);
+        // The read fails if that thread has exited, even if another one has its ID now.
+        kept.and_then(|(_, file)| line_of(file)).or_else(|| {
+            let file = File::open(path(thread, "syscall")?).ok()?;
+            line_of(&last.insert((thread, file)).1)
+        })
+    })
+}
+
 /// The system call that a thread sleeps in; `None` if it is running or not visible.
 fn system_call(thread: u32) -> Option<i64> {
-    let text = String::from_utf8(read(thread, "syscall")?).ok()?;
+    let text = system_call_line(thread)?;
     text.split_ascii_whitespace().next()?.parse().ok()
 }
 
@@ -155,6 +190,16 @@ pub(crate) fn open_files(pid: u32) -> Option<BTreeSet<Ino>> {
         parse_number(&info, b"ino:", 10).map(Ino)
     };
     Some(files.filter_map(number).collect())
+}
+
+/// Whether a thread's relative paths can start at a directory, because it is open or is the working directory. False
+/// if the thread is not visible.
+pub(crate) fn can_start_at(thread: u32, dir: Ino) -> bool {
+    // Without the flag, this could send a request to the mount itself.
+    let cached = |link| statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok();
+    let working = path(thread, "cwd").and_then(cached);
+    working.is_some_and(|working| working.stx_ino == dir.0)
+        || open_files(thread).is_some_and(|files| files.contains(&dir))
 }
 
 /// Parses the number on the line that starts with `name`.

@@ -14,6 +14,7 @@
 )]
 
 use crate::procfs;
+use crate::retries::{Retry, Subject};
 use crate::running::Call;
 use boomfs_client::Ino;
 use fuser::{INodeNo, Request, RequestId};
@@ -84,6 +85,7 @@ impl Requests {
             call,
             effect,
             inodes: [Some(Ino(inode.0)), None],
+            retry: OnceLock::new(),
             direct: false,
             interrupt: OnceLock::new(),
             completion: OnceLock::new(),
@@ -119,10 +121,12 @@ enum Effect {
 pub(crate) struct Ticket {
     requests: Arc<Requests>,
     id: RequestId,
-    thread: u32,
+    pub thread: u32,
     pub call: Call,
     effect: Effect,
-    inodes: [Option<Ino>; 2],
+    pub inodes: Subject,
+    /// Present if the kernel is repeating a call after ESTALE.
+    pub retry: OnceLock<Retry>,
     direct: bool,
     interrupt: OnceLock<Event>,
     /// Present once the request is abandoned.

@@ -1,13 +1,14 @@
-//! Recognizes the kernel's retry of an `open` that failed with ESTALE.
+//! Recognizes the kernel's retry of a call that failed with ESTALE.
 //!
-//! An open of an unlinked file fails with ESTALE, because its name may have come from the cache. The kernel then looks
-//! the path up again, but only once. If the file is replaced again meanwhile, the retry must succeed: its lookup was
-//! current, so the open takes effect just before the replacement (S16).
+//! After ESTALE, the kernel resolves the path again without its cache, but only once, so the retry must not be refused.
+//! It either looks the name up, and then takes effect just before any further replacement (S16). Or it reaches the same
+//! inode without a lookup, through `/proc/PID/fd`, a working directory or a file handle.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::system_call::SystemCall;
 use boomfs_client::Ino;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,41 +16,97 @@ use std::time::{Duration, Instant};
 
 /// A retry that ends in the kernel, for example at a permission check, is forgotten after this long.
 const EXPIRY: Duration = Duration::from_secs(10);
+/// Maximum lookups that are recorded for one retry.
+const MAX_LOOKUPS: usize = 256;
 
-/// For each thread that is retrying: since when, and the inode that it has looked up last.
-type Table = HashMap<u32, (Instant, Option<Ino>)>;
+/// The inodes that a request names.
+pub(crate) type Subject = [Option<Ino>; 2];
+
+/// A retry that is expected or in progress.
+#[derive(Clone, Debug)]
+pub(crate) struct Retry {
+    since: Instant,
+    /// The call that failed, if its thread is visible.
+    pub call: Option<SystemCall>,
+    refused: Subject,
+    /// What the retry has looked up. `None` if the thread's lookups may belong to a later call.
+    found: Option<Vec<Ino>>,
+}
+
+impl Retry {
+    /// Whether the retry has just looked the inode up.
+    pub(crate) fn has_found(&self, ino: Ino) -> bool {
+        self.found.iter().flatten().any(|found| *found == ino)
+    }
+
+    /// Whether the first attempt was refused for this inode.
+    pub(crate) fn was_refused(&self, ino: Ino) -> bool {
+        self.refused.contains(&Some(ino))
+    }
+}
+
+/// Threads outside the mount's PID namespace all have the ID 0, so their retries are told apart by their inodes.
+type Key = (u32, Subject);
+
+fn key(thread: u32, subject: Subject) -> Key {
+    (thread, if thread == 0 { subject } else { [None; 2] })
+}
 
 #[derive(Default)]
-pub(crate) struct Retries(Mutex<Table>);
+pub(crate) struct Retries(Mutex<HashMap<Key, Retry>>);
 
 impl Retries {
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, HashMap<Key, Retry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that an open fails with ESTALE. Threads outside the mount's PID namespace all have the ID 0.
-    pub(crate) fn expect(&self, thread: u32) {
+    /// Records that a request fails with ESTALE. `follow`: the thread's next lookups are known to be those of the retry.
+    pub(crate) fn expect(
+        &self,
+        thread: u32,
+        refused: Subject,
+        call: Option<SystemCall>,
+        follow: bool,
+    ) {
         let mut table = self.table();
-        table.retain(|_, (since, _)| since.elapsed() < EXPIRY);
-        if thread != 0 {
-            table.insert(thread, (Instant::now(), None));
+        table.retain(|_, retry| retry.since.elapsed() < EXPIRY);
+        let retry = Retry {
+            since: Instant::now(),
+            call,
+            refused,
+            found: follow.then(Vec::new),
+        };
+        table.insert(key(thread, refused), retry);
+    }
+
+    /// Records the result of a lookup. `displaced` is the inode that the kernel had cached under the name instead.
+    pub(crate) fn looked_up(&self, thread: u32, found: Option<Ino>, displaced: Option<Ino>) {
+        let mut table = self.table();
+        let own = key(thread, [displaced, None]);
+        let Some(mut retry) = table.remove(&own) else {
+            return;
+        };
+        let was_refused = found.is_some_and(|ino| retry.was_refused(ino));
+        match (&mut retry.found, found) {
+            (Some(all), Some(ino)) if all.len() < MAX_LOOKUPS => all.push(ino),
+            // The inode has a cached name again, so the next request for it need not be the retry.
+            (None, _) if was_refused => return,
+            // The call may end here.
+            _ => retry.found = None,
+        }
+        if thread != 0 || retry.found.is_some() {
+            table.insert(key(thread, [found, None]), retry);
         }
     }
 
-    /// Records the result of a lookup. A failure ends the retry.
-    pub(crate) fn looked_up(&self, thread: u32, found: Option<Ino>) {
-        let mut table = self.table();
-        match (table.get_mut(&thread), found) {
-            (Some((_, last)), Some(_)) => *last = found,
-            (Some(_), None) => drop(table.remove(&thread)),
-            (None, _) => {}
-        }
-    }
-
-    /// Ends the thread's retry. `None` if this open is not one; otherwise whether the retry has just looked `ino` up.
-    pub(crate) fn finish(&self, thread: u32, ino: Ino) -> Option<bool> {
-        let (since, last) = self.table().remove(&thread)?;
-        (since.elapsed() < EXPIRY).then_some(last == Some(ino))
+    /// The retry that a request may belong to. With `last`, it ends there.
+    pub(crate) fn get(&self, thread: u32, subject: Subject, last: bool) -> Option<Retry> {
+        let (mut table, key) = (self.table(), key(thread, subject));
+        let retry = match last {
+            true => table.remove(&key),
+            false => table.get(&key).cloned(),
+        };
+        retry.filter(|retry| retry.since.elapsed() < EXPIRY)
     }
 }
 
@@ -57,22 +114,40 @@ impl Retries {
 mod tests {
     use super::*;
 
+    const OLD: Ino = Ino(8);
+    const NEW: Ino = Ino(9);
+
+    /// What the next request of a thread for `ino` is: (looked up, refused before).
+    fn next(retries: &Retries, thread: u32, ino: Ino) -> Option<(bool, bool)> {
+        let retry = retries.get(thread, [Some(ino), None], true)?;
+        Some((retry.has_found(ino), retry.was_refused(ino)))
+    }
+
     #[test]
-    fn only_the_open_after_a_repeated_lookup_is_current() {
-        let (retries, file) = (Retries::default(), Ino(9));
-        for (lookups, expected) in [
-            (vec![Some(Ino(2)), Some(file)], Some(true)),
-            // A file handle is opened without a lookup.
-            (vec![], Some(false)),
-            (vec![None, Some(file)], None),
-        ] {
-            retries.expect(7);
-            lookups
-                .into_iter()
-                .for_each(|found| retries.looked_up(7, found));
-            assert_eq!(retries.finish(8, file), None);
-            assert_eq!(retries.finish(7, file), expected);
-            assert_eq!(retries.finish(7, file), None);
+    fn a_retry_is_recognized_once() {
+        let retries = Retries::default();
+        for thread in [0, 7] {
+            retries.expect(thread, [Some(OLD), None], None, true);
+            retries.looked_up(thread, Some(Ino(2)), None);
+            retries.looked_up(thread, Some(NEW), Some(OLD));
+            assert_eq!(next(&retries, 8, NEW), None);
+            assert_eq!(next(&retries, thread, NEW), Some((true, false)));
+            assert_eq!(next(&retries, thread, NEW), None);
+            // Through a descriptor, there is no lookup.
+            retries.expect(thread, [Some(OLD), None], None, true);
+            assert_eq!(next(&retries, thread, OLD), Some((false, true)));
+            assert_eq!(next(&retries, thread, OLD), None);
+        }
+    }
+
+    #[test]
+    fn lookups_after_a_missing_name_belong_to_another_call() {
+        let retries = Retries::default();
+        for (ino, expected) in [(NEW, Some((false, false))), (OLD, None)] {
+            retries.expect(7, [Some(OLD), None], None, true);
+            retries.looked_up(7, None, Some(OLD));
+            retries.looked_up(7, Some(ino), None);
+            assert_eq!(next(&retries, 7, ino), expected);
         }
     }
 }

@@ -5,6 +5,7 @@
 )]
 
 use crate::convert;
+use crate::dentries::Dentries;
 use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
@@ -36,6 +37,7 @@ pub(crate) struct State {
     /// Every write is on disk when it returns.
     pub sync: bool,
     pub inodes: Inodes,
+    pub dentries: Dentries,
     pub files: Handles<OpenFile>,
     pub releasing: Releasing,
     pub dirs: Handles<OpenDir>,
@@ -62,6 +64,7 @@ impl State {
             ttl,
             sync,
             inodes: Inodes::default(),
+            dentries: Dentries::new(ttl),
             files: Handles::default(),
             releasing: Releasing::default(),
             dirs: Handles::default(),
@@ -139,6 +142,14 @@ impl State {
             self.notify.drop_pages(attr.ino);
         }
         convert::file_attr(&attr)
+    }
+
+    /// As [`State::present`], for a name that this mount has just created.
+    pub(crate) fn present_entry(&self, at: &At, attr: Attr) -> FileAttr {
+        if let Some(name) = at.path.first() {
+            self.dentries.told(at.base, name, Some(attr.ino));
+        }
+        self.present(attr, true)
     }
 
     /// As [`State::present`], for a lookup of attributes that were requested earlier. Returns their remaining timeout.

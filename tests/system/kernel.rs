@@ -21,6 +21,10 @@ fn build_calls(lab: &Lab) -> Result<()> {
 
 /// Mounts the lab's `up` cluster on `unseen`, from a pid namespace in which no caller is visible.
 pub(crate) fn mount_unseen(lab: &Lab) -> Result<Process> {
+    mount_unseen_with(lab, &[])
+}
+
+pub(crate) fn mount_unseen_with(lab: &Lab, more: &[&str]) -> Result<Process> {
     let mut command = Command::new("unshare");
     command
         .args([
@@ -33,6 +37,7 @@ pub(crate) fn mount_unseen(lab: &Lab) -> Result<Process> {
         .arg(lab.mountpoint("unseen")?)
         .arg("--data")
         .arg(lab.path("data"))
+        .args(more)
         .env("XDG_CONFIG_HOME", lab.path("config"));
     let mut mount = Process::start("a mount in a pid namespace", &mut command)?;
     mount.ready(MINUTE)?;

@@ -31,6 +31,7 @@ mod olg;
 mod open_files;
 mod partitions;
 mod parts;
+mod paths;
 mod permissions;
 mod placement;
 mod promises;

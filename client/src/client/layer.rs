@@ -54,6 +54,11 @@ impl Client {
         self.own.meta.session.id()
     }
 
+    /// Whether the client's certificate is restricted, so that it sees opaque inode numbers.
+    pub fn is_restricted(&self) -> bool {
+        self.router.is_restricted
+    }
+
     /// The cluster ID.
     pub fn cluster(&self) -> ClusterId {
         self.own.meta.session.cluster()

@@ -64,7 +64,7 @@ pub struct Router {
     pub first: Layers,
     pub locking: Arc<SharedLocking>,
     /// The certificate sees opaque inode numbers.
-    pub(super) is_restricted: bool,
+    pub(crate) is_restricted: bool,
     /// False until the client has met another partition. Until then, routing takes no lock.
     is_partitioned: AtomicBool,
     pub(super) state: Mutex<State>,

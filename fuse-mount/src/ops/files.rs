@@ -4,11 +4,13 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use super::revalidate::Depth;
 use crate::caller::Requester;
 use crate::convert::Opened;
 use crate::handles::OpenFile;
 use crate::inodes::Version;
 use crate::procfs;
+use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use boomfs_client::{
     At, Attr, Caller, CreateFile, Error, FileWriter, Ino, Kind, Mode, Original, Seek, StillComes,
@@ -43,24 +45,17 @@ impl State {
     /// Returns the handle and the cache flags. `kill_set_id` means that `O_TRUNC` must clear the set-id bits.
     pub(crate) async fn open(
         &self,
+        ticket: &Ticket,
         who: &Requester,
         ino: Ino,
         opened: Opened,
         kill_set_id: bool,
     ) -> Result<(u64, FopenFlags), Errno> {
-        let retry = self.retries.finish(who.thread, ino);
-        if opened.truncate {
-            self.written_by(who, ino, Some(kill_set_id)).await?;
-        }
         let file = self.begin_open(ino, opened).await?;
-        match self.finish_open(&file, retry == Some(true)).await {
+        match self.finish_open(ticket, who, &file, kill_set_id).await {
             Ok(flags) => Ok((self.files.add(file), flags)),
-            Err(error) => {
+            Err(errno) => {
                 self.end_open(&file).await;
-                let errno = failed_inode("open", &error);
-                if errno == Errno::ESTALE && retry.is_none() {
-                    self.retries.expect(who.thread);
-                }
                 Err(errno)
             }
         }
@@ -86,32 +81,32 @@ impl State {
         }
     }
 
-    /// Revalidates the kernel's cached pages and attributes for close-to-open consistency. `is_current` means that
-    /// this call has looked the name up at the NameNode.
-    async fn finish_open(&self, file: &OpenFile, is_current: bool) -> Result<FopenFlags, Error> {
-        let mut attr = if file.opened.truncate {
-            let attr = self.truncate_at_open(file).await;
-            self.changed();
-            attr?
-        } else {
-            self.client.getattr(&Caller::CHECKED, file.ino).await?
+    /// Revalidates the kernel's cached name, pages and attributes for close-to-open consistency.
+    async fn finish_open(
+        &self,
+        ticket: &Ticket,
+        who: &Requester,
+        file: &OpenFile,
+        kill_set_id: bool,
+    ) -> Result<FopenFlags, Errno> {
+        let Opened {
+            write, truncate, ..
+        } = file.opened;
+        let mut attr = match (truncate, write) {
+            (true, _) => {
+                self.truncate_at_open(ticket, who, file, kill_set_id)
+                    .await?
+            }
+            (false, true) => self.check_open(ticket, file.ino, Depth::Path).await?,
+            (false, false) => self.check_open(ticket, file.ino, Depth::Name).await?,
         };
         let turn = self.lay_over(&mut attr);
-        if attr.nlink == 0 && !is_current && self.inodes.opens(file.ino) <= 1 {
-            // Another mount just unlinked the file. ESTALE makes the kernel repeat the lookup and honor O_CREAT.
-            let what = format!("open inode {}", file.ino);
-            return Err(Error::Invalid {
-                errno: errno::ESTALE,
-                what,
-                why: "the file has been removed",
-            });
-        }
-        if file.opened.truncate {
+        if truncate {
             self.inodes.kernel_resized(file.ino, None);
         } else {
             self.publish_growth(file, &attr).await;
         }
-        Ok(self.open_flags(file, &attr, file.opened.truncate, turn))
+        Ok(self.open_flags(file, &attr, truncate, turn))
     }
 
     /// Tells the kernel that another mount has extended a file. A write with `RWF_APPEND` goes to the kernel's size
@@ -132,12 +127,29 @@ impl State {
         }
     }
 
-    async fn truncate_at_open(&self, file: &OpenFile) -> Result<Attr, Error> {
-        if file.opened.write {
-            // Take the lease first, so that no other client writes between the truncation and the first write.
-            self.writer(file).await?;
-        }
-        self.set_size(&Caller::CHECKED, file.ino, 0).await
+    async fn truncate_at_open(
+        &self,
+        ticket: &Ticket,
+        who: &Requester,
+        file: &OpenFile,
+        kill_set_id: bool,
+    ) -> Result<Attr, Errno> {
+        let fail = |error: Error| failed_inode("open", &error);
+        // Take the lease first, so that no other client writes between the truncation and the first write.
+        let lease = async {
+            match file.opened.write {
+                true => self.writer(file).await.map(drop),
+                false => Ok(()),
+            }
+        };
+        let check = self.check_open(ticket, file.ino, Depth::Path);
+        let (checked, leased) = tokio::join!(biased; check, lease);
+        checked?;
+        leased.map_err(fail)?;
+        self.written_by(who, file.ino, Some(kill_set_id)).await?;
+        let attr = self.set_size(&Caller::CHECKED, file.ino, 0).await;
+        self.changed();
+        attr.map_err(fail)
     }
 
     fn open_flags(
@@ -197,6 +209,9 @@ impl State {
             // Another mount just created an entry of another type. The kernel repeats the lookup.
             return Err(Errno::ESTALE);
         }
+        if let Some(name) = at.path.first() {
+            self.dentries.told(at.base, name, Some(attr.ino));
+        }
         self.open_made(&caller, attr, opened).await
     }
 
@@ -210,7 +225,7 @@ impl State {
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
         let made = self.client.tmpfile(&caller, dir, mode).await;
         self.changed();
-        let attr = made.map_err(|error| failed_inode("open with O_TMPFILE", &error))?;
+        let attr = made.map_err(|error| failed("open with O_TMPFILE", &error))?;
         let ino = attr.ino;
         let made = self.open_made(&caller, attr, opened).await?;
         if self.inodes.has_no_permissions(dir) {

@@ -4,10 +4,12 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::convert::{file_attr, file_type};
+use super::revalidate::Depth;
+use crate::convert::{entry_ttl, file_attr, file_type};
 use crate::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
 };
+use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Entry, Error, Ino, Kind, errno};
 use fuser::{Errno, FileAttr, FileType};
@@ -19,6 +21,8 @@ use std::time::{Duration, Instant};
 
 /// Maximum fetches of a page that concurrent changes on this mount keep invalidating.
 const TRIES: usize = 4;
+/// A page that `opendir` has read serves the first `readdir` if that follows within this time.
+const PRELOAD_AGE: Duration = Duration::from_millis(20);
 
 /// The rows from one offset to the end of a page.
 pub(crate) struct Rows {
@@ -104,6 +108,26 @@ fn dots(ino: Ino, parent: Ino, position: Position) -> Vec<(&'static str, u64, At
 }
 
 impl State {
+    /// Returns a handle. If the caller is about to list the directory, the first page is read while the name is
+    /// checked, so that the check adds no round trip.
+    pub(crate) async fn opendir(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+        will_list: bool,
+    ) -> Result<u64, Errno> {
+        let dir = OpenDir::new(ino);
+        let mut names = self.paths_to_check(ino, Depth::Name).into_iter();
+        let waits = names.any(|at| !self.client.is_delegated(at.base));
+        let preload = async {
+            if will_list && waits && self.list(&dir, 0, false).await.is_ok() {
+                dir.page.lock().await.preloaded = Some(Instant::now());
+            }
+        };
+        let (checked, ()) = tokio::join!(self.check_names(ticket, ino, Depth::Name), preload);
+        checked.map(|_| self.dirs.add(dir))
+    }
+
     /// Returns the rows from `offset`, or none at the end. With `attributes`, they reflect this mount's last change.
     pub(crate) async fn list(
         &self,
@@ -114,10 +138,17 @@ impl State {
         let position = Position::from_offset(offset);
         let cookie = position.cookie();
         let mut page = dir.page.lock().await;
+        let is_preloaded = page
+            .preloaded
+            .take()
+            .is_some_and(|at| at.elapsed() < PRELOAD_AGE)
+            && page
+                .fetched
+                .is_some_and(|fetched| fetched.changes == self.now().changes);
         let start_over = position == Position::Start;
         let mut rest = page
             .after(cookie, attributes, self.now())
-            .filter(|_| !start_over);
+            .filter(|_| !start_over || is_preloaded);
         let mut tries = 0;
         let rest = loop {
             if let Some(rest) = rest {
@@ -214,14 +245,26 @@ impl State {
 
     /// Returns a row's attributes and how long the kernel may cache them. Increments its lookup count, except for `.`
     /// and `..`.
-    pub(crate) fn present_row(&self, row: &Row<'_>, fetched: Instant) -> (FileAttr, Duration) {
+    pub(crate) fn present_row(
+        &self,
+        dir: Ino,
+        row: &Row<'_>,
+        fetched: Instant,
+    ) -> (FileAttr, Duration) {
         if row.dot {
             return (file_attr(row.attr), Duration::ZERO);
         }
         // The kernel must not keep attributes that are older than those it had.
         let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
         let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
-        (attr, if is_outdated { Duration::ZERO } else { ttl })
+        self.dentries
+            .told(dir, row.name.as_bytes(), Some(row.attr.ino));
+        let ttl = if is_outdated {
+            Duration::ZERO
+        } else {
+            entry_ttl(&attr, ttl)
+        };
+        (attr, ttl)
     }
 
     /// Undoes the lookup count of a row that did not fit in the reply.

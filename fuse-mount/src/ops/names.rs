@@ -1,44 +1,81 @@
 //! Namespace operations.
 
+use super::revalidate::Depth;
 use crate::convert::file_attr;
+use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
-use boomfs_client::{At, Caller, CreateFile, Ino, Kind, Mode};
+use crate::system_call::{Purpose, SystemCall};
+use boomfs_client::{At, Attr, Caller, CreateFile, Ino, Kind, Mode};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 impl State {
     /// Returns the attributes and how long the kernel may cache them.
-    pub(crate) async fn lookup(&self, thread: u32, at: At) -> Result<(FileAttr, Duration), Errno> {
-        let result = self.find(at).await;
+    pub(crate) async fn lookup(
+        &self,
+        ticket: &Ticket,
+        at: At,
+    ) -> Result<(FileAttr, Duration), Errno> {
+        let name = at.path.first().map(Vec::as_slice).unwrap_or_default();
+        let result = self.find(ticket, &at, name).await;
         let found = result.as_ref().ok().map(|(attr, _)| Ino(attr.ino.0));
-        self.retries.looked_up(thread, found);
+        let displaced = match result {
+            Ok(_) | Err(Errno::ENOENT) => self.dentries.told(at.base, name, found),
+            Err(_) => None,
+        };
+        self.retries.looked_up(ticket.thread, found, displaced);
         result
     }
 
-    async fn find(&self, at: At) -> Result<(FileAttr, Duration), Errno> {
-        let attr = match at.path.first().map(Vec::as_slice) {
-            Some(b".") => self.lookup_self(at.base).await?,
-            Some(b"..") => self.lookup_parent(&at).await?,
-            name => {
-                let prefetched = name
-                    .and_then(|name| self.prefetched().take(at.base, name, self.now(), self.ttl));
-                if let Some((attr, fetched)) = prefetched
-                    && !self.inodes.has_newer(attr.ino, fetched)
-                {
+    async fn find(
+        &self,
+        ticket: &Ticket,
+        at: &At,
+        name: &[u8],
+    ) -> Result<(FileAttr, Duration), Errno> {
+        let attr = match name {
+            b"." => self.lookup_self(at.base).await?,
+            b".." => self.lookup_parent(at).await?,
+            _ => {
+                if let Some((attr, fetched)) = self.take_prefetched(ticket.thread, at.base, name) {
                     return Ok(self.present_fetched(attr, fetched));
                 }
-                let found = self.client.lookup(&Caller::CHECKED, &at, false).await;
-                let attr = found.map_err(|error| failed("lookup", &error))?;
-                if attr.kind != Kind::Dir && !self.client.is_delegated(at.base) {
+                let attr = match self.client.lookup(&Caller::CHECKED, at, false).await {
+                    Ok(attr) => attr,
+                    Err(error) if error.errno() == Number::NOENT.raw_os_error() => {
+                        let attr = self.find_in_replacement(ticket, at, &error).await?;
+                        return Ok((self.present(attr, true), Duration::ZERO));
+                    }
+                    Err(error) => return Err(failed("lookup", &error)),
+                };
+                if attr.kind != Kind::Dir
+                    && ticket.thread != 0
+                    && !self.client.is_delegated(at.base)
+                {
                     self.read_ahead(at.base).await;
                 }
                 attr
             }
         };
         Ok((self.present(attr, true), self.ttl))
+    }
+
+    /// Serves only calls that are known to tolerate an outdated name. If the name was to be created, the kernel would
+    /// return EEXIST without another request.
+    fn take_prefetched(&self, thread: u32, dir: Ino, name: &[u8]) -> Option<(Attr, Instant)> {
+        let (attr, fetched) = self.prefetched().take(dir, name, self.now(), self.ttl)?;
+        let tolerates =
+            |call: SystemCall| matches!(call.purpose(), Purpose::Find | Purpose::Change);
+        if self.inodes.has_newer(attr.ino, fetched)
+            || !SystemCall::peek(thread).is_some_and(tolerates)
+        {
+            self.prefetched().discarded();
+            return None;
+        }
+        Some((attr, fetched))
     }
 
     /// Undoes the lookup count of an abandoned request.
@@ -54,7 +91,7 @@ impl State {
     ) -> Result<FileAttr, Errno> {
         let made = self.client.mkdir(&caller, &at, mode).await;
         self.changed();
-        Ok(self.present(made.map_err(|error| failed("mkdir", &error))?, true))
+        Ok(self.present_entry(&at, made.map_err(|error| failed("mkdir", &error))?))
     }
 
     pub(crate) async fn mknod(
@@ -74,7 +111,7 @@ impl State {
         };
         let made = self.client.create(&caller, &at, what).await;
         self.changed();
-        Ok(self.present(made.map_err(|error| failed("mknod", &error))?, true))
+        Ok(self.present_entry(&at, made.map_err(|error| failed("mknod", &error))?))
     }
 
     pub(crate) async fn symlink(
@@ -85,7 +122,7 @@ impl State {
     ) -> Result<FileAttr, Errno> {
         let made = self.client.symlink(&caller, &at, &target).await;
         self.changed();
-        Ok(self.present(made.map_err(|error| failed("symlink", &error))?, true))
+        Ok(self.present_entry(&at, made.map_err(|error| failed("symlink", &error))?))
     }
 
     pub(crate) async fn readlink(&self, ino: Ino) -> Result<OsString, Errno> {
@@ -97,22 +134,33 @@ impl State {
         Ok(OsString::from_vec(target))
     }
 
-    pub(crate) async fn link(&self, caller: Caller, ino: Ino, at: At) -> Result<FileAttr, Errno> {
+    pub(crate) async fn link(
+        &self,
+        ticket: &Ticket,
+        caller: Caller,
+        ino: Ino,
+        at: At,
+    ) -> Result<FileAttr, Errno> {
+        self.check_names(ticket, ino, Depth::Path).await?;
         let made = self.client.link(&caller, ino, &at).await;
         self.changed();
-        Ok(self.present(made.map_err(|error| failed("link", &error))?, true))
+        Ok(self.present_entry(&at, made.map_err(|error| failed("link", &error))?))
     }
 
     pub(crate) async fn unlink(&self, caller: Caller, at: At) -> Result<(), Errno> {
         let done = self.client.unlink(&caller, &at).await;
         self.changed();
-        done.map(drop).map_err(|error| failed("unlink", &error))
+        done.map_err(|error| failed("unlink", &error))?;
+        self.dentries.removed(&at);
+        Ok(())
     }
 
     pub(crate) async fn rmdir(&self, caller: Caller, at: At) -> Result<(), Errno> {
         let done = self.client.rmdir(&caller, &at).await;
         self.changed();
-        done.map_err(|error| failed("rmdir", &error))
+        done.map_err(|error| failed("rmdir", &error))?;
+        self.dentries.removed(&at);
+        Ok(())
     }
 
     pub(crate) async fn rename(
@@ -138,7 +186,9 @@ impl State {
             }
         };
         self.changed();
-        done.map(drop).map_err(|error| failed("rename", &error))
+        done.map_err(|error| failed("rename", &error))?;
+        self.dentries.renamed(&from, &to, exchange);
+        Ok(())
     }
 
     /// Waits until metadata changes are durable in the NameNode's log and closed files are flushed.

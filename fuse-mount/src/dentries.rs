@@ -1,0 +1,250 @@
+//! The names that the kernel may resolve from its cache, without a request.
+//!
+//! Requests carry inode numbers, not paths. This table tells which names may have led to an inode, so that they can be
+//! checked at the NameNode (`ops/revalidate.rs`).
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a mount uses the real kernel and clock"
+)]
+
+use boomfs_client::{At, Ino};
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A name is kept this long after the kernel stops using it, for requests whose path was resolved just before.
+const GRACE: Duration = Duration::from_secs(2);
+/// Names kept per inode. Each costs a read request when the inode is opened.
+const MAX_NAMES: usize = 8;
+/// Maximum components of a path that is checked.
+const MAX_DEPTH: usize = 32;
+/// Expired names are removed when the table has doubled, plus this many.
+const SWEEP_MARGIN: usize = 1024;
+
+/// A directory and a name in it.
+type Key = (Ino, Vec<u8>);
+
+struct Dentry {
+    key: Key,
+    since: Instant,
+    lifetime: Duration,
+}
+
+impl Dentry {
+    fn is_live(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.since) < self.lifetime
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    /// What the kernel was told last about each name.
+    targets: HashMap<Key, Ino>,
+    /// The names of each inode, oldest first, including those that were just found to be outdated.
+    names: HashMap<Ino, Vec<Dentry>>,
+    sweep_at: usize,
+}
+
+impl Table {
+    fn attach(&mut self, ino: Ino, dentry: Dentry) {
+        let names = self.names.entry(ino);
+        let names = names.or_insert_with(|| Vec::with_capacity(1));
+        names.retain(|known| known.key != dentry.key);
+        if names.len() == MAX_NAMES {
+            names.remove(0);
+        }
+        names.push(dentry);
+    }
+
+    fn detach(&mut self, key: &Key) -> Option<(Ino, Dentry)> {
+        let ino = self.targets.remove(key)?;
+        let names = self.names.get_mut(&ino)?;
+        let at = names.iter().position(|known| known.key == *key)?;
+        Some((ino, names.remove(at)))
+    }
+
+    fn insert(&mut self, ino: Ino, dentry: Dentry) {
+        self.targets.insert(dentry.key.clone(), ino);
+        self.attach(ino, dentry);
+    }
+
+    fn live(&self, ino: Ino, now: Instant) -> impl Iterator<Item = &Key> {
+        let names = self.names.get(&ino).into_iter().flatten();
+        names
+            .filter(move |name| name.is_live(now))
+            .map(|name| &name.key)
+    }
+
+    fn sweep(&mut self, now: Instant) {
+        if self.targets.len().max(self.names.len()) < self.sweep_at {
+            return;
+        }
+        self.names.retain(|_, names| {
+            names.retain(|name| name.is_live(now));
+            !names.is_empty()
+        });
+        let names = &self.names;
+        self.targets.retain(|key, ino| {
+            let mut known = names.get(ino).into_iter().flatten();
+            known.any(|name| name.key == *key)
+        });
+        self.sweep_at = 2 * self.targets.len().max(self.names.len()) + SWEEP_MARGIN;
+        self.targets.shrink_to(self.sweep_at);
+        self.names.shrink_to(self.sweep_at);
+    }
+}
+
+/// The directory entries that were given to the kernel within the cache timeout.
+pub(crate) struct Dentries {
+    ttl: Duration,
+    table: Mutex<Table>,
+}
+
+fn key(at: &At) -> Key {
+    (at.base, at.path.first().cloned().unwrap_or_default())
+}
+
+impl Dentries {
+    pub(crate) fn new(ttl: Duration) -> Dentries {
+        let table = Mutex::default();
+        Dentries { ttl, table }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records what the kernel is told about a name; `None` if it does not exist. Returns the inode that the name led
+    /// to before, if that was another one.
+    pub(crate) fn told(&self, dir: Ino, name: &[u8], target: Option<Ino>) -> Option<Ino> {
+        if self.ttl.is_zero() || matches!(name, b"." | b"..") {
+            return None;
+        }
+        let (key, since) = ((dir, name.to_vec()), Instant::now());
+        let mut table = self.table();
+        let displaced = table.detach(&key).filter(|(old, _)| Some(*old) != target);
+        let displaced = displaced.map(|(old, mut dentry)| {
+            (dentry.since, dentry.lifetime) = (since, GRACE);
+            table.attach(old, dentry);
+            old
+        });
+        if let Some(ino) = target {
+            let lifetime = self.ttl.saturating_add(GRACE);
+            let dentry = Dentry {
+                key,
+                since,
+                lifetime,
+            };
+            table.insert(ino, dentry);
+            table.sweep(since);
+        }
+        displaced
+    }
+
+    /// Records that this mount has removed a name, which the kernel then drops.
+    pub(crate) fn removed(&self, at: &At) {
+        self.table().detach(&key(at));
+    }
+
+    /// Records a rename by this mount. The kernel moves its cached entries, whether or not they were current.
+    pub(crate) fn renamed(&self, from: &At, to: &At, exchange: bool) {
+        let mut table = self.table();
+        let moved = table.detach(&key(from));
+        let replaced = table.detach(&key(to)).filter(|_| exchange);
+        for (entry, at) in [(moved, to), (replaced, from)] {
+            if let Some((ino, mut dentry)) = entry {
+                dentry.key = key(at);
+                table.insert(ino, dentry);
+            }
+        }
+    }
+
+    /// The cached paths that may have led to an inode. Each is extended upward through cached names for as long as
+    /// `extend(directory, its parent)` holds.
+    pub(crate) fn paths(&self, ino: Ino, extend: impl Fn(Ino, Ino) -> bool) -> Vec<At> {
+        let now = Instant::now();
+        let last: Vec<Key> = self.table().live(ino, now).cloned().collect();
+        let path = |(mut base, name): Key| {
+            let mut path = vec![name];
+            while path.len() < MAX_DEPTH {
+                // A directory has one cached name, the newest. `extend` runs without the lock.
+                let above = self.table().live(base, now).last().cloned();
+                let Some((parent, name)) = above.filter(|(parent, _)| extend(base, *parent)) else {
+                    break;
+                };
+                path.push(name);
+                base = parent;
+            }
+            path.reverse();
+            At { base, path }
+        };
+        last.into_iter().map(path).collect()
+    }
+
+    /// Whether a cached name may have led to an inode.
+    pub(crate) fn has_name(&self, ino: Ino) -> bool {
+        self.table().live(ino, Instant::now()).next().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(600);
+    const DIR: Ino = Ino(2);
+    const OLD: Ino = Ino(3);
+    const NEW: Ino = Ino(4);
+
+    fn at(base: Ino, path: &str) -> At {
+        let path = path.split('/').map(Into::into).collect();
+        At { base, path }
+    }
+
+    fn names(dentries: &Dentries, ino: Ino) -> Vec<At> {
+        dentries.paths(ino, |_, _| false)
+    }
+
+    #[test]
+    fn a_path_extends_through_cached_directories() {
+        let dentries = Dentries::new(TTL);
+        dentries.told(Ino::ROOT, b"d", Some(DIR));
+        dentries.told(DIR, b"f", Some(OLD));
+        dentries.told(DIR, b".", Some(DIR));
+        assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
+        assert_eq!(dentries.paths(OLD, |_, _| true), [at(Ino::ROOT, "d/f")]);
+    }
+
+    #[test]
+    fn a_name_that_changed_elsewhere_stays_for_requests_in_flight() {
+        let dentries = Dentries::new(TTL);
+        assert_eq!(dentries.told(DIR, b"f", Some(OLD)), None);
+        assert_eq!(dentries.told(DIR, b"f", Some(OLD)), None);
+        assert_eq!(dentries.told(DIR, b"f", Some(NEW)), Some(OLD));
+        assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
+        let later = Instant::now() + GRACE;
+        let mut table = dentries.table();
+        table.sweep_at = 0;
+        table.sweep(later);
+        assert_eq!(table.names.keys().collect::<Vec<_>>(), [&NEW]);
+        table.sweep_at = 0;
+        table.sweep(later + TTL);
+        assert_eq!((table.names.len(), table.targets.len()), (0, 0));
+    }
+
+    #[test]
+    fn own_renames_and_removals_leave_no_outdated_name() {
+        let dentries = Dentries::new(TTL);
+        let (a, b) = (at(DIR, "a"), at(DIR, "b"));
+        dentries.told(DIR, b"a", Some(OLD));
+        dentries.told(DIR, b"b", Some(NEW));
+        dentries.renamed(&a, &b, true);
+        assert_eq!(names(&dentries, OLD), [at(DIR, "b")]);
+        assert_eq!(names(&dentries, NEW), [at(DIR, "a")]);
+        dentries.renamed(&a, &b, false);
+        assert!(!dentries.has_name(OLD));
+        assert_eq!(names(&dentries, NEW), [at(DIR, "b")]);
+        dentries.removed(&b);
+        assert!(!dentries.has_name(NEW));
+    }
+}

@@ -1,0 +1,284 @@
+//! Keeps calls by path from acting on an inode that has lost the name under which the kernel cached it (S44).
+//!
+//! Such a request fails with ESTALE, and the kernel resolves the path again. Calls on descriptors are not retried, so
+//! they must not be refused.
+
+use crate::procfs;
+use crate::requests::Ticket;
+use crate::retries::Retry;
+use crate::running::Call;
+use crate::state::{State, failed, failed_inode};
+use crate::system_call::{Purpose, SystemCall};
+use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
+use fuser::Errno;
+
+/// Which cached names are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Those of the inode.
+    Name,
+    /// Also those of the directories above it. That reads directories which may be delegated to other mounts.
+    Path,
+}
+
+enum Verdict {
+    /// The names lead to the inode, which has these attributes.
+    Current(Attr),
+    Outdated,
+    /// There is no name to check.
+    Unchecked,
+}
+
+/// Whether a request adds or removes a name.
+fn changes_entries(call: Call) -> bool {
+    use Call::{Create, Link, Mkdir, Mknod, Rename, Rmdir, Symlink, Tmpfile, Unlink};
+    matches!(
+        call,
+        Create | Link | Mkdir | Mknod | Rename | Rmdir | Symlink | Tmpfile | Unlink
+    )
+}
+
+/// Whether a request carries out a call, after the kernel has resolved its path.
+fn acts(call: Call) -> bool {
+    use Call::{Open, Removexattr, Setattr, Setxattr};
+    changes_entries(call) || matches!(call, Open | Removexattr | Setattr | Setxattr)
+}
+
+/// Whether a request can be part of resolving a path.
+fn resolves(call: Call) -> bool {
+    use Call::{Getattr, Getxattr, Lookup, Readlink};
+    matches!(call, Getattr | Getxattr | Lookup | Readlink)
+}
+
+/// Whether the request is a retry that has looked the inode up, or has reached it without any name.
+fn is_retry_for(ticket: &Ticket, ino: Ino) -> bool {
+    let retry = ticket.retry.get();
+    retry.is_some_and(|retry| retry.has_found(ino) || retry.was_refused(ino))
+}
+
+fn is_retry(ticket: &Ticket) -> bool {
+    let mut inodes = ticket.inodes.into_iter().flatten();
+    inodes.any(|ino| is_retry_for(ticket, ino))
+}
+
+impl State {
+    /// Notes in the ticket whether its request completes a retry.
+    pub(crate) async fn recognize_retry(&self, ticket: &Ticket) {
+        if acts(ticket.call)
+            && let Some(retry) = self.retry_of(ticket).await
+        {
+            let _ = ticket.retry.set(retry);
+        }
+    }
+
+    async fn retry_of(&self, ticket: &Ticket) -> Option<Retry> {
+        let (thread, last) = (ticket.thread, acts(ticket.call));
+        let retry = self.retries.get(thread, ticket.inodes, last)?;
+        (retry.call.is_none() || retry.call == SystemCall::of(thread).await).then_some(retry)
+    }
+
+    /// The errno to reply with. Prepares for the kernel's retry after ESTALE.
+    pub(crate) async fn conclude(&self, ticket: &Ticket, mut errno: Errno) -> Errno {
+        if errno == Errno::ENOENT && self.used_removed_inode(ticket).await {
+            errno = Errno::ESTALE;
+        }
+        if errno != Errno::ESTALE {
+            return errno;
+        }
+        // The repeated lookup must not find the same inode among prefetched ones.
+        self.changed();
+        if (acts(ticket.call) || resolves(ticket.call)) && !is_retry(ticket) {
+            let call = SystemCall::of(ticket.thread).await;
+            let follow = acts(ticket.call) || call.is_some();
+            self.retries
+                .expect(ticket.thread, ticket.inodes, call, follow);
+        }
+        errno
+    }
+
+    /// Whether a change of names may have reached a removed inode through a cached name, and can be retried.
+    async fn used_removed_inode(&self, ticket: &Ticket) -> bool {
+        if !changes_entries(ticket.call) || is_retry(ticket) {
+            return false;
+        }
+        for ino in ticket.inodes.into_iter().flatten() {
+            if self.dentries.has_name(ino) && self.is_removed(ino).await {
+                let call = SystemCall::of(ticket.thread).await;
+                return call.is_none_or(|call| call.purpose() != Purpose::Bind);
+            }
+        }
+        false
+    }
+
+    async fn is_removed(&self, ino: Ino) -> bool {
+        match self.client.getattr(&Caller::CHECKED, ino).await {
+            Ok(attr) => attr.nlink == 0,
+            Err(error) => error.errno() == errno::ENOENT,
+        }
+    }
+
+    /// The cached paths to check. None leads above a delegated directory, where operations must stay local, or out of
+    /// a partition. The inode numbers of a restricted certificate do not show their partition.
+    pub(super) fn paths_to_check(&self, ino: Ino, depth: Depth) -> Vec<At> {
+        let is_delegated = |dir| self.client.is_delegated(dir);
+        if is_delegated(ino) {
+            return Vec::new();
+        }
+        let extends = depth == Depth::Path && !self.client.is_restricted();
+        self.dentries.paths(ino, |dir, parent| {
+            // An inode is numbered by the partition that holds its name.
+            extends
+                && dir.partition() == ino.partition()
+                && !is_delegated(dir)
+                && !is_delegated(parent)
+        })
+    }
+
+    async fn verify(&self, ino: Ino, depth: Depth) -> Result<Verdict, Errno> {
+        let mut verdict = Verdict::Unchecked;
+        for at in self.paths_to_check(ino, depth) {
+            match self.client.lookup(&Caller::CHECKED, &at, false).await {
+                Ok(attr) if attr.ino == ino => verdict = Verdict::Current(attr),
+                Ok(_) => return Ok(Verdict::Outdated),
+                Err(error) => match error.errno() {
+                    errno::ENOENT | errno::ENOTDIR | errno::ELOOP => return Ok(Verdict::Outdated),
+                    // A restricted certificate may have lost access to the directory.
+                    errno::EACCES | errno::EPERM => {}
+                    _ => return Err(failed("lookup", &error)),
+                },
+            }
+        }
+        Ok(verdict)
+    }
+
+    /// Checks the names for an open or a link, which the kernel retries however they reached the inode. Returns the
+    /// attributes if it has read them.
+    pub(super) async fn check_names(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+        depth: Depth,
+    ) -> Result<Option<Attr>, Errno> {
+        if is_retry_for(ticket, ino) {
+            return Ok(None);
+        }
+        match self.verify(ino, depth).await? {
+            Verdict::Current(attr) => Ok(Some(attr)),
+            // The NFS server uses file handles.
+            Verdict::Outdated if !procfs::is_kernel_thread(ticket.thread) => Err(Errno::ESTALE),
+            Verdict::Outdated | Verdict::Unchecked => Ok(None),
+        }
+    }
+
+    /// The current attributes of a file that is being opened. The lookup of its name takes the place of a `getattr`.
+    pub(super) async fn check_open(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+        depth: Depth,
+    ) -> Result<Attr, Errno> {
+        if let Some(attr) = self.check_names(ticket, ino, depth).await? {
+            return Ok(attr);
+        }
+        let attr = self.client.getattr(&Caller::CHECKED, ino).await;
+        let attr = attr.map_err(|error| failed_inode("open", &error))?;
+        let is_found = ticket.retry.get().is_some_and(|retry| retry.has_found(ino));
+        // Only another open keeps an unlinked file alive.
+        if attr.nlink == 0 && !is_found && self.inodes.opens(ino) <= 1 {
+            return Err(Errno::ESTALE);
+        }
+        Ok(attr)
+    }
+
+    /// Checks the names before a change of attributes, unless it is made through a descriptor. `resizes`: the request
+    /// would carry a handle in that case.
+    pub(crate) async fn check_change(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+        resizes: bool,
+    ) -> Result<(), Errno> {
+        let thread = ticket.thread;
+        // Under a delegation, the check costs less than reading the call.
+        let is_descriptor_call = || {
+            let mut names = self.paths_to_check(ino, Depth::Name).into_iter();
+            names.any(|at| !self.client.is_delegated(at.base))
+                && SystemCall::peek(thread).is_some_and(|call| call.purpose() == Purpose::Other)
+        };
+        if is_retry_for(ticket, ino)
+            || self.inodes.opens(ino) > 0 && is_descriptor_call()
+            || !matches!(self.verify(ino, Depth::Path).await?, Verdict::Outdated)
+        {
+            return Ok(());
+        }
+        let is_by_path = match SystemCall::of(thread).await.map(|call| call.purpose()) {
+            Some(Purpose::Unknown) | None => {
+                !procfs::is_kernel_thread(thread) && (resizes || !self.may_have_open(thread, ino))
+            }
+            Some(purpose) => purpose == Purpose::Change,
+        };
+        if is_by_path {
+            return Err(Errno::ESTALE);
+        }
+        Ok(())
+    }
+
+    fn may_have_open(&self, thread: u32, ino: Ino) -> bool {
+        match procfs::open_files(thread) {
+            Some(files) => files.contains(&ino),
+            None => self.inodes.may_be_open(ino),
+        }
+    }
+
+    /// Answers a lookup that failed with ENOENT, which is wrong if a cached name has led to a removed directory.
+    pub(super) async fn find_in_replacement(
+        &self,
+        ticket: &Ticket,
+        at: &At,
+        error: &Error,
+    ) -> Result<Attr, Errno> {
+        let (thread, dir) = (ticket.thread, at.base);
+        // The usual message saves a request; any other is checked.
+        let has_no_entry =
+            matches!(error, Error::Refused(why) if why.message.ends_with(": no such entry"));
+        if has_no_entry || !self.dentries.has_name(dir) || !self.is_removed(dir).await {
+            return Err(Errno::ENOENT);
+        }
+        let purpose = SystemCall::of(thread).await.map(|call| call.purpose());
+        let adds = matches!(purpose, Some(Purpose::Add | Purpose::Bind));
+        let retry = self.retry_of(ticket).await;
+        if procfs::can_start_at(thread, dir) {
+            let is_final = adds || retry.is_some_and(|retry| retry.was_refused(dir));
+            return Err(if is_final {
+                Errno::ENOENT
+            } else {
+                Errno::ESTALE
+            });
+        }
+        let cannot_retry = adds || retry.is_some_and(|retry| retry.has_found(dir));
+        if !cannot_retry && purpose.is_some_and(|purpose| purpose != Purpose::Unknown) {
+            return Err(Errno::ESTALE);
+        }
+        // If the name is missing there too, a request that creates it follows and can be refused.
+        let found = self.look_up_anew(at).await?;
+        cannot_retry.then_some(found).ok_or(Errno::ESTALE)
+    }
+
+    /// Looks a name up in the directory that has the cached path of `at.base` now.
+    async fn look_up_anew(&self, at: &At) -> Result<Attr, Errno> {
+        let way = self.dentries.paths(at.base, |_, _| true).pop();
+        let At { mut base, path } = way.ok_or(Errno::ENOENT)?;
+        let fail = |error: Error| failed("lookup", &error);
+        for name in path {
+            let path = vec![name];
+            let step = At { base, path };
+            let found = self.client.lookup(&Caller::CHECKED, &step, false).await;
+            let dir = Some(found.map_err(fail)?).filter(|found| found.kind == Kind::Dir);
+            base = dir.ok_or(Errno::ENOENT)?.ino;
+        }
+        let path = at.path.clone();
+        let last = At { base, path };
+        let found = self.client.lookup(&Caller::CHECKED, &last, false).await;
+        found.map_err(fail)
+    }
+}

@@ -1,0 +1,32 @@
+//! Calls by path on names that another mount has replaced, renamed or removed.
+
+use crate::kernel::mount_unseen_with;
+use crate::{MINUTE, lab};
+use anyhow::Result;
+use boomfs_tests::{Fuse, Up, fuse};
+use std::fs;
+
+/// S44. The scenarios are in `paths.c`.
+#[test]
+fn a_call_by_path_acts_on_the_file_that_has_the_name() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let top = lab.path(".");
+    fs::write(lab.path("paths.c"), include_str!("paths.c"))?;
+    lab.sh(&top, "cc -o paths paths.c")?;
+    let args = ["--datanodes", "1", "--partition", "/part"];
+    let up = Up::start(&lab, &[&args[..], &["-o", "attr_timeout=0"]].concat())?;
+    let place = lab.mountpoint("cached")?.display().to_string();
+    let options = "attr_timeout=600,delegate=all";
+    let mut cached = lab.start(&["mount", &place, "--data", "data", "-o", options])?;
+    cached.ready(MINUTE)?;
+    let _unseen = mount_unseen_with(&lab, &["-o", "attr_timeout=600"])?;
+    up.boomfs(&["trash", "enable", "--keep", "1h"])?;
+    let script = "./paths $PWD/mnt/part $PWD/cached/part & first=$!
+        mkdir mnt/d; ./paths $PWD/mnt/d $PWD/unseen/d unseen; wait $first";
+    lab.sh(&top, script)?;
+    cached.stop(MINUTE)?;
+    up.stop()
+}
