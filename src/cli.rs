@@ -3,6 +3,7 @@
 use crate::failure::usage;
 use crate::keys::Entry;
 use boomfs_io::address;
+use boomfs_io::text::trim;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -127,7 +128,7 @@ pub struct Find {
 
 /// Parses a positive, possibly fractional, number of seconds.
 pub fn seconds(text: &str) -> Result<Duration, String> {
-    let number: f64 = text
+    let number: f64 = trim(text)
         .parse()
         .map_err(|_| "must be a number of seconds, such as 30 or 0.5".to_owned())?;
     match Duration::try_from_secs_f64(number) {
@@ -138,7 +139,7 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 
 /// Parses a positive duration with units, such as 90s, 1h30m or 7d, or a number of seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let Ok(span) = text.parse::<jiff::Span>() else {
+    let Ok(span) = trim(text).parse::<jiff::Span>() else {
         return seconds(text)
             .map_err(|_| "must be a duration, such as 90s, 30m, 1h or 7d".to_owned());
     };
@@ -154,7 +155,7 @@ const PORT: &str = "8020";
 
 /// Adds the default port to a NameNode address. The host is not resolved until it is used.
 pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
-    let (host, port) = address::split(text);
+    let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or(PORT)))
 }
 
@@ -163,7 +164,7 @@ pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
 /// # Errors
 /// None: the address is checked when it is bound.
 pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
-    let (host, port) = address::split(text);
+    let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or("0")))
 }
 
@@ -210,6 +211,7 @@ pub fn name(text: &str) -> Result<String, String> {
 
 /// Parses a number of bytes with an optional unit: 4096, 64K, 64KiB, 1M, 2GiB.
 pub fn bytes(text: &str) -> Result<u64, String> {
+    let text = trim(text);
     let digits = text
         .find(|c: char| !c.is_ascii_digit())
         .unwrap_or(text.len());

@@ -74,15 +74,16 @@ impl ClusterFile {
     /// Reads the cluster file of a data directory, if it has one.
     pub fn read(data: &Path) -> anyhow::Result<Option<ClusterFile>> {
         let path = data.join(FILE);
-        let text = match std::fs::read(&path) {
+        let text = match boomfs_io::text::read(&path) {
             Ok(text) => text,
             Err(why) if matches!(why.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Ok(None);
             }
+            Err(why) if why.kind() == ErrorKind::InvalidData => return Err(broken(&path, &why)),
             Err(why) => return Err(why).with_context(|| format!("cannot read {}", path.display())),
         };
         let value: serde_json::Value =
-            serde_json::from_slice(&text).map_err(|why| broken(&path, &why))?;
+            serde_json::from_str(&text).map_err(|why| broken(&path, &why))?;
         let format = value
             .get("format")
             .and_then(serde_json::Value::as_u64)
@@ -118,7 +119,7 @@ impl ClusterFile {
     }
 }
 
-fn broken(path: &Path, why: &serde_json::Error) -> anyhow::Error {
+fn broken(path: &Path, why: &dyn std::fmt::Display) -> anyhow::Error {
     anyhow!(
         "{} is not a valid cluster file: {why}; it holds only addresses, so you can delete it and `boomfs up` will recreate it",
         path.display()

@@ -48,7 +48,7 @@ fn environment(keys: &[&str]) -> anyhow::Result<Vec<Setting>> {
     let mut settings = Vec::new();
     for key in keys {
         let name = format!("BOOMFS_{}", key.to_uppercase());
-        if let Some(value) = std::env::var_os(&name).filter(|value| !value.is_empty()) {
+        if let Some(value) = boomfs_io::text::variable(&name).filter(|value| !value.is_empty()) {
             let invalid = |why: &str| usage(format!("{name}: {why}"));
             let value = value
                 .to_str()

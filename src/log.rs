@@ -47,10 +47,12 @@ pub fn start(verbose: u8) {
         _ => "trace",
     };
     let filter = match std::env::var("BOOMFS_LOG") {
-        Ok(text) if !text.is_empty() => EnvFilter::try_new(&text).unwrap_or_else(|why| {
-            note!("boomfs: BOOMFS_LOG: {why}; logging at {level}");
-            EnvFilter::new(level)
-        }),
+        Ok(text) if !text.trim().is_empty() => {
+            EnvFilter::try_new(text.trim()).unwrap_or_else(|why| {
+                note!("boomfs: BOOMFS_LOG: {why}; logging at {level}");
+                EnvFilter::new(level)
+            })
+        }
         _ => EnvFilter::new(level),
     };
     tracing_subscriber::fmt()

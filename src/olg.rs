@@ -65,7 +65,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 
 fn format(file: &Path, check: bool) -> anyhow::Result<()> {
     let name = file.display();
-    let old = std::fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+    let old = boomfs_io::text::read(file).with_context(|| format!("cannot read {name}"))?;
     let new = overlog::format(&old).map_err(|mut diagnostics| {
         for source in &mut diagnostics.sources {
             source.name = name.to_string();

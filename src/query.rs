@@ -95,10 +95,15 @@ impl Args {
     fn script(&self) -> anyhow::Result<Option<String>> {
         let stdin = std::io::stdin();
         let text = match &self.file {
-            Some(path) if path.as_os_str() != "-" => std::fs::read_to_string(path)
+            Some(path) if path.as_os_str() != "-" => boomfs_io::text::read(path)
                 .with_context(|| format!("cannot read {}", path.display()))?,
             None if self.query.is_some() || stdin.is_terminal() => return Ok(None),
-            _ => std::io::read_to_string(stdin).context("cannot read stdin")?,
+            _ => {
+                let mut bytes = Vec::new();
+                let read = std::io::Read::read_to_end(&mut stdin.lock(), &mut bytes);
+                read.and_then(|_| boomfs_io::text::decode(&bytes))
+                    .context("cannot read stdin")?
+            }
         };
         Ok(Some(text))
     }
@@ -129,7 +134,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = cluster::observe(&args.find, "query", args.stale).await?;
     let mut session = Session::new(&client, args.options());
     let outcome = match (&args.query, &script) {
-        (Some(query), _) => session.argument(query).await,
+        (Some(query), _) => session.argument(boomfs_io::text::trim(query)).await,
         (None, Some(script)) => session.script(script).await,
         (None, None) => prompt::run(&mut session).await,
     };

@@ -32,7 +32,7 @@ pub const VARIABLE: &str = "BOOMFS_TOKEN";
 
 /// The token in [`VARIABLE`], if set.
 pub fn given() -> anyhow::Result<Option<Token>> {
-    let text = std::env::var_os(VARIABLE).filter(|text| !text.is_empty());
+    let text = boomfs_io::text::variable(VARIABLE).filter(|text| !text.is_empty());
     let token = text.map(|text| text.to_string_lossy().parse());
     let token = token.transpose();
     token.map_err(|why: &str| usage(format!("{VARIABLE}: {why}")))
@@ -101,7 +101,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Token, &'static str> {
         const WRONG: &str = "invalid token: must be a role, a dash and 64 hexadecimal digits, as printed by `boomfs token`";
-        let (part, text) = text.split_once('-').ok_or(WRONG)?;
+        let (part, text) = boomfs_io::text::trim(text).split_once('-').ok_or(WRONG)?;
         let half = |digits: Option<&str>| {
             let number = u128::from_str_radix(digits.ok_or(WRONG)?, 16);
             number.map(u128::to_be_bytes).map_err(|_| WRONG)

@@ -28,6 +28,9 @@ pub fn read(path: &Path) -> Result<Source> {
 /// The cause, without the file's name.
 pub fn text(path: &Path) -> std::result::Result<String, String> {
     let bytes = std::fs::read(path).map_err(|why| why.to_string())?;
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = bytes.as_slice() {
+        return Err("the file is in UTF-16; save it as UTF-8".to_owned());
+    }
     let text = String::from_utf8(bytes)
         .map_err(|why| format!("invalid UTF-8 at byte {}", why.utf8_error().valid_up_to()))?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())

@@ -5,7 +5,7 @@ use crate::token::create_secret;
 use pem::Pem;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -44,10 +44,11 @@ impl Certificate {
     }
 
     fn load(&self) -> Result<TlsAcceptor, Error> {
-        let chain = CertificateDer::pem_file_iter(&self.chain)
-            .and_then(Iterator::collect)
+        let chain = read_pem(&self.chain)
+            .and_then(|text| CertificateDer::pem_slice_iter(&text).collect())
             .map_err(|cause| Error::file(&self.chain, "a PEM certificate", cause))?;
-        let key = PrivateKeyDer::from_pem_file(&self.key)
+        let key = read_pem(&self.key)
+            .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
             .map_err(|cause| Error::file(&self.key, "a PEM private key (--http-key)", cause))?;
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
@@ -55,6 +56,12 @@ impl Certificate {
             .map_err(|cause| Error::file(&self.chain, "the certificate for this key", cause))?;
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
+}
+
+/// A byte order mark would hide the first block of a file.
+fn read_pem(path: &Path) -> Result<Vec<u8>, PemError> {
+    let bytes = std::fs::read(path).map_err(PemError::Io)?;
+    Ok(boomfs_io::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
 /// A loaded certificate that follows changes of its files.

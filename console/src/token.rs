@@ -19,7 +19,7 @@ impl Token {
     /// Reads a token. A missing file is created with a random one.
     pub fn load(path: &Path) -> Result<Token, Error> {
         let random = || Ok(digest(&Io::real().random_secret()?) + "\n");
-        let read = create_secret(path, random).and_then(|()| fs::read_to_string(path));
+        let read = create_secret(path, random).and_then(|()| boomfs_io::text::read(path));
         let text = read.map_err(|cause| Error::file(path, "a token", cause))?;
         let text = text.trim();
         // The token characters of RFC 6750, section 2.1.

@@ -112,7 +112,7 @@ impl Given {
     /// The file is unreadable or invalid, or lists no NameNodes.
     pub fn read(path: &Path) -> Result<Given> {
         let what = || format!("cluster file {}", path.display());
-        let text = std::fs::read_to_string(path).with_context(what)?;
+        let text = boomfs_io::text::read(path).with_context(what)?;
         let file: File = serde_json::from_str(&text).with_context(what)?;
         ensure!(
             !file.namenodes.is_empty(),

@@ -40,7 +40,7 @@ impl Course {
     /// The file is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Course> {
         let what = || format!("schedule {}", path.display());
-        let text = std::fs::read_to_string(path).with_context(what)?;
+        let text = boomfs_io::text::read(path).with_context(what)?;
         parse(&text).map(Course::Schedule).with_context(what)
     }
 

@@ -19,6 +19,7 @@ mod shares;
 mod shortage;
 pub mod sim;
 mod strangers;
+pub mod text;
 pub mod trust;
 pub mod watch;
 

@@ -182,7 +182,7 @@ impl Authority {
     /// The key or certificate is missing or malformed.
     pub fn from_pem(text: &[u8]) -> io::Result<Authority> {
         let no = |e: &dyn fmt::Display| wrong("invalid CA", e);
-        let blocks = pem::parse_many(text).map_err(|e| no(&e))?;
+        let blocks = pem_blocks(text).map_err(|e| no(&e))?;
         let (key, certificates) = take_apart(&blocks)?;
         let certificate = certificates.into_iter().next();
         let certificate = certificate.ok_or_else(|| no(&"no certificate found"))?;
@@ -293,6 +293,11 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> Fingerprint {
     first
 }
 
+fn pem_blocks(bytes: &[u8]) -> Result<Vec<Pem>, pem::PemError> {
+    // The text around the blocks may be in any encoding.
+    crate::text::decode(bytes).map_or_else(|_| pem::parse_many(bytes), pem::parse_many)
+}
+
 fn take_apart(blocks: &[Pem]) -> io::Result<(Secret, Vec<CertificateDer<'static>>)> {
     let key = blocks.iter().find(|block| block.tag() == KEY);
     let key = key.ok_or_else(|| wrong("invalid credentials", &"no private key found"))?;
@@ -331,7 +336,7 @@ impl Credentials {
     /// The key or a certificate is missing or malformed.
     pub fn from_pem(text: &[u8]) -> io::Result<Credentials> {
         let no = |e: &dyn fmt::Display| wrong("invalid credentials", e);
-        let blocks = pem::parse_many(text).map_err(|e| no(&e))?;
+        let blocks = pem_blocks(text).map_err(|e| no(&e))?;
         let (secret, chain) = take_apart(&blocks)?;
         let [own, authority] = chain.as_slice() else {
             return Err(no(

@@ -26,6 +26,8 @@ pub fn prepare(
     now_ns: i64,
     extra: &dyn Fn(&str) -> Option<Rows>,
 ) -> Result<Prepared, String> {
+    // A query that is posted from a file may start with a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
     let running = Arc::clone(node.program());
     let mut sources = vec![
         ("catalog", catalog::DECLARATIONS),

@@ -12,7 +12,7 @@ const SECTIONS: [&str; 4] = ["namenode", "datanode", "mount", "gateway"];
 
 /// The file in `BOOMFS_CONFIG`, or with `search` the first that exists in the standard locations.
 pub fn locate(search: bool) -> Option<PathBuf> {
-    match std::env::var_os("BOOMFS_CONFIG") {
+    match boomfs_io::text::variable("BOOMFS_CONFIG") {
         Some(path) => (!path.is_empty()).then(|| path.into()),
         None => [keyring::folder(), "/etc/boomfs".into()]
             .into_iter()
@@ -24,7 +24,7 @@ pub fn locate(search: bool) -> Option<PathBuf> {
 /// Reads and validates all settings. Those of sections come first, because they override top-level keys.
 pub fn read(root: &Command, path: &Path) -> anyhow::Result<Vec<Setting>> {
     let shown = path.display();
-    let text = std::fs::read_to_string(path)
+    let text = boomfs_io::text::read(path)
         .map_err(|why| usage(format!("cannot read configuration file {shown}: {why}")))?;
     let error = |offset: usize, why: &str| {
         let line = 1 + text

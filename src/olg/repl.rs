@@ -53,14 +53,15 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut editor = DefaultEditor::new().context("cannot open the terminal")?;
     let mut tally = Tally::default();
     while let Some(entry) = read(&mut editor, is_interactive)? {
-        match entry.trim().trim_end_matches(';') {
+        let entry = boomfs_io::text::trim(&entry);
+        match entry.trim_end_matches(';') {
             "" => {}
             "\\q" | "quit" | "exit" => break,
             "\\?" | "help" => output::line(&format!("{}\n{MORE_HELP}", script::HELP))?,
             _ => drop(
                 tally.take(
                     session
-                        .enter(entry.trim(), &mut |line| printer.print(line))
+                        .enter(entry, &mut |line| printer.print(line))
                         .map_err(failed),
                 ),
             ),

@@ -75,7 +75,7 @@ pub async fn run(session: &mut Session<'_>) -> anyhow::Result<()> {
 }
 
 fn history_file() -> Option<PathBuf> {
-    match std::env::var_os("BOOMFS_HISTORY") {
+    match boomfs_io::text::variable("BOOMFS_HISTORY") {
         Some(path) => (!path.is_empty()).then(|| path.into()),
         None => Some(std::env::home_dir()?.join(".boomfs_history")),
     }

@@ -221,7 +221,7 @@ pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
 
 async fn add(client: &Client, args: &Add) -> anyhow::Result<()> {
     let file = args.file.display();
-    let text = std::fs::read_to_string(&args.file)
+    let text = boomfs_io::text::read(&args.file)
         .with_context(|| format!("cannot read the policy {file}"))?;
     if text.trim().is_empty() || text.len() > MAX_TEXT {
         bail!(

@@ -44,6 +44,7 @@ mod recovered_replicas;
 mod replication;
 mod rolling_upgrades;
 mod rot;
+mod saved_text;
 mod shared;
 mod shortage;
 mod sparse_files;

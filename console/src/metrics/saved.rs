@@ -98,7 +98,7 @@ async fn evaluate(
     if snapshot.0.contains_key(name) {
         return Err(format!("another file defines the metric {name}; rename one").into());
     }
-    let text = fs::read_to_string(file)?;
+    let text = boomfs_io::text::read(file)?;
     let (columns, rows) = fetch(cluster, &text).await?;
     let names: Vec<String> = columns.iter().map(|column| snake_case(column)).collect();
     let mut series = BTreeMap::new();
