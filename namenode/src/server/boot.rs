@@ -74,6 +74,7 @@ pub async fn boot(
         folder,
         mut rules,
         started,
+        replayed_bytes,
     } = load(io, config, rulebook, &options, metrics).await?;
     let level = rules.levels.active(&mut rules.node)?;
     let in_partition =
@@ -153,7 +154,7 @@ pub async fn boot(
         ready,
         queries,
     );
-    engine.take_start(started);
+    engine.take_start(started, replayed_bytes);
     if fetched {
         // Discard votes that may not have been chosen before the log records their slots as committed.
         engine.first(vec![(inputs.truncate, input::truncate(checkpoint))]);
@@ -203,6 +204,7 @@ pub(super) struct Loaded {
     pub(super) folder: Folder,
     pub(super) rules: Rules,
     started: Output,
+    replayed_bytes: u64,
 }
 
 /// Loads the data directory. If a checkpoint is damaged, falls back to the previous one and the log.
@@ -221,11 +223,12 @@ pub(super) async fn load(
             Err(e) => return Err(first.unwrap_or(e.into())),
         };
         match load_from(io, rulebook, metrics, &mut folder).await {
-            Ok((rules, started)) => {
+            Ok((rules, started, replayed_bytes)) => {
                 return Ok(Loaded {
                     folder,
                     rules,
                     started,
+                    replayed_bytes,
                 });
             }
             Err(e) => {
@@ -248,7 +251,7 @@ async fn load_from(
     rulebook: &Rulebook,
     metrics: &Arc<Metrics>,
     folder: &mut Folder,
-) -> Result<(Rules, Output), ServerError> {
+) -> Result<(Rules, Output, u64), ServerError> {
     let mut rules = Rules::new(&rulebook.planned, folder.identity.nonce, metrics.clone())?;
     if let Some(entries) = rulebook.queries.trace {
         rules.trace = Some(Trace::start(&mut rules.node, entries).map_err(ServerError::Rules)?);
@@ -261,12 +264,12 @@ async fn load_from(
     }
     // Without a checkpoint, replay starts at the first slot from the program's initial facts.
     let started = rules.start(folder.checkpoint.is_none(), now(io))?;
-    if let Err(e) = replay(&mut rules, folder, &local, digests, io) {
+    let replayed_bytes = replay(&mut rules, folder, &local, digests, io);
+    if replayed_bytes.is_err() {
         // A level that this release lacks explains the failure.
         rules.levels.active(&mut rules.node)?;
-        return Err(e);
     }
-    Ok((rules, started))
+    Ok((rules, started, replayed_bytes?))
 }
 
 /// Asks the NameNodes at the join addresses for their cluster ID.

@@ -14,8 +14,12 @@ use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// Rows per slice.
+/// Rows per slice, and the most while a checkpoint is behind its schedule.
 const SLICE: usize = 1_000;
+const LARGEST_SLICE: usize = 64_000;
+
+/// A checkpoint is scheduled to be complete when the log has grown by this fraction of the interval.
+const SCHEDULE_PART: u64 = 2;
 
 /// Maximum number of queued slices.
 const WAITING: usize = 4;
@@ -53,6 +57,13 @@ impl Interval {
             bytes: grown(self.bytes),
         }
     }
+
+    /// How many of its `rows` a checkpoint should have written when the log has grown by `logged` since it began.
+    fn rows_due(self, rows: u64, logged: Interval) -> u64 {
+        let share =
+            |part: u64, of: u64| rows.saturating_mul(part).saturating_mul(SCHEDULE_PART) / of;
+        share(logged.slots, self.slots).max(share(logged.bytes, self.bytes))
+    }
 }
 
 /// Schedules and writes checkpoints.
@@ -66,6 +77,8 @@ pub struct Checkpointer {
     running: Option<Running>,
     /// The slot and log size at the start of the last checkpoint.
     since: (u64, u64),
+    /// The size of the log that was replayed at startup.
+    replayed_bytes: u64,
     /// A checkpoint is due regardless of the interval.
     requested: bool,
     /// The last checkpoint failed, so only further log entries cause another.
@@ -77,8 +90,9 @@ struct Running {
     /// `None` once all rows were handed over.
     snapshot: Option<Snapshot>,
     pieces: Option<mpsc::Sender<(u32, Vec<Row>)>>,
-    /// A slice that did not fit in the queue.
-    slice: Option<(u32, Vec<Row>)>,
+    /// The rows of the state, and those handed over.
+    rows: u64,
+    sent: u64,
     task: JoinHandle<Result<u64, Arc<StoreError>>>,
 }
 
@@ -105,6 +119,7 @@ impl Checkpointer {
             replicated,
             running: None,
             since: (store.last_checkpoint, 0),
+            replayed_bytes: 0,
             requested: false,
             has_failed: false,
             metrics: store.metrics().clone(),
@@ -115,9 +130,9 @@ impl Checkpointer {
     pub fn has_work(&self) -> bool {
         self.running.as_ref().is_some_and(|r| {
             r.task.is_finished()
-                || r.pieces.as_ref().is_some_and(|p| {
-                    (r.snapshot.is_some() || r.slice.is_some()) && p.capacity() > 0
-                })
+                || r.pieces
+                    .as_ref()
+                    .is_some_and(|p| r.snapshot.is_some() && p.capacity() > 0)
         })
     }
 
@@ -126,8 +141,13 @@ impl Checkpointer {
         self.requested = true;
     }
 
+    /// Counts the log that was replayed at startup toward the interval. Otherwise it would grow with every restart.
+    pub fn note_replayed(&mut self, bytes: u64) {
+        self.replayed_bytes = bytes;
+    }
+
     fn log_bytes(&self) -> u64 {
-        self.metrics.log_bytes.load(Ordering::Relaxed)
+        self.replayed_bytes + self.metrics.log_bytes.load(Ordering::Relaxed)
     }
 
     /// Starts a checkpoint if one is due, and passes on one slice. When a checkpoint completes, returns the slot up to
@@ -157,7 +177,7 @@ impl Checkpointer {
         if self.running.as_ref().is_some_and(|r| r.task.is_finished()) {
             return self.end(interval).await;
         }
-        self.hand_over();
+        self.hand_over(interval, slot);
         Ok(None)
     }
 
@@ -184,12 +204,18 @@ impl Checkpointer {
         self.running = Some(Running {
             snapshot,
             pieces: Some(sender),
-            slice: None,
+            rows: node.digest().rows,
+            sent: 0,
             task,
         });
     }
 
-    fn hand_over(&mut self) {
+    /// Passes on one slice. A busy engine applies many slots between two steps, so the slices grow with the log.
+    fn hand_over(&mut self, interval: Interval, slot: u64) {
+        let logged = Interval {
+            slots: slot.saturating_sub(self.since.0),
+            bytes: self.log_bytes().saturating_sub(self.since.1),
+        };
         let Some(running) = &mut self.running else {
             return;
         };
@@ -199,19 +225,19 @@ impl Checkpointer {
         let Ok(place) = sender.try_reserve() else {
             return;
         };
-        let slice = match running.slice.take() {
-            Some(slice) => Some(slice),
-            None => running
-                .snapshot
-                .as_mut()
-                .and_then(|s| s.next(SLICE))
-                .map(|(rel, rows)| (number(&self.tables, rel), rows)),
-        };
+        let behind = interval
+            .rows_due(running.rows, logged)
+            .saturating_sub(running.sent);
+        let size =
+            usize::try_from(behind).map_or(LARGEST_SLICE, |rows| rows.clamp(SLICE, LARGEST_SLICE));
+        let slice = running.snapshot.as_mut().and_then(|s| s.next(size));
+        let slice = slice.map(|(rel, rows)| (number(&self.tables, rel), rows));
         match slice {
             Some(mut slice) => {
                 if makes(Mistake::CheckpointLacksRows) {
                     slice.1.pop();
                 }
+                running.sent += slice.1.len() as u64;
                 place.send(slice);
             }
             None => {

@@ -519,8 +519,9 @@ impl Engine {
         self.store.log.set_applied(self.applied);
     }
 
-    /// Dispatches the output of the initial run.
-    pub fn take_start(&mut self, output: Output) {
+    /// Dispatches the output of the initial run, and notes the size of the log that was replayed after it.
+    pub fn take_start(&mut self, output: Output, replayed_bytes: u64) {
+        self.checkpointer.note_replayed(replayed_bytes);
         self.say(output);
     }
 

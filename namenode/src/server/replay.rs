@@ -84,17 +84,19 @@ fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
 }
 
 /// Applies the committed slots after the checkpoint. Outputs are discarded, because the original run produced them.
+/// Returns their size in bytes.
 pub fn replay(
     rules: &mut Rules,
     folder: &Folder,
     local: &Local,
     mut digests: LoggedDigests,
     io: &Io,
-) -> Result<(), ServerError> {
+) -> Result<u64, ServerError> {
     let from = folder.checkpoint.unwrap_or(0) + 1;
     if folder.applied < from {
-        return Ok(());
+        return Ok(0);
     }
+    let mut replayed = 0;
     let values = values(&rules.program, local);
     tracing::info!("replaying log slots {from} to {}", folder.applied);
     let last = folder.applied - u64::from(makes(Mistake::ReplayLeavesOutLast));
@@ -110,6 +112,7 @@ pub fn replay(
             .as_bytes()
             .to_vec();
         bytes.extend_from_slice(value);
+        replayed += value.len() as u64;
         let row = Row::check(bytes, 2)
             .ok_or_else(|| apply("the logged value is malformed".to_owned()))?;
         match rules.run(vec![(rules.inputs.decided, row)], now(io)) {
@@ -129,5 +132,5 @@ pub fn replay(
             tracing::info!("replayed {} log slots", i + 1);
         }
     }
-    Ok(())
+    Ok(replayed)
 }

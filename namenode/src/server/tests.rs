@@ -5,6 +5,7 @@
     reason = "tests look at real files and clocks beside the simulator"
 )]
 
+mod checkpoints;
 mod damage;
 mod queries;
 mod rules;
