@@ -167,6 +167,10 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 pub const PIPELINE_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a write waits for free space when none is being reclaimed.
 pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long such a write waits for a partition to say whether it reclaims space.
+pub const RECLAIM_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the partitions' answers serve other waiting writes.
+pub const RECLAIM_ANSWER_TTL: Duration = Duration::from_millis(250);
 /// How long a DataNode may take to answer one read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a failed DataNode is tried last for reads.

@@ -7,10 +7,13 @@ use crate::blocks::tails::Tails;
 use crate::blocks::unsynced::ClosedFiles;
 use crate::metadata::layer::Metadata;
 use crate::sync::Mutex;
-use boomfs_io::Io;
+use boomfs_io::{Boxed, Io};
 use boomfs_wire::{ClusterId, Ino};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
+
+/// Asks all partitions to free space, and returns whether any may do so.
+pub type Reclaim = Box<dyn Fn() -> Boxed<'static, bool> + Send + Sync>;
 
 pub struct Blocks {
     pub meta: Arc<Metadata>,
@@ -19,11 +22,18 @@ pub struct Blocks {
     layouts: Mutex<HashMap<Ino, Weak<Layout>>>,
     pub closed: Mutex<ClosedFiles>,
     pub tails: Mutex<Tails>,
+    /// The partitions share the DataNodes, so a writer may have to wait for the deleted files of another.
+    pub reclaim_elsewhere: Reclaim,
 }
 
 impl Blocks {
     /// DataNode connections are made through `io`. DataNodes know the cluster by the ID of its root partition.
-    pub fn new(io: Io, meta: &Arc<Metadata>, cluster: ClusterId) -> Blocks {
+    pub fn new(
+        io: Io,
+        meta: &Arc<Metadata>,
+        cluster: ClusterId,
+        reclaim_elsewhere: Reclaim,
+    ) -> Blocks {
         let pool = Arc::new(Pool::new(io, cluster));
         Blocks {
             meta: Arc::clone(meta),
@@ -32,6 +42,7 @@ impl Blocks {
             layouts: Mutex::default(),
             closed: Mutex::default(),
             tails: Mutex::default(),
+            reclaim_elsewhere,
         }
     }
 

@@ -610,7 +610,7 @@ impl State {
                     lost: file.lost.clone(),
                 })
             }
-            ReadOp::StatFs => Ok(Answer::StatFs(StatFs {
+            ReadOp::StatFs | ReadOp::ReclaimSpace => Ok(Answer::StatFs(StatFs {
                 free: self.nodes.values().filter(|node| !node.full).count() as u64 * (1 << 30),
                 replication: 3,
                 block_size: 4096,

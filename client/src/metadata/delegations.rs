@@ -340,7 +340,11 @@ impl Delegations {
             | ReadOp::ReadLink { ino }
             | ReadOp::Xattrs { ino }
             | ReadOp::Locate { ino, .. } => self.changing.get(ino),
-            ReadOp::StatFs | ReadOp::Status | ReadOp::Identify | ReadOp::CallBack => return 0,
+            ReadOp::StatFs
+            | ReadOp::ReclaimSpace
+            | ReadOp::Status
+            | ReadOp::Identify
+            | ReadOp::CallBack => return 0,
             // Longer paths and unlisted requests may depend on any queued command.
             _ => self.undecided.last(),
         };

@@ -256,6 +256,19 @@ impl Metadata {
         }
     }
 
+    /// Asks the partition to free space for a writer. Returns whether it has deleted files whose space will return.
+    pub async fn reclaim_space(&self) -> Result<bool, Error> {
+        let space = match self.read(&Caller::CHECKED, ReadOp::ReclaimSpace).await {
+            Ok(Answer::StatFs(space)) => space,
+            Ok(other) => return Err(unexpected("reclaim space", &other)),
+            Err(error) if error.errno() == errno::EOPNOTSUPP => {
+                self.statfs(&Caller::CHECKED).await?
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(space.returning > 0)
+    }
+
     pub fn note_close(&self, ino: Ino) {
         let mut state = self.state();
         if state.renewals.note_close(ino) {

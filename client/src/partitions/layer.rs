@@ -1,6 +1,6 @@
 //! The sessions of a client, one per partition that it has used.
 
-use crate::blocks::layer::Blocks;
+use crate::blocks::layer::{Blocks, Reclaim};
 use crate::config::Config;
 use crate::error::{Error, unexpected};
 use crate::files::layer::Files;
@@ -34,9 +34,11 @@ impl Layers {
         data_io: Io,
         cluster: ClusterId,
         locking: &Arc<SharedLocking>,
+        router: Weak<Router>,
     ) -> Layers {
         let meta = Arc::new(meta);
-        let blocks = Arc::new(Blocks::new(data_io, &meta, cluster));
+        let reclaim: Reclaim = Box::new(move || Box::pin(reclaim_everywhere(router.clone())));
+        let blocks = Arc::new(Blocks::new(data_io, &meta, cluster, reclaim));
         let files = Files::start(&blocks, locking);
         Layers {
             number,
@@ -70,6 +72,8 @@ pub struct Router {
     pub(super) state: Mutex<State>,
     /// Held while the map is fetched.
     fetching: tokio::sync::Mutex<()>,
+    /// When the partitions were last asked to free space, and their answer. Held while they are asked.
+    reclaiming: tokio::sync::Mutex<Option<(u64, bool)>>,
     data_io: Io,
     this: Weak<Router>,
 }
@@ -87,12 +91,13 @@ impl Router {
         let meta = Metadata::connect(io, config, observer).await?;
         let (cluster, locking) = (meta.session.cluster(), Arc::default());
         Ok(Arc::new_cyclic(|this| Router {
-            first: Layers::start(0, meta, data_io.clone(), cluster, &locking),
+            first: Layers::start(0, meta, data_io.clone(), cluster, &locking, this.clone()),
             locking,
             is_restricted,
             is_partitioned: AtomicBool::new(false),
             state: Mutex::default(),
             fetching: tokio::sync::Mutex::default(),
+            reclaiming: tokio::sync::Mutex::default(),
             data_io,
             this: this.clone(),
         }))
@@ -176,6 +181,7 @@ impl Router {
                 self.data_io.clone(),
                 root.cluster,
                 &self.locking,
+                self.this.clone(),
             );
             state.settings.values().for_each(|setting| setting(&layers));
             if state.opened.is_empty() {
@@ -259,6 +265,45 @@ impl Router {
             Ok(())
         })
     }
+}
+
+/// Asks every partition of a partitioned cluster to free space. One that does not answer may be electing a leader, so it
+/// is worth waiting for. All waiting writers share one round of requests.
+async fn reclaim_everywhere(router: Weak<Router>) -> bool {
+    let Some(router) = router.upgrade() else {
+        return false;
+    };
+    let io = &router.first.meta.io;
+    let mut last = router.reclaiming.lock().await;
+    if let Some((at_ns, answer)) = *last
+        && io.mono_ns().saturating_sub(at_ns) < nanos(limits::RECLAIM_ANSWER_TTL)
+    {
+        return answer;
+    }
+    // Without a new map, the known partitions are asked.
+    let map = router.fetch_map(nanos(limits::MAP_TTL));
+    let _ = io.timeout(limits::RECLAIM_TIMEOUT, map).await;
+    if !router.is_partitioned() {
+        return false;
+    }
+    let mut asked = Vec::new();
+    for number in router.known_numbers() {
+        if let Ok(layers) = router.partition(number).await {
+            let meta = Arc::clone(&layers.meta);
+            asked.push(boomfs_io::spawn(async move {
+                let answer = meta
+                    .io
+                    .timeout(limits::RECLAIM_TIMEOUT, meta.reclaim_space());
+                answer.await.map_or(true, |answer| answer.unwrap_or(false))
+            }));
+        }
+    }
+    let mut any = false;
+    for answer in asked {
+        any |= answer.await.unwrap_or(false);
+    }
+    *last = Some((io.mono_ns(), any));
+    any
 }
 
 /// Fetches the map while a partition is unreachable, because all its NameNodes may have moved.

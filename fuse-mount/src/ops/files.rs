@@ -554,9 +554,12 @@ impl State {
         let space = self.client.statfs().await?;
         let copies = u64::from(space.replication.max(1));
         // Capacity is unknown while there are no DataNodes.
-        let is_too_much =
-            space.capacity > 0 && (length > space.capacity / copies || more > space.free / copies);
-        Ok(!is_too_much)
+        if space.capacity == 0 {
+            return Ok(true);
+        }
+        let lacking = more.saturating_sub(space.free / copies);
+        Ok(length <= space.capacity / copies
+            && (lacking == 0 || lacking <= self.client.trash_bytes().await.unwrap_or(0)))
     }
 
     /// `lseek` to data or a hole.

@@ -152,4 +152,6 @@ pub enum ReadOp {
     },
     /// The clock from which the leader takes timestamps. Answer: [`Answer::Time`].
     ClusterTime,
+    /// Like [`ReadOp::StatFs`], from a writer that has found no space. The trash gives way to it.
+    ReclaimSpace,
 }

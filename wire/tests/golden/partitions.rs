@@ -17,6 +17,7 @@ pub fn messages(book: &mut Book) {
         },
     );
     book.read("partitions", ReadOp::Partitions);
+    book.read("reclaim_space", ReadOp::ReclaimSpace);
     book.read(
         "resolve",
         ReadOp::Resolve {

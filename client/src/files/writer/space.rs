@@ -6,7 +6,7 @@ use crate::files::writer::attempt::Attempt;
 use crate::files::writer::shared::Writer;
 use crate::limits;
 use crate::retry::nanos;
-use boomfs_wire::{Caller, NodeAddr, StatFs, errno};
+use boomfs_wire::{Caller, NodeAddr, errno};
 
 pub(super) fn is_out_of_space(error: &NodeError) -> bool {
     matches!(error, NodeError::Failed(failure) if failure.errno == errno::ENOSPC)
@@ -36,29 +36,20 @@ impl Writer {
         if !members.iter().all(is_full) && space.free >= block_everywhere {
             return Ok(false);
         }
-        self.wait_for_space(block_start, &space, attempt).await?;
+        self.cluster_is_full(block_start, attempt).await?;
         Ok(true)
     }
 
-    /// Waits after a failed allocation. Fails with ENOSPC if the condition persists and no space is being reclaimed.
+    /// Waits after a failed allocation. Fails with ENOSPC if the condition persists and no partition reclaims space.
     pub(super) async fn cluster_is_full(
         &self,
         block_start: u64,
         attempt: &mut Attempt,
     ) -> Result<(), Error> {
-        let space = self.meta.statfs(&Caller::default()).await?;
-        self.wait_for_space(block_start, &space, attempt).await
-    }
-
-    async fn wait_for_space(
-        &self,
-        block_start: u64,
-        space: &StatFs,
-        attempt: &mut Attempt,
-    ) -> Result<(), Error> {
-        let io = &self.io;
-        let now_ns = io.mono_ns();
-        if space.returning > 0 {
+        let here = self.meta.reclaim_space().await?;
+        let elsewhere = (self.blocks.reclaim_elsewhere)().await;
+        let now_ns = self.io.mono_ns();
+        if here || elsewhere {
             attempt.full_since_ns = None;
         }
         let since_ns = *attempt.full_since_ns.get_or_insert(now_ns);
