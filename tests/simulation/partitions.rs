@@ -568,3 +568,48 @@ fn a_query_covers_all_partitions_or_fails() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_writer_waits_for_the_trash_of_another_partition() -> Result<()> {
+    with_two(2, async |world, two| {
+        let write = async |client: &Client, path: &str, bytes: usize| {
+            let ino = client
+                .create(&ROOT, &at(path), CreateFile::file(0o644))
+                .await?
+                .ino;
+            let writer = client.open_write(&ROOT, ino).await?;
+            let written = writer.write_at(0, pattern(1, bytes)).await;
+            let synced = written.and(writer.fsync().await);
+            synced.and(writer.close().await)
+        };
+        let fill_disk = async || {
+            let mut capacity = 128 << 20;
+            for _ in 0..4 {
+                world.set_capacity(&two.root.host(1), capacity);
+                two.io.sleep(5 * SECOND).await;
+                capacity -= two.admin.statfs().await?.free;
+            }
+            anyhow::Ok(())
+        };
+        // While a DataNode is away, only a waiting writer causes an eviction.
+        world.crash(&two.root.host(2));
+        two.admin.set_trash(&ROOT, true, 3600 * SECOND, 5).await?;
+        two.io.sleep(12 * SECOND).await;
+        for (deleted, written) in [("/up/p/old", "/new"), ("/old", "/up/p/new")] {
+            world.set_capacity(&two.root.host(1), 128 << 20);
+            two.io.sleep(3 * SECOND).await;
+            write(&two.admin, deleted, 2 << 20).await?;
+            two.admin.unlink(&ROOT, &at(deleted)).await?;
+            fill_disk().await?;
+            ensure!(two.admin.trash_bytes().await? == 2 << 20);
+            write(&two.client().await?, written, 300_000).await?;
+            ensure!(two.admin.trash_bytes().await? == 0);
+        }
+        // Without deleted files, a writer is not kept waiting.
+        fill_disk().await?;
+        let began_ns = two.io.mono_ns();
+        ensure!(errno_of(write(&two.admin, "/more", 300_000).await) == errno::ENOSPC);
+        ensure!(Duration::from_nanos(two.io.mono_ns() - began_ns) < 5 * SECOND);
+        Ok(())
+    })
+}
