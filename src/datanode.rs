@@ -137,7 +137,12 @@ async fn scrub(nodes: &[u64], find: &Find) -> anyhow::Result<()> {
 
 async fn remove(node: NodeId, force: bool, find: &Find) -> anyhow::Result<()> {
     let client = cluster::connect(find, "datanode").await?;
-    let removed = members::remove_datanode(&Io::real(), &client, node, force).await;
+    let mut removed = members::remove_datanode(&Io::real(), &client, node, force).await;
+    if let Err(error) = &removed
+        && let Some(cause) = crate::trash::causes::of_removal(&client, error).await
+    {
+        removed = Err(anyhow::anyhow!("{}; {cause}", crate::failure::line(error)));
+    }
     let closed = client.close().await;
     removed?;
     output::line(&format!("DataNode {node} was removed from the cluster"))?;

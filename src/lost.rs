@@ -104,9 +104,14 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     if all.is_empty() {
         return output::line("no unacknowledged data loss");
     }
+    let query = "? deleted(Ino, Path) :- lost(Ino: Ino), trash_entry(Path, Ino: Ino);";
+    let trashed = BTreeMap::from_iter(all_rows::<(u64, String)>(client, query).await?);
     let mut table = output::table(&["number", "file", "offset", "bytes", "time (UTC)", "effect"]);
     for Lost(loss, ino, offset, length, at, held) in &all {
-        let removed = || format!("(inode {ino}, removed)");
+        let removed = || match trashed.get(ino) {
+            Some(path) => format!("{path} (in the trash)"),
+            None => format!("(inode {ino}, removed)"),
+        };
         table.add_row([
             loss.to_string(),
             output::plain(&names.get(ino).cloned().unwrap_or_else(removed)),

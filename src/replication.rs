@@ -118,6 +118,8 @@ async fn follow<T: Report + PartialEq>(
 #[derive(Default)]
 pub struct Jobs {
     drains: Vec<drain::Progress>,
+    /// What the trash has to do with blocked drains.
+    hints: Vec<String>,
     balancer: Option<balance::Progress>,
     policies: Vec<policy::Installed>,
 }
@@ -135,8 +137,14 @@ impl Jobs {
                     .filter(balance::Progress::is_running)
                     .or(balancer);
             }
+            let drains = drain::all(partitions).await?;
+            let mut hints = Vec::new();
+            for drain in &drains {
+                hints.extend(drain.trash_cause(partitions).await);
+            }
             anyhow::Ok(Jobs {
-                drains: drain::all(partitions).await?,
+                drains,
+                hints,
                 balancer: match balancer {
                     None => balance::progress(client).await?,
                     running => running,
@@ -157,7 +165,12 @@ impl Jobs {
         let drains = self.drains.iter().map(ToString::to_string);
         let balancer = self.balancer.iter().map(ToString::to_string);
         let policies = self.policies.iter().map(ToString::to_string);
-        drains.chain(balancer).chain(policies).collect()
+        let hints = self.hints.iter().map(|hint| format!("hint: {hint}"));
+        drains
+            .chain(hints)
+            .chain(balancer)
+            .chain(policies)
+            .collect()
     }
 
     /// Adds the jobs to the JSON object of `boomfs status`.

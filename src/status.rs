@@ -30,10 +30,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let available = reports.iter().filter(|report| report.status.is_ok());
     let jobs = Jobs::read(&Vec::from_iter(available.map(|report| &report.client))).await?;
     let restores = open_restores(&reports).await?;
+    let in_trash = crate::trash::causes::of_status(&reports, !room(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
     client.close().await?;
     let insecure = cluster::is_insecure(&args.find)?;
-    let verdict = overall(&status, &reports);
+    let verdict = overall(&status, &reports) + &in_trash;
     if args.json {
         let mut all = as_json(id, &status);
         if let Some(all) = all.as_object_mut() {

@@ -1,6 +1,9 @@
 //! `boomfs trash`: configures, lists and empties the trash.
 
+pub mod causes;
+mod copy;
 mod restore;
+mod select;
 
 use crate::cli::Find;
 use crate::fs::RemotePath;
@@ -198,6 +201,17 @@ fn prefix(path: &RemotePath) -> String {
     text::literal(&bytes)
 }
 
+/// The partitions whose trash can have entries at or below a path. The root partition keeps those that were deleted
+/// before a directory became a partition.
+async fn holders(client: &Client, path: &RemotePath) -> anyhow::Result<Vec<Client>> {
+    let under = crate::partition::under(client, path).await?;
+    let holds = |number| number == 0 || under.iter().any(|(own, ..)| own.number == number);
+    let scope = client.scope().await?.into_iter();
+    Ok(scope
+        .filter_map(|(partition, client)| holds(partition.number).then_some(client))
+        .collect())
+}
+
 /// A row of `trash_entry`, in the order of the listing.
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
@@ -217,7 +231,7 @@ async fn list(client: &Client, path: &RemotePath, as_json: bool) -> anyhow::Resu
         prefix(path)
     );
     let mut entries: Vec<Entry> = Vec::new();
-    for (_, client, _) in crate::partition::under(client, path).await? {
+    for client in holders(client, path).await? {
         entries.extend(each_row(&client, &query).await?);
     }
     entries.sort_unstable();

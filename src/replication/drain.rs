@@ -90,6 +90,14 @@ impl fmt::Display for Progress {
 }
 
 impl Progress {
+    /// The part of the trash, if replicas have nowhere to go.
+    pub async fn trash_cause(&self, partitions: &[&Client]) -> Option<String> {
+        match self.stuck {
+            0 => None,
+            _ => crate::trash::causes::of_drain(partitions, self.node).await,
+        }
+    }
+
     /// Adds the progress of another partition. The state is that of the partition that is furthest from ready.
     fn add(&mut self, other: Progress) {
         let rank = |state: &str| {
@@ -201,8 +209,11 @@ async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Res
         "blocked" => bail!(
             "the {mode} of DataNode {node} is blocked: {} replica(s) have nowhere to go, because every other DataNode \
              in service is full or already has the block; it continues when you add a DataNode, free space or lower \
-             the replication, and `boomfs datanode resume {node}` cancels it",
-            last.stuck
+             the replication, and `boomfs datanode resume {node}` cancels it{}",
+            last.stuck,
+            last.trash_cause(&Vec::from_iter(&partitions(client).await?))
+                .await
+                .map_or(String::new(), |cause| format!("; {cause}"))
         ),
         "down" if mode == "drain" && !background => bail!(
             "DataNode {node} is down, so its blocks are re-replicated from other DataNodes; start it to continue the \

@@ -1,6 +1,8 @@
 //! `boomfs trash restore`: selects the entries of a tree and restores them level by level.
 
-use super::prefix;
+use super::copy::Copier;
+use super::select::{Entry, select};
+use super::{holders, prefix};
 use crate::cli::Find;
 use crate::failure::Tally;
 use crate::fs::RemotePath;
@@ -10,9 +12,7 @@ use anyhow::{Context, anyhow, bail};
 use boomfs_client::{At, Attr, Caller, Client, Error, Ino, Kind, SetAttr, errno};
 use boomfs_wire::{SetTime, text};
 use indicatif::ProgressBar;
-use serde::Deserialize;
-use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
@@ -42,25 +42,6 @@ pub struct Args {
     pub find: Find,
 }
 
-/// A deleted name.
-#[derive(Debug, Deserialize)]
-struct Entry {
-    /// Escaped as in query results.
-    path: String,
-    ino: Ino,
-    id: u64,
-    deleted: i64,
-    parent: Ino,
-    parent_mtime: i64,
-    is_dir: bool,
-}
-
-impl Entry {
-    fn depth(&self) -> usize {
-        self.path.matches('/').count()
-    }
-}
-
 pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
     let path = &args.path;
     let related = |variable| {
@@ -72,26 +53,27 @@ pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
         "? removing(count<*>) :- detached(Dir), directory_prefix(Dir, Prefix), {};",
         related("Prefix")
     );
-    let partitions = crate::partition::under(client, path).await?;
-    for (_, partition, _) in &partitions {
+    let partitions = holders(client, path).await?;
+    for partition in &partitions {
         while !rows::<(u64,)>(partition, &removing).await?.is_empty() {
             tracing::info!("waiting until the removal of {path} has finished");
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
     let recent = args.since.map_or(String::new(), |since| {
-        format!(", Deleted >= now() - {}", since.as_nanos())
+        format!(", Hidden > 0 || Deleted >= now() - {}", since.as_nanos())
     });
     let query = format!(
-        "? entries(Prefix + Name, Ino, Id, Deleted, Parent, Mtime, Saved > 0) :-
-            trash_policy(Emptied: Emptied), trashed(Ino, Id, Deleted, Parent, Name, _, Mtime), Deleted > Emptied{recent},
+        "? entries(Prefix + Name, Ino, Id, Deleted, Parent, Mtime, Saved > 0, Hidden > 0) :-
+            trash_policy(Emptied: Emptied), trashed(Ino, Id, Deleted, Parent, Name, _, Mtime), Deleted > Emptied,
             directory_prefix(Parent, Prefix), Own := Prefix + Name + \"/\", {},
-            Saved := count<*> {{ trashed_directory(Ino) }};",
+            Saved := count<*> {{ trashed_directory(Ino) }},
+            Hidden := count<*> {{ trashed_directory(Ino, Restored: true) }}{recent};",
         related("Own")
     );
     let depth = path.steps().count();
     let mut entries = Vec::new();
-    for (_, partition, _) in &partitions {
+    for partition in &partitions {
         entries.extend(each_row(partition, &query).await?);
     }
     let entries = select(entries, depth, args.id, args.to.is_some());
@@ -104,42 +86,19 @@ pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
         client,
         args,
         caller: cluster::caller()?,
+        copier: Copier::new(client).await?,
         progress: ProgressBar::new(entries.len() as u64),
         directories: HashMap::new(),
         recreated: HashMap::new(),
         tally: Tally::default(),
         restored: 0,
+        copied: 0,
         existing: 0,
     };
     for level in entries.chunk_by(|one, other| one.depth() == other.depth()) {
         restore.level(level).await?;
     }
     restore.finish(&entries).await
-}
-
-/// Chooses one version of each path, and sorts them by depth. `entries` are at, below or above the requested path, which
-/// has `depth` components. The contents of a directory that was deleted several times come only from the chosen version.
-fn select(mut entries: Vec<Entry>, depth: usize, id: Option<u64>, elsewhere: bool) -> Vec<Entry> {
-    entries.sort_by_cached_key(|entry| (entry.depth(), Reverse((entry.deleted, entry.id))));
-    let (mut paths, mut chosen, mut rejected) = (HashSet::new(), HashSet::new(), HashSet::new());
-    entries.retain(|entry| {
-        let fits = match entry.depth().cmp(&depth) {
-            std::cmp::Ordering::Less => entry.is_dir && !elsewhere,
-            std::cmp::Ordering::Equal => id.is_none_or(|id| id == entry.id),
-            _ if elsewhere || id.is_some() => chosen.contains(&entry.parent),
-            std::cmp::Ordering::Greater => !rejected.contains(&entry.parent),
-        };
-        let keep = fits && paths.insert(entry.path.clone());
-        if entry.is_dir && entry.depth() >= depth {
-            let versions = if keep { &mut chosen } else { &mut rejected };
-            versions.insert(entry.ino);
-        }
-        keep
-    });
-    if entries.last().is_some_and(|entry| entry.depth() < depth) {
-        entries.clear();
-    }
-    entries
 }
 
 /// An entry's position in its level, its destination, and the result of restoring it.
@@ -149,6 +108,7 @@ struct Restore<'a> {
     client: &'a Client,
     args: &'a Args,
     caller: Caller,
+    copier: Copier,
     progress: ProgressBar,
     /// Destination directories by path. `None` if one is unusable, which has been reported.
     directories: HashMap<Vec<u8>, Option<Ino>>,
@@ -156,6 +116,8 @@ struct Restore<'a> {
     recreated: HashMap<Ino, Ino>,
     tally: Tally,
     restored: u64,
+    /// The restored entries that were copied from another partition.
+    copied: u64,
     existing: u64,
 }
 
@@ -178,6 +140,13 @@ impl Restore<'_> {
             return *known;
         }
         let found = match self.client.lookup(&self.caller, &path.at(), false).await {
+            Err(error) if error.errno() == errno::ENOENT && self.may_create(path) => {
+                let base = Box::pin(self.directory(&path.parent())).await?;
+                self.create(base, path).await
+            }
+            found => found,
+        };
+        let found = match found {
             Ok(attr) if attr.kind == Kind::Dir => Ok(attr.ino),
             Ok(_) => Err(anyhow!(
                 "{path}: exists and is not a directory; move it away or use --to"
@@ -187,6 +156,42 @@ impl Restore<'_> {
         let found = self.progress.suspend(|| self.tally.take(found));
         self.directories.insert(path.bytes(), found);
         found
+    }
+
+    /// Whether a missing directory is created. Those above `--to` must exist.
+    fn may_create(&self, path: &RemotePath) -> bool {
+        let to = self.args.to.as_ref();
+        path.name().is_some() && to.is_none_or(|to| path.steps().any(|step| step == *to))
+    }
+
+    /// Creates a directory that is not in the trash. If its original still exists, it gets that one's mode and owner.
+    async fn create(&self, base: Ino, path: &RemotePath) -> Result<Attr, Error> {
+        let (client, caller) = (self.client, &self.caller);
+        let top = self.args.to.as_ref().unwrap_or(&self.args.path);
+        let mut original = self.args.path.at();
+        original
+            .path
+            .extend(path.at().path.into_iter().skip(top.steps().count()));
+        let original = match self.args.to {
+            Some(_) => client.lookup(caller, &original, false).await.ok(),
+            None => None,
+        };
+        let at = At {
+            base,
+            path: Vec::from_iter(path.name().cloned()),
+        };
+        let made = client.mkdir(caller, &at, 0o700).await?;
+        let Some(original) = original else {
+            return Ok(made);
+        };
+        let is_root = caller.uid == 0;
+        let set = SetAttr {
+            mode: Some(original.mode | 0o700),
+            uid: is_root.then_some(original.uid),
+            gid: is_root.then_some(original.gid),
+            ..SetAttr::default()
+        };
+        client.setattr(caller, &at, set).await
     }
 
     async fn level(&mut self, entries: &[Entry]) -> anyhow::Result<()> {
@@ -206,9 +211,14 @@ impl Restore<'_> {
             };
             let (client, caller) = (self.client.clone(), self.caller.clone());
             let (ino, id) = (entry.ino, entry.id);
-            running.spawn(
-                async move { (position, path, client.undelete(&caller, ino, id, at).await) },
-            );
+            if self.copier.is_needed(ino, base) {
+                let copy = self.copier.prepare(caller, entry, at).await?;
+                running.spawn(async move { (position, path, copy.run().await) });
+            } else {
+                running.spawn(async move {
+                    (position, path, client.undelete(&caller, ino, id, at).await)
+                });
+            }
             if running.len() >= WINDOW
                 && let Some(attempt) = running.join_next().await
             {
@@ -230,6 +240,7 @@ impl Restore<'_> {
         let error = match result {
             Ok(attr) => {
                 self.restored += 1;
+                self.copied += u64::from(attr.ino.partition() != entry.ino.partition());
                 if entry.is_dir {
                     self.directories.insert(path.bytes(), Some(attr.ino));
                     self.recreated.insert(entry.ino, attr.ino);
@@ -304,9 +315,11 @@ impl Restore<'_> {
         }
         running.join_all().await;
         self.progress.finish_and_clear();
-        let (restored, existing) = (self.restored, self.existing);
+        let (restored, copied, existing) = (self.restored, self.copied, self.existing);
         if self.args.json {
-            output::json(&serde_json::json!({"restored": restored, "existing": existing}))?;
+            output::json(
+                &serde_json::json!({"restored": restored, "existing": existing, "copied": copied}),
+            )?;
         } else if existing > 0 {
             output::line(&format!(
                 "entries restored: {restored}; left in the trash because their names exist: {existing}"
@@ -314,52 +327,11 @@ impl Restore<'_> {
         } else {
             output::line(&format!("entries restored: {restored}"))?;
         }
+        if copied > 0 && !self.args.json {
+            output::line(&format!(
+                "copied from another partition: {copied}; the originals stay in the trash until they expire"
+            ))?;
+        }
         self.tally.end()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `/a` was deleted twice, as inode 10 with `x` and as inode 20 with `y`. It exists again as inode 30.
-    fn selected(depth: usize, id: Option<u64>, elsewhere: bool) -> Vec<u64> {
-        let all = [
-            ("/a/x", 11, 10, false),
-            ("/a", 10, 1, true),
-            ("/a/y", 21, 20, false),
-            ("/a", 20, 1, true),
-            ("/a/y", 31, 30, false),
-        ];
-        let entries = all
-            .into_iter()
-            .zip(1..)
-            .map(|((path, ino, parent, is_dir), id)| Entry {
-                path: path.to_owned(),
-                ino: Ino(ino),
-                id,
-                deleted: 0,
-                parent: Ino(parent),
-                parent_mtime: 0,
-                is_dir,
-            });
-        let entries = entries.filter(|entry| depth < 2 || entry.path != "/a/y");
-        let chosen = select(entries.collect(), depth, id, elsewhere);
-        chosen.iter().map(|entry| entry.ino.0).collect()
-    }
-
-    #[test]
-    fn versions_of_a_directory_are_not_mixed() {
-        assert_eq!(selected(1, None, false), [20, 31]);
-        assert_eq!(selected(1, None, true), [20, 21]);
-        assert_eq!(selected(1, Some(2), false), [10, 11]);
-        assert_eq!(selected(1, Some(9), false), [0; 0]);
-    }
-
-    #[test]
-    fn a_file_brings_back_the_directories_above_it() {
-        assert_eq!(selected(2, None, false), [20, 11]);
-        assert_eq!(selected(2, None, true), [11]);
-        assert_eq!(selected(2, Some(9), false), [0; 0]);
     }
 }

@@ -1,8 +1,8 @@
 //! The trash, through mounts and the command line.
 
-use crate::lab;
-use anyhow::Result;
-use boomfs_tests::{Fuse, Mounts, Tree, Up, differences, fuse};
+use crate::{MINUTE, lab};
+use anyhow::{Result, ensure};
+use boomfs_tests::{Fuse, Mounts, Parts, Tree, Up, differences, fuse};
 
 /// Everything about a tree that a restore must bring back.
 const DESCRIBE: &str = "find tree -printf '%p %y %m %U %G %n %T@ %l\\n' | LC_ALL=C sort | cat -v";
@@ -100,4 +100,90 @@ fn versions_of_a_file_are_restored_without_overwriting() -> Result<()> {
     up.boomfs(&["trash", "empty"])?;
     assert!(refusal(&["trash", "restore", "/f", "--to", "/second"]).contains("no matching entry"));
     up.stop()
+}
+
+#[test]
+fn entries_are_restored_across_partitions_and_removed_directories() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    up.boomfs(&["trash", "enable"])?;
+    lab.sh(
+        &up.mount,
+        "mkdir -p old/sub logs/tree/private; echo old >old/sub/f; cd logs/tree
+        echo x >linked; ln linked private/again; ln -s linked symlink; mkfifo fifo
+        echo y | dd of=sparse bs=1M seek=3 status=none; truncate -s 5M sparse
+        chown -R 7:8 private; chmod 2750 private; chmod 4711 linked",
+    )?;
+    for name in ["logs/tree/private", "logs/tree/sparse"] {
+        let flags = rustix::fs::XattrFlags::empty();
+        rustix::fs::setxattr(up.mount.join(name), "user.note", b"\xff", flags)?;
+    }
+    let describe = format!("{DESCRIBE}; cat tree/linked tree/sparse | cksum");
+    let before = lab.sh(&up.mount.join("logs"), &describe)?;
+    lab.sh(&up.mount, "rm -r logs/tree old/sub/f")?;
+    up.stop()?;
+
+    let up = Up::start(&lab, &["--partition", "/logs"])?;
+    ensure!(
+        up.boomfs(&["trash", "ls", "/logs/tree"])?
+            .contains("/logs/tree/private/again")
+    );
+    ensure!(
+        up.boomfs(&["trash", "restore", "/logs"])?
+            .contains("another partition: 7")
+    );
+    assert_eq!(lab.sh(&up.mount.join("logs"), &describe)?, before);
+    for name in ["logs/tree/private", "logs/tree/sparse"] {
+        let mut value = [0];
+        rustix::fs::getxattr(up.mount.join(name), "user.note", &mut value[..])?;
+        assert_eq!(value, [0xff]);
+    }
+    lab.sh(&up.mount, "echo new >logs/tree/new; rm logs/tree/new")?;
+    up.boomfs(&["trash", "restore", "/logs/tree/new", "--to", "/new"])?;
+
+    up.boomfs(&["trash", "disable"])?;
+    lab.sh(&up.mount, "rm -r old")?;
+    up.boomfs(&["trash", "restore", "/old/sub/f"])?;
+    up.boomfs(&["trash", "enable"])?;
+    assert_eq!(
+        lab.sh(&up.mount, "cat new old/sub/f; rm old/sub/f")?,
+        "new\nold\n"
+    );
+    // The directories above this entry are not deleted.
+    up.boomfs(&["trash", "restore", "/old", "--to", "/beside"])?;
+    assert_eq!(lab.sh(&up.mount, "cat beside/sub/f")?, "old\n");
+    up.stop()
+}
+
+#[test]
+fn commands_name_the_trash_when_its_blocks_are_the_problem() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let parts = Parts::start(&lab, 1)?;
+    let boomfs = |args: &[&str]| lab.boomfs(&[args, &["--namenodes", &parts.address]].concat());
+    let verdict = |text: &str| {
+        let has = |status: &serde_json::Value| status["verdict"].to_string().contains(text);
+        parts.settled(MINUTE, has)
+    };
+    boomfs(&["trash", "enable"])?.ok()?;
+    lab.sh(&parts.mountpoint, "echo data >f; sync f; rm f")?;
+    let node =
+        verdict("the trash have 1 of the under-replicated")?["datanodes"][0]["node"].to_string();
+    let drain = boomfs(&["datanode", "drain", &node])?;
+    ensure!(
+        drain
+            .stderr
+            .contains("the trash holds 5 B, including 1 replica"),
+        "{drain}"
+    );
+    ensure!(boomfs(&["status"])?.ok()?.contains("hint: the trash holds"));
+    boomfs(&["datanode", "remove", &node, "--force"])?.ok()?;
+    verdict("the trash have 1 of the blocks without a live replica")?;
+    ensure!(boomfs(&["fsck"])?.ok()?.contains("/f is in the trash"));
+    Ok(())
 }
