@@ -33,7 +33,12 @@ pub fn text(path: &Path) -> std::result::Result<String, String> {
     }
     let text = String::from_utf8(bytes)
         .map_err(|why| format!("invalid UTF-8 at byte {}", why.utf8_error().valid_up_to()))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    let text = text.trim_start_matches('\u{feff}');
+    // Otherwise a comment would extend to the end of a file whose lines end in CR alone.
+    Ok(match text.contains('\n') {
+        true => text.to_owned(),
+        false => text.replace('\r', "\n"),
+    })
 }
 
 /// Whether a file is in Molly's Dedalus dialect, judging by its name.

@@ -8,7 +8,8 @@ use std::path::Path;
 
 const BOM: char = '\u{feff}';
 
-/// Decodes UTF-8, or UTF-16 that starts with a byte order mark, and drops that mark.
+/// Decodes UTF-8, or UTF-16 that starts with a byte order mark, and drops that mark. Lines end in LF or CRLF
+/// afterward.
 ///
 /// # Errors
 /// The bytes are in neither encoding.
@@ -32,7 +33,13 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
             format!("{why}; save the text as UTF-8"),
         )
     };
-    Ok(text.map_err(invalid)?.trim_start_matches(BOM).to_owned())
+    let text = text.map_err(invalid)?;
+    let text = text.trim_start_matches(BOM);
+    // Otherwise a comment would extend to the end of a file whose lines end in CR alone.
+    Ok(match text.contains('\n') {
+        true => text.to_owned(),
+        false => text.replace('\r', "\n"),
+    })
 }
 
 /// Reads a file and [decodes](decode) it.
@@ -71,6 +78,7 @@ mod tests {
         ] {
             assert_eq!(decode(bytes).unwrap(), "\u{e9}");
         }
+        assert_eq!(decode(b"a\rb\r").unwrap(), "a\nb\n");
         assert!(decode(b"\xff\xfea").is_err());
         let latin1 = decode(b"caf\xe9").unwrap_err().to_string();
         assert_eq!(latin1, "invalid UTF-8 at byte 3; save the text as UTF-8");
