@@ -476,7 +476,11 @@ fn one_that_has_left_and_does_not_know_it_is_told_and_keeps_nobody_from_leading(
         // It hears of no leader, and stands again and again. Its own connections last.
         cut(true);
         let mut raw = group.client(None).await;
-        raw.call(1, Op::RemoveNameNode { node }).await.unwrap();
+        // The leader first waits for a heartbeat from the other one that stays.
+        let early = raw.call(1, Op::RemoveNameNode { node }).await;
+        assert_eq!(early.unwrap_err().errno, 11);
+        group.io().sleep(Duration::from_millis(200)).await;
+        raw.call(2, Op::RemoveNameNode { node }).await.unwrap();
         group.changed().await;
         cut(false);
         // The two that are left need one another.
@@ -487,7 +491,8 @@ fn one_that_has_left_and_does_not_know_it_is_told_and_keeps_nobody_from_leading(
         // Whoever has not applied the change yet may hear it once more.
         io.sleep(Duration::from_secs(3)).await;
         let mut raw = group.client(None).await;
-        raw.call(1, mkdir("after")).await.unwrap();
+        // The same nonce resumes the session.
+        raw.call(3, mkdir("after")).await.unwrap();
         let mut raw = Raw::connect(&io, &addr(gone)).await;
         raw.hello(Peer::Observer { stale: true }).await;
         group.has_rows(raw, "? x(N) :- me(N, _);", 0).await;
