@@ -3,6 +3,7 @@
 #[path = "partitions/equivalence.rs"]
 mod equivalence;
 
+use crate::cluster::until;
 use crate::failover::check_histories;
 use crate::faults::{self, Fault};
 use crate::group::Group;
@@ -416,7 +417,11 @@ fn restricted_certificates_work_in_a_partition_until_they_are_revoked() -> Resul
 fn a_datanode_with_the_last_replica_of_another_partition_is_not_removed() -> Result<()> {
     with_two(2, async |_, two| {
         let file = put(&two.admin, &ROOT, &at("/up/p/f"), 1).await?;
-        let status = two.admin.select(1).await?.status().await?;
+        let partition = two.admin.select(1).await?;
+        // The report of the replica may arrive after the reply to the writer.
+        let reported = |rows: &[String]| !rows.is_empty();
+        until(&two.io, &partition, "? r(B) :- replica(B, _);", reported).await?;
+        let status = partition.status().await?;
         let holder = status
             .nodes
             .iter()
