@@ -29,6 +29,8 @@ pub enum Mistake {
     MadeAgainAs(u64),
     /// The first string is replaced by the second in the rule files.
     Rule(&'static str, &'static str),
+    /// Several such replacements.
+    Rules(&'static [(&'static str, &'static str)]),
 }
 
 #[cfg(feature = "planted")]

@@ -31,13 +31,16 @@ fn released(name: &str, text: &'static str) -> Cow<'static, str> {
 fn changed(text: Cow<'static, str>) -> Cow<'static, str> {
     match planted() {
         Some(Mistake::Rule(from, to)) if text.contains(from) => text.replace(from, to).into(),
+        Some(Mistake::Rules(all)) => all
+            .iter()
+            .fold(text, |text, (from, to)| text.replace(from, to).into()),
         _ => text,
     }
 }
 
 /// Whether a rule mutant is active.
 pub(crate) fn are_changed() -> bool {
-    matches!(planted(), Some(Mistake::Rule(..)))
+    matches!(planted(), Some(Mistake::Rule(..) | Mistake::Rules(_)))
 }
 
 /// The rule files as sources of the language.

@@ -2,6 +2,8 @@
 
 #[path = "everything/machines.rs"]
 mod machines;
+#[path = "everything/mistakes.rs"]
+mod mistakes;
 #[path = "everything/mount.rs"]
 mod mount;
 
