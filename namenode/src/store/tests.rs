@@ -272,7 +272,7 @@ fn a_folder_of_another_release_is_refused_and_stays_as_it_was() {
         let e = open(&io).await.unwrap_err();
         assert_eq!(
             e.to_string(),
-            "/nn/identity has format 5, but this release supports only formats up to 4; \
+            "/nn/identity has format 6, but this release supports only formats up to 5; \
              use the release that wrote it, or a newer one"
         );
         assert_eq!(files(&io).await, before);
