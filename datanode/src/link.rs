@@ -308,6 +308,8 @@ impl Link {
         let mut beat_at = None;
         let mut told = None;
         let mut told_load = [None, None, None];
+        let mut told_partitions = None;
+        self.report_partitions(writer, &mut told_partitions).await?;
         loop {
             let mut batch = queue.take();
             let now = io.mono_ns();
@@ -344,6 +346,10 @@ impl Link {
                         self.send(writer, told.insert(message)).await?;
                     }
                 }
+                // Otherwise the NameNode knows them all: it has named them on this connection.
+                if told_partitions.is_some() || self.context.partitions.has_removed() {
+                    self.report_partitions(writer, &mut told_partitions).await?;
+                }
                 beat_at = Some(now);
                 wait = HEARTBEAT;
             }
@@ -353,6 +359,21 @@ impl Link {
                 () = io.sleep(wait) => {}
             }
         }
+    }
+
+    /// Tells a NameNode of the root partition which other partitions are known here, unless that is what it was `told`.
+    async fn report_partitions(
+        &self,
+        writer: &mut WriteHalf,
+        told: &mut Option<ToNameNode>,
+    ) -> Result<(), Ended> {
+        if self.group.is_none()
+            && let Some(report) = self.context.partitions.report(&self.context.store)
+            && told.as_ref() != Some(&report)
+        {
+            self.send(writer, told.insert(report)).await?;
+        }
+        Ok(())
     }
 
     /// The reports that are sent when they have changed.
@@ -451,6 +472,11 @@ async fn read_orders(
         let word = match message {
             FromNameNode::Order { ballot, order } => (ballot, LeaderMessage::Order(order)),
             FromNameNode::Leads { ballot } => (ballot, LeaderMessage::Leads),
+            FromNameNode::DiscardPartition {
+                ballot,
+                number,
+                cluster,
+            } => (ballot, LeaderMessage::Discard(number, cluster)),
             other => {
                 if !learn(&context, &namenode, &other) && is_root {
                     context.namenodes.hear(&namenode, &other);
@@ -470,6 +496,8 @@ enum LeaderMessage {
     Order(Order),
     /// The sender has become leader and needs a full block report.
     Leads,
+    /// The replicas of this removed partition and group are no longer needed.
+    Discard(u32, ClusterId),
 }
 
 /// Executes one NameNode's commands.
@@ -493,6 +521,11 @@ impl Orders {
             match obeys {
                 Ok(true) => match word {
                     LeaderMessage::Order(order) => self.obey(order).await,
+                    LeaderMessage::Discard(number, group) if self.queue.partition == 0 => {
+                        let (partitions, store) = (&self.context.partitions, &self.context.store);
+                        partitions.discard(store, number, group).await;
+                    }
+                    LeaderMessage::Discard(..) => {}
                     LeaderMessage::Leads => {
                         tracing::info!(
                             "NameNode at {} is now the leader (ballot {ballot})",

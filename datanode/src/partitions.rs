@@ -1,6 +1,7 @@
 //! The partitions other than the root partition, and the links to their NameNodes.
 //!
-//! The list is stored, so that a DataNode serves them even if it starts while the root partition is down.
+//! The list is stored, so that a DataNode serves them even if it starts while the root partition is down. A removed
+//! partition stays in it without addresses.
 //!
 //! **Invariant:** a partition number is bound to one group of NameNodes for good, and durably before that group gets a
 //! block report. Another group with the same number would take all its blocks for garbage.
@@ -8,9 +9,10 @@
 use crate::context::Context;
 use crate::error::Error;
 use crate::link::{About, Link};
+use crate::store::{Store, detached};
 use boomfs_io::watch;
-use boomfs_wire::PartitionAddresses;
 use boomfs_wire::frame::{decode_record, encode_record};
+use boomfs_wire::{ClusterId, Generation, PartitionAddresses, ToNameNode};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +25,8 @@ const KIND: u16 = 0x204;
 const VERSION: u16 = 1;
 /// Pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
+/// Replicas that one order to discard a partition deletes.
+const DISCARDED_AT_ONCE: usize = 4096;
 
 type List = BTreeMap<u32, PartitionAddresses>;
 
@@ -46,6 +50,7 @@ impl Partitions {
             *latest = version;
             for new in partitions.iter().filter(|new| new.number != 0) {
                 match known.get(&new.number) {
+                    Some(old) if old.cluster != new.cluster && new.namenodes.is_empty() => {}
                     Some(old) if old.cluster != new.cluster => tracing::error!(
                         "not serving the new partition {}: this DataNode has the blocks of an earlier one with that \
                          number (group {:016x}); see docs/PARTITIONS.md",
@@ -57,6 +62,37 @@ impl Partitions {
             }
             true
         });
+    }
+
+    /// Whether some partition has been removed.
+    pub fn has_removed(&self) -> bool {
+        let (_, known) = self.0.get();
+        known.values().any(|known| known.namenodes.is_empty())
+    }
+
+    /// The message that tells the root partition which partitions are known here, unless there are none.
+    pub fn report(&self, store: &Store) -> Option<ToNameNode> {
+        let entry = |known: PartitionAddresses| {
+            let has_replicas = !store.blocks_of(known.number, 1).is_empty();
+            (known.number, known.cluster, has_replicas)
+        };
+        let partitions = Vec::from_iter(self.0.get().1.into_values().map(entry));
+        (!partitions.is_empty()).then_some(ToNameNode::Partitions { partitions })
+    }
+
+    /// Moves some replicas of a partition to the trash, provided that it has been removed and was served by this group.
+    pub async fn discard(&self, store: &Arc<Store>, number: u32, group: ClusterId) {
+        let is_removed =
+            |known: &PartitionAddresses| known.cluster == group && known.namenodes.is_empty();
+        if !self.0.get().1.get(&number).is_some_and(is_removed) {
+            return;
+        }
+        let blocks = store.blocks_of(number, DISCARDED_AT_ONCE).into_iter();
+        let blocks = Vec::from_iter(blocks.map(|block| (block, Generation(u64::MAX))));
+        let store = store.clone();
+        if let Err(why) = detached(async move { store.delete(&blocks).await }).await {
+            tracing::warn!("cannot delete replicas of the removed partition {number}: {why}");
+        }
     }
 }
 

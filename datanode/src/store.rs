@@ -254,6 +254,15 @@ impl Store {
         later.find(|replica| replica.info().is_some()).cloned()
     }
 
+    /// Up to `most` blocks of a partition that have a replica here, good or bad.
+    pub fn blocks_of(&self, partition: u32, most: usize) -> Vec<BlockId> {
+        let index = lock(&self.index);
+        let later = index.range(BlockId::first_of(partition)..);
+        let blocks = later.map(|(block, _)| *block);
+        let own = blocks.take_while(|block| block.partition() == partition);
+        own.take(most).collect()
+    }
+
     /// The number of replicas and their total bytes.
     pub fn size(&self) -> (u64, u64) {
         (lock(&self.index).len() as u64, self.shared.room.used())

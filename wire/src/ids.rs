@@ -61,6 +61,11 @@ impl Ino {
 }
 
 impl BlockId {
+    /// The lowest ID in the range of a partition.
+    pub fn first_of(partition: u32) -> BlockId {
+        BlockId(u64::from(partition) << 53)
+    }
+
     /// The partition whose file the block belongs to.
     pub fn partition(self) -> u32 {
         partition_of(self.0)

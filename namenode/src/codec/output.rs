@@ -44,6 +44,8 @@ pub enum Sent {
     OrderDelete,
     /// The partitions that a DataNode is to serve.
     Partitions,
+    /// Delete the replicas of a removed partition.
+    DiscardPartition,
 }
 
 /// The events that are sent to connections.
@@ -74,10 +76,13 @@ impl Outputs {
         ];
         let one = |(name, columns, sent)| Ok((event(program, name, columns)?, sent));
         // A server can run other rules than the filesystem's.
-        let partitions = one(("tell_partitions", 3, Sent::Partitions)).ok();
+        let optional = [
+            ("tell_partitions", 3, Sent::Partitions),
+            ("order_discard", 3, Sent::DiscardPartition),
+        ];
         all.into_iter()
             .map(one)
-            .chain(partitions.map(Ok))
+            .chain(optional.into_iter().map(one).filter(Result::is_ok))
             .collect::<Result<_, Misfit>>()
             .map(Outputs)
     }
@@ -246,6 +251,11 @@ pub(crate) fn message_for(
         (Sent::Partitions, [_, version, partitions]) => FromNameNode::Partitions {
             version: decode(version)?,
             partitions: decode(partitions)?,
+        },
+        (Sent::DiscardPartition, [_, number, group]) => FromNameNode::DiscardPartition {
+            ballot: cluster.ballot,
+            number: decode(number)?,
+            cluster: decode(group)?,
         },
         _ => return Err(bad("the columns of a message", row.as_bytes())),
     })

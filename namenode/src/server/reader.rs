@@ -695,6 +695,7 @@ impl Reader {
                     opened,
                     durable,
                 } => self.journal_position(node, [run, opened, durable]).await?,
+                ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
                 _ => return Err(Gone::Unexpected("DataNode")),
             }
         }

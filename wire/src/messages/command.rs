@@ -508,4 +508,29 @@ pub enum Op {
         /// Where its first NameNode listens, `host:port`.
         addr: String,
     },
+    /// Like [`Op::AddPartition`], for a group that has been a partition before and keeps its files.
+    ReattachPartition {
+        /// The empty directory that the group's top directory replaces.
+        dir: Ino,
+        /// The ID of the group.
+        cluster: ClusterId,
+        /// Where one of its NameNodes listens, `host:port`.
+        addr: String,
+        /// Its partition number.
+        number: u32,
+        /// Its top directory.
+        top: Ino,
+    },
+    /// Keeps an empty partition empty for 20 s, so that it can be removed. Fails with ENOTEMPTY if it has files.
+    /// Requires UID 0. Answer: [`Answer::Done`].
+    SealPartition,
+    /// Takes a partition out of the tree, whatever it contains. Requires UID 0. Answer: [`Answer::Done`].
+    RemovePartition {
+        /// Its number.
+        number: u32,
+        /// The ID of its group.
+        cluster: ClusterId,
+        /// DataNodes delete its replicas.
+        discard: bool,
+    },
 }

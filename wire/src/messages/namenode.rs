@@ -263,6 +263,12 @@ pub enum ToNameNode {
         /// The number of the last durable record.
         durable: u64,
     },
+    /// Tells the root partition which other partitions a DataNode knows, because a restore may have made it forget
+    /// some. Sent before the first block report unless there are none, and then on changes.
+    Partitions {
+        /// The number of each, the ID of its group, and whether the DataNode has replicas of it.
+        partitions: Vec<(u32, ClusterId, bool)>,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -468,6 +474,16 @@ pub enum FromNameNode {
         ballot: u64,
         /// The nonce of each member, and where it listens.
         members: Vec<(u64, String)>,
+    },
+    /// Orders a DataNode to move some replicas of a removed partition to its trash. The root partition repeats it until
+    /// [`ToNameNode::Partitions`] reports none.
+    DiscardPartition {
+        /// The ballot of the leader that gives the order.
+        ballot: u64,
+        /// The number of the partition.
+        number: u32,
+        /// The ID of its group.
+        cluster: ClusterId,
     },
 }
 

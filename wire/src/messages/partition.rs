@@ -46,6 +46,6 @@ pub struct PartitionAddresses {
     pub number: u32,
     /// The ID of its NameNodes.
     pub cluster: ClusterId,
-    /// Where they listen, `host:port`.
+    /// Where they listen, `host:port`. Empty if the partition has been removed.
     pub namenodes: Vec<String>,
 }

@@ -16,6 +16,39 @@ pub fn messages(book: &mut Book) {
             addr: "h:1".to_owned(),
         },
     );
+    book.op(
+        "reattach_partition",
+        Op::ReattachPartition {
+            dir: Ino(5),
+            cluster,
+            addr: "h:1".to_owned(),
+            number: 2,
+            top: Ino(6),
+        },
+    );
+    book.op("seal_partition", Op::SealPartition);
+    book.op(
+        "remove_partition",
+        Op::RemovePartition {
+            number: 2,
+            cluster,
+            discard: true,
+        },
+    );
+    book.add(
+        "to_namenode.partitions",
+        &ToNameNode::Partitions {
+            partitions: vec![(2, cluster, true)],
+        },
+    );
+    book.add(
+        "from_namenode.discard_partition",
+        &FromNameNode::DiscardPartition {
+            ballot: 9,
+            number: 2,
+            cluster,
+        },
+    );
     book.read("partitions", ReadOp::Partitions);
     book.read("reclaim_space", ReadOp::ReclaimSpace);
     book.read(

@@ -4,7 +4,10 @@ use super::{Gone, Reader};
 use crate::codec::event;
 use crate::codec::input::Packer;
 use crate::server::queue::What;
-use boomfs_wire::{BlockId, MAX_READ_RATES};
+use boomfs_wire::{BlockId, ClusterId, MAX_READ_RATES};
+
+/// A cluster has no more partition numbers than this.
+const MAX_PARTITIONS: usize = 1000;
 
 impl Reader {
     pub(super) async fn used(&mut self, node: u64, bytes: u64) -> Result<(), Gone> {
@@ -35,6 +38,21 @@ impl Reader {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).ints(report);
         self.queue_load("reports_position", row).await
+    }
+
+    pub(super) async fn partitions(
+        &mut self,
+        node: u64,
+        partitions: &[(u32, ClusterId, bool)],
+    ) -> Result<(), Gone> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).open();
+        for (number, cluster, has_replicas) in partitions.iter().take(MAX_PARTITIONS) {
+            row.open().uint(u64::from(*number)).uint(cluster.0);
+            row.bool(*has_replicas).close();
+        }
+        row.close();
+        self.queue_load("reports_partitions", row).await
     }
 
     /// A server can run other rules than the filesystem's, so the event is optional.
