@@ -235,6 +235,8 @@ pub const SEARCH_TTL: Duration = Duration::from_secs(1);
 pub const SEARCHES: usize = 4096;
 /// How long the partition map serves calls that must reach every partition.
 pub const MAP_TTL: Duration = Duration::from_secs(1);
+/// The map is fetched again after each [`MAP_TTL`], and after one more for every so many partitions in it.
+pub const PARTITIONS_PER_MAP_TTL: usize = 16;
 /// How long a listing waits for the attributes of a partition's top directory.
 pub const JUNCTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the renewal of streams waits for each partition.

@@ -76,11 +76,13 @@ impl Client {
 
     /// Flushes and closes all writers and ends the sessions. Returns the first error, but closes the client regardless.
     pub async fn close(&self) -> Result<(), Error> {
-        let mut result = Ok(());
-        for layers in self.router.all() {
+        // The first session ends last, because only it can learn that a partition which does not answer was removed.
+        let first = &self.router.first;
+        let mut result = flush_many(first.files.table.writers(), force_close).await;
+        for layers in self.router.all().skip(1) {
             result = result.and(close(&layers).await);
         }
-        result
+        result.and(close(first).await)
     }
 
     /// Runs a command exactly once, even across reconnects and NameNode restarts.
@@ -126,6 +128,7 @@ async fn close(Layers { meta, files, .. }: &Layers) -> Result<(), Error> {
         match meta.command(&Caller::CHECKED, Op::CloseSession, None).await {
             // If the leader ended the session and then failed, its successor reports the session as unknown.
             Ok(_) | Err(Error::SessionLost { .. }) => {}
+            Err(_) if meta.session.is_detached() => {}
             Err(why) => result = result.and(Err(why)),
         }
     }

@@ -1,4 +1,4 @@
-//! Listing, selecting and querying the partitions of a namespace.
+//! Listing, selecting, querying, adding and removing the partitions of a namespace.
 
 use crate::client::layer::Client;
 use crate::error::{Error, expect_done};
@@ -90,5 +90,54 @@ impl Client {
             addr: addr.to_owned(),
         };
         expect_done("add partition", &self.command(caller, op).await?)
+    }
+
+    /// Brings a partition that the root partition does not list back into the tree, in place of the empty directory `dir`.
+    /// `partition` has its number, group and top directory, and one of its NameNodes listens at `addr`.
+    ///
+    /// # Errors
+    /// As [`Client::add_partition`]; EEXIST if its number or that of its top directory is in use; ENODATA if its blocks
+    /// were discarded.
+    pub async fn reattach_partition(
+        &self,
+        caller: &Caller,
+        dir: Ino,
+        partition: &Partition,
+        addr: &str,
+    ) -> Result<(), Error> {
+        let op = Op::ReattachPartition {
+            dir,
+            cluster: partition.cluster,
+            addr: addr.to_owned(),
+            number: partition.number,
+            top: partition.root,
+        };
+        expect_done("attach partition", &self.command(caller, op).await?)
+    }
+
+    /// Checks that the selected partition is empty, and keeps it so for 20 s.
+    ///
+    /// # Errors
+    /// ENOTEMPTY if its directory or its trash has entries; EBUSY during its restore.
+    pub async fn seal_partition(&self, caller: &Caller) -> Result<(), Error> {
+        let answer = self.command(caller, Op::SealPartition).await?;
+        expect_done("seal partition", &answer)
+    }
+
+    /// Takes a partition out of the tree, whatever it contains, and leaves an empty directory. Its replicas stay on the
+    /// DataNodes unless `discard` is set. It can be repeated, also to discard them later.
+    pub async fn remove_partition(
+        &self,
+        caller: &Caller,
+        number: u32,
+        cluster: ClusterId,
+        discard: bool,
+    ) -> Result<(), Error> {
+        let op = Op::RemovePartition {
+            number,
+            cluster,
+            discard,
+        };
+        expect_done("remove partition", &self.command(caller, op).await?)
     }
 }

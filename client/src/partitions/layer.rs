@@ -59,6 +59,8 @@ pub(super) struct State {
     /// Partitions that a listing has waited for in vain.
     pub unresponsive: BTreeSet<u32>,
     settings: BTreeMap<&'static str, Setting>,
+    /// [`follow_map`] runs.
+    follows_map: bool,
 }
 
 pub struct Router {
@@ -184,12 +186,6 @@ impl Router {
                 self.this.clone(),
             );
             state.settings.values().for_each(|setting| setting(&layers));
-            if state.opened.is_empty() {
-                boomfs_io::spawn(follow_addresses(
-                    self.this.clone(),
-                    self.first.meta.io.clone(),
-                ));
-            }
             state.opened.insert(number, layers);
         }
         state.opened.get(&number).cloned().map(Cow::Owned)
@@ -255,15 +251,39 @@ impl Router {
                 if partition.number == own {
                     partition.cluster = meta.session.cluster();
                 }
-                if let Some(layers) = state.opened.get(&partition.number) {
-                    layers.meta.session.set_namenodes(&partition.namenodes);
-                }
             }
             state.map.update(own, partitions, asked_ns);
-            self.is_partitioned
-                .store(state.map.partitions.len() > 1, Ordering::Release);
+            let removed = state.update_sessions();
+            let is_partitioned = state.map.partitions.len() > 1;
+            self.is_partitioned.store(is_partitioned, Ordering::Release);
+            if is_partitioned && !std::mem::replace(&mut state.follows_map, true) {
+                boomfs_io::spawn(follow_map(self.this.clone(), meta.io.clone()));
+            }
+            drop(state);
+            for layers in removed {
+                tracing::info!("partition {} is no longer part of the tree", layers.number);
+                layers.meta.session.detach();
+            }
             Ok(())
         })
+    }
+}
+
+impl State {
+    /// Gives the sessions the addresses in the map, and takes out those of partitions that it no longer has.
+    fn update_sessions(&mut self) -> Vec<Layers> {
+        let mut removed = Vec::new();
+        for (number, layers) in std::mem::take(&mut self.opened) {
+            let session = &layers.meta.session;
+            match self.map.partitions.get(&number) {
+                Some(partition) if partition.cluster == session.cluster() => {
+                    session.set_namenodes(&partition.namenodes);
+                    self.opened.insert(number, layers);
+                }
+                _ => removed.push(layers),
+            }
+        }
+        removed
     }
 }
 
@@ -306,8 +326,8 @@ async fn reclaim_everywhere(router: Weak<Router>) -> bool {
     any
 }
 
-/// Fetches the map while a partition is unreachable, because all its NameNodes may have moved.
-async fn follow_addresses(router: Weak<Router>, io: Io) {
+/// Keeps the map current, because partitions can be removed or attached at another path, and their NameNodes can move.
+async fn follow_map(router: Weak<Router>, io: Io) {
     loop {
         io.sleep(limits::MAP_TTL).await;
         let Some(router) = router
@@ -316,16 +336,13 @@ async fn follow_addresses(router: Weak<Router>, io: Io) {
         else {
             return;
         };
-        if router
-            .all()
-            .any(|layers| !layers.meta.session.is_connected())
-        {
-            let _ = io
-                .timeout(
-                    limits::HELLO_DEADLINE,
-                    router.fetch_map(nanos(limits::MAP_TTL)),
-                )
-                .await;
-        }
+        let is_connected = |layers: Cow<'_, Layers>| layers.meta.session.is_connected();
+        let periods = match (router.all().all(is_connected), router.is_partitioned()) {
+            (false, _) => 0,
+            (true, true) => router.known_numbers().len() / limits::PARTITIONS_PER_MAP_TTL,
+            (true, false) => continue,
+        };
+        let fetch = router.fetch_map(periods as u64 * nanos(limits::MAP_TTL));
+        let _ = io.timeout(limits::HELLO_DEADLINE, fetch).await;
     }
 }

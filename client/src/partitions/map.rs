@@ -31,9 +31,12 @@ pub struct Entrance {
 }
 
 impl Map {
-    /// Adds partitions and updates their addresses. A follower's list may be behind, so none is removed.
+    /// Replaces the list.
     pub fn update(&mut self, first: u32, partitions: Vec<Partition>, now_ns: u64) {
         (self.first, self.fetched_ns) = (first, Some(now_ns));
+        self.partitions.clear();
+        self.tops.clear();
+        self.paths.clear();
         for partition in partitions {
             if partition.number != 0 && !partition.path.is_empty() {
                 self.tops.insert(partition.root, partition.number);

@@ -52,6 +52,8 @@ impl Router {
             op => (op, None),
         };
         let mut is_misrouted = false;
+        // Routing rewrites the paths, but the request starts over if its partition is removed meanwhile.
+        let mut unrouted = self.is_partitioned().then(|| op.clone());
         loop {
             let layers = self
                 .route(own, caller, targets::of_command(&mut op), is_misrouted)
@@ -60,7 +62,11 @@ impl Router {
                 .clone()
                 .map_or_else(|| Ok(op.clone()), |key| once(&op, key))?;
             let mut result = layers.meta.command(caller, sent, None).await;
-            if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
+            if let Some(first) =
+                unrouted.take_if(|_| result.is_err() && layers.meta.session.is_detached())
+            {
+                (op, is_misrouted) = (first, false);
+            } else if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
                 result
                     .iter_mut()
                     .for_each(|answer| self.note_owners(&layers, answer));
@@ -77,12 +83,17 @@ impl Router {
         mut op: ReadOp,
     ) -> Result<Answer, Error> {
         let mut is_misrouted = false;
+        let mut unrouted = self.is_partitioned().then(|| op.clone());
         loop {
             let layers = self
                 .route(own, caller, targets::of_read(&mut op), is_misrouted)
                 .await?;
             let result = layers.meta.read(caller, op.clone()).await;
-            if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
+            if let Some(first) =
+                unrouted.take_if(|_| result.is_err() && layers.meta.session.is_detached())
+            {
+                (op, is_misrouted) = (first, false);
+            } else if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
                 let mut answer = result?;
                 self.note_owners(&layers, &mut answer);
                 if matches!(answer, Answer::Entries { .. } | Answer::Names { .. }) {

@@ -58,7 +58,8 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::AnnounceDemand { ino, .. }
         | Op::TmpFile { dir: ino, .. }
         | Op::SetQuota { dir: ino, .. }
-        | Op::AddPartition { dir: ino, .. } => Target::Inode(*ino),
+        | Op::AddPartition { dir: ino, .. }
+        | Op::ReattachPartition { dir: ino, .. } => Target::Inode(*ino),
         // The number of a loss is that of a command, like an inode number.
         Op::ForgetLoss { loss } => Target::Inode(Ino(*loss)),
         _ => return None,

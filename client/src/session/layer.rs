@@ -11,6 +11,7 @@ use crate::sync::Mutex;
 use boomfs_io::{Io, watch};
 use boomfs_wire::frame::FrameError;
 use boomfs_wire::{Answer, Caller, ClusterId, Failure, Op, ReadOp, SessionId, errno};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -36,6 +37,8 @@ pub struct Session<H: Hooks> {
     reads: Arc<Semaphore>,
     pub(super) phase: watch::Sender<Phase>,
     pub stop: watch::Sender<bool>,
+    /// It was stopped because its partition has left the tree.
+    detached: AtomicBool,
 }
 
 /// A request whose reply has not been awaited yet.
@@ -78,6 +81,7 @@ impl<H: Hooks> Session<H> {
             reads: Arc::new(Semaphore::new(limits::READS_IN_FLIGHT)),
             phase: watch::Sender::new(Phase::Connecting),
             stop: watch::Sender::new(false),
+            detached: AtomicBool::new(false),
         }
     }
 
@@ -96,6 +100,16 @@ impl<H: Hooks> Session<H> {
         self.state().close();
         self.window.close();
         self.reads.close();
+    }
+
+    /// Like [`Session::stop`], because the partition has left the tree.
+    pub fn detach(&self) {
+        self.detached.store(true, Ordering::Release);
+        self.stop();
+    }
+
+    pub fn is_detached(&self) -> bool {
+        self.detached.load(Ordering::Acquire)
     }
 
     /// The session ID, or 0 if there is no session.
@@ -138,7 +152,13 @@ impl<H: Hooks> Session<H> {
     }
 
     pub fn closed(&self, what: impl ToString) -> Error {
-        Error::invalid(errno::ENOTCONN, what, "the client is closed")
+        let why = match self.is_detached() {
+            true => {
+                "its partition is no longer part of the tree; see `boomfs partition list --detached`"
+            }
+            false => "the client is closed",
+        };
+        Error::invalid(errno::ENOTCONN, what, why)
     }
 
     /// Queues a command without waiting for its reply.
