@@ -1,12 +1,18 @@
 //! `boomfs partition`, and how other commands reach all partitions.
 
+mod add;
+mod detached;
+mod remove;
+
+pub use add::{Candidate, attach, await_datanodes, empty_directory};
+pub use detached::{State, detached, next_number};
+
 use crate::cli::Find;
 use crate::failure::{Tally, Unreachable};
 use crate::fs::RemotePath;
-use crate::log::note;
-use crate::{cli, cluster, members, output};
-use anyhow::{Context, anyhow, bail, ensure};
-use boomfs_client::{Answer, Caller, Client, Config, Ino, Kind, Partition, ReadOp, Status, errno};
+use crate::{cli, cluster, output};
+use anyhow::{Context, anyhow, bail};
+use boomfs_client::{Client, Partition, Status};
 use boomfs_io::Io;
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
@@ -14,8 +20,6 @@ use std::time::Duration;
 
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(100);
-/// How long a new partition may take to start serving.
-const ATTACH: Duration = Duration::from_secs(60);
 /// How long a status report waits for each partition.
 const STATUS: Duration = Duration::from_secs(3);
 
@@ -28,7 +32,7 @@ pub struct Args {
 
 #[derive(clap::Subcommand, Debug)]
 enum Command {
-    /// Hand an empty directory to a NameNode that was started with --partition-of. This cannot be undone
+    /// Hand an empty directory to a NameNode that was started with --partition-of, or attach a detached partition there
     Add {
         /// The directory, as a path in the cluster; created if missing
         #[arg(value_name = "PATH")]
@@ -39,12 +43,18 @@ enum Command {
         #[command(flatten)]
         find: Find,
     },
+    /// Take a partition out of the tree, and leave an empty directory. Its blocks stay on the DataNodes
+    #[command(visible_alias = "rm")]
+    Remove(remove::Args),
     /// List the partitions with their NameNodes and sizes
     #[command(visible_alias = "ls")]
     List {
         /// Print one JSON object per partition
         #[arg(long)]
         json: bool,
+        /// List the partitions that were removed, or that a restored root partition does not know
+        #[arg(long)]
+        detached: bool,
         #[command(flatten)]
         find: Find,
     },
@@ -54,165 +64,18 @@ enum Command {
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let client = match &command {
         Command::Add { find, .. } => cluster::connect(find, "partition").await?,
+        Command::Remove(args) => cluster::connect(&args.find, "partition").await?,
         Command::List { find, .. } => cluster::observe(find, "partition", false).await?,
     };
     let outcome = match &command {
-        Command::Add { path, addr, find } => add(&client, find, path, addr).await,
+        Command::Add { path, addr, find } => add::run(&client, find, path, addr).await,
+        Command::Remove(args) => remove::run(&client, args).await,
+        Command::List { json, detached, .. } if *detached => detached::list(&client, *json).await,
         Command::List { json, .. } => list(&client, *json).await,
     };
     let closed = client.close().await;
     outcome?;
     Ok(closed?)
-}
-
-async fn add(client: &Client, find: &Find, path: &RemotePath, addr: &str) -> anyhow::Result<()> {
-    let caller = cluster::caller()?;
-    let io = crate::keys::client_io(find).await?;
-    let partition = attach(&io, client, [&caller, &caller], path, addr).await;
-    let partition = partition.with_context(|| format!("cannot add the partition {path}"))?;
-    output::line(&format!(
-        "partition {} is served at {path} by {addr}",
-        partition.number
-    ))?;
-    note!(
-        "boomfs: add further NameNodes with `boomfs namenode add --partition {path}`, and take a new backup, because \
-         earlier ones lack this partition"
-    );
-    Ok(())
-}
-
-/// Hands `path` to the group of the NameNode at `addr`, and waits until it serves files. It can be repeated. `owner`
-/// creates missing directories.
-pub async fn attach(
-    io: &Io,
-    client: &Client,
-    [owner, admin]: [&Caller; 2],
-    path: &RemotePath,
-    addr: &str,
-) -> anyhow::Result<Partition> {
-    let (group, root) = identify(io, addr).await?;
-    let partitions = client.partitions().await?;
-    ensure!(
-        group != root,
-        "{addr} is a NameNode of a root partition; start a new one on an empty data directory with --partition-of"
-    );
-    ensure!(
-        partitions.first().is_some_and(|own| own.cluster == root),
-        "{addr} was created for another cluster ({:016x})",
-        root.0
-    );
-    match partitions.iter().find(|known| known.cluster == group) {
-        Some(known) if known.path == path.bytes() => {}
-        Some(known) => bail!("{addr} already serves the partition {}", name(known)),
-        None => {
-            let dir = empty_directory(client, owner, path).await?;
-            client.add_partition(admin, dir, group, addr).await?;
-        }
-    }
-    let attached = async {
-        loop {
-            let found = client
-                .partitions()
-                .await?
-                .into_iter()
-                .find(|known| known.cluster == group && known.current);
-            match found {
-                Some(partition) => return anyhow::Ok(partition),
-                None => io.sleep(POLL).await,
-            }
-        }
-    };
-    let late = || {
-        format!(
-            "{addr} has not taken it over yet; check that it runs and can reach the root partition"
-        )
-    };
-    let partition = io.timeout(ATTACH, attached).await.with_context(late)??;
-    await_datanodes(io, client, partition.number).await?;
-    Ok(partition)
-}
-
-/// The ID of a NameNode's group, and that of its root partition.
-async fn identify(
-    io: &Io,
-    addr: &str,
-) -> anyhow::Result<(boomfs_client::ClusterId, boomfs_client::ClusterId)> {
-    let config = Config {
-        deadline: members::IDENTIFY,
-        ..Config::new(vec![addr.to_owned()], "partition")
-    };
-    let ask = async {
-        let client = Client::observer(io.clone(), config).await?;
-        let answer = client.read(&Caller::CHECKED, ReadOp::Partitions).await;
-        client.close().await?;
-        answer.map(|answer| (client.cluster(), answer))
-    };
-    let hint = || {
-        format!("cannot reach NameNode {addr}, which must already be running with --partition-of")
-    };
-    match ask.await.with_context(hint)? {
-        (group, Answer::Partitions { own: Some(0), .. }) => Ok((group, group)),
-        (group, Answer::Partitions { partitions, .. }) => {
-            Ok((group, partitions.first().map_or(group, |root| root.cluster)))
-        }
-        _ => bail!("NameNode {addr} sent an unexpected reply; check that it runs this release"),
-    }
-}
-
-/// Creates a directory and its ancestors if they are missing, and checks that it can become a partition.
-pub async fn empty_directory(
-    client: &Client,
-    owner: &Caller,
-    path: &RemotePath,
-) -> anyhow::Result<Ino> {
-    let partitions = client.partitions().await?;
-    if let Some(outer) = partitions
-        .iter()
-        .rfind(|known| known.number != 0 && known.contains(&path.bytes()))
-    {
-        bail!(
-            "it belongs to the partition {} already, and partitions do not nest",
-            name(outer)
-        );
-    }
-    for step in path.steps() {
-        match client.lookup(owner, &step.at(), true).await {
-            Err(why) if why.errno() == errno::ENOENT => {
-                client.mkdir(owner, &step.at(), 0o755).await
-            }
-            found => found,
-        }
-        .with_context(|| step.to_string())?;
-    }
-    let attr = client.lookup(owner, &path.at(), false).await?;
-    ensure!(attr.kind == Kind::Dir, "it is not a directory");
-    ensure!(
-        attr.ino != Ino::ROOT,
-        "the root directory belongs to the root partition"
-    );
-    ensure!(
-        attr.size == 0,
-        "the directory is not empty; add the partition at a new directory, and move the files there"
-    );
-    Ok(attr.ino)
-}
-
-/// Waits briefly until a partition has as many live DataNodes as the root partition, so that its first blocks get all
-/// their replicas.
-pub async fn await_datanodes(io: &Io, client: &Client, number: u32) -> anyhow::Result<()> {
-    let live = |status: Status| status.nodes.iter().filter(|node| node.live).count();
-    let wanted = live(client.select(0).await?.status().await?);
-    let partition = client.select(number).await?;
-    let assembled = async {
-        while live(partition.status().await?) < wanted {
-            io.sleep(POLL).await;
-        }
-        anyhow::Ok(())
-    };
-    io.timeout(crate::up::ASSEMBLY, assembled).await.unwrap_or_else(|_| {
-        tracing::warn!("not all DataNodes serve partition {number}; those of an earlier release must be upgraded");
-        Ok(())
-    })
 }
 
 /// The path or number of a partition, for display.
@@ -304,7 +167,9 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
             namenodes,
         ]);
     }
-    output::line(&table.to_string())
+    output::line(&table.to_string())?;
+    detached::mention(client).await;
+    Ok(())
 }
 
 /// Applies `--partition`. The client is closed if there is no such partition.

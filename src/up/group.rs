@@ -3,7 +3,9 @@
 use super::Args;
 use crate::account::ADMIN;
 use crate::cluster::{self, ClusterFile, DataDir};
+use crate::fs::RemotePath;
 use crate::keys::{self, Issuer};
+use crate::partition::{Candidate, State};
 use crate::{members, partition};
 use anyhow::Context;
 use boomfs_client::{Client, NodeId};
@@ -13,7 +15,10 @@ use boomfs_namenode::server::partition::{found, set_root_addresses};
 use boomfs_namenode::store::Folder;
 use boomfs_namenode::{Config, Founding, Server};
 use boomfs_wire::part;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// Partition numbers are below this.
+const MAX_PARTITIONS: usize = 1000;
 
 /// The running NameNodes of a further partition.
 pub struct Group {
@@ -168,34 +173,16 @@ impl Starter<'_> {
             }
             let add = async {
                 partition::empty_directory(client, &owner, path).await?;
-                // An interrupted start may have left a group without a directory.
-                let is_spare =
-                    |server: &&Server| known.iter().all(|known| known.cluster != server.cluster());
-                loop {
-                    match groups
-                        .iter()
-                        .filter_map(|group| group.namenodes.first())
-                        .find(is_spare)
-                    {
-                        Some(spare) => {
-                            return partition::attach(
-                                io,
-                                client,
-                                [&owner, &ADMIN],
-                                path,
-                                spare.addr(),
-                            )
-                            .await;
-                        }
+                let addr = loop {
+                    match unlisted_group(io, client, groups, path).await? {
+                        Some(addr) => break addr,
                         None => {
-                            // The directory of a lost partition stays free for its restore.
-                            let taken = known.iter().map(|known| known.number as usize);
-                            let last = taken.chain(folder.partitions()?).max().unwrap_or(0);
-                            self.group(io, &folder.partition(last + 1), root, groups)
-                                .await?;
+                            let new = new_folder(client, folder).await?;
+                            self.group(io, &new, root, groups).await?;
                         }
                     }
-                }
+                };
+                partition::attach(io, client, [&owner, &ADMIN], path, &addr).await
             };
             add.await
                 .with_context(|| format!("cannot add the partition {path}"))?;
@@ -212,6 +199,67 @@ impl Starter<'_> {
                 partition::await_datanodes(io, client, known.number).await?;
             }
         }
-        Ok(())
+        warn_of_unlisted(client, groups).await
     }
+}
+
+/// A NameNode of the group that is to serve `path`: the latest that served it before and still has its blocks, or else
+/// one that an interrupted start left without a directory.
+async fn unlisted_group(
+    io: &Io,
+    client: &Client,
+    groups: &[Group],
+    path: &RemotePath,
+) -> anyhow::Result<Option<String>> {
+    let (listed, detached) = (
+        client.partitions().await?,
+        partition::detached(client).await?,
+    );
+    let mut spare = None;
+    for server in groups
+        .iter()
+        .rev()
+        .filter_map(|group| group.namenodes.first())
+    {
+        let former = detached.iter().find(|one| one.cluster == server.cluster());
+        if listed.iter().any(|known| known.cluster == server.cluster())
+            || former.is_some_and(|one| one.state == State::Discarded)
+        {
+            continue;
+        }
+        let addr = server.addr().to_owned();
+        match Candidate::ask(io, &addr).await?.served {
+            Some(own) if own.path == path.bytes() => return Ok(Some(addr)),
+            None if former.is_none() => spare = Some(addr),
+            _ => {}
+        }
+    }
+    Ok(spare)
+}
+
+/// The directory for a new group, named after the number that its partition will get.
+async fn new_folder(client: &Client, folder: &DataDir) -> anyhow::Result<PathBuf> {
+    let next = partition::next_number(client).await?;
+    let numbers = next.into_iter().flat_map(|next| next..MAX_PARTITIONS);
+    let mut paths = numbers.map(|number| folder.partition(number));
+    let unused = paths.find(|path| !path.exists());
+    unused.context("all partition numbers have been used")
+}
+
+/// Names the groups that run although they serve no part of the tree.
+async fn warn_of_unlisted(client: &Client, groups: &[Group]) -> anyhow::Result<()> {
+    let listed = client.partitions().await?;
+    for Group { folder, namenodes } in groups {
+        if let Some(server) = namenodes.first()
+            && listed.iter().all(|known| known.cluster != server.cluster())
+        {
+            tracing::warn!(
+                "the partition in {} is not part of the tree; attach it with `boomfs partition add PATH {}`, or delete \
+                 that directory if its files are no longer needed",
+                folder.path.display(),
+                server.addr()
+            );
+        }
+    }
+    Ok(())
 }

@@ -2,6 +2,8 @@
 
 #[path = "partitions/equivalence.rs"]
 mod equivalence;
+#[path = "partitions/lifecycle.rs"]
+mod lifecycle;
 
 use crate::cluster::until;
 use crate::failover::check_histories;

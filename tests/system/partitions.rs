@@ -167,6 +167,62 @@ fn administration_covers_every_partition() -> Result<()> {
 }
 
 #[test]
+fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &TWO)?;
+    let refuses = |up: &Up, args: &[&str], why: &str| {
+        let refusal = refusal(up.boomfs(&[&["partition"], args].concat()));
+        ensure!(refusal.contains(why), "{args:?}: {refusal}");
+        Ok(())
+    };
+    let shows = |up: &Up, script: &str, expected: &str| {
+        eventually(MINUTE, script, || {
+            let shown = lab.sh(&up.mount, script)?;
+            ensure!(shown == expected, "{shown}");
+            Ok(())
+        })
+    };
+    lab.sh(&up.mount, "echo text >a/f; sync a/f")?;
+    let addr = up.status()?["partitions"][1]["addresses"][0].clone();
+    let addr = addr.as_str().unwrap_or_default();
+    refuses(&up, &["remove", "/"], "it is the root partition")?;
+    refuses(&up, &["remove", "/c"], "there is no such partition")?;
+    refuses(&up, &["remove", "/a", "--discard"], "it is not empty")?;
+    up.boomfs(&["partition", "remove", "/deep/b"])?;
+    up.boomfs(&["partition", "remove", "/deep/b"])?;
+    up.boomfs(&["partition", "remove", "/a", "--force"])?;
+    shows(&up, "find . -mindepth 1 | sort", "./a\n./deep\n./deep/b\n")?;
+    assert_eq!(up.status()?["verdict"], "healthy");
+
+    up.boomfs(&["partition", "add", "/deep/c", addr])?;
+    up.boomfs(&["partition", "add", "/deep/c", addr])?;
+    shows(&up, "cat deep/c/f; ls a", "text\n")?;
+    up.boomfs(&["fsck", "--strict"])?;
+    up.boomfs(&["partition", "remove", "/deep/c", "--force"])?;
+    up.stop()?;
+
+    // One group returns with its files, and the other is gone.
+    std::fs::remove_dir_all(lab.path("data/partition-2"))?;
+    let up = Up::start(&lab, &["--partition", "/deep/c", "--partition", "/new"])?;
+    ensure!(lab.path("data/partition-3").is_dir());
+    shows(&up, "cat deep/c/f", "text\n")?;
+    up.boomfs(&["partition", "remove", "1", "--force", "--discard"])?;
+    eventually(MINUTE, "the discard", || {
+        let listed = up.boomfs(&["partition", "list", "--detached", "--json"])?;
+        let first: Value = serde_json::from_str(listed.lines().next().unwrap_or_default())?;
+        ensure!(
+            first["state"] == "discarded" && first["datanodes"] == 0,
+            "{listed}"
+        );
+        Ok(())
+    })?;
+    up.stop()
+}
+
+#[test]
 fn a_running_cluster_gains_a_partition_and_refuses_mistakes() -> Result<()> {
     let lab = lab()?;
     let mut cluster = Cluster::start(&lab.plan(1, 1))?;
