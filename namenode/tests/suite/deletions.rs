@@ -48,6 +48,17 @@ fn a_crashed_datanode_does_not_make_a_live_replica_excess() {
 }
 
 #[test]
+fn a_removed_datanode_does_not_make_a_live_replica_excess() {
+    let (mut c, mut a, nodes, block) = lowered(0);
+    pass(&mut c, &a, &nodes[1..], 3);
+    let remove = cmd("remove_datanode", 0, "", [i(nodes[0].1), b(true)]);
+    c.ok(&mut a, remove);
+    pass(&mut c, &a, &nodes[1..], 3);
+    assert_eq!(c.deletions(), []);
+    assert_eq!(located(&mut c, block), [nodes[1].1]);
+}
+
+#[test]
 fn a_restarted_datanode_confirms_its_replicas_with_its_block_report() {
     let (mut c, a, nodes, block) = lowered(0);
     c.greet("d1", nodes[0].1, 1, "d1:1");
