@@ -52,8 +52,8 @@ fn lose_behind(replica: &Path, chunks: u64) -> Result<()> {
 
 /// Empties a journal file. Its position moves ahead, because one that went back would show an outdated directory.
 fn drop_records(journal: &Path) -> Result<()> {
-    let mut header = std::fs::read(journal)?;
-    header.truncate(64);
+    let mut header = [0; 64];
+    std::fs::File::open(journal)?.read_exact_at(&mut header, 0)?;
     let first = u64::from_le_bytes(header[24..32].try_into()?) + (1 << 20);
     header[24..32].copy_from_slice(&first.to_le_bytes());
     let sum = crc32c(&header[..60]);

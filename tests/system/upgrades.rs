@@ -8,6 +8,7 @@ use boomfs_io::trust::{Authority, Badge};
 use boomfs_tests::{Fuse, Lab, Up, eventually, fuse};
 use boomfs_wire::part;
 use std::fs;
+use std::os::unix::fs::FileExt;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
@@ -198,10 +199,11 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
         ("datanode-2", part::DATANODE, 52),
     ] {
         let dir = lab.path("data").join(name);
-        let identity = fs::read(dir.join("identity"))?;
+        let mut nonce = [0; 8];
+        fs::File::open(dir.join("identity"))?.read_exact_at(&mut nonce, offset)?;
         let badge = Badge {
             part: role.to_owned(),
-            number: u64::from_le_bytes(identity[offset..offset + 8].try_into()?),
+            number: u64::from_le_bytes(nonce),
         };
         keyring::write(
             &dir.join(CERTIFICATE),
