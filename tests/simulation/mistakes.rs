@@ -17,7 +17,7 @@ const SEEDS: u64 = 500;
 const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
     (
         "promises and votes are told before they are stored",
-        49,
+        179,
         Some(Mistake::TellsBeforeStored),
     ),
     (
@@ -50,10 +50,10 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
         3,
         Some(Mistake::NotesAppliedTooSoon),
     ),
-    ("one that lost its disk votes as before", 114, None),
+    ("one that lost its disk votes as before", 123, None),
     (
         "a retry is applied twice",
-        6,
+        5,
         Some(Mistake::Rule(
             "expects(Session, max(Next, Ack + 1), Ack, Old)",
             "expects(Session, Ack + 1, Ack, Old)",

@@ -96,7 +96,7 @@ fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
         fault: "restore-twice",
         replication: 1,
         symptom: "synced data",
-        seed: 11,
+        seed: 9,
     }
     .is_killed()
 }
