@@ -591,7 +591,13 @@ impl Chaos {
         self.target.namenode(leader, Deed::Kill)?;
         // Restart immediately: with a member removed, the quorum may need this node.
         self.target.namenode(leader, Deed::Start)?;
-        change.end()?;
+        match change.end() {
+            // The new leader waits only a few seconds for a NameNode that the majority needs.
+            Err(refusal) if format!("{refusal:#}").contains("no live majority") => {
+                self.target.begin(args)?.end()?
+            }
+            ended => ended?,
+        };
         Ok(leader + 1)
     }
 
