@@ -33,11 +33,17 @@ pub(crate) fn file_attr(attr: &Attr) -> FileAttr {
     }
 }
 
-/// How long the kernel may cache a name. It opens FIFOs and devices without a request that could check the name.
+/// Whether using a name takes a request that can check it. The kernel follows symbolic links and opens FIFOs and
+/// devices by itself.
+pub(crate) fn is_checked_later(attr: &FileAttr) -> bool {
+    !matches!(attr.kind, FileType::Symlink | FileType::NamedPipe) && attr.rdev == 0
+}
+
+/// How long the kernel may cache a name.
 pub(crate) fn entry_ttl(attr: &FileAttr, ttl: Duration) -> Duration {
-    match attr.kind == FileType::NamedPipe || attr.rdev != 0 {
-        true => Duration::ZERO,
-        false => ttl,
+    match is_checked_later(attr) {
+        true => ttl,
+        false => Duration::ZERO,
     }
 }
 

@@ -118,7 +118,7 @@ macro_rules! answer {
         $self.serve($ticket.call, async move {
             let mut work = pin!(async {
                 $ticket.predecessors().await;
-                $state.recognize_retry(&$ticket).await;
+                $state.admit(&$ticket).await?;
                 $work.await
             });
             match $ticket.run(work.as_mut()).await {
@@ -356,7 +356,7 @@ impl Filesystem for Kernel {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Link, request, parent).and(number);
-        answer!(self, ticket, reply, |state| state.link(&ticket, caller, ino(number), at),
+        answer!(self, ticket, reply, |state| state.link(caller, ino(number), at),
             attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }

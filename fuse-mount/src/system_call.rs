@@ -28,8 +28,10 @@ const REMOVEXATTRAT: c_long = 466;
 /// What a system call does with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Inspects or opens a file that may exist.
-    Find,
+    /// Reads attributes.
+    Inspect,
+    /// Opens a file that may exist.
+    Open,
     /// Adds a name. The kernel does not retry if the lookup of that name fails with ESTALE.
     Add,
     /// Adds the name of a socket. The kernel does not retry at all.
@@ -113,8 +115,8 @@ impl SystemCall {
             | libc::SYS_getxattr
             | libc::SYS_lgetxattr
             | libc::SYS_listxattr
-            | libc::SYS_llistxattr => Purpose::Find,
-            libc::SYS_openat if !self.has_flag(2, libc::O_EXCL) => Purpose::Find,
+            | libc::SYS_llistxattr => Purpose::Inspect,
+            libc::SYS_openat if !self.has_flag(2, libc::O_EXCL) => Purpose::Open,
             libc::SYS_mkdirat | libc::SYS_mknodat | libc::SYS_symlinkat | libc::SYS_linkat => {
                 Purpose::Add
             }
@@ -140,9 +142,9 @@ impl SystemCall {
     fn legacy_purpose(&self) -> Purpose {
         match self.number {
             libc::SYS_stat | libc::SYS_lstat | libc::SYS_access | libc::SYS_readlink => {
-                Purpose::Find
+                Purpose::Inspect
             }
-            libc::SYS_open if !self.has_flag(1, libc::O_EXCL) => Purpose::Find,
+            libc::SYS_open if !self.has_flag(1, libc::O_EXCL) => Purpose::Open,
             libc::SYS_mkdir | libc::SYS_mknod | libc::SYS_symlink | libc::SYS_link => Purpose::Add,
             libc::SYS_chmod
             | libc::SYS_chown
@@ -167,7 +169,7 @@ mod tests {
     #[test]
     fn arguments_decide_the_purpose() {
         for (number, arguments, purpose) in [
-            (libc::SYS_openat, "0xffffff9c 0x7f00 0x41", Purpose::Find),
+            (libc::SYS_openat, "0xffffff9c 0x7f00 0x41", Purpose::Open),
             (libc::SYS_openat, "0xffffff9c 0x7f00 0xc1", Purpose::Other),
             (libc::SYS_utimensat, "0x3 0x7f00 0x0", Purpose::Change),
             (libc::SYS_utimensat, "0x3 0x0 0x0", Purpose::Other),

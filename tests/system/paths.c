@@ -8,7 +8,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/un.h>
 #include <sys/wait.h>
 #include <sys/xattr.h>
 #include <unistd.h>
@@ -59,7 +61,7 @@ static const char *through(int fd) {
 }
 
 enum call { READ, APPEND, OVERWRITE, TRUNCATE, LINK, CHMOD, CHOWN, UTIMENS, SETXATTR, REMOVEXATTR, CALLS };
-enum change { REPLACE, REPLACE_LINKED, ROTATE, ROTATE_DIRECTORY, REMOVE, CHANGES };
+enum change { REPLACE, REPLACE_LINKED, ROTATE, ROTATE_DIRECTORY, REDIRECT, REMOVE, CHANGES };
 
 /* Makes a call on HERE/f. If it succeeds, checks that it reached THERE/f. */
 static int make_call(enum call call) {
@@ -86,9 +88,16 @@ static void make_file(const char *path, const char *text, enum call call) {
     if (call == REMOVEXATTR) CHECK(!setxattr(path, "user.a", "a", 1, 0));
 }
 
+/* Makes the name of this case a symbolic link to a new directory. */
+static void make_linked_directory(const char *suffix) {
+    CHECK(!mkdir(THERE(suffix), 0755) && !symlink(strrchr(THERE(suffix), '/') + 1, THERE(".symlink")));
+    CHECK(!rename(THERE(".symlink"), THERE("")));
+}
+
 static void changed_file(enum call call, enum change change, int held) {
     snprintf(name, sizeof name, "file-%d-%d-%d", call, change, held);
-    CHECK(!mkdir(THERE(""), 0755));
+    if (change == REDIRECT) make_linked_directory(".1");
+    else CHECK(!mkdir(THERE(""), 0755));
     make_file(THERE("/f"), "old", call);
     if (change == REPLACE_LINKED) CHECK(!link(THERE("/f"), THERE(".other")));
     int old = open(THERE("/f"), O_RDONLY), holder = open(HERE("/f"), held ? O_RDONLY : O_PATH);
@@ -96,6 +105,7 @@ static void changed_file(enum call call, enum change change, int held) {
     if (change == REMOVE) CHECK(!unlink(THERE("/f")));
     if (change == ROTATE) CHECK(!rename(THERE("/f"), THERE("/f.1")));
     if (change == ROTATE_DIRECTORY) CHECK(!rename(THERE(""), THERE(".1")) && !mkdir(THERE(""), 0755));
+    if (change == REDIRECT) make_linked_directory(".2");
     if (change != REMOVE) {
         make_file(THERE("/new"), "new", call);
         CHECK(!rename(THERE("/new"), THERE("/f")));
@@ -153,11 +163,15 @@ static int count_entries(const char *path) {
     return count;
 }
 
-static void replaced_directory(int call, int had_file) {
-    snprintf(name, sizeof name, "directory-%d-%d", call, had_file);
+enum former { EMPTY, EMPTIED, RENAMED, FORMERS };
+
+static void replaced_directory(int call, enum former former) {
+    snprintf(name, sizeof name, "directory-%d-%d", call, former);
     CHECK(!mkdir(THERE(""), 0755) && !put(THERE(".outside"), O_CREAT, "outside"));
-    if (had_file) CHECK(!put(THERE("/f"), O_CREAT, "old") && !access(HERE("/f"), F_OK) && !unlink(THERE("/f")));
+    if (former != EMPTY) CHECK(!put(THERE("/f"), O_CREAT, "old") && !access(HERE("/f"), F_OK));
     CHECK(!access(HERE(""), F_OK));
+    if (former == EMPTIED) CHECK(!unlink(THERE("/f")));
+    if (former == RENAMED) CHECK(!mkdir(THERE("/sub"), 0755) && !rename(THERE(""), THERE(".old")));
     replace_directory();
     int fd, entries = 3;
     switch (call) {
@@ -177,8 +191,9 @@ static void replaced_directory(int call, int had_file) {
     case 13: fd = open(HERE(""), O_TMPFILE | O_WRONLY, 0644); CHECK(fd >= 0 && !close(fd)); entries = 2; break;
     case 14: CHECK(!chmod(HERE(""), 0700) && (status(THERE("")).st_mode & 0777) == 0700); entries = 2; break;
     case 15: FAILS(put(HERE("/f"), O_CREAT | O_EXCL, ""), EEXIST); entries = 2; break;
-    default: FAILS(mkdir(HERE("/sub"), 0755), unseen ? ESTALE : EEXIST); entries = 2;
+    default: FAILS(mkdir(HERE("/sub"), 0755), unseen && former != RENAMED ? ESTALE : EEXIST); entries = 2;
     }
+    if (former == RENAMED) CHECK(count_entries(THERE(".old")) == 2 && holds(THERE(".old/f"), "old"));
     CHECK(count_entries(THERE("")) == entries);
 }
 
@@ -197,7 +212,11 @@ static void removed_working_directory(void) {
     CHECK(count_entries(HERE("")) == 2 && !chdir(HERE("")));
     CHECK(!rename(THERE(""), THERE(".moved")));
     CHECK(!put("f", O_APPEND, "+") && !chmod("f", 0600) && count_entries(".") == 2);
-    CHECK(!chdir("/") && holds(THERE(".moved/f"), "new+"));
+    struct sockaddr_un address = {AF_UNIX, "socket"};
+    int listener = socket(AF_UNIX, SOCK_STREAM, 0);
+    CHECK(!bind(listener, (struct sockaddr *)&address, sizeof address) && !close(listener));
+    CHECK(!put("g", O_CREAT, "") && !mkdir("d", 0755) && !rename("g", "d/g") && !unlink("socket"));
+    CHECK(!chdir("/") && holds(THERE(".moved/f"), "new+") && holds(THERE(".moved/d/g"), ""));
 }
 
 static void removed_after_listing(int call) {
@@ -216,7 +235,6 @@ static void removed_after_listing(int call) {
 
 static void changed_files(int call) {
     for (int change = 0; change < CHANGES; change++) {
-        if (call == READ && change == ROTATE_DIRECTORY) continue;
         int may_hold = !unseen || call < CHMOD;
         changed_file(call, change, may_hold && change != REPLACE_LINKED);
         if (may_hold && change == REPLACE) changed_file(call, change, 0);
@@ -224,8 +242,9 @@ static void changed_files(int call) {
 }
 
 static void replaced_directories(int call) {
-    replaced_directory(call, 0);
-    replaced_directory(call, 1);
+    for (int former = 0; former < FORMERS; former++)
+        /* Without /proc, the mount cannot tell mkfifo from bind, or chmod from fchmod. */
+        if (!(unseen && former == RENAMED && (call == 4 || call == 14))) replaced_directory(call, former);
 }
 
 /* Runs the cases concurrently, since they mostly wait. */

@@ -4,7 +4,6 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use super::revalidate::Depth;
 use crate::caller::Requester;
 use crate::convert::Opened;
 use crate::handles::OpenFile;
@@ -89,16 +88,13 @@ impl State {
         file: &OpenFile,
         kill_set_id: bool,
     ) -> Result<FopenFlags, Errno> {
-        let Opened {
-            write, truncate, ..
-        } = file.opened;
-        let mut attr = match (truncate, write) {
-            (true, _) => {
+        let truncate = file.opened.truncate;
+        let mut attr = match truncate {
+            true => {
                 self.truncate_at_open(ticket, who, file, kill_set_id)
                     .await?
             }
-            (false, true) => self.check_open(ticket, file.ino, Depth::Path).await?,
-            (false, false) => self.check_open(ticket, file.ino, Depth::Name).await?,
+            false => self.check_open(ticket, file.ino).await?,
         };
         let turn = self.lay_over(&mut attr);
         if truncate {
@@ -142,7 +138,7 @@ impl State {
                 false => Ok(()),
             }
         };
-        let check = self.check_open(ticket, file.ino, Depth::Path);
+        let check = self.check_open(ticket, file.ino);
         let (checked, leased) = tokio::join!(biased; check, lease);
         checked?;
         leased.map_err(fail)?;

@@ -4,7 +4,6 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use super::revalidate::Depth;
 use crate::convert::{entry_ttl, file_attr, file_type};
 use crate::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
@@ -117,14 +116,13 @@ impl State {
         will_list: bool,
     ) -> Result<u64, Errno> {
         let dir = OpenDir::new(ino);
-        let mut names = self.paths_to_check(ino, Depth::Name).into_iter();
-        let waits = names.any(|at| !self.client.is_delegated(at.base));
+        let waits = self.check_is_remote(ino);
         let preload = async {
             if will_list && waits && self.list(&dir, 0, false).await.is_ok() {
                 dir.page.lock().await.preloaded = Some(Instant::now());
             }
         };
-        let (checked, ()) = tokio::join!(self.check_names(ticket, ino, Depth::Name), preload);
+        let (checked, ()) = tokio::join!(self.check_names(ticket, ino), preload);
         checked.map(|_| self.dirs.add(dir))
     }
 

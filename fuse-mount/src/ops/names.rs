@@ -1,7 +1,6 @@
 //! Namespace operations.
 
-use super::revalidate::Depth;
-use crate::convert::file_attr;
+use crate::convert::{file_attr, is_checked_later};
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use crate::system_call::{Purpose, SystemCall};
@@ -67,8 +66,11 @@ impl State {
     /// return EEXIST without another request.
     fn take_prefetched(&self, thread: u32, dir: Ino, name: &[u8]) -> Option<(Attr, Instant)> {
         let (attr, fetched) = self.prefetched().take(dir, name, self.now(), self.ttl)?;
-        let tolerates =
-            |call: SystemCall| matches!(call.purpose(), Purpose::Find | Purpose::Change);
+        let tolerates = |call: SystemCall| match call.purpose() {
+            Purpose::Inspect => true,
+            Purpose::Open | Purpose::Change => is_checked_later(&file_attr(&attr)),
+            _ => false,
+        };
         if self.inodes.has_newer(attr.ino, fetched)
             || !SystemCall::peek(thread).is_some_and(tolerates)
         {
@@ -134,14 +136,7 @@ impl State {
         Ok(OsString::from_vec(target))
     }
 
-    pub(crate) async fn link(
-        &self,
-        ticket: &Ticket,
-        caller: Caller,
-        ino: Ino,
-        at: At,
-    ) -> Result<FileAttr, Errno> {
-        self.check_names(ticket, ino, Depth::Path).await?;
+    pub(crate) async fn link(&self, caller: Caller, ino: Ino, at: At) -> Result<FileAttr, Errno> {
         let made = self.client.link(&caller, ino, &at).await;
         self.changed();
         Ok(self.present_entry(&at, made.map_err(|error| failed("link", &error))?))

@@ -12,15 +12,6 @@ use crate::system_call::{Purpose, SystemCall};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
 use fuser::Errno;
 
-/// Which cached names are checked.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Depth {
-    /// Those of the inode.
-    Name,
-    /// Also those of the directories above it. That reads directories which may be delegated to other mounts.
-    Path,
-}
-
 enum Verdict {
     /// The names lead to the inode, which has these attributes.
     Current(Attr),
@@ -61,13 +52,34 @@ fn is_retry(ticket: &Ticket) -> bool {
     inodes.any(|ino| is_retry_for(ticket, ino))
 }
 
+/// Whether the request may belong to `bind`, which the kernel does not retry.
+async fn may_be_bind(ticket: &Ticket) -> bool {
+    let is_bind = |call: SystemCall| call.purpose() == Purpose::Bind;
+    matches!(ticket.call, Call::Mknod) && SystemCall::of(ticket.thread).await.is_none_or(is_bind)
+}
+
 impl State {
-    /// Notes in the ticket whether its request completes a retry.
-    pub(crate) async fn recognize_retry(&self, ticket: &Ticket) {
+    /// Notes in the ticket whether its request completes a retry, and checks the names before a change of entries.
+    pub(crate) async fn admit(&self, ticket: &Ticket) -> Result<(), Errno> {
         if acts(ticket.call)
             && let Some(retry) = self.retry_of(ticket).await
         {
             let _ = ticket.retry.set(retry);
+        }
+        // A retry does not record its directories if the name in them is missing, so the call alone identifies it.
+        let is_same_call = ticket.retry.get().is_some_and(|retry| retry.call.is_some());
+        if !changes_entries(ticket.call) || is_same_call {
+            return Ok(());
+        }
+        let [first, second] = ticket.inodes;
+        let check = async |ino: Option<Ino>| match ino {
+            Some(ino) => self.check_names(ticket, ino).await.map(drop),
+            None => Ok(()),
+        };
+        let second = second.filter(|_| second != first);
+        match tokio::try_join!(check(first), check(second)) {
+            Err(Errno::ESTALE) if may_be_bind(ticket).await => Ok(()),
+            checked => checked.map(drop),
         }
     }
 
@@ -119,12 +131,12 @@ impl State {
 
     /// The cached paths to check. None leads above a delegated directory, where operations must stay local, or out of
     /// a partition. The inode numbers of a restricted certificate do not show their partition.
-    pub(super) fn paths_to_check(&self, ino: Ino, depth: Depth) -> Vec<At> {
+    fn paths_to_check(&self, ino: Ino) -> Vec<At> {
         let is_delegated = |dir| self.client.is_delegated(dir);
         if is_delegated(ino) {
             return Vec::new();
         }
-        let extends = depth == Depth::Path && !self.client.is_restricted();
+        let extends = !self.client.is_restricted();
         self.dentries.paths(ino, |dir, parent| {
             // An inode is numbered by the partition that holds its name.
             extends
@@ -134,9 +146,16 @@ impl State {
         })
     }
 
-    async fn verify(&self, ino: Ino, depth: Depth) -> Result<Verdict, Errno> {
+    /// Whether checking the names of an inode takes a request to the NameNode.
+    pub(super) fn check_is_remote(&self, ino: Ino) -> bool {
+        let is_delegated = |dir| self.client.is_delegated(dir);
+        let mut names = self.dentries.paths(ino, |_, _| false).into_iter();
+        !is_delegated(ino) && names.any(|at| !is_delegated(at.base))
+    }
+
+    async fn verify(&self, ino: Ino) -> Result<Verdict, Errno> {
         let mut verdict = Verdict::Unchecked;
-        for at in self.paths_to_check(ino, depth) {
+        for at in self.paths_to_check(ino) {
             match self.client.lookup(&Caller::CHECKED, &at, false).await {
                 Ok(attr) if attr.ino == ino => verdict = Verdict::Current(attr),
                 Ok(_) => return Ok(Verdict::Outdated),
@@ -151,18 +170,17 @@ impl State {
         Ok(verdict)
     }
 
-    /// Checks the names for an open or a link, which the kernel retries however they reached the inode. Returns the
+    /// Checks the names for a call that the kernel retries however it reached the inode. Returns the
     /// attributes if it has read them.
     pub(super) async fn check_names(
         &self,
         ticket: &Ticket,
         ino: Ino,
-        depth: Depth,
     ) -> Result<Option<Attr>, Errno> {
         if is_retry_for(ticket, ino) {
             return Ok(None);
         }
-        match self.verify(ino, depth).await? {
+        match self.verify(ino).await? {
             Verdict::Current(attr) => Ok(Some(attr)),
             // The NFS server uses file handles.
             Verdict::Outdated if !procfs::is_kernel_thread(ticket.thread) => Err(Errno::ESTALE),
@@ -171,13 +189,8 @@ impl State {
     }
 
     /// The current attributes of a file that is being opened. The lookup of its name takes the place of a `getattr`.
-    pub(super) async fn check_open(
-        &self,
-        ticket: &Ticket,
-        ino: Ino,
-        depth: Depth,
-    ) -> Result<Attr, Errno> {
-        if let Some(attr) = self.check_names(ticket, ino, depth).await? {
+    pub(super) async fn check_open(&self, ticket: &Ticket, ino: Ino) -> Result<Attr, Errno> {
+        if let Some(attr) = self.check_names(ticket, ino).await? {
             return Ok(attr);
         }
         let attr = self.client.getattr(&Caller::CHECKED, ino).await;
@@ -201,13 +214,12 @@ impl State {
         let thread = ticket.thread;
         // Under a delegation, the check costs less than reading the call.
         let is_descriptor_call = || {
-            let mut names = self.paths_to_check(ino, Depth::Name).into_iter();
-            names.any(|at| !self.client.is_delegated(at.base))
+            self.check_is_remote(ino)
                 && SystemCall::peek(thread).is_some_and(|call| call.purpose() == Purpose::Other)
         };
         if is_retry_for(ticket, ino)
             || self.inodes.opens(ino) > 0 && is_descriptor_call()
-            || !matches!(self.verify(ino, Depth::Path).await?, Verdict::Outdated)
+            || !matches!(self.verify(ino).await?, Verdict::Outdated)
         {
             return Ok(());
         }
