@@ -47,7 +47,9 @@ impl Subject {
             }
             Op::ReleaseLease { ino } => Subject::ino("release write lease", *ino),
             Op::AddBlock { ino, .. } => Subject::ino("allocate block", *ino),
-            Op::ReserveGeneration { ino, .. } => Subject::ino("reserve generation", *ino),
+            Op::ReserveGeneration { ino, .. } | Op::RenewGeneration { ino, .. } => {
+                Subject::ino("reserve generation", *ino)
+            }
             Op::CommitGeneration { ino, .. } => Subject::ino("commit generation", *ino),
             Op::Commit { ino, .. } | Op::CommitSparse { ino, .. } => {
                 Subject::ino("commit length", *ino)

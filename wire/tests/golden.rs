@@ -323,6 +323,7 @@ fn commands(book: &mut Book) {
         "reserve_generation",
         Op::ReserveGeneration { ino, block, nodes },
     );
+    book.op("renew_generation", Op::RenewGeneration { ino, block });
     let members = vec![NodeId(1), NodeId(2)];
     book.op(
         "commit_generation",

@@ -27,6 +27,7 @@ pub fn stores_data(op: &Op) -> Option<Ino> {
         Op::AddBlock { ino, .. }
         | Op::CopyBlock { ino, .. }
         | Op::ReserveGeneration { ino, .. }
+        | Op::RenewGeneration { ino, .. }
         | Op::CommitGeneration { ino, .. }
         | Op::Commit { ino, .. }
         | Op::CommitSparse { ino, .. } => Some(*ino),

@@ -49,6 +49,7 @@ impl Touch {
             | Op::AddBlock { .. }
             | Op::CopyBlock { .. }
             | Op::ReserveGeneration { .. }
+            | Op::RenewGeneration { .. }
             | Op::CommitGeneration { .. }
             | Op::SetLocks { .. }
             | Op::SetQuota { .. } => Vec::new(),

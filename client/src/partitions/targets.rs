@@ -43,6 +43,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::ReleaseLease { ino }
         | Op::AddBlock { ino, .. }
         | Op::ReserveGeneration { ino, .. }
+        | Op::RenewGeneration { ino, .. }
         | Op::CommitGeneration { ino, .. }
         | Op::Commit { ino, .. }
         | Op::CommitSparse { ino, .. }

@@ -60,6 +60,7 @@ fn filling_holes_stops_over_the_quota_and_removal_frees_them() {
     c.ok(&mut a, reopen.clone());
     c.ok(&mut a, commit_sparse(file, 60_000, block, 60_000, 30_000));
     assert_eq!(c.err(&mut a, reopen), "EDQUOT");
+    c.ok(&mut a, cmd("renew_generation", file, "", [i(block)]));
     c.ok(&mut a, unlink(1, "d/f"));
     c.ok(&mut a, cmd("close_session", 0, "", []));
     c.pass(20);

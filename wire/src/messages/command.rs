@@ -533,4 +533,12 @@ pub enum Op {
         /// DataNodes delete its replicas.
         discard: bool,
     },
+    /// Like [`Op::ReserveGeneration`], for a pipeline that is already open, so no quota applies. Answer:
+    /// [`Answer::Block`] without DataNodes.
+    RenewGeneration {
+        /// The file.
+        ino: Ino,
+        /// The block.
+        block: BlockId,
+    },
 }

@@ -91,7 +91,7 @@ impl Writer {
         Ok(sent?)
     }
 
-    /// `None` if a quota forbids a new generation, which must not fail data that the DataNodes have accepted.
+    /// A quota must not fail data that the DataNodes have accepted. `None` if the NameNodes cannot exempt it yet.
     async fn next_generation(
         &self,
         pipeline: &mut Pipeline,
@@ -110,8 +110,16 @@ impl Writer {
             .reserve_generation(block, &pipeline.members, deadline)
             .await
         {
-            Err(Error::Refused(failure)) if failure.errno == errno::EDQUOT => Ok(None),
-            reserved => reserved.map(Some),
+            Err(Error::Refused(failure)) if failure.errno == errno::EDQUOT => {}
+            reserved => return reserved.map(Some),
+        }
+        let ino = self.ino;
+        match self
+            .block_command(Op::RenewGeneration { ino, block }, deadline)
+            .await
+        {
+            Err(error) if error.errno() == errno::EOPNOTSUPP => Ok(None),
+            renewed => renewed.map(Some),
         }
     }
 

@@ -102,7 +102,8 @@ fn each_operation_needs_its_privilege() {
         (
             "ok ok ok ok EROFS",
             "Mkdir Create Symlink TmpFile Link Unlink Rmdir Rename RenameWhiteout SetAttr SetXattr AcquireLease \
-             AddBlock CopyBlock ReserveGeneration CommitGeneration Commit CommitSparse Punch SetReplication",
+             AddBlock CopyBlock ReserveGeneration RenewGeneration CommitGeneration Commit CommitSparse Punch \
+             SetReplication",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
         ("ok ok ok EPERM EROFS", "ReserveInodes RemoveTree Undelete"),
