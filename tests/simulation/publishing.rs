@@ -402,3 +402,32 @@ fn a_file_that_cannot_be_stored_gets_no_new_name() -> Result<()> {
         Ok(())
     })
 }
+
+/// A child process exits and thereby closes a descriptor of a log, while another keeps writing.
+#[test]
+fn a_file_that_is_still_being_written_holds_up_no_rename() -> Result<()> {
+    with_maildir(async |_, maildir, _| {
+        let (client, io) = (&maildir.client, &maildir.io);
+        let log = maildir.write(&at(maildir.tmp, "log"), b"header").await?;
+        let closing = client.close_behind(log.ino()).await;
+        ensure!(closing.is_some());
+        let keep_writing = async {
+            for _ in 0..2_000 {
+                log.append(pattern(0, 100).into()).await?;
+                io.sleep(Duration::from_micros(1)).await;
+            }
+            anyhow::bail!("the rename waited for the writer to stop")
+        };
+        let publish = async {
+            maildir.publish(0, Way::Rename, 0).await?;
+            log.flush().await?;
+            drop(closing);
+            Ok(client.settle_closed().await?)
+        };
+        tokio::select! {
+            biased;
+            done = publish => done,
+            done = keep_writing => done,
+        }
+    })
+}

@@ -14,11 +14,12 @@ use std::sync::atomic::Ordering;
 /// The guarantee of a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flush {
-    /// The data is in the memory of every replica, and length and mtime are committed.
+    /// The data is in the memory of every replica, and length and mtime are committed. New writes wait, so that a
+    /// continuous writer cannot prolong the flush.
     ToMemory,
-    /// Like `ToMemory`, but blocks new writes so that a continuous writer cannot prolong the flush.
+    /// Like `ToMemory`, for a file that is not being closed.
     Before,
-    /// Like `ToMemory`, and the data is on every replica's disk.
+    /// The data is also on every replica's disk.
     ToDisk,
     /// Like `ToDisk`, but a commit that changes only the mtime may be deferred.
     DataToDisk,
@@ -32,7 +33,7 @@ impl Writer {
     pub async fn flush_with(self: &Arc<Writer>, how: Flush) -> Result<(), Error> {
         self.check("flush")?;
         // Pauses first, because the current sender keeps the lock for as long as writes arrive.
-        let pause = (how == Flush::Before).then(|| self.pause());
+        let pause = matches!(how, Flush::ToMemory | Flush::Before).then(|| self.pause());
         let mut sender = self.sender.lock().await;
         self.check("flush")?;
         // A small new file is usually flushed by its close. Storing it whole needs one message instead of a pipeline.
