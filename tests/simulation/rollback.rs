@@ -3,8 +3,8 @@
 use crate::cluster::{Cluster, until};
 use crate::losses::check_each;
 use crate::user::{User, pattern};
-use anyhow::{Result, ensure};
-use boomfs_client::errno;
+use anyhow::{Context, Result, ensure};
+use boomfs_client::Op;
 use boomfs_io::sim::World;
 use std::time::Duration;
 
@@ -65,30 +65,112 @@ fn a_replica_from_before_an_overwrite_is_never_read() -> Result<()> {
     Ok(())
 }
 
+/// The quota forbids new pipelines on a block with holes, but the open one must still change its generation.
 #[test]
-fn fsync_fails_if_the_only_replica_lost_an_acknowledged_overwrite() -> Result<()> {
-    let world = World::new(22);
+fn an_overwrite_in_a_directory_over_its_quota_outdates_old_replicas() -> Result<()> {
+    let world = World::new(24);
     world.run(async {
-        let mut cluster = Cluster::start(&world, 1).await?;
+        let mut cluster = Cluster::start(&world, 3).await?;
         let mut user = User::new(&world, &cluster).await?;
-        user.create("f").await?;
-        let writer = user
-            .client
-            .open_write(&user.caller, user.ino("f").await?)
-            .await?;
-        writer.write_at(0, pattern(1, 5_000).into()).await?;
+        user.make_directory("d").await?;
+        let quota = Op::SetQuota {
+            dir: user.ino("d").await?,
+            files: 0,
+            bytes: 1_000,
+        };
+        user.client.command(&user.caller, quota).await?;
+        user.create("d/f").await?;
+        let ino = user.ino("d/f").await?;
+        let writer = user.client.open_write(&user.caller, ino).await?;
+        writer.write_at(40_000, pattern(1, 5_000).into()).await?;
         writer.fsync().await?;
-        let snapshot = cluster.snapshot(1);
-        writer.write_at(0, pattern(2, 5_000).into()).await?;
-        writer.flush().await?;
-        cluster.roll_back(1, &snapshot).await?;
-        let synced = writer.fsync().await;
-        ensure!(
-            matches!(&synced, Err(e) if e.errno() == errno::EIO),
-            "{synced:?}"
-        );
+        let snapshot = cluster.snapshot(2);
+        writer.write_at(40_000, pattern(2, 5_000).into()).await?;
+        writer.fsync().await?;
+        writer.close().await?;
+        let contents = [vec![0; 40_000], pattern(2, 5_000)].concat();
+        user.files.insert("d/f".to_owned(), contents);
+        let sparse = user.client.query("? block_holes(B, N);", 10).await?;
+        ensure!(sparse.rows.len() == 1, "{sparse:?}");
+        cluster.roll_back(2, &snapshot).await?;
+        user.io.sleep(Duration::from_secs(1)).await;
+        user.repaired().await?;
+        check_each(&user).await?;
         cluster.stop().await
     })
+}
+
+/// What lies between the loss of an acknowledged overwrite and the `fsync`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Meanwhile {
+    Nothing,
+    IdlePipeline,
+    /// The last overwritten range is written again, so only an earlier one shows the loss.
+    SameRange,
+    /// The file was closed before the loss.
+    Closed,
+}
+
+async fn lose_overwrite(world: &World, rolled_back: u32, meanwhile: Meanwhile) -> Result<()> {
+    let mut cluster = Cluster::start(world, 3).await?;
+    let mut user = User::new(world, &cluster).await?;
+    user.create("f").await?;
+    let ino = user.ino("f").await?;
+    let writer = user.client.open_write(&user.caller, ino).await?;
+    let mut contents = pattern(1, 20_000);
+    writer.write_at(0, contents.clone().into()).await?;
+    writer.fsync().await?;
+    let snapshots = Vec::from_iter((1..=rolled_back).map(|node| cluster.snapshot(node)));
+    // The first chunk of the overwrite does not change.
+    contents.splice(5_000..6_000, pattern(2, 1_000));
+    writer
+        .write_at(0, contents.iter().take(6_000).copied().collect())
+        .await?;
+    writer.flush().await?;
+    contents.splice(19_000.., pattern(3, 1_000));
+    writer.write_at(19_000, pattern(3, 1_000).into()).await?;
+    writer.flush().await?;
+    let open = match meanwhile {
+        Meanwhile::Closed => writer.close().await.map(|()| None)?,
+        _ => Some(writer),
+    };
+    for (node, snapshot) in (1..).zip(&snapshots) {
+        cluster.roll_back(node, snapshot).await?;
+    }
+    match (&open, meanwhile) {
+        (Some(writer), Meanwhile::SameRange) => {
+            writer.write_at(19_000, pattern(3, 1_000).into()).await?;
+        }
+        (_, Meanwhile::IdlePipeline) => user.io.sleep(Duration::from_secs(20)).await,
+        _ => {}
+    }
+    let synced = user.client.sync_file(&user.caller, ino).await;
+    if rolled_back == 3 {
+        ensure!(synced.is_err(), "fsync succeeded without the data");
+    } else {
+        synced?;
+        if let Some(writer) = open {
+            writer.close().await?;
+        }
+        user.files.insert("f".to_owned(), contents);
+        user.io.sleep(Duration::from_secs(1)).await;
+        user.repaired().await?;
+        check_each(&user).await?;
+    }
+    cluster.stop().await
+}
+
+#[test]
+fn fsync_succeeds_only_on_replicas_that_kept_an_acknowledged_overwrite() -> Result<()> {
+    use Meanwhile::{Closed, IdlePipeline, Nothing, SameRange};
+    for rolled_back in [2, 3] {
+        for meanwhile in [Nothing, IdlePipeline, SameRange, Closed] {
+            let world = World::new(22);
+            let outcome = world.run(lose_overwrite(&world, rolled_back, meanwhile));
+            outcome.with_context(|| format!("{rolled_back} rolled back, {meanwhile:?}"))?;
+        }
+    }
+    Ok(())
 }
 
 /// With `noticed`, the NameNode has heard of the journal's progress since the snapshot. Without, the snapshot looks like

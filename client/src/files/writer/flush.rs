@@ -5,6 +5,7 @@ use crate::blocks::sync::{SyncStatus, sync_blocks};
 use crate::blocks::unsynced::Unsynced;
 use crate::error::Error;
 use crate::files::writer::shared::{Sender, Writer};
+use crate::files::writer::state::Block;
 use crate::limits;
 use boomfs_io::Boxed;
 use boomfs_wire::LocatedBlock;
@@ -91,15 +92,17 @@ impl Writer {
 
     /// Syncs all acknowledged data to every member's disk.
     pub(super) async fn sync(&self, sender: &mut Sender) -> Result<(), Error> {
-        let is_open = |start: &u64| {
-            sender
-                .pipelines
-                .iter()
-                .any(|cached| cached.pipeline.block_start == *start)
+        // An overwritten block whose pipeline could not be closed still needs its new generation.
+        let needs_pipeline = |start: &u64| {
+            let mut open = sender.pipelines.iter();
+            open.any(|cached| cached.pipeline.block_start == *start)
+                || self.state().is_overwritten(*start)
         };
         let (open, closed): (Unsynced, Unsynced) = {
             let unsynced = self.state().unsynced.clone();
-            unsynced.into_iter().partition(|(start, _)| is_open(start))
+            unsynced
+                .into_iter()
+                .partition(|(start, _)| needs_pipeline(start))
         };
         let status = sync_blocks(&self.pool, closed.values(), self.deadline()).await;
         let is_synced =
@@ -111,6 +114,8 @@ impl Writer {
                     .send_empty(sender, block_start, PacketFlags::SYNC)
                     .await
             {
+                let is_overwritten = self.state().is_overwritten(block_start);
+                self.state().has_dropped |= is_overwritten;
                 self.fail(&error);
                 return Err(error);
             }
@@ -136,6 +141,11 @@ impl Writer {
         if self.has_lease() {
             let deadline = self.deadline();
             self.close_pipelines(&mut sender, u64::MAX).await;
+            let is_overwritten = |block: &Block| !block.overwrites.is_empty();
+            if result.is_ok() && self.state().blocks.values().any(is_overwritten) {
+                result = self.sync(&mut sender).await;
+                self.close_pipelines(&mut sender, u64::MAX).await;
+            }
             // Acknowledged data is committed even if other data was lost.
             let last = self.submit_commit(true).await;
             let mut released = matches!(last, Ok(Some(_)));

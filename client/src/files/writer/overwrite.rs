@@ -53,6 +53,9 @@ impl Writer {
             return Ok(pipeline.packet(packet, how, deadline).await?);
         };
         let Some(next) = self.next_generation(pipeline, at.block, deadline).await? else {
+            if let Some(block) = self.state().blocks.get_mut(&pipeline.block_start) {
+                block.overwrites.clear();
+            }
             return Ok(pipeline.packet(packet, how, deadline).await?);
         };
         // Even an empty packet shows that no member has restarted, which DataNodes of earlier releases do not check.
@@ -152,12 +155,16 @@ impl Writer {
             members: members.iter().map(|node| node.node).collect(),
         };
         self.command(op, deadline).await?;
-        if let Some(block) = self.state().blocks.get_mut(&block_start) {
+        let state = &mut *self.state();
+        if let Some(block) = state.blocks.get_mut(&block_start) {
             block.at.generation = reserved.generation;
             block.at.grant = reserved.grant;
             block.at.nodes = members.to_vec();
             block.committed = members.to_vec();
-            block.last_overwrite = None;
+            block.overwrites.clear();
+            if let Some(unsynced) = state.unsynced.get_mut(&block_start) {
+                unsynced.clone_from(&block.at);
+            }
         }
         Ok(())
     }

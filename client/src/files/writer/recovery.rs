@@ -12,7 +12,7 @@ use crate::error::{Error, unexpected};
 use crate::files::writer::attempt::{Attempt, Route};
 use crate::files::writer::shared::Writer;
 use crate::files::writer::space::is_out_of_space;
-use crate::files::writer::state::Block;
+use crate::files::writer::state::{Block, Overwrite};
 use crate::limits;
 use crate::retry::Deadline;
 use boomfs_wire::{Answer, Generation, LocatedBlock, NodeAddr, NodeId, Op, errno};
@@ -294,6 +294,15 @@ impl Writer {
     ) -> Result<Opened, Error> {
         let Block { at, committed, .. } = block;
         let mut targets = at.nodes.clone();
+        if !targets.is_empty() && self.state().is_overwritten(block_start) {
+            // A failure names only the first broken member. Those behind it may have restarted too.
+            let silent = self.pool.excluded_among(&targets);
+            targets.retain(|node| !silent.contains(&node.node));
+            let intact = self.intact_members(block_start, &at, &targets, attempt);
+            targets = intact.await.unwrap_or_default();
+            self.state()
+                .drop_members(block_start, |node| !targets.contains(node));
+        }
         if targets.is_empty() {
             if at.length == 0 {
                 // Nothing was acknowledged, so the block may go elsewhere.
@@ -354,8 +363,8 @@ impl Writer {
         Ok(Opened::Pipeline(Box::new(pipeline)))
     }
 
-    /// After all members failed, finds those that are reachable and still hold all acknowledged data. Fails if every
-    /// member lost data in a crash.
+    /// Finds the members that are reachable and still hold all acknowledged data. Fails if every one of them lost data
+    /// in a crash.
     async fn intact_members(
         &self,
         block_start: u64,
@@ -366,16 +375,10 @@ impl Writer {
         let mut intact = Vec::new();
         let mut failed = Failed::new();
         let mut lost = Vec::new();
-        let overwrite = self.state().verifiable_overwrite(block_start);
-        let range = overwrite.as_ref().map_or(0..1, |(range, _)| range.clone());
-        let lacks = |bytes: &[u8]| {
-            let expected = overwrite.as_ref();
-            expected.is_some_and(|(_, crc)| crc32c::crc32c(bytes) != *crc)
-        };
+        let overwrites = self.state().verifiable_overwrites(block_start);
         for node in committed {
-            let read = read_replica(&self.pool, node, at, range.clone(), limits::READ_DEADLINE);
-            match read.await {
-                Ok((bytes, length)) if length >= at.length && lacks(&bytes) => lost.push(format!(
+            match self.inspect_replica(node, at, &overwrites).await {
+                Ok((false, length)) if length >= at.length => lost.push(format!(
                     "DataNode {} lost an overwrite that it had acknowledged",
                     node.node
                 )),
@@ -404,6 +407,23 @@ impl Writer {
             attempt.add_reason(reasons);
         }
         Ok(intact)
+    }
+
+    /// Whether a replica has the overwrites, and its length.
+    async fn inspect_replica(
+        &self,
+        node: &NodeAddr,
+        at: &LocatedBlock,
+        overwrites: &[Overwrite],
+    ) -> Result<(bool, u64), NodeError> {
+        let read = |range| read_replica(&self.pool, node, at, range, limits::READ_DEADLINE);
+        let (_, length) = read(0..1).await?;
+        for (range, crc) in overwrites {
+            if range.end > length || crc32c::crc32c(&read(range.clone()).await?.0) != *crc {
+                return Ok((false, length));
+            }
+        }
+        Ok((true, length))
     }
 
     pub(super) fn opening(

@@ -8,7 +8,7 @@ use crate::blocks::unsynced::{Unsynced, cut};
 use crate::error::Error;
 use crate::files::writer::dirty::{Dirty, clip};
 use crate::limits::PACKET;
-use boomfs_wire::{Attr, BlockId, CHUNK, Generation, LocatedBlock, MAX_PARTS, NodeAddr};
+use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PARTS, NodeAddr};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,11 +25,27 @@ pub struct Block {
     pub holes: u64,
     /// It may have holes and has changed since they were counted.
     pub needs_count: bool,
-    /// The start of the last acknowledged overwrite under this generation, as a range in the block and its CRC-32C.
-    pub last_overwrite: Option<(Range<u64>, u32)>,
+    /// The last acknowledged overwrites under this generation, oldest first. They do not overlap.
+    pub overwrites: Vec<Overwrite>,
 }
 
+/// A range in a block, and the CRC-32C of what was written there.
+pub type Overwrite = (Range<u64>, u32);
+
+/// The overwrites that are kept per block. A DataNode that loses any also loses the later ones.
+const KEPT_OVERWRITES: usize = 16;
+
 impl Block {
+    fn note_overwrite(&mut self, offset: u64, bytes: &[u8]) {
+        let new = offset..offset + bytes.len() as u64;
+        self.overwrites
+            .retain(|(old, _)| old.end <= new.start || new.end <= old.start);
+        if self.overwrites.len() == KEPT_OVERWRITES {
+            self.overwrites.remove(0);
+        }
+        self.overwrites.push((new, crc32c::crc32c(bytes)));
+    }
+
     /// Wraps a block as reported by the NameNode.
     pub fn new(at: LocatedBlock) -> Block {
         Block {
@@ -37,7 +53,7 @@ impl Block {
             committed_length: at.length,
             holes: 0,
             needs_count: false,
-            last_overwrite: None,
+            overwrites: Vec::new(),
             at,
         }
     }
@@ -206,9 +222,7 @@ impl WriterState {
                 block.needs_count |= self.is_sparse;
                 // A sync or close has moved the block to a new generation.
                 if offset - start < block.at.length && !(flags.sync || flags.close) {
-                    let sample = bytes.slice(..bytes.len().min(CHUNK));
-                    let range = offset - start..offset - start + sample.len() as u64;
-                    block.last_overwrite = Some((range, crc32c::crc32c(&sample)));
+                    block.note_overwrite(offset - start, &bytes);
                 }
                 block.at.length = block.at.length.max(end - start);
                 if flags.sync {
@@ -223,13 +237,24 @@ impl WriterState {
         self.release_memory();
     }
 
-    /// A block's last overwrite, unless the packet in flight may have replaced it.
-    pub fn verifiable_overwrite(&self, block_start: u64) -> Option<(Range<u64>, u32)> {
-        let (range, crc) = self.blocks.get(&block_start)?.last_overwrite.clone()?;
-        let in_file = block_start + range.start..block_start + range.end;
-        let mut sending = self.sending.iter();
-        let is_replaced = sending.any(|(start, bytes)| clip(*start, bytes, &in_file).is_some());
-        (!is_replaced).then_some((range, crc))
+    /// Whether a block has overwrites that no new generation covers yet.
+    pub fn is_overwritten(&self, block_start: u64) -> bool {
+        let block = self.blocks.get(&block_start);
+        block.is_some_and(|block| !block.overwrites.is_empty())
+    }
+
+    /// A block's last overwrites, except those that a truncation or the packet in flight may have replaced.
+    pub fn verifiable_overwrites(&self, block_start: u64) -> Vec<Overwrite> {
+        let Some(block) = self.blocks.get(&block_start) else {
+            return Vec::new();
+        };
+        let stands = |(range, _): &&Overwrite| {
+            let in_file = block_start + range.start..block_start + range.end;
+            let mut sending = self.sending.iter();
+            range.end <= block.at.length
+                && sending.all(|(start, bytes)| clip(*start, bytes, &in_file).is_none())
+        };
+        block.overwrites.iter().filter(stands).cloned().collect()
     }
 
     /// Removes failed members from a block.
