@@ -2,6 +2,8 @@
 
 use crate::datanodes::{cluster, pass};
 use crate::driver::*;
+use crate::helpers::*;
+use crate::holes::commit_sparse;
 use crate::salvage::{BLOCK, comes_back, file, judge, lost};
 use overlog::Value;
 
@@ -37,6 +39,55 @@ fn an_outdated_directory_truncates_nothing_across_namenode_restarts() {
     position(&mut c, &nodes[0], 4, 51, 80);
     pass(&mut c, &a, &nodes, 7);
     assert_eq!((c.rows("rolled_back"), c.deletions()), (vec![], vec![]));
+}
+
+/// A file in the new directory `d` with one block of 100 bytes, some of them holes. Its lease is still held.
+fn open_file(c: &mut Real, a: &mut Client, node: &(String, i64), holes: i64) -> (i64, i64, i64) {
+    let dir = c.attr(a, mkdir(1, "d")).ino;
+    c.ok(a, cmd("set_quota", dir, "", [i(0), i(1 << 40)]));
+    let ino = c.attr(a, create_with(dir, "f", true, true, 0)).ino;
+    let added = c.ok(a, cmd("add_block", ino, "", [i(0), none()]));
+    let block = Block::from(added.as_slice()).block;
+    c.received(&node.0, node.1, &[(block, 1, 100)], &[]);
+    c.attr(a, commit_sparse(ino, 100, block, 100, holes));
+    (dir, ino, block)
+}
+
+#[test]
+fn an_outdated_directory_does_not_truncate_a_file_that_was_open() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (_, ino, block) = open_file(&mut c, &mut a, &nodes[0], 0);
+    position(&mut c, &nodes[0], 1, 10, 50);
+    pass(&mut c, &a, &nodes, 1);
+    comes_back(&mut c, &nodes[0], &[(block, 1, 10)]);
+    position(&mut c, &nodes[0], 2, 20, 29);
+    pass(&mut c, &a, &nodes, 7);
+    c.ok(&mut a, cmd("release", ino, "", []));
+    judge(&mut c, &a, &nodes, 40);
+    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+}
+
+#[test]
+fn an_undone_salvage_restores_the_usage_and_recalls_the_delegation() {
+    for (holes, kept) in [(0, 10), (30, 10), (70, 60), (70, 0)] {
+        let (mut c, mut a, nodes) = cluster(1, 1);
+        let (dir, ino, block) = open_file(&mut c, &mut a, &nodes[0], holes);
+        c.ok(&mut a, cmd("release", ino, "", []));
+        let usage = |c: &mut Real| ["quota", "realm", "block_holes"].map(|table| c.rows(table));
+        let before = usage(&mut c);
+        comes_back(&mut c, &nodes[0], &[(block, 1, kept)]);
+        judge(&mut c, &a, &nodes, 35);
+        assert_eq!(lost(&mut c), [(ino, kept, 100 - kept, false)]);
+        let request = cmd("delegate_existing", 0, "", [list([i(ino)]), i(0)]);
+        assert_eq!(ints(&c.ok(&mut a, request)[1]), [dir]);
+        c.sent.clear();
+        c.received("d1", nodes[0].1, &[(block, 1, 100)], &[]);
+        pass(&mut c, &a, &nodes, 2);
+        assert!(c.got("a", "recall") > 0);
+        assert_eq!(usage(&mut c), before);
+        c.ok(&mut a, cmd("return_loans", 0, "", []));
+        assert_eq!(c.look(ino).unwrap().allocated, 100 - holes);
+    }
 }
 
 #[test]
