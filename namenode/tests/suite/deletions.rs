@@ -81,6 +81,22 @@ fn a_slow_deletion_is_never_followed_by_that_of_another_replica() {
 }
 
 #[test]
+fn a_datanode_that_dies_during_a_deletion_holds_up_no_other() {
+    let (mut c, mut a, nodes) = cluster(1, 3);
+    let block = file(&mut c, &mut a, "f", &nodes);
+    pass(&mut c, &a, &nodes, 2);
+    assert_eq!(c.deletions(), [("d3".into(), block, 1)]);
+    c.sent.clear();
+    pass(&mut c, &a, &nodes[..2], 15);
+    assert_eq!(c.rows("trim_candidate").len(), 0);
+    let remove = cmd("remove_datanode", 0, "", [i(nodes[2].1), b(false)]);
+    c.ok(&mut a, remove);
+    c.sent.clear();
+    pass(&mut c, &a, &nodes[..2], 4);
+    assert_eq!(c.deletions().first(), Some(&("d2".into(), block, 1)));
+}
+
+#[test]
 fn a_datanode_is_not_removed_while_the_other_replica_is_unconfirmed() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     file(&mut c, &mut a, "f", &nodes);
