@@ -47,6 +47,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     let client = cluster::observe(&args.find, "backup", false).await?;
     let outcome = back_up_all(&client, &args).await;
+    if outcome.is_ok() {
+        crate::partition::mention(&client).await;
+    }
     let closed = client.close().await;
     outcome?;
     Ok(closed?)

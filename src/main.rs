@@ -43,6 +43,7 @@ mod restore;
 mod signals;
 mod stats;
 mod status;
+mod status_query;
 mod token;
 mod trash;
 mod umount;

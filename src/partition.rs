@@ -5,7 +5,7 @@ mod detached;
 mod remove;
 
 pub use add::{Candidate, attach, await_datanodes, empty_directory};
-pub use detached::{State, detached, next_number};
+pub use detached::{State, detached, mention, mention_replicas, next_number};
 
 use crate::cli::Find;
 use crate::failure::{Tally, Unreachable};
@@ -168,7 +168,7 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
         ]);
     }
     output::line(&table.to_string())?;
-    detached::mention(client).await;
+    mention(client).await;
     Ok(())
 }
 

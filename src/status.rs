@@ -32,6 +32,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let restores = open_restores(&reports).await?;
     let in_trash = crate::trash::causes::of_status(&reports, !room(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
+    let has_root = |report: &Report| report.partition.number == 0 && report.status.is_ok();
+    if !args.stale && reports.iter().any(has_root) {
+        partition::mention(&client).await;
+    }
     client.close().await?;
     let insecure = cluster::is_insecure(&args.find)?;
     let verdict = overall(&status, &reports) + &in_trash;

@@ -1,10 +1,10 @@
 //! `boomfs partition add`: gives a directory to a new group of NameNodes, or attaches a detached partition again.
 
-use super::detached::rows;
 use super::{POLL, name};
 use crate::cli::Find;
 use crate::fs::RemotePath;
 use crate::log::note;
+use crate::status_query::rows;
 use crate::{cluster, members, output};
 use anyhow::{Context, bail, ensure};
 use boomfs_client::{

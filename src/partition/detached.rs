@@ -3,14 +3,11 @@
 
 use crate::log::note;
 use crate::output;
+use crate::status_query::rows;
 use anyhow::Context;
 use boomfs_client::{Client, ClusterId};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
-
-/// More rows than a cluster has partitions.
-const MAX_ROWS: u64 = 10_000;
 
 /// Why a partition is not part of the tree.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -53,17 +50,6 @@ impl Detached {
     pub fn id(&self) -> String {
         format!("{:016x}", self.cluster.0)
     }
-}
-
-/// The result of a small query.
-pub(super) async fn rows<T: DeserializeOwned>(
-    client: &Client,
-    text: &str,
-) -> anyhow::Result<Vec<T>> {
-    let rows = client.query(text, MAX_ROWS).await?.rows;
-    let decode =
-        |row: &String| serde_json::from_str(row).with_context(|| format!("unexpected row {row}"));
-    rows.iter().map(decode).collect()
 }
 
 /// The detached partitions by number.
@@ -113,7 +99,7 @@ pub(super) async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
 }
 
 /// Points out detached partitions that await a decision. NameNodes of earlier releases know of none.
-pub(super) async fn mention(client: &Client) {
+pub async fn mention(client: &Client) {
     let is_pending = |one: &&Detached| match one.state {
         State::Unknown => true,
         State::Removed => one.datanodes > 0,
@@ -126,4 +112,21 @@ pub(super) async fn mention(client: &Client) {
             "boomfs: {count} partition(s) with data are not part of the tree; see `boomfs partition list --detached`"
         );
     }
+}
+
+/// Points out the replicas that a drain has left on a DataNode, because no NameNode manages them.
+pub async fn mention_replicas(client: &Client, node: u64) -> anyhow::Result<()> {
+    let text = format!(
+        "? kept(Number) :- stored_partition({node}, Number, Cluster, true), notin partition(Number, Cluster), \
+         notin removed_partition(Number, Cluster, _, true);"
+    );
+    let kept = rows::<(u32,)>(&client.select(0).await?, &text).await;
+    // NameNodes of earlier releases know of none.
+    for (number,) in kept.unwrap_or_default() {
+        note!(
+            "boomfs: DataNode {node} still has replicas of partition {number}, which is not part of the tree; to keep \
+             its files, attach it with `boomfs partition add` and repeat the drain"
+        );
+    }
+    Ok(())
 }

@@ -1,11 +1,12 @@
 //! `boomfs partition remove`. Only one step changes the tree, so the command can be interrupted and repeated.
 
-use super::detached::{Detached, State, detached, rows};
+use super::detached::{Detached, State, detached};
 use super::{POLL, name};
 use crate::cli::Find;
 use crate::failure::Unreachable;
 use crate::fs::RemotePath;
 use crate::log::note;
+use crate::status_query::rows;
 use crate::{cluster, members, output};
 use anyhow::{Context, bail, ensure};
 use boomfs_client::{Caller, Client, Config, Error, Partition};

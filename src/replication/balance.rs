@@ -1,7 +1,8 @@
 //! `boomfs balance`: evens out the usage of the DataNodes.
 
-use super::{follow, rows, with_client};
+use super::{follow, with_client};
 use crate::cli::{self, Find};
+use crate::status_query::rows;
 use crate::{cluster, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Op};

@@ -1,7 +1,8 @@
 //! `boomfs datanode drain`, `maintenance` and `resume`.
 
-use super::{duration_ns, follow, rows, with_client};
+use super::{duration_ns, follow, with_client};
 use crate::cli::Find;
+use crate::status_query::rows;
 use crate::{cluster, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, NodeId, Op};
@@ -219,6 +220,7 @@ async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Res
             "DataNode {node} is down, so its blocks are re-replicated from other DataNodes; start it to continue the \
              drain, or run `boomfs datanode remove {node}`"
         ),
+        _ if mode == "drain" => crate::partition::mention_replicas(client, node).await,
         _ => Ok(()),
     }
 }

@@ -1,11 +1,12 @@
 //! `boomfs policy`: replication policies, and the demand that they can act on.
 
-use super::{Report, duration_ns, each_row, errno_of, rows, with_client};
+use super::{Report, duration_ns, with_client};
 use crate::cli::{self, Find};
 use crate::failure::usage;
 use crate::fs::RemotePath;
 use crate::log::note;
 use crate::partition::each;
+use crate::status_query::{each_row, errno_of, rows};
 use crate::{cluster, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Op, QueryRequest, errno};

@@ -1,8 +1,8 @@
 //! `boomfs datanode recover`: returns deleted replicas of missing blocks from the DataNodes' trash to service.
 
-use super::rows;
 use crate::cli::Find;
 use crate::log::note;
+use crate::status_query::rows;
 use crate::{cluster, output};
 use anyhow::ensure;
 use boomfs_client::Client;

@@ -5,7 +5,7 @@ use crate::cli::Find;
 use crate::failure::Tally;
 use crate::fsck::{each_row, until_settled};
 use crate::lost::rows;
-use crate::{cluster, output, partition, replication};
+use crate::{cluster, output, partition, status_query};
 use anyhow::{Context, bail, ensure};
 use boomfs_client::{Client, Partition, errno};
 use serde::Deserialize;
@@ -91,6 +91,9 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             (client, outcome)
         }
     };
+    if outcome.is_ok() {
+        crate::partition::mention(&client).await;
+    }
     let closed = client.close().await;
     outcome?;
     Ok(closed?)
@@ -98,7 +101,8 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
 
 /// The time of the restored state, if a partition has an open restore.
 async fn open_since(client: &Client) -> anyhow::Result<Option<i64>> {
-    let rows: Vec<(i64,)> = replication::rows(client, "? r(Since) :- restoring(Since, _);").await?;
+    let rows: Vec<(i64,)> =
+        status_query::rows(client, "? r(Since) :- restoring(Since, _);").await?;
     Ok(rows.first().map(|(since,)| *since))
 }
 
@@ -107,7 +111,7 @@ pub async fn shown_since(client: &Client) -> anyhow::Result<Option<i64>> {
     match open_since(client).await {
         Err(why)
             if matches!(
-                replication::errno_of(&why),
+                status_query::errno_of(&why),
                 Some(errno::EPERM | errno::EINVAL)
             ) =>
         {

@@ -196,6 +196,14 @@ fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
     up.boomfs(&["partition", "remove", "/a", "--force"])?;
     shows(&up, "find . -mindepth 1 | sort", "./a\n./deep\n./deep/b\n")?;
     assert_eq!(up.status()?["verdict"], "healthy");
+    for command in [&["status"][..], &["backup", "root.backup"]] {
+        eventually(MINUTE, "the note", || {
+            let _ = std::fs::remove_file(lab.path("root.backup"));
+            let ran = lab.boomfs(&[command, &["--data", "data"]].concat())?;
+            ensure!(ran.stderr.contains("not part of the tree"), "{ran}");
+            Ok(())
+        })?;
+    }
 
     up.boomfs(&["partition", "add", "/deep/c", addr])?;
     up.boomfs(&["partition", "add", "/deep/c", addr])?;

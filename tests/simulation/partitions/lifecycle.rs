@@ -355,7 +355,11 @@ fn a_lost_partition_stops_blocking_once_it_is_removed() -> Result<()> {
         assert_eq!(lab.replicas(1), 1);
 
         // A DataNode that is down discards the replicas when it returns.
+        lab.io.sleep(5 * SECOND).await;
         lab.stop("dn");
+        let node = client.status().await?.nodes.remove(0).node;
+        let refusal = client.remove_datanode(&ROOT, node, false).await.err();
+        assert!(refusal.is_some_and(|why| why.to_string().contains("removed partition 1")));
         lab.remove(&partition, true).await?;
         lab.start_datanode().await?;
         lab.io.sleep(3 * SECOND).await;
