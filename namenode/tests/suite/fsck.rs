@@ -101,7 +101,18 @@ fn each_check_names_the_path_of_its_damage() {
     let without = |table, key| changed(table, &|rows| rows.retain(|row| row[0] != i(key)));
     let with = |table, row: &[Value]| changed(table, &|rows| rows.push(row.to_vec()));
     let lost = [i(9), i(file), i(0), i(5), i(0), b(true)];
-    let cases: [(State, &[&str]); 20] = [
+    let missing_with = |table: &str, row: &[Value]| {
+        let mut state = without("replica", block);
+        state.insert(table.to_owned(), vec![row.to_vec()]);
+        state
+    };
+    let missing_in_cluster = ["missing_blocks /d/f", "missing_blocks 0"];
+    let cases: [(State, &[&str]); 22] = [
+        (
+            missing_with("rollback_seen", &[i(nodes[0].1)]),
+            &missing_in_cluster,
+        ),
+        (missing_with("rule_level", &[i(1)]), &missing_in_cluster),
         (sound.clone(), &[]),
         (without("orphan", nameless), &[]),
         (without("replica", block), &["missing_blocks /d/f"]),
