@@ -3,6 +3,7 @@
 use crate::planted::{Mistake, next_level, planted};
 use crate::store::record::supported_level;
 use overlog::api::RunError;
+use overlog::ast::{Item, Rule};
 use overlog::check::{CompileOptions, Sources, compile};
 use overlog::diag::Diagnostics;
 use overlog::ir::Program;
@@ -48,6 +49,21 @@ pub fn sources() -> Sources {
     let mut sources = Sources::new();
     for (name, text) in FILES {
         sources.add(*name, changed(released(name, text)));
+    }
+    sources
+}
+
+/// The rule files without their rules, which take most of the time to check.
+pub(crate) fn definitions() -> Sources {
+    let mut sources = Sources::new();
+    for (name, text) in FILES {
+        let mut text = changed(released(name, text)).into_owned();
+        for item in overlog::parser::parse(0, &text).items.into_iter().rev() {
+            if let Item::Rule(Rule { span, .. }) | Item::Invariant { span, .. } = item {
+                text.replace_range(span.range, "");
+            }
+        }
+        sources.add(*name, text);
     }
     sources
 }

@@ -97,7 +97,7 @@ impl Operations {
                  declare_{name}: declared(declare_{name}({used})) :- wire_{name}({all});\n"
             );
         }
-        let mut sources = crate::rules::sources();
+        let mut sources = crate::rules::definitions();
         sources.add("declared.olg", text);
         let (program, _) = compile("declared.olg", &sources, &[], CompileOptions::default())
             .map_err(|errors| Misfit(errors.to_string()))?;
