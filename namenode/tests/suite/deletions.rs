@@ -274,16 +274,18 @@ fn what_is_removed_is_on_its_way_back_until_its_nodes_have_deleted_it() {
 /// T9.
 #[test]
 fn a_datanode_does_not_make_up_replicas_without_end() {
-    let (mut c, mut a, nodes) = cluster(1, 1);
-    let (conn, node) = (nodes[0].0.as_str(), nodes[0].1);
+    let mut c = with_limits(1, &[("MAX_UNKNOWN", 128 * 64)]);
+    let (conn, node) = ("d1", c.datanode("d1", 1));
+    let mut a = c.client("a");
+    c.pass(1);
     let part = |number: i64| -> Vec<Told> {
-        let first = 1_000_000 + number * 4_096;
-        (first..first + 4_096).map(|block| (block, 0, 10)).collect()
+        let first = 1_000_000 + number * 64;
+        (first..first + 64).map(|block| (block, 0, 10)).collect()
     };
     for number in 0..132 {
         c.report(conn, node, (number == 0, false), &part(number));
     }
-    let known = 524_288 + 4_096;
+    let known = 128 * 64 + 64;
     assert_eq!(c.rows("replica").len(), known);
     // What a file has is noted all the same.
     let file = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;

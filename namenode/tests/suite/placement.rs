@@ -68,14 +68,13 @@ fn obey(c: &mut Real, a: &Client, nodes: &Nodes, seconds: i64) -> usize {
         pass(c, a, nodes, 1);
         let (copies, deletions) = (c.copies(), c.deletions());
         orders += copies.len() + deletions.len();
-        for (_, block, generation, length, target) in copies {
-            if let Some((conn, node)) = nodes.iter().find(|(_, node)| *node == target) {
-                c.received(conn, *node, &[(block, generation, length)], &[]);
-            }
-        }
-        for (conn, block, _) in deletions {
-            if let Some((conn, node)) = nodes.iter().find(|(known, _)| *known == conn) {
-                c.received(conn, *node, &[], &[block]);
+        for (conn, node) in nodes {
+            let here = copies.iter().filter(|copy| copy.4 == *node);
+            let came = Vec::from_iter(here.map(|copy| (copy.1, copy.2, copy.3)));
+            let here = deletions.iter().filter(|deletion| deletion.0 == *conn);
+            let gone = Vec::from_iter(here.map(|deletion| deletion.1));
+            if came.len() + gone.len() > 0 {
+                c.received(conn, *node, &came, &gone);
             }
         }
     }

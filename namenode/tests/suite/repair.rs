@@ -3,12 +3,22 @@
 use crate::datanodes::{Nodes, cluster, pass};
 use crate::driver::*;
 use crate::helpers::*;
+use overlog::Value;
 
 const MIB: i64 = 1 << 20;
 
 /// Closed files of one block of this length, which these nodes have.
 fn files(c: &mut Real, a: &mut Client, count: i64, length: i64, nodes: &Nodes) -> Vec<i64> {
-    let block = |n: i64| {
+    fn all(
+        c: &mut Real,
+        a: &mut Client,
+        commands: impl Iterator<Item = Command>,
+    ) -> Vec<Vec<Value>> {
+        let commands = Vec::from_iter(commands);
+        let answers = commands.chunks(100).flat_map(|some| c.batch(a, some));
+        answers.map(Result::unwrap).collect()
+    }
+    let create = |n: i64| {
         let args = [
             s("file"),
             i(0o644),
@@ -19,19 +29,24 @@ fn files(c: &mut Real, a: &mut Client, count: i64, length: i64, nodes: &Nodes) -
             i(0),
             i(0),
         ];
-        let ino = c
-            .attr(a, cmd("create", 1, &format!("f{n}-{length}"), args))
-            .ino;
-        let added = c.ok(a, cmd("add_block", ino, "", [i(0), none()]));
-        let block = Block::from(added.as_slice()).block;
-        for (conn, node) in nodes {
-            c.received(conn, *node, &[(block, 1, length)], &[]);
-        }
-        c.attr(a, commit(ino, length, &[(block, 1, length)]));
-        c.ok(a, cmd("release", ino, "", []));
-        block
+        cmd("create", 1, &format!("f{n}-{length}"), args)
     };
-    (0..count).map(block).collect()
+    let made = all(c, a, (0..count).map(create));
+    let inodes = Vec::from_iter(made.iter().map(|made| Attr::from(&made[1]).ino));
+    let add = |ino: &i64| cmd("add_block", *ino, "", [i(0), none()]);
+    let added = all(c, a, inodes.iter().map(add));
+    let blocks = Vec::from_iter(
+        added
+            .iter()
+            .map(|added| Block::from(added.as_slice()).block),
+    );
+    let told = Vec::from_iter(blocks.iter().map(|block| (*block, 1, length)));
+    for (conn, node) in nodes {
+        c.received(conn, *node, &told, &[]);
+    }
+    let close = |(ino, told): (&i64, &Told)| last_commit(*ino, length, &[*told]);
+    all(c, a, inodes.iter().zip(&told).map(close));
+    blocks
 }
 
 fn copied(c: &mut Real) -> Vec<i64> {
@@ -59,12 +74,7 @@ fn blocks_that_cannot_be_copied_are_in_nobodys_way() {
     let big = files(&mut c, &mut a, 260, MIB, &nodes[..1].to_vec());
     let small = files(&mut c, &mut a, 3, 100, &nodes[..1].to_vec());
     // The other node has room for the small ones only.
-    let room = vec![
-        overlog::Value::addr("d2"),
-        i(nodes[1].1),
-        i(1 << 40),
-        i(MIB),
-    ];
+    let room = vec![Value::addr("d2"), i(nodes[1].1), i(1 << 40), i(MIB)];
     c.sent.clear();
     for _ in 0..3 {
         c.feed("heartbeat", room.clone());
