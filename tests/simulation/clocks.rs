@@ -9,7 +9,7 @@ use boomfs_io::sim::World;
 use boomfs_namenode::Reads;
 use std::time::Duration;
 
-/// Seeds in CI.
+/// Seeds at scale 10.
 const SEEDS: u64 = 30;
 /// How slow the leader's clock runs and how fast the others do, ppm.
 const APART: i64 = 400_000;

@@ -3,7 +3,7 @@
 //! [`Fault`](crate::faults::Fault) lists the faults. After recovery the cluster must serve requests, every synced file
 //! must be intact, all NameNodes must have the same state, and the client history must be linearizable.
 //!
-//! `BOOMFS_SIM_SEEDS` is the number of seeds (10 by default, 100 in CI) and `BOOMFS_SIM_SEED` the first one. A failure
+//! `BOOMFS_SIM_SEEDS` is the number of seeds (10 by default) and `BOOMFS_SIM_SEED` the first one. A failure
 //! prints a command that reproduces it with a reduced list of faults in `BOOMFS_SIM_FAULTS`. `BOOMFS_SIM_TRACES` names
 //! a file that receives a checksum of each seed's trace.
 

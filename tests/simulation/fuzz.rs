@@ -1,5 +1,5 @@
 //! Fuzzes frames, the files of DataNodes and NameNodes, rules and queries. Each target runs for `BOOMFS_FUZZ_SECONDS`
-//! (1.2 s by default, 12 s in CI). A failing input is shrunk and printed.
+//! (1.2 s by default). A failing input is shrunk and printed.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

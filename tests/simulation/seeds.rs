@@ -1,6 +1,6 @@
 //! Chooses the seeds of a test and runs them in parallel.
 //!
-//! `BOOMFS_TEST_SCALE` (default 1) multiplies the number of seeds. CI sets it to 10.
+//! `BOOMFS_TEST_SCALE` (default 1) multiplies the number of seeds. CI sets it to 3.
 
 use anyhow::{Context, Result, ensure};
 use std::ops::RangeInclusive;
@@ -16,10 +16,10 @@ pub fn number(name: &str, default: u64) -> Result<u64> {
 }
 
 /// The count for this run, given the count at scale 10. Rounds up, so that no test is skipped.
-pub fn scaled(in_ci: u64) -> Result<u64> {
+pub fn scaled(at_ten: u64) -> Result<u64> {
     let scale = number("BOOMFS_TEST_SCALE", 1)?;
     ensure!(scale > 0, "BOOMFS_TEST_SCALE must be at least 1");
-    Ok(in_ci.saturating_mul(scale).div_ceil(10))
+    Ok(at_ten.saturating_mul(scale).div_ceil(10))
 }
 
 /// Runs seeds on all cores until one returns a value. A panic in any seed fails the caller.

@@ -1,6 +1,6 @@
 //! Whole clusters whose servers run out of descriptors, memory and space at random file and socket calls.
 //!
-//! `BOOMFS_SHORTAGE_SEEDS` is the number of seeds (3 by default, 6 in CI) and `BOOMFS_SIM_SEED` the first one.
+//! `BOOMFS_SHORTAGE_SEEDS` is the number of seeds (3 by default) and `BOOMFS_SIM_SEED` the first one.
 
 use crate::failover::check_histories;
 use crate::faults::Fault;

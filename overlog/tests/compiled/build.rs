@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::fmt::Write;
 
-/// Random programs at `BOOMFS_TEST_SCALE=10`, as in CI. Each compiles to about 1,000 lines of Rust.
+/// Random programs at `BOOMFS_TEST_SCALE=10`. Each compiles to about 1,000 lines of Rust.
 const PROGRAMS: u64 = 48;
 
 fn main() {
