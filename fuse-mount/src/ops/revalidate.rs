@@ -68,9 +68,18 @@ impl State {
         }
         // A retry does not record its directories if the name in them is missing, so the call alone identifies it.
         let is_same_call = ticket.retry.get().is_some_and(|retry| retry.call.is_some());
-        if !changes_entries(ticket.call) || is_same_call {
+        let mut inodes = ticket.inodes.into_iter().flatten();
+        if !changes_entries(ticket.call)
+            || is_same_call
+            || inodes.all(|ino| self.client.is_delegated(ino))
+        {
             return Ok(());
         }
+        // Boxed, because every request's future would otherwise have room for two lookups.
+        Box::pin(self.check_entry_change(ticket)).await
+    }
+
+    async fn check_entry_change(&self, ticket: &Ticket) -> Result<(), Errno> {
         let [first, second] = ticket.inodes;
         let check = async |ino: Option<Ino>| match ino {
             Some(ino) => self.check_names(ticket, ino).await.map(drop),
