@@ -188,7 +188,7 @@ impl Filesystem for Kernel {
         reply: ReplyAttr,
     ) {
         let ticket = self.begin(Call::Getattr, request, number);
-        answer!(self, ticket, reply, |state| state.getattr(ino(number)), attr => reply.attr(&state.ttl, &attr));
+        answer!(self, ticket, reply, |state| state.getattr_for(&ticket, ino(number)), (attr, ttl) => reply.attr(&ttl, &attr));
     }
 
     fn statx(

@@ -102,6 +102,8 @@ static void changed_file(enum call call, enum change change, int held) {
     if (change == REPLACE_LINKED) CHECK(!link(THERE("/f"), THERE(".other")));
     int old = open(THERE("/f"), O_RDONLY), holder = open(HERE("/f"), held ? O_RDONLY : O_PATH);
     CHECK(old >= 0 && holder >= 0);
+    /* The kernel may have discarded the attributes of the lookup. An unseen link must not be the call that reads them. */
+    if (unseen && call == LINK) status(HERE("/f"));
     if (change == REMOVE) CHECK(!unlink(THERE("/f")));
     if (change == ROTATE) CHECK(!rename(THERE("/f"), THERE("/f.1")));
     if (change == ROTATE_DIRECTORY) CHECK(!rename(THERE(""), THERE(".1")) && !mkdir(THERE(""), 0755));

@@ -10,7 +10,8 @@ use crate::running::Call;
 use crate::state::{State, failed, failed_inode};
 use crate::system_call::{Purpose, SystemCall};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
-use fuser::Errno;
+use fuser::{Errno, FileAttr, FileType};
+use std::time::Duration;
 
 enum Verdict {
     /// The names lead to the inode, which has these attributes.
@@ -242,6 +243,25 @@ impl State {
             return Err(Errno::ESTALE);
         }
         Ok(())
+    }
+
+    /// Returns attributes and how long the kernel may cache them. `link` fails in the kernel if its source has no links,
+    /// so it is shown one, and its request then checks the name.
+    pub(crate) async fn getattr_for(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+    ) -> Result<(FileAttr, Duration), Errno> {
+        let attr = self.getattr(ino).await?;
+        let adds = |call: SystemCall| call.purpose() == Purpose::Add;
+        if attr.nlink == 0
+            && attr.kind == FileType::RegularFile
+            && self.dentries.has_name(ino)
+            && SystemCall::of(ticket.thread).await.is_some_and(adds)
+        {
+            return Ok((FileAttr { nlink: 1, ..attr }, Duration::ZERO));
+        }
+        Ok((attr, self.ttl))
     }
 
     fn may_have_open(&self, thread: u32, ino: Ino) -> bool {
