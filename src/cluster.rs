@@ -19,7 +19,7 @@ use rustix::process::{Pid, getegid, geteuid, getgroups, test_kill_process};
 use serde::{Deserialize, Serialize};
 use std::fs::Permissions;
 use std::io::ErrorKind;
-use std::net::{TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -237,22 +237,14 @@ impl DataDir {
         Ok(numbers)
     }
 
-    /// The listen address of a NameNode, numbered from 1: its previous one if that is free.
-    pub fn namenode_address(&self, number: usize) -> String {
-        free_or_any(
-            self.file
-                .as_ref()
-                .and_then(|file| file.namenodes.get(number - 1)),
-        )
+    /// The address that a NameNode, numbered from 1, had in the previous run.
+    pub fn namenode_address(&self, number: usize) -> Option<String> {
+        self.file.as_ref()?.namenodes.get(number - 1).cloned()
     }
 
-    /// The listen address of a DataNode, numbered from 1: its previous one if that is free.
-    pub fn datanode_address(&self, number: usize) -> String {
-        free_or_any(
-            self.file
-                .as_ref()
-                .and_then(|file| file.datanodes.get(number - 1)),
-        )
+    /// The address that a DataNode, numbered from 1, had in the previous run.
+    pub fn datanode_address(&self, number: usize) -> Option<String> {
+        self.file.as_ref()?.datanodes.get(number - 1).cloned()
     }
 }
 
@@ -332,12 +324,20 @@ fn refuse_foreign(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The previous address if it is still free, otherwise any loopback port.
-fn free_or_any(before: Option<&String>) -> String {
-    match before {
-        Some(addr) if TcpListener::bind(addr.as_str()).is_ok() => addr.clone(),
-        _ => "127.0.0.1:0".to_owned(),
+/// Starts a node on its previous address, or on any loopback port if it cannot listen there. Probing the address
+/// first would race with other processes.
+pub async fn start_on_previous_or_any<T, E, F: Future<Output = Result<T, E>>>(
+    previous: Option<String>,
+    start: impl Fn(String) -> F,
+    cannot_listen: fn(&E) -> bool,
+) -> Result<T, E> {
+    if let Some(previous) = previous {
+        match start(previous).await {
+            Err(why) if cannot_listen(&why) => {}
+            result => return result,
+        }
     }
+    start("127.0.0.1:0".to_owned()).await
 }
 
 /// The NameNode addresses from the options or from the cluster file of a running `boomfs up`.
@@ -547,15 +547,5 @@ mod tests {
             drop(first);
             DataDir::open(&Io::real(), &data).await.unwrap();
         });
-    }
-
-    #[test]
-    fn a_port_of_before_is_kept_while_it_is_free() {
-        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let addr = taken.local_addr().unwrap().to_string();
-        assert_eq!(free_or_any(Some(&addr)), "127.0.0.1:0");
-        drop(taken);
-        assert_eq!(free_or_any(Some(&addr)), addr);
-        assert_eq!(free_or_any(None), "127.0.0.1:0");
     }
 }

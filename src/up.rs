@@ -241,9 +241,9 @@ async fn start(
     // Concurrently, because each DataNode scans its replicas at startup.
     let starting: Vec<_> = (1..=asked)
         .map(|number| {
-            let listen = folder.datanode_address(number);
+            let previous = folder.datanode_address(number);
             let data = folder.datanode(number);
-            let mut config = boomfs_datanode::Config::new(data, listen, namenodes.clone());
+            let mut config = boomfs_datanode::Config::new(data, "", namenodes.clone());
             config.site.host = cluster::host_name();
             config.reserve = Some(RESERVE);
             // Block data travels only over loopback.
@@ -255,7 +255,18 @@ async fn start(
                 vec![config.data.join(CERTIFICATE)],
                 keys::fixed(namenodes.clone()),
             );
-            Ok(boomfs_io::spawn(DataNode::start(io, config)))
+            let start = move |listen| {
+                let config = boomfs_datanode::Config {
+                    listen,
+                    ..config.clone()
+                };
+                DataNode::start(io.clone(), config)
+            };
+            Ok(boomfs_io::spawn(cluster::start_on_previous_or_any(
+                previous,
+                start,
+                |why| matches!(why, boomfs_datanode::Error::Listen(_)),
+            )))
         })
         .collect::<anyhow::Result<_>>()?;
     let mut failed = None;

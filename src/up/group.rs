@@ -13,7 +13,7 @@ use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::server::partition::{found, set_root_addresses};
 use boomfs_namenode::store::Folder;
-use boomfs_namenode::{Config, Founding, Server};
+use boomfs_namenode::{Config, Founding, Server, ServerError};
 use boomfs_wire::part;
 use std::path::{Path, PathBuf};
 
@@ -81,7 +81,7 @@ impl Starter<'_> {
         }
         let mut io = Io::real();
         for number in 1..=asked {
-            let mut config = Config::new(folder.namenode(number), folder.namenode_address(number));
+            let mut config = Config::new(folder.namenode(number), "");
             let is_new = number == 1 && !Folder::is_made(&io, &config.data).await;
             if is_new {
                 // No certificate is written into a directory that will be refused.
@@ -105,8 +105,18 @@ impl Starter<'_> {
             // Later NameNodes join the earlier ones, or announce their current address to them.
             config.join = addresses(running);
             let own = vec![config.data.join(CERTIFICATE)];
+            let start = |listen| {
+                let config = Config {
+                    listen,
+                    ..config.clone()
+                };
+                Server::start_with_options(io.clone(), config, self.args.queries.options())
+            };
             let namenode =
-                Server::start_with_options(io.clone(), config, self.args.queries.options()).await;
+                cluster::start_on_previous_or_any(folder.namenode_address(number), start, |why| {
+                    matches!(why, ServerError::Listen(_))
+                })
+                .await;
             let namenode = namenode.with_context(|| format!("NameNode {number}"))?;
             keys::spawn_renewal(&io, own, keys::fixed(vec![namenode.addr().to_owned()]));
             running.push(namenode);

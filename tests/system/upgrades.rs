@@ -18,6 +18,9 @@ fn unpack(fixture: &str) -> Result<Lab> {
         &lab.path("."),
         &format!("tar -xzf '{FIXTURES}/{fixture}.tar.gz'"),
     )?;
+    // Tests that start the same fixture must not reach each other's nodes on its recorded ports.
+    let any_port = r#"find data -name cluster.json -exec sed -i -E 's/:[0-9]+"/:0"/' {} +"#;
+    lab.sh(&lab.path("."), any_port)?;
     Ok(lab)
 }
 
@@ -157,9 +160,6 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
     }
     for fixture in ["5069369/clean", "231360c/clean"] {
         let lab = unpack(fixture)?;
-        // Another test starts the same fixture, and both would try its recorded ports.
-        let any_port = r#"sed -i -E 's/:[0-9]+"/:0"/' data/cluster.json"#;
-        lab.sh(&lab.path("."), any_port)?;
         let up = Up::start(&lab, &["--insecure"])?;
         compare(&lab, fixture, "contents").context(fixture)?;
         compare(&lab, fixture, "commands").context(fixture)?;
