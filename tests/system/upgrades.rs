@@ -63,7 +63,7 @@ fn directories_of_format_3_open_with_their_contents() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    for fixture in ["5069369/clean", "5069369/killed", "5069369/uneven"] {
+    for fixture in ["0.1.1/clean", "0.1.1/killed", "0.1.1/uneven"] {
         let lab = unpack(fixture)?;
         upgrade(&lab, fixture, &["--insecure"])
             .context(fixture)?
@@ -79,7 +79,7 @@ fn directories_of_format_4_open_with_their_contents() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    for fixture in ["231360c/killed", "231360c/uneven"] {
+    for fixture in ["0.1.2/killed", "0.1.2/uneven"] {
         let lab = unpack(fixture)?;
         upgrade(&lab, fixture, &["--insecure"])
             .context(fixture)?
@@ -95,7 +95,7 @@ fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let (fixture, flags) = ("231360c/partitioned", ["--insecure"]);
+    let (fixture, flags) = ("0.1.2/partitioned", ["--insecure"]);
     let lab = unpack(fixture)?;
     let up = Up::start(&lab, &flags)?;
     compare(&lab, fixture, "contents")?;
@@ -118,7 +118,7 @@ fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let (fixture, flags) = ("5069369/killed", ["--insecure", "--partition", "/new"]);
+    let (fixture, flags) = ("0.1.1/killed", ["--insecure", "--partition", "/new"]);
     let lab = unpack(fixture)?;
     let refusal = format!(
         "{:?}",
@@ -143,7 +143,7 @@ fn directories_of_format_2_run_as_open_clusters_with_a_warning() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    for fixture in ["118c04f/clean", "118c04f/killed", "118c04f/uneven"] {
+    for fixture in ["0.1.0/clean", "0.1.0/killed", "0.1.0/uneven"] {
         let lab = unpack(fixture)?;
         let up = upgrade(&lab, fixture, &[]).context(fixture)?;
         let log = up.process.stderr().join("\n");
@@ -158,7 +158,7 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    for fixture in ["5069369/clean", "231360c/clean"] {
+    for fixture in ["0.1.1/clean", "0.1.2/clean"] {
         let lab = unpack(fixture)?;
         let up = Up::start(&lab, &["--insecure"])?;
         compare(&lab, fixture, "contents").context(fixture)?;
@@ -173,7 +173,7 @@ fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    ["5069369/secure", "231360c/secure"]
+    ["0.1.1/secure", "0.1.2/secure"]
         .into_iter()
         .try_for_each(|fixture| upgrade_secure(fixture).context(fixture))
 }

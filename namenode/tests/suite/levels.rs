@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 /// The release of each earlier rule level.
-const RELEASES: [&str; 2] = ["5069369", "231360c"];
+const RELEASES: [&str; 2] = ["0.1.1", "0.1.2"];
 
 fn untar(level: usize, args: &[&str]) -> String {
     let root = env!("CARGO_MANIFEST_DIR");
