@@ -48,6 +48,12 @@ pub enum Item {
         name: Ident,
         words: Vec<Ident>,
     },
+    /// `alias name = rel;` or `alias Name = rel.Column;`
+    Alias {
+        name: Ident,
+        rel: Ident,
+        column: Option<Ident>,
+    },
     /// `record name(Field: type);`
     Record {
         name: Ident,

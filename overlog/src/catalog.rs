@@ -45,12 +45,10 @@ type Rows = Vec<Vec<Value>>;
 impl Catalog<'_> {
     /// The rows of one of the relations in [`DECLARATIONS`].
     pub fn rows(&self, name: &str) -> Option<Rows> {
-        let relations = self
-            .prepared
-            .relations
-            .iter()
-            .filter(|r| !self.is_helper(&r.span));
-        let relations = relations.filter(|r| !r.name.contains(['$', '#']));
+        let released = self.released_relations();
+        let relations = self.prepared.relations.iter().chain(&released);
+        let relations =
+            relations.filter(|r| !self.is_helper(&r.span) && !r.name.contains(['$', '#']));
         let added = self.prepared.rules.iter().filter(|r| self.is_host(&r.span));
         let rules = self.program.rules.iter().chain(added);
         Some(match name {
@@ -67,6 +65,26 @@ impl Catalog<'_> {
                 .collect(),
             _ => return None,
         })
+    }
+
+    /// The renamed relations, under the names that they and their columns were released with.
+    fn released_relations(&self) -> Vec<Relation> {
+        let renamed = self
+            .program
+            .aliases
+            .iter()
+            .filter(|((_, at), _)| at.is_none());
+        let released = renamed.map(|((rel, _), alias)| {
+            let mut relation = self.program.relation(*rel).clone();
+            relation.name.clone_from(alias);
+            for (at, column) in relation.columns.iter_mut().enumerate() {
+                if let Some(alias) = self.program.alias(*rel, Some(at)) {
+                    alias.clone_into(&mut column.name);
+                }
+            }
+            relation
+        });
+        released.collect()
     }
 
     /// Whether a declaration or rule is in one of the host's sources.
@@ -106,12 +124,20 @@ impl Catalog<'_> {
             RelKind::Event { .. } | RelKind::Edge { .. } | RelKind::Tick => ("event", "none"),
         };
         let description = self.descriptions.get(relation.name.as_str());
+        let current = self
+            .prepared
+            .find(&relation.name)
+            .map(|rel| &self.prepared.relation(rel).name);
+        let text = match current.filter(|current| **current != relation.name) {
+            Some(current) => format!("Alias of {current}."),
+            None => description.map_or("", |d| d.text).to_owned(),
+        };
         vec![
             Value::str(&relation.name),
             kind.into(),
             storage.into(),
             description.is_some_and(|d| d.stable).into(),
-            description.map_or("", |d| d.text).into(),
+            Value::str(text),
             self.source(&relation.span),
         ]
     }

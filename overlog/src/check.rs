@@ -5,6 +5,7 @@
 //! 3. Check each rule (`rules`, using `scope`, `patterns`, `types`, `named` and `heads`).
 //! 4. Analyze the whole program (`kept`, `strata`, `replicated`, `warn`).
 
+mod aliases;
 mod constants;
 mod declare;
 mod definitions;
@@ -136,6 +137,7 @@ impl<'a> Checker<'a> {
         self.declare_system();
         let items = &expand::Expander::new(self).program(items);
         self.declare_all(items);
+        self.declare_aliases(items);
         self.check_functions();
         self.name_rules(items);
         for item in items {

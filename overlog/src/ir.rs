@@ -5,6 +5,7 @@ use crate::check::Definitions;
 use crate::functions::Function;
 use crate::packed;
 use crate::value::Value;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -42,6 +43,8 @@ pub struct Program {
     pub sources: Vec<Source>,
     /// Constants, functions and named types, for use in queries. The rules no longer refer to them.
     pub definitions: Arc<Definitions>,
+    /// The released names of renamed relations, and of renamed columns by position.
+    pub aliases: BTreeMap<(RelId, Option<usize>), String>,
 }
 
 /// A source text.
@@ -431,10 +434,27 @@ impl Program {
         &self.relations[id.0 as usize]
     }
 
-    /// Finds a relation by name.
+    /// Finds a relation by its name or alias.
     pub fn find(&self, name: &str) -> Option<RelId> {
-        let at = self.relations.iter().position(|r| r.name == name)?;
-        u32::try_from(at).ok().map(RelId)
+        let ids = || (0..).map(RelId).take(self.relations.len());
+        let named = ids().find(|rel| self.relation(*rel).name == name);
+        named.or_else(|| ids().find(|rel| self.alias(*rel, None) == Some(name)))
+    }
+
+    /// Finds the position of a column by its name or alias.
+    pub(crate) fn find_column(&self, rel: RelId, name: &str) -> Option<usize> {
+        let mut columns = self.relation(rel).columns.iter().enumerate();
+        columns.position(|(at, c)| c.name == name || self.alias(rel, Some(at)) == Some(name))
+    }
+
+    /// The alias of a relation, or of one of its columns.
+    pub fn alias(&self, rel: RelId, column: Option<usize>) -> Option<&str> {
+        self.aliases.get(&(rel, column)).map(String::as_str)
+    }
+
+    /// The name of a relation in files, messages and digests. Renaming a relation does not change it.
+    pub fn stored_name(&self, rel: RelId) -> &str {
+        self.alias(rel, None).unwrap_or(&self.relation(rel).name)
     }
 }
 

@@ -24,7 +24,7 @@ impl PeerEvents {
         let all = all.filter(|(_, relation)| is_for_peers(relation));
         let all = Vec::from_iter(all.map(|(number, relation)| PeerEvent {
             number,
-            name: relation.name.clone(),
+            name: program.stored_name(RelId(number)).to_owned(),
             columns: u32::try_from(relation.columns.len()).unwrap_or(u32::MAX),
         }));
         match all.is_empty() {

@@ -28,7 +28,7 @@ impl Tables {
         let about = |rel: &RelId| {
             let relation = rules.program.relation(*rel);
             let columns = u32::try_from(relation.columns.len()).unwrap_or(u32::MAX);
-            (relation.name.clone(), columns)
+            (rules.program.stored_name(*rel).to_owned(), columns)
         };
         Tables {
             about: rels.iter().map(about).collect(),

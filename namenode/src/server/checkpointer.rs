@@ -105,7 +105,7 @@ impl Checkpointer {
         let about = |rel: &RelId| {
             let relation = program.relation(*rel);
             (
-                relation.name.clone(),
+                program.stored_name(*rel).to_owned(),
                 u32::try_from(relation.columns.len()).unwrap_or(u32::MAX),
             )
         };

@@ -464,14 +464,14 @@ impl Engine {
             let (rel, key) = key(change);
             if !replaced.contains(&(rel, key.clone())) {
                 entry.push(Change {
-                    table: program.relation(rel).name.clone(),
+                    table: program.stored_name(rel).to_owned(),
                     insert: false,
                     row: Blob(key),
                 });
             }
         }
         entry.extend(came.into_iter().map(|c| Change {
-            table: program.relation(c.rel).name.clone(),
+            table: program.stored_name(c.rel).to_owned(),
             insert: true,
             row: Blob(c.row.as_bytes().to_vec()),
         }));

@@ -54,6 +54,12 @@ impl Names<'_> {
                 }
             }
             Item::Watch { rel, .. } => self.relation(rel),
+            Item::Alias { name, rel, column } => {
+                if column.is_none() {
+                    self.put(name);
+                }
+                self.relation(rel);
+            }
             Item::Fact(atom) => self.relation(&mut atom.rel),
             Item::Rule(rule) => {
                 if let Some(name) = &mut rule.name {

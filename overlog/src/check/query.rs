@@ -91,6 +91,12 @@ impl<'a> Checker<'a> {
                 },
             );
         }
+        checker.program.aliases = program.aliases.clone();
+        for ((rel, column), alias) in &program.aliases {
+            if column.is_none() {
+                checker.names.insert(alias.clone(), *rel);
+            }
+        }
         checker
     }
 
@@ -207,7 +213,14 @@ impl<'a> Checker<'a> {
         let mut head = Vec::new();
         let mut body = Vec::new();
         let mut patterns = Vec::new();
-        for (arg, column) in written.into_iter().zip(&relation.columns) {
+        // A query that an earlier release accepted keeps the column names of its result.
+        let is_released = atom.rel.text == self.program.stored_name(rel);
+        for (at, (arg, column)) in written.into_iter().zip(&relation.columns).enumerate() {
+            let label = arg
+                .as_ref()
+                .and_then(|arg| Some(arg.name.as_ref()?.text.clone()));
+            let alias = self.program.alias(rel, Some(at)).filter(|_| is_released);
+            let text = label.unwrap_or_else(|| alias.unwrap_or(&column.name).to_owned());
             let given = match arg.as_ref().map(|a| &a.value) {
                 Some(ArgValue::Expr(e)) if is_list(e) => {
                     let whole = plain(format!("$_{}", column.name), span);
@@ -230,7 +243,7 @@ impl<'a> Checker<'a> {
             let own_name = self.info(rel).inferred
                 && matches!(&given.value, ArgValue::Expr(e) if matches!(&e.kind, ExprKind::Var(v) if !v.starts_with('$')));
             let name = Ident {
-                text: column.name.clone(),
+                text,
                 span: span.clone(),
             };
             head.push(ast::Arg {

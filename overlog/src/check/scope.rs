@@ -713,7 +713,7 @@ impl<'c, 'a> Builder<'c, 'a> {
                     ok = false;
                     continue;
                 }
-                Some(name) => match names.iter().position(|n| *n == name.text) {
+                Some(name) => match self.c.program.find_column(rel, &name.text) {
                     Some(at) => at,
                     None => {
                         let message = format!("{} has no column {}", relation.name, name.text);

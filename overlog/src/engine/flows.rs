@@ -591,7 +591,7 @@ fn seeds(program: &Program) -> BTreeMap<RelId, u32> {
     ids(program)
         .map(|rel| (rel, program.relation(rel)))
         .filter(|(_, r)| matches!(r.kind, RelKind::Table(TableClass::Replicated { .. })))
-        .map(|(rel, r)| (rel, digest::seed(&r.name)))
+        .map(|(rel, _)| (rel, digest::seed(program.stored_name(rel))))
         .collect()
 }
 

@@ -63,6 +63,7 @@ impl Parser {
             "const" if named => Some(self.constant_item()?),
             "fn" if named => Some(self.function(start)?),
             "words" if named => Some(self.words()?),
+            "alias" if named && *self.peek_at(2) == Tok::Eq => Some(self.alias()?),
             "record" if named => Some(self.record()?),
             "table" | "view" | "event" | "timer" | "define" | "watch" | "invariant" | "program"
             | "include"
@@ -169,6 +170,17 @@ impl Parser {
             words.push(self.ident("an enumeration value")?);
         }
         Ok(Item::Words { name, words })
+    }
+
+    /// `alias loan = delegation`, `alias Badge = session.CertId`
+    fn alias(&mut self) -> Parse<Item> {
+        self.advance();
+        let name = self.ident("a name")?;
+        self.expect(&Tok::Eq)?;
+        let rel = self.ident("a relation")?;
+        let column = self.eat(&Tok::Dot).then(|| self.ident("a column"));
+        let column = column.transpose()?;
+        Ok(Item::Alias { name, rel, column })
     }
 
     /// `record caller(Uid: int, Groups: list)`

@@ -1,6 +1,6 @@
 //! Queries with helper statements, evaluated by the oracle.
 
-use super::harness::{program, show};
+use super::harness::{check, program, show};
 use overlog::api::{Options, Time};
 use overlog::{CompiledQuery, Host, Prepared, Value, oracle, prepare_query};
 use proptest::prelude::*;
@@ -9,6 +9,9 @@ const PROGRAM: &str = r#"
     record point(X: int, Y: int);
     table link(From: int, To: int);
     table place(Name: string, At: point);
+    alias edge = link;
+    alias Tail = link.From;
+    alias Where = place.At;
     view source(Node: int) lazy;
     event ping(Node: int);
     fn linked(A) :- link(A, _);
@@ -84,6 +87,44 @@ fn a_helper_hides_a_name_from_the_query_only() {
         answer("link(9); ? source(A), linked(A), sys_target(A);"),
         "A: 2"
     );
+}
+
+#[test]
+fn a_query_by_released_names_keeps_its_result_columns() {
+    for (text, expected) in [
+        ("? edge(1);", "Tail To: 1, 2"),
+        ("? link(1);", "From To: 1, 2"),
+        ("? edge(From: 1);", "From To: 1, 2"),
+        ("? r(B) :- link(Tail: 1, To: B), edge(From: 1);", "B: 2"),
+        ("? place(N);", r#"Name Where: "it's", [4, 5]"#),
+        ("? place(At: P);", r#"Name At: "it's", [4, 5]"#),
+        ("edge(9); ? edge(A), link(2, B);", "A B: 9, 3"),
+        ("link(9); ? link(A), edge(2, B);", "A B: 9, 3"),
+        (
+            "fn link(A) = A + 1; ? edge(2, B), C := link(B);",
+            "B C: 3, 4",
+        ),
+    ] {
+        assert_eq!(answer(text), expected, "{text}");
+    }
+    let program = program(PROGRAM);
+    let link = program.find("link").unwrap();
+    assert_eq!(program.find("edge"), Some(link));
+    assert_eq!(program.stored_name(link), "edge");
+}
+
+#[test]
+fn an_alias_needs_a_free_name_and_an_existing_target() {
+    for (text, expected) in [
+        ("alias old = missing;", "unknown relation missing"),
+        ("alias Old = link.Missing;", "link has no column Missing"),
+        ("alias place = source;", "place is declared twice"),
+        ("alias From = link.To;", "two columns named From"),
+        ("alias arc = link;", "at most one alias"),
+    ] {
+        let error = check(&format!("{PROGRAM} {text}")).unwrap_err();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
 }
 
 #[test]
