@@ -192,6 +192,8 @@ async fn drive(
     let gateways = target.gateways();
     if !gateways.is_empty() {
         let credential = hdfs::credential(&shared.io, addrs.clone()).await?;
+        let path = format!("/{}/hdfs-pipeline", ground.name);
+        hdfs::await_full_pipelines(&shared.io, &gateways, &credential, &path).await?;
         for number in 1..=settings.clients {
             let dir = format!("/{}/hdfs-{number}", ground.name);
             clients.push(boomfs_io::spawn(hdfs::work(

@@ -9,6 +9,7 @@ use boomfs_io::Io;
 use boomfs_wire::Credential;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// Small blocks, so that files have several.
 const BLOCK_SIZE: u64 = 128 << 10;
@@ -44,6 +45,35 @@ pub async fn credential(io: &Io, namenodes: Vec<String>) -> Result<Credential> {
         Answer::Credential(credential) => Ok(credential),
         other => bail!("unexpected reply from the NameNode: {other:?}"),
     }
+}
+
+/// Waits until each gateway's pipelines have all gateways. A gateway learns of those that started after it with a delay.
+pub(crate) async fn await_full_pipelines(
+    io: &Io,
+    gateways: &[String],
+    credential: &Credential,
+    path: &str,
+) -> Result<()> {
+    for gateway in gateways {
+        let mut probe = Probe::new(io, vec![gateway.clone()], credential.clone());
+        for attempts_left in (0..300).rev() {
+            let mut writer = probe.create(path, BLOCK_SIZE).await?;
+            writer.write(&mut probe, b"x", false).await?;
+            let known = writer.gateways();
+            writer.close(&mut probe).await?;
+            probe.delete(path).await?;
+            if known == gateways.len() {
+                break;
+            }
+            ensure!(
+                attempts_left > 0,
+                "gateway {gateway} knows only {known} of {} gateways",
+                gateways.len()
+            );
+            io.sleep(Duration::from_millis(100)).await;
+        }
+    }
+    Ok(())
 }
 
 /// Runs rounds in `dir` until the drill stops.

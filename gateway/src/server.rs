@@ -153,7 +153,8 @@ async fn refresh(
         .read(&Caller::CHECKED, ReadOp::Gateways)
         .await?;
     if let Answer::Gateways { gateways, sites } = answer {
-        context.set_topology(Topology::new(&context.own, gateways, sites));
+        let topology = Topology::new(&context.own, gateways, sites);
+        context.set_topology(topology.after(&context.topology()));
     }
     Ok(())
 }

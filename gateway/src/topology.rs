@@ -8,11 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The gateways in a write pipeline. Only the first receives data; the client falls back to the others in turn.
 const PIPELINE: usize = 3;
+/// For how many refreshes a gateway that is no longer listed remains a last fallback. A new leader lists only the
+/// gateways that have reconnected, and a pipeline without fallbacks would not survive the loss of its gateway.
+const ABSENT_REFRESHES: u32 = 10;
 
 /// A snapshot of the cluster's gateways and DataNodes.
 pub struct Topology {
     /// Never empty: this gateway comes first.
     gateways: Vec<GatewayInfo>,
+    /// Recently listed gateways, each with the number of refreshes that lacked it.
+    absent: Vec<(GatewayInfo, u32)>,
     sites: BTreeMap<NodeId, Site>,
 }
 
@@ -44,8 +49,21 @@ impl Topology {
         gateways.insert(0, own.clone());
         Topology {
             gateways,
+            absent: Vec::new(),
             sites: sites.into_iter().collect(),
         }
+    }
+
+    /// Keeps the gateways that only the previous snapshot has as fallbacks.
+    pub fn after(mut self, previous: &Topology) -> Topology {
+        let listed = previous.gateways.iter().map(|gateway| (gateway.clone(), 0));
+        for (gateway, refreshes) in listed.chain(previous.absent.iter().cloned()) {
+            let is_listed = self.gateways.iter().any(|other| other.addr == gateway.addr);
+            if !is_listed && refreshes < ABSENT_REFRESHES {
+                self.absent.push((gateway, refreshes + 1));
+            }
+        }
+        self
     }
 
     /// The DataNodes on a host.
@@ -77,6 +95,7 @@ impl Topology {
         });
         gateways
             .into_iter()
+            .chain(self.absent.iter().map(|(gateway, _)| gateway))
             .take(PIPELINE)
             .map(|gateway| self.as_datanode(gateway))
             .collect()
@@ -156,6 +175,26 @@ mod tests {
                 pipeline[0]
             );
         }
+    }
+
+    #[test]
+    fn unlisted_gateways_remain_fallbacks_for_a_while() {
+        let mut current = topology();
+        let own = current.gateways[0].clone();
+        for refresh in 1..=ABSENT_REFRESHES + 1 {
+            current = Topology::new(&own, Vec::new(), Vec::new()).after(&current);
+            let pipeline = current.pipeline("b-ip", &[], 1);
+            let hosts = String::from_iter(pipeline.iter().map(|node| node.id.host.as_str()));
+            assert_eq!(
+                hosts,
+                if refresh <= ABSENT_REFRESHES {
+                    "abc"
+                } else {
+                    "a"
+                }
+            );
+        }
+        assert_eq!(topology().after(&topology()).absent.len(), 0);
     }
 
     #[test]

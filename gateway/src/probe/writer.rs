@@ -91,6 +91,12 @@ impl Writer {
         Ok(())
     }
 
+    /// The number of gateways that can still take the current block.
+    #[must_use]
+    pub fn gateways(&self) -> usize {
+        self.block.as_ref().map_or(0, |block| block.nodes.len())
+    }
+
     /// Closes the file.
     pub async fn close(mut self, probe: &mut Probe) -> Result<()> {
         self.end_block(probe).await?;
