@@ -86,3 +86,21 @@ fn a_cluster_restarts_and_recovers_on_a_disk_without_inodes() -> Result<()> {
     lab.sh(&up.mount, "seq 300000 >large && sync large")?;
     up.stop()
 }
+
+#[test]
+fn up_moves_nodes_whose_previous_ports_are_in_use() -> Result<()> {
+    if fuse()? == Fuse::Skip {
+        return Ok(());
+    }
+    let lab = lab()?;
+    let up = Up::start(&lab, &[])?;
+    lab.sh(&up.mount, "seq 9 >file")?;
+    up.stop()?;
+    let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let port = taken.local_addr()?.port();
+    let edit = format!(r#"sed -i -E 's/:[0-9]+"/:{port}"/' data/cluster.json"#);
+    lab.sh(&lab.path("."), &edit)?;
+    let up = Up::start(&lab, &[])?;
+    lab.sh(&up.mount, "seq 9 | cmp - file")?;
+    up.stop()
+}
