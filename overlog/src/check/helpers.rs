@@ -62,6 +62,7 @@ impl Checker<'_> {
             Item::Rule(rule) => &rule.span,
             Item::Include { span, .. } | Item::Invariant { span, .. } => span,
             Item::Watch { rel: name, .. }
+            | Item::Alias { name, .. }
             | Item::Words { name, .. }
             | Item::Record { name, .. } => &name.span,
         };
