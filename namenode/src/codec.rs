@@ -2,53 +2,27 @@
 //!
 //! The events are declared in `rules/shell.olg`. Untrusted input is validated here, so that every row fits its event.
 
+mod conn_id;
 pub(crate) mod decode;
 pub(crate) mod encode;
 pub mod errno;
+mod error;
 pub mod hello;
 pub mod input;
 pub mod json;
 pub mod operations;
 pub mod output;
+pub(crate) mod packer;
 mod peer_events;
 pub mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use conn_id::ConnId;
+pub use error::Misfit;
 pub use peer_events::PeerEvents;
 
 use overlog::ir::{Program, RelId, RelKind};
-use std::fmt;
-
-/// The rules lack a declaration that the server needs.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rules are incompatible with this NameNode: {0}")]
-pub struct Misfit(pub String);
-
-/// A connection ID. The rules see it as `c` followed by the number in hexadecimal. It is logged with commands, so it
-/// must be unique across NameNodes and restarts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ConnId(pub u64);
-
-impl ConnId {
-    /// The ID for the server's own requests.
-    pub const SHELL: ConnId = ConnId(0);
-
-    /// The connection that an address names.
-    pub fn parse(addr: &[u8]) -> Option<ConnId> {
-        let (b'c', digits) = addr.split_first()? else {
-            return None;
-        };
-        let text = std::str::from_utf8(digits).ok()?;
-        u64::from_str_radix(text, 16).ok().map(ConnId)
-    }
-}
-
-impl fmt::Display for ConnId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "c{:x}", self.0)
-    }
-}
 
 /// The events that the server supplies.
 #[derive(Clone, Copy, Debug)]

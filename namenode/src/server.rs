@@ -12,10 +12,13 @@ mod access;
 mod audit;
 mod backup;
 mod boot;
+mod bootstrap;
 mod checkpointer;
+mod config;
 mod conn;
 mod context;
 mod engine;
+mod error;
 mod grants;
 mod inbox;
 mod levels;
@@ -30,255 +33,29 @@ pub mod recovery;
 mod replay;
 mod restore;
 mod roster;
+mod rulebook;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod uplink;
 mod writer;
 
-use crate::codec::Misfit;
+pub use bootstrap::{check_new, format};
+pub use config::{Config, QueryOptions, Reads};
+pub use error::ServerError;
+
 use crate::metrics::Metrics;
-use crate::rules;
-use crate::store::record::Founding;
-use crate::store::{Folder, Options, Purpose, StoreError};
 use boomfs_io::{Io, watch};
 use boomfs_wire::ClusterId;
-use overlog::ir::Program;
-use overlog::node::Planned;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use engine::Stop;
+use error::SHORTAGE_PAUSE;
+use rulebook::Rulebook;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// How long connections may take to read their last messages when the NameNode stops.
 const GOODBYE: Duration = Duration::from_secs(2);
-
-/// Size of the first log segment in bytes. The configured size is not known until the NameNode starts.
-const FIRST_SEGMENT: u64 = 64 << 10;
-
-/// NameNode settings.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// The data directory.
-    pub data: PathBuf,
-    /// The listen address, `host:port`. Port 0 picks a free port.
-    pub listen: String,
-    /// NameNodes of the cluster to join if the data directory is unformatted; without any, it needs [`format()`] first.
-    /// On later starts, this NameNode announces its address to them.
-    pub join: Vec<String>,
-    /// The address given to peers, `host:port`. Defaults to the listen address.
-    pub advertise: Option<String>,
-    /// Maximum slots between checkpoints. Above 4,000,000 rows, it grows with the state.
-    pub checkpoint_slots: u64,
-    /// Maximum log bytes between checkpoints. It grows likewise.
-    pub checkpoint_bytes: u64,
-    /// Size of a log segment, bytes.
-    pub segment_bytes: u64,
-    /// How the leader verifies its leadership before it answers a read.
-    pub reads: Reads,
-    /// Maximum open connections, not counting unauthenticated ones.
-    pub max_connections: usize,
-    /// Rotation period of the keys for block access tokens. A token is valid for up to two periods, which bounds block
-    /// access after a certificate is revoked.
-    pub grant_period: Duration,
-    /// The audit log: one JSON line per answered command.
-    pub audit: Option<PathBuf>,
-}
-
-/// How the leader verifies its leadership before it answers a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reads {
-    /// By a lease, which assumes that monotonic clock rates differ by at most 10%.
-    #[default]
-    Lease,
-    /// By a majority's acknowledgment after the read arrived. This does not depend on clocks, and costs one round trip
-    /// shared by all waiting reads.
-    Confirm,
-}
-
-impl Config {
-    /// Defaults: a checkpoint every 5,000 slots or 32 MiB.
-    pub fn new(data: impl Into<PathBuf>, listen: impl Into<String>) -> Config {
-        Config {
-            data: data.into(),
-            listen: listen.into(),
-            join: Vec::new(),
-            advertise: None,
-            checkpoint_slots: 5_000,
-            checkpoint_bytes: 32 << 20,
-            segment_bytes: 16 << 20,
-            reads: Reads::default(),
-            max_connections: 4_096,
-            grant_period: Duration::from_secs(300),
-            audit: None,
-        }
-    }
-}
-
-/// How a NameNode serves queries.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct QueryOptions {
-    /// Steps for one query or one update of a subscription. The default grows with the metadata.
-    pub steps: Option<u64>,
-    /// Bytes of memory for the queries of one certificate. The default grows with the metadata.
-    pub memory: Option<u64>,
-    /// The capacity of the trace; `None` disables tracing.
-    pub trace: Option<std::num::NonZeroUsize>,
-}
-
-/// Why a NameNode did not start, or stopped.
-#[derive(Debug, thiserror::Error)]
-pub enum ServerError {
-    /// The data directory is unusable, or the disk failed.
-    #[error(transparent)]
-    Store(#[from] Arc<StoreError>),
-    /// The address cannot be listened on.
-    #[error("NameNode: {0}; choose another address, or stop the process that uses it")]
-    Listen(io::Error),
-    /// The rules have errors.
-    #[error("the NameNode's rules do not compile:\n{0}")]
-    Rules(String),
-    /// The rules lack a declaration that the server needs.
-    #[error(transparent)]
-    Misfit(#[from] Misfit),
-    /// The stored state does not fit the rules.
-    #[error(
-        "the NameNode cannot load {what}: {why}; check whether a different release wrote the data directory"
-    )]
-    Apply {
-        /// A checkpoint's table, or a slot of the log.
-        what: String,
-        /// The cause.
-        why: String,
-    },
-    /// The local state has diverged from the leader's.
-    #[error(
-        "state diverged after log slot {slot}: this NameNode has digest {mine:016x}, but the leader has \
-         {leaders:016x}; if the other NameNodes keep running, replace this one using an empty data directory \
-         (`boomfs namenode replace`); please report this error"
-    )]
-    Differs {
-        /// The slot.
-        slot: u64,
-        /// The local digest.
-        mine: u64,
-        /// The leader's digest.
-        leaders: u64,
-    },
-    /// No NameNode of the cluster to join is reachable.
-    #[error(
-        "cannot join the cluster: no NameNode accepted a connection ({0}); check the --join addresses and that the \
-         cluster is running"
-    )]
-    Join(String),
-    /// The thread or runtime failed to start, or ended unexpectedly.
-    #[error("NameNode thread: {0}")]
-    Thread(String),
-    /// A restore derives its IDs from the time, and would reuse some.
-    #[error(
-        "cannot restore: this machine's clock is behind the metadata; nothing was changed; set the clock and try again"
-    )]
-    Clock,
-    /// The stored or received state needs a later release.
-    #[error(
-        "the cluster is at rule level {active}, but this release supports only levels up to {supported}; start this \
-         NameNode with the cluster's release"
-    )]
-    NewerLevel {
-        /// The active rule level.
-        active: i64,
-        /// The newest level of this release.
-        supported: u16,
-    },
-    /// The cluster to join cannot work with this release.
-    #[error("cannot join the cluster at {0}")]
-    Incompatible(String),
-    /// A new partition cannot use these NameNodes as its root partition.
-    #[error(
-        "cannot create a partition ({0}); check that --partition-of names the running NameNodes of the root partition"
-    )]
-    Root(String),
-}
-
-impl From<StoreError> for ServerError {
-    fn from(e: StoreError) -> ServerError {
-        ServerError::Store(Arc::new(e))
-    }
-}
-
-/// The rules that a NameNode runs.
-#[derive(Clone)]
-pub(crate) struct Rulebook {
-    planned: Planned,
-    /// Hash of the rule text.
-    hash: u64,
-    queries: QueryOptions,
-}
-
-/// FNV-1a, 64 bits.
-fn hash(text: &str) -> u64 {
-    let step = |h: u64, b: u8| (h ^ u64::from(b)).wrapping_mul(0x0000_0100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
-}
-
-/// Checks that a directory can be formatted.
-///
-/// # Errors
-/// The directory is already formatted or not empty.
-pub async fn check_new(io: &Io, data: &Path) -> Result<(), ServerError> {
-    Ok(Folder::check_new(io, data).await?)
-}
-
-/// Bootstraps a cluster by formatting the data directory of its first NameNode.
-///
-/// # Errors
-/// The directory is already formatted, not empty or not writable.
-pub async fn format(io: &Io, data: &Path, founding: Founding) -> Result<ClusterId, ServerError> {
-    let options = Options {
-        segment_bytes: FIRST_SEGMENT,
-        rules: hash(&rules::text()),
-    };
-    let made = Folder::make(io, data, Purpose::Found(founding), &options).await?;
-    Ok(made.cluster)
-}
-
-impl Rulebook {
-    fn new(program: Program, text: &str) -> Result<Rulebook, ServerError> {
-        Ok(Rulebook {
-            planned: rules::planned(program).map_err(|e| ServerError::Rules(e.to_string()))?,
-            hash: hash(text),
-            queries: QueryOptions::default(),
-        })
-    }
-
-    /// The built-in rules, planned once per process.
-    fn own() -> Result<Rulebook, ServerError> {
-        static OWN: OnceLock<Rulebook> = OnceLock::new();
-        let read = || {
-            let program = rules::program().map_err(|e| ServerError::Rules(e.render()))?;
-            Rulebook::new(program, &rules::text())
-        };
-        if rules::are_changed() {
-            return read();
-        }
-        match OWN.get() {
-            Some(own) => Ok(own.clone()),
-            None => read().map(|own| OWN.get_or_init(|| own).clone()),
-        }
-    }
-}
-
-/// The requested shutdown mode.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
-    /// Keep running.
-    Run,
-    /// With a checkpoint.
-    Clean,
-    /// At once, as after a crash.
-    Abort,
-}
 
 /// How it ended; `None` while it runs.
 type Ended = Option<Result<(), Arc<ServerError>>>;
@@ -491,9 +268,6 @@ fn serve_here(
 ) {
     tokio::task::spawn_local(serve(io, config, rulebook, stopped, ready, end));
 }
-
-/// Pause before a step that failed with a resource shortage is repeated.
-const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether to boot again after an error: a running NameNode does not exit over a resource shortage. Pauses first.
 async fn retries_boot(io: &Io, error: &ServerError, stopped: &watch::Receiver<Stop>) -> bool {

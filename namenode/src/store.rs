@@ -13,6 +13,8 @@
 
 pub mod backup;
 pub mod checkpoint;
+mod error;
+mod layout;
 pub mod log;
 mod make;
 pub mod record;
@@ -21,297 +23,21 @@ pub mod segment;
 mod tests;
 mod upgrade;
 
+pub use error::StoreError;
+pub(crate) use layout::Shared;
+pub use layout::{Layout, Options, PARTITION};
+pub use make::Purpose;
+
 use crate::metrics::Metrics;
 use boomfs_io::{File, Io, LockGuard, Open};
-use boomfs_wire::{ClusterId, encode_record};
-use checkpoint::Part;
-pub use make::Purpose;
-use overlog::Digest;
+use boomfs_wire::ClusterId;
+use layout::{Part, numbered};
 use record::{BASE_FORMAT, Entry, Identity};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The file that says where the root partition is.
-pub const PARTITION: &str = "partition";
 /// The error that reading a bad sector returns.
 const EIO: i32 = crate::codec::errno::EIO;
-
-/// Why a data directory cannot be opened or written.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    /// Another process has it open.
-    #[error(
-        "data directory {folder} is in use by another NameNode; stop that NameNode or use another directory"
-    )]
-    InUse {
-        /// The directory.
-        folder: String,
-    },
-    /// Written by a newer release.
-    #[error(
-        "{file} has format {got}, but this release supports only formats up to {max}; use the release that wrote \
-         it, or a newer one"
-    )]
-    NewerFormat {
-        /// The file.
-        file: String,
-        /// Its format.
-        got: u16,
-        /// The newest supported format.
-        max: u16,
-    },
-    /// Belongs to another cluster.
-    #[error(
-        "{file} belongs to cluster {:016x}, not to {:016x}; use the data directory of the correct cluster",
-        got.0, want.0
-    )]
-    OtherCluster {
-        /// The file.
-        file: String,
-        /// The cluster recorded in the file.
-        got: ClusterId,
-        /// The expected cluster.
-        want: ClusterId,
-    },
-    /// The directory has contents but no NameNode identity.
-    #[error(
-        "{folder} is not a NameNode data directory: {why}; use an empty directory or one that a NameNode created"
-    )]
-    Foreign {
-        /// The directory.
-        folder: String,
-        /// The unexpected contents.
-        why: String,
-    },
-    /// The directory has not been formatted.
-    #[error(
-        "NameNode data directory {folder} {why}; if its disk is not mounted, mount it and restart; to create a new \
-         cluster, run `boomfs namenode format --data {folder}`; to join an existing cluster, pass --join ADDR"
-    )]
-    Unmade {
-        /// The directory.
-        folder: String,
-        /// "is empty" or "does not exist".
-        why: &'static str,
-    },
-    /// The directory is already formatted.
-    #[error(
-        "{folder} is already formatted for cluster {:016x} and was not changed; start it with `boomfs namenode \
-         --data {folder}`, or use another directory for a new cluster", cluster.0
-    )]
-    Made {
-        /// The directory.
-        folder: String,
-        /// The cluster it belongs to.
-        cluster: ClusterId,
-    },
-    /// A record is corrupt.
-    #[error("{file} is corrupt at byte {offset}: {why}; nothing was changed; {hint}")]
-    Corrupt {
-        /// The file.
-        file: String,
-        /// Byte offset of the record.
-        offset: u64,
-        /// The failed check.
-        why: String,
-        /// The remedy.
-        hint: &'static str,
-    },
-    /// The rows of a new checkpoint do not match the engine's digest.
-    #[error(
-        "the checkpoint of slot {slot} has {rows} rows with digest {sum:016x}, but the state has {of_rows} rows \
-         with digest {of_sum:016x}; the checkpoint was discarded and the log is intact; check this machine's memory \
-         and report this error"
-    )]
-    Differs {
-        /// The slot.
-        slot: u64,
-        /// Row count of the checkpoint.
-        rows: u64,
-        /// Its digest.
-        sum: u64,
-        /// Row count according to the engine.
-        of_rows: u64,
-        /// Its digest.
-        of_sum: u64,
-    },
-    /// A log segment is missing.
-    #[error(
-        "the log in {folder} is incomplete: {why}; nothing was changed; if the cluster has other NameNodes, replace \
-         this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
-    )]
-    Missing {
-        /// The directory.
-        folder: String,
-        /// The missing entries.
-        why: String,
-    },
-    /// A system call failed.
-    #[error("cannot {what} {file}: {source}")]
-    Io {
-        /// The operation.
-        what: &'static str,
-        /// The file.
-        file: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// A sync failed, so the disk's contents are unknown until they are read again.
-    #[error(
-        "cannot sync {file}: {source}; the NameNode is stopping because writes may have been lost; \
-         check the disk, then restart"
-    )]
-    Sync {
-        /// The file.
-        file: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// A value is too large for a record.
-    #[error("cannot encode a record of {file}: {why}")]
-    Encode {
-        /// The file.
-        file: String,
-        /// The cause.
-        why: String,
-    },
-}
-
-impl StoreError {
-    pub(crate) fn corrupt(file: &Path, offset: u64, why: impl Into<String>) -> StoreError {
-        let hint = if file.extension().is_some_and(|e| e == "ckpt") {
-            "recovery from the previous checkpoint and the log is not possible; if the cluster has other NameNodes, \
-             replace this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
-        } else {
-            "if the cluster has other NameNodes, replace this one (`boomfs namenode replace`); otherwise restore \
-             a backup (`boomfs restore`)"
-        };
-        StoreError::Corrupt {
-            file: file.display().to_string(),
-            offset,
-            why: why.into(),
-            hint,
-        }
-    }
-
-    pub(crate) fn differs(slot: u64, written: Digest, state: Digest) -> StoreError {
-        StoreError::Differs {
-            slot,
-            rows: written.rows,
-            sum: written.sum,
-            of_rows: state.rows,
-            of_sum: state.sum,
-        }
-    }
-
-    pub(crate) fn io<'a>(
-        what: &'static str,
-        file: &'a Path,
-    ) -> impl FnOnce(io::Error) -> StoreError + 'a {
-        move |source| StoreError::Io {
-            what,
-            file: file.display().to_string(),
-            source,
-        }
-    }
-
-    pub(crate) fn sync(file: &Path) -> impl FnOnce(io::Error) -> StoreError + '_ {
-        move |source| {
-            if boomfs_io::is_shortage(&source) {
-                return StoreError::io("sync", file)(source);
-            }
-            StoreError::Sync {
-                file: file.display().to_string(),
-                source,
-            }
-        }
-    }
-
-    /// The disk is full.
-    pub fn is_full(&self) -> bool {
-        matches!(self, StoreError::Io { source, .. } if boomfs_io::is_full(source))
-    }
-
-    /// Descriptors, memory or disk space ran out. The stored data is intact, and the step can be retried.
-    pub fn is_shortage(&self) -> bool {
-        matches!(self, StoreError::Io { source, .. } if boomfs_io::is_shortage(source))
-    }
-}
-
-/// Store settings.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Size of a log segment, bytes.
-    pub segment_bytes: u64,
-    /// Hash of the rules.
-    pub rules: u64,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            segment_bytes: 16 << 20,
-            rules: 0,
-        }
-    }
-}
-
-/// Paths in a data directory.
-#[derive(Clone, Debug)]
-pub struct Layout {
-    root: PathBuf,
-}
-
-impl Layout {
-    fn lock(&self) -> PathBuf {
-        self.root.join("lock")
-    }
-    fn identity(&self) -> PathBuf {
-        self.root.join("identity")
-    }
-    fn log(&self) -> PathBuf {
-        self.root.join("log")
-    }
-    fn spare(&self) -> PathBuf {
-        self.root.join("log/spare")
-    }
-    fn segment(&self, first: u64) -> PathBuf {
-        self.root.join(format!("log/{first:020}.log"))
-    }
-    fn folders(&self) -> [PathBuf; 3] {
-        let [state, local] = [Part::State, Part::Local].map(|part| self.checkpoints(part));
-        [self.log(), state, local]
-    }
-    fn checkpoints(&self, part: Part) -> PathBuf {
-        self.root.join(match part {
-            Part::State => "checkpoints",
-            Part::Local => "local",
-        })
-    }
-    fn checkpoint(&self, part: Part, slot: u64) -> PathBuf {
-        self.checkpoints(part).join(format!("{slot:020}.ckpt"))
-    }
-
-    /// Takes the lock.
-    async fn hold(&self, io: &Io) -> Result<LockGuard, StoreError> {
-        io.lock(&self.lock()).await.map_err(|e| match e.kind() {
-            io::ErrorKind::WouldBlock => StoreError::InUse {
-                folder: self.root.display().to_string(),
-            },
-            _ => StoreError::io("lock", &self.lock())(e),
-        })
-    }
-
-    async fn read_identity(&self, io: &Io) -> Result<Identity, StoreError> {
-        let file = self.identity();
-        let bytes = io
-            .read_file(&file)
-            .await
-            .map_err(StoreError::io("read", &file))?;
-        record::decode_identity(&file, &bytes)
-    }
-}
 
 /// A locked and verified data directory.
 #[derive(Debug)]
@@ -397,7 +123,7 @@ impl Folder {
             root: root.to_owned(),
         };
         if !io.exists(&layout.identity()).await {
-            return Err(make::unmade(io, &layout).await);
+            return Err(layout::unmade(io, &layout).await);
         }
         let lock = layout.hold(io).await?;
         let identity = layout.read_identity(io).await?;
@@ -551,16 +277,6 @@ impl Folder {
     }
 }
 
-/// State shared by the log and checkpoint writers.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    io: Io,
-    layout: Layout,
-    options: Options,
-    cluster: ClusterId,
-    metrics: Arc<Metrics>,
-}
-
 /// A data directory that is open for writing.
 #[derive(Debug)]
 pub struct Store {
@@ -591,82 +307,6 @@ impl Store {
     pub(crate) fn shared(&self) -> Arc<Shared> {
         self.shared.clone()
     }
-}
-
-impl Shared {
-    /// Opens the newest checkpoint of the state, if there is one.
-    ///
-    /// # Errors
-    /// It cannot be read, or its header is bad.
-    pub async fn newest_state(&self) -> Result<Option<checkpoint::Reader>, StoreError> {
-        let all = numbered(&self.io, &self.layout.checkpoints(Part::State), "ckpt").await?;
-        let Some(slot) = all.last().copied() else {
-            return Ok(None);
-        };
-        let path = self.layout.checkpoint(Part::State, slot);
-        checkpoint::Reader::open(&self.io, path, self.cluster, slot)
-            .await
-            .map(Some)
-    }
-
-    /// Removes obsolete checkpoints and segments; see [`checkpoint::prune`].
-    ///
-    /// # Errors
-    /// A file cannot be removed.
-    pub async fn prune(&self) -> Result<u64, StoreError> {
-        checkpoint::prune(self).await
-    }
-}
-
-/// Allocates and zero-fills a segment, so that later writes neither run out of space nor change file metadata.
-async fn prepare(file: &File, path: &Path, len: u64) -> Result<(), StoreError> {
-    const PIECE: u64 = 1 << 20;
-    file.allocate(0, len)
-        .await
-        .map_err(StoreError::io("allocate", path))?;
-    let mut at = 0;
-    while at < len {
-        let n = PIECE.min(len - at);
-        let zeros = vec![0; usize::try_from(n).unwrap_or(0)];
-        file.write_at(at, zeros)
-            .await
-            .map_err(StoreError::io("write", path))?;
-        at += n;
-    }
-    file.sync_data().await.map_err(StoreError::sync(path))
-}
-
-fn encode<T: serde::Serialize>(file: &Path, kind: u16, value: &T) -> Result<Vec<u8>, StoreError> {
-    encode_as(file, kind, BASE_FORMAT, value)
-}
-
-fn encode_as<T: serde::Serialize>(
-    file: &Path,
-    kind: u16,
-    version: u16,
-    value: &T,
-) -> Result<Vec<u8>, StoreError> {
-    encode_record(kind, version, value).map_err(|e| StoreError::Encode {
-        file: file.display().to_string(),
-        why: e.to_string(),
-    })
-}
-
-/// Numbers of the files `<number>.<extension>` in a directory, ascending.
-async fn numbered(io: &Io, dir: &Path, extension: &str) -> Result<Vec<u64>, StoreError> {
-    let items = io
-        .read_dir(dir)
-        .await
-        .map_err(StoreError::io("read", dir))?;
-    let number = |name: &str| {
-        name.strip_suffix(extension)?
-            .strip_suffix('.')?
-            .parse()
-            .ok()
-    };
-    let mut all: Vec<u64> = items.iter().filter_map(|item| number(&item.name)).collect();
-    all.sort_unstable();
-    Ok(all)
 }
 
 /// The log entries after the local checkpoint.

@@ -1,7 +1,7 @@
 //! Converts packed Overlog values to wire types through serde: the inverse of `encode`.
 
 use super::encode::{InodeMap, short_name};
-use super::output::BadRow;
+use super::error::BadRow;
 use boomfs_wire::Ino;
 use overlog::{Value, packed};
 use serde::de::value::{SeqDeserializer, StrDeserializer};

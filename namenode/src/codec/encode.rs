@@ -1,7 +1,7 @@
 //! Converts wire types to Overlog values through serde. `rules/operation.olg` describes the mapping.
 
 use super::errno;
-use super::input::MAX_REQUEST;
+use super::packer::MAX_REQUEST;
 use boomfs_wire::{Failure, Ino};
 use overlog::Value;
 use serde::ser::{self, Impossible, Serialize, Serializer};

@@ -1,7 +1,8 @@
 //! Converts handshake messages to events.
 
-use super::input::{Packer, bounded};
-use super::{ConnId, errno};
+use super::conn_id::ConnId;
+use super::errno;
+use super::packer::{Packer, bounded};
 use boomfs_io::trust::{Badge, digest, digest_number};
 use boomfs_wire::{Failure, Site};
 use overlog::Row;

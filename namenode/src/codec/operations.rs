@@ -1,8 +1,9 @@
 //! Applies the operation declarations of the rule files (`rules/operation.olg`) to wire requests.
 
 use super::encode::{Encoder, InodeMap, word};
-use super::input::{Packer, out_of_range};
-use super::{Misfit, errno};
+use super::errno;
+use super::error::Misfit;
+use super::packer::{Packer, out_of_range};
 use boomfs_wire::{Failure, Op, ReadOp};
 use overlog::ast::Item;
 use overlog::expr::{Env, NoVars, eval};
@@ -11,6 +12,9 @@ use overlog::ir::{Expr, HeadArg, Rule, Type, VarId};
 use overlog::{CompileOptions, Value, compile};
 use std::collections::HashMap;
 use std::sync::LazyLock;
+
+/// A run takes no more requests once their total cost reaches this. It equals `whole_run()` in the rules.
+pub const MAX_RUN_STEPS: usize = 1_024;
 
 /// The longest path in bytes, as on Linux.
 const MAX_PATH: usize = 4096;
@@ -256,7 +260,7 @@ impl Call {
         let call = self.inner.as_deref().unwrap_or(self);
         let cost = call.eval(&call.declaration.cost).ok();
         let cost = cost.and_then(|cost| usize::try_from(cost.as_int()?).ok());
-        cost.unwrap_or(super::steps::MOST)
+        cost.unwrap_or(MAX_RUN_STEPS)
     }
 
     /// The operation's own fields in the audit log, as `[key, value]` pairs.

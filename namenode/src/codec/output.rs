@@ -1,9 +1,13 @@
 //! Converts the rules' outgoing events to wire messages.
 
+pub use super::error::BadRow;
+
+use super::conn_id::ConnId;
 use super::decode::{from_fields, split};
 use super::encode::InodeMap;
+use super::error::Misfit;
 use super::operations::internal;
-use super::{ConnId, Misfit, errno, event};
+use super::{errno, event};
 use boomfs_wire::{
     Answer, Blob, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId, NodeStatus, Order,
     SessionId, Site, Status, Whom, Xattr,
@@ -93,17 +97,6 @@ impl Outputs {
             .iter()
             .find(|(r, _)| *r == rel)
             .map(|(_, sent)| *sent)
-    }
-}
-
-/// A row from the rules does not have the expected shape.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct BadRow(String);
-
-impl serde::de::Error for BadRow {
-    fn custom<T: std::fmt::Display>(why: T) -> BadRow {
-        BadRow(why.to_string())
     }
 }
 

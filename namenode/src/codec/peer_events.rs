@@ -1,6 +1,6 @@
 //! The events that NameNodes send to each other. Releases number them differently, so they are matched by name.
 
-use super::Misfit;
+use super::error::Misfit;
 use boomfs_wire::PeerEvent;
 use overlog::ir::{Program, RelId, Relation};
 use std::collections::BTreeMap;

@@ -1,10 +1,9 @@
 //! Estimated request costs, in steps of the rules. They keep a run short, because other clients wait for it.
 
+pub use super::operations::MAX_RUN_STEPS as MOST;
+
 use super::operations::Call;
 use boomfs_wire::{Op, ReadOp};
-
-/// A run takes no more requests once their total cost reaches this. It equals `whole_run()` in the rules.
-pub const MOST: usize = 1_024;
 
 /// The declared cost of a command.
 #[must_use]

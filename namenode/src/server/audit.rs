@@ -390,7 +390,7 @@ async fn write(
                     path.display()
                 );
             }
-            io.sleep(super::SHORTAGE_PAUSE).await;
+            io.sleep(super::error::SHORTAGE_PAUSE).await;
         }
         waiting.fetch_sub(length, Ordering::Relaxed);
     }

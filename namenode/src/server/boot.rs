@@ -1,21 +1,24 @@
 //! Startup: loads the checkpoints, replays the log and builds the engine.
 
 use super::audit::Audit;
+use super::config::Config;
 use super::context::{Context, Events, Role, now};
 use super::engine::Engine;
+use super::error::ServerError;
 use super::grants::Grants;
 use super::inbox::Inbox;
 use super::levels::Levels;
 use super::node::Rules;
 use super::outbox::Outbox;
-use super::partition::{self, Uplink};
+use super::partition;
 use super::peers::{self, Closed, Me, Peers};
 use super::query::{FlushEvents, PolicyEvents, Queries};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
 use super::roster::Roster;
-use super::{Config, Rulebook, ServerError};
+use super::rulebook::Rulebook;
+use super::uplink::Uplink;
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;

@@ -1,6 +1,7 @@
 //! Background checkpoints. Between runs, the engine passes slices of a snapshot to a writer task.
 
-use super::{Config, ServerError};
+use super::config::Config;
+use super::error::ServerError;
 use crate::metrics::Metrics;
 use crate::planted::{Mistake, makes};
 use crate::store::checkpoint::{Part, Writer};

@@ -1,15 +1,15 @@
 //! State shared by readers, writers and the engine.
 
-use super::Config;
 use super::audit::Audit;
+use super::config::Config;
 use super::conn::Item;
 use super::grants::Grants;
 use super::inbox::Inbox;
 use super::outbox::Outbox;
-use super::partition::Uplink;
 use super::peers::Peers;
 use super::queue::Queue;
 use super::roster::Roster;
+use super::uplink::Uplink;
 use crate::codec::output::Cluster;
 use crate::codec::{Inputs, PeerEvents};
 use crate::metrics::Metrics;
@@ -95,6 +95,11 @@ impl Context {
     /// The cluster information sent in `Welcome`.
     pub fn about(&self) -> MutexGuard<'_, Cluster> {
         self.about.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notifies clients and DataNodes if the members, their addresses or the ballot have changed.
+    pub fn refresh_roster(&self) {
+        self.roster.refresh(&self.peers, || self.about().ballot);
     }
 
     /// A redirect to the leader.

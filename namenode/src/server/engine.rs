@@ -3,17 +3,16 @@
 mod feed;
 mod heed;
 
-use self::feed::Feed;
 use super::checkpointer::Checkpointer;
 use super::conn::Item;
 use super::context::{Context, Role, now};
+use super::error::ServerError;
 use super::node::{Rules, key_of};
 use super::outbox::Mail;
 use super::query::Queries;
 use super::queue::{Backlog, Queued};
 use super::replay::digest_change;
 use super::transfer::TransferError;
-use super::{ServerError, Stop};
 use crate::codec::{ConnId, errno, input};
 use crate::metrics::Metrics;
 use crate::planted::{Mistake, makes};
@@ -31,17 +30,32 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-/// Maximum commands per run.
-const MAX_COMMANDS: usize = 256;
+/// The input of one run.
+#[derive(Default)]
+struct Feed {
+    inputs: Vec<(RelId, Row)>,
+    commands: Vec<(ConnId, u64)>,
+    /// How many of the commands have a waiting caller.
+    awaited: usize,
+    reads: Vec<(ConnId, i64)>,
+    bytes: usize,
+    /// Estimated cost in rule steps.
+    steps: usize,
+}
 
-/// Maximum read requests and other events per run.
-const MAX_READS: usize = 1_024;
+/// The requested shutdown mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// Keep running.
+    Run,
+    /// With a checkpoint.
+    Clean,
+    /// At once, as after a crash.
+    Abort,
+}
 
 /// Maximum slots applied before new input is processed.
 const MAX_FOLLOW_UPS: usize = 16;
-
-/// Delay before a failed checkpoint transfer is retried.
-const FETCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! The server's part in upgrades (`rules/common/releases.olg`): it reports its release, raises the format of the data
 //! directory when the rules ask, and refuses to run at a rule level that it lacks.
 
-use super::ServerError;
+use super::error::ServerError;
 use crate::store::Shared as Folder;
 use crate::store::record::supported_level;
 use overlog::ir::{Program, RelId};

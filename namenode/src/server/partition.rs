@@ -3,11 +3,11 @@
 //! The rules decide what to ask and what to do with the answer (`rules/partitions/copy.olg`). This module carries the
 //! request to the leader of the root partition, and the answer back.
 
+use super::bootstrap::format;
 use super::context::{Context, now};
+use super::error::ServerError;
 use super::queue::{Queued, What};
-use super::{ServerError, format};
-use crate::codec::decode::from_fields;
-use crate::codec::input::Packer;
+use crate::codec::packer::Packer;
 use crate::codec::{ConnId, event};
 use crate::store::record::{self, Founding};
 use crate::store::{Folder, PARTITION, StoreError};
@@ -21,10 +21,9 @@ use overlog::api::check_input;
 use overlog::ir::{Program, RelId};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::Notify;
 
 /// Timeout for a connection and its handshake.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -238,60 +237,6 @@ async fn exchange(
         Ok(Some((reply, _))) => Ok(reply),
         Ok(None) => Err("the connection was closed".to_owned()),
         Err(why) => Err(why.to_string()),
-    }
-}
-
-/// The latest row of `asks_root`: the root partition's ID and addresses, and the request that has not been sent yet.
-type Asked = (ClusterId, Vec<String>, Option<ReadOp>);
-
-/// The link to the root partition. It is idle in the root partition itself.
-#[derive(Debug)]
-pub(super) struct Uplink {
-    /// `asks_root` and `root_replied`, unless the server runs other rules than the filesystem's.
-    events: Option<(RelId, RelId)>,
-    asked: Mutex<Asked>,
-    wake: Notify,
-}
-
-impl Uplink {
-    pub fn new(program: &Program) -> Uplink {
-        let [asks, replied] =
-            [("asks_root", 3), ("root_replied", 2)].map(|(name, n)| event(program, name, n).ok());
-        Uplink {
-            events: asks.zip(replied),
-            asked: Mutex::default(),
-            wake: Notify::new(),
-        }
-    }
-
-    fn asked(&self) -> MutexGuard<'_, Asked> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The event that [`Uplink::ask`] handles.
-    pub fn observed(&self) -> Option<RelId> {
-        self.events.map(|(asks, _)| asks)
-    }
-
-    /// Replaces the pending request.
-    pub fn ask(&self, row: &Row) {
-        match from_fields(row.as_bytes(), None) {
-            Ok(asked) => *self.asked() = asked,
-            Err(why) => tracing::error!("the rules produced a malformed asks_root event: {why}"),
-        }
-        self.wake.notify_one();
-    }
-
-    /// Whether this NameNode belongs to another partition than the root partition.
-    pub fn is_used(&self) -> bool {
-        !self.asked().1.is_empty()
-    }
-
-    /// A random NameNode of the root partition, unless this is the root partition.
-    pub fn any_root(&self, io: &Io) -> Option<String> {
-        let addresses = &self.asked().1;
-        let count = std::num::NonZeroU64::new(addresses.len() as u64)?;
-        addresses.get((io.random_u64() % count) as usize).cloned()
     }
 }
 

@@ -11,7 +11,7 @@ mod policies;
 mod share;
 mod start;
 
-use super::QueryOptions;
+use super::config::QueryOptions;
 use super::conn::{Conn, Item};
 use super::node::Rules;
 use super::outbox::{Mail, Outbox};
@@ -23,17 +23,16 @@ use delivery::Delivery;
 pub use delivery::{Protocol, failed};
 use flush::Decision;
 pub use flush::FlushEvents;
-use job::{Job, Outcome};
+use job::{Class, Job, Outcome};
 use overlog::Row;
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use policies::Policies;
 pub use policies::PolicyEvents;
-use share::Share;
+use share::{MS, Share};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const MS: u64 = 1_000_000;
 /// Slices of one class between two runs, at most.
 const SLICES_PER_TURN: usize = 16;
 /// Entries of dropped results that are freed between two runs.
@@ -44,14 +43,6 @@ const REVIEW_NS: u64 = 500 * MS;
 const SOCKET_POLL_NS: u64 = 2 * MS;
 /// A query whose reader takes nothing for this long is cancelled, which releases its snapshot.
 const STALL_MINUTES: u64 = 10;
-
-/// The kinds of work that have separate shares.
-#[derive(Clone, Copy)]
-enum Class {
-    Updates,
-    /// One-shot queries and the initial results of subscriptions.
-    Scans,
-}
 
 const CLASSES: [Class; 2] = [Class::Updates, Class::Scans];
 

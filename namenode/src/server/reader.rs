@@ -1,18 +1,20 @@
 //! Reads messages from a connection and queues them as events for the engine.
 
 mod backup;
+mod error;
 mod load;
 mod namenode;
 mod query;
 mod unknown;
 
+pub use error::Gone;
+
 use super::access::Principal;
 use super::conn::{Conn, Greeting, Item, Newcomer};
 use super::context::{Context, Role, now};
-use super::queue::{Closed, Line, Queued, What};
-use crate::codec::errno;
-use crate::codec::hello;
+use super::queue::{Line, Queued, What};
 use crate::codec::input::{self, Numbers};
+use crate::codec::{errno, hello};
 use boomfs_io::trust::Badge;
 use boomfs_io::{Io, Met, ReadHalf, watch};
 use boomfs_wire::frame::{UnknownRequest, read_prefix, read_request_after};
@@ -51,29 +53,6 @@ const BURST: usize = 256;
 
 /// The most replicas in one event.
 const REPORT_PIECE: usize = 1_024;
-
-/// Why reading ended.
-#[derive(Debug, thiserror::Error)]
-pub enum Gone {
-    #[error("{0}")]
-    Frame(#[from] FrameError),
-    #[error("timed out after {0:?}")]
-    Silent(Duration),
-    #[error("protocol error: unexpected message from {0}")]
-    Unexpected(&'static str),
-    #[error("{0}")]
-    Refused(Failure),
-    #[error("the NameNode is shutting down")]
-    Stopping,
-    #[error("this NameNode is not the leader")]
-    NotLeader,
-}
-
-impl From<Closed> for Gone {
-    fn from(_: Closed) -> Gone {
-        Gone::Stopping
-    }
-}
 
 async fn until_ended(greeting: &mut watch::Receiver<Greeting>) {
     // An error also means that the connection has ended.
@@ -196,7 +175,7 @@ impl Reader {
         let Some(hello) = self.next_frame(HELLO_DEADLINE, &mut ended).await? else {
             return Ok(());
         };
-        let hello = hello.map_err(|_| Gone::Refused(unknown::failure("handshake")))?;
+        let hello = hello.map_err(|_| Gone::Refused(error::failure("handshake")))?;
         let ToNameNode::Hello { cluster, peer } = hello else {
             return Err(Gone::Unexpected("peer before the handshake"));
         };
@@ -279,7 +258,7 @@ impl Reader {
                 self.session = Some(session);
                 self.client(session, &mut ended).await
             }
-            Peer::NameNode { .. } => Err(Gone::Refused(namenode::predates_levels())),
+            Peer::NameNode { .. } => Err(Gone::Refused(error::predates_levels())),
             Peer::Member {
                 nonce,
                 addr,

@@ -3,9 +3,13 @@
 //! The rules run offline here. `rules/ops/restore_metadata.olg` decides what a restore changes.
 
 use super::backup::Tables;
+use super::bootstrap::FIRST_SEGMENT;
+use super::config::Config;
 use super::context::now;
+use super::error::ServerError;
 use super::node::Rules;
-use super::{Config, FIRST_SEGMENT, Rulebook, ServerError, boot, restore};
+use super::rulebook::Rulebook;
+use super::{boot, restore};
 use crate::store::backup::{Backup, Seed};
 use crate::store::checkpoint::Part;
 use crate::store::{Options, StoreError};

@@ -1,7 +1,7 @@
 //! Applies the decided slots that follow the checkpoint, and verifies that they produce the state they did originally.
 
-use super::ServerError;
 use super::context::now;
+use super::error::ServerError;
 use super::node::Rules;
 use super::restore::Local;
 use crate::codec::input;

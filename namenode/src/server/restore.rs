@@ -1,6 +1,6 @@
 //! Loads tables from checkpoints and the log, converting rows that an earlier release wrote.
 
-use super::ServerError;
+use super::error::ServerError;
 use super::node::{Rules, key_of};
 use crate::store::Folder;
 use crate::store::checkpoint::{Part, Reader};

@@ -1,7 +1,7 @@
 //! Tells clients and DataNodes where the NameNodes of this group are, now and after each change.
 
 use super::conn::{Conn, Item};
-use super::context::Context;
+use super::peers::Peers;
 use boomfs_wire::FromNameNode;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -42,19 +42,18 @@ impl Roster {
         }
     }
 
-    /// Replaces the members. Their addresses must be known to [`Context::peers`].
-    pub fn set_members(&self, context: &Context, nonces: Vec<u64>) {
+    /// Replaces the members. Watchers learn of them with the next refresh.
+    pub fn set_members(&self, nonces: Vec<u64>) {
         self.state().members = nonces;
-        self.refresh(context);
     }
 
     /// Tells the watchers if an address or this NameNode's ballot has changed.
-    pub fn refresh(&self, context: &Context) {
+    pub fn refresh(&self, peers: &Peers, ballot: impl FnOnce() -> u64) {
         let mut state = self.state();
-        let located = |nonce: &u64| Some((*nonce, context.peers.host(*nonce)?));
+        let located = |nonce: &u64| Some((*nonce, peers.host(*nonce)?));
         let message = FromNameNode::NameNodes {
-            sender: context.peers.me().nonce,
-            ballot: context.about().ballot,
+            sender: peers.me().nonce,
+            ballot: ballot(),
             members: state.members.iter().filter_map(located).collect(),
         };
         if state.members.is_empty() || state.message.as_ref() == Some(&message) {

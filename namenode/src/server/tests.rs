@@ -14,10 +14,13 @@ mod trouble;
 mod upgrades;
 
 use super::*;
+use crate::store::Folder;
+use crate::store::record::Founding;
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_io::{Io, Stream};
 use boomfs_wire::*;
 use overlog::{CompileOptions, compile};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;

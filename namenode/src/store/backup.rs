@@ -1,9 +1,13 @@
 //! Backup files, and data directories that start from a restored state. A backup is a [`Header`] followed by a
 //! checkpoint of the replicated tables.
 
-use super::checkpoint::{Part, Reader, Writer};
-use super::record::{self, Bad, Checkpoint, Footer, Rows};
-use super::{Folder, Layout, Options, Purpose, Shared, StoreError, encode};
+pub use super::layout::{REPLACED, STAGE};
+
+use super::checkpoint::{Reader, Writer};
+use super::error::StoreError;
+use super::layout::{Layout, Options, Part, Shared};
+use super::record::{self, Bad, Checkpoint, Footer, Rows, encode};
+use super::{Folder, Purpose};
 use boomfs_io::trust::Fingerprint;
 use boomfs_io::{Io, Open};
 use boomfs_wire::{Blob, ClusterId};
@@ -19,10 +23,6 @@ const BACKUP: u16 = 0x0217;
 const HEADER_BYTES: usize = 64 << 10;
 /// Target size of a rows record, in bytes.
 const PIECE: usize = 256 << 10;
-/// The prefix of the subdirectory in which a restore keeps the previous contents of a data directory.
-pub const REPLACED: &str = "replaced-";
-/// The subdirectory in which a restore builds the new contents.
-pub const STAGE: &str = "restore.tmp";
 
 /// Starts a backup.
 #[derive(Clone, Serialize, Deserialize)]

@@ -1,8 +1,10 @@
 //! Checkpoint files. Replicated tables are saved as of a slot, and local tables separately as of a log entry.
 
-use super::record::{self, Bad, Checkpoint, Footer, Rows};
-use super::{Shared, StoreError, encode, numbered};
-use crate::store::record::split;
+pub use super::layout::Part;
+
+use super::error::StoreError;
+use super::layout::{Shared, numbered};
+use super::record::{self, Bad, Checkpoint, Footer, Rows, encode, split};
 use boomfs_io::{File, Io, Open};
 use boomfs_wire::{Blob, ClusterId, MAX_HEADER};
 use overlog::digest::seed;
@@ -19,15 +21,6 @@ const SYNC_BYTES: u64 = 4 << 20;
 
 /// Read size in bytes.
 const READ: usize = 1 << 20;
-
-/// Which tables a checkpoint holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    /// Replicated tables; its number is a slot.
-    State,
-    /// Local tables; its number is a log entry.
-    Local,
-}
 
 /// Writes a checkpoint incrementally. If dropped before [`Writer::finish`], it leaves a `.tmp` file that the next start
 /// removes.
@@ -424,5 +417,30 @@ impl Reader {
             }
             Err(Bad(why)) => Err(StoreError::corrupt(&self.path, self.at, why)),
         }
+    }
+}
+
+impl Shared {
+    /// Opens the newest checkpoint of the state, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read, or its header is bad.
+    pub async fn newest_state(&self) -> Result<Option<Reader>, StoreError> {
+        let all = numbered(&self.io, &self.layout.checkpoints(Part::State), "ckpt").await?;
+        let Some(slot) = all.last().copied() else {
+            return Ok(None);
+        };
+        let path = self.layout.checkpoint(Part::State, slot);
+        Reader::open(&self.io, path, self.cluster, slot)
+            .await
+            .map(Some)
+    }
+
+    /// Removes obsolete checkpoints and segments; see [`prune()`].
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub async fn prune(&self) -> Result<u64, StoreError> {
+        prune(self).await
     }
 }

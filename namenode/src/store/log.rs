@@ -2,8 +2,9 @@
 //!
 //! A full-size spare segment is preallocated, so a full disk is detected while one segment of space is still left.
 
-use super::record::{Entry, Group, MARK, Mark, SEGMENT, Segment};
-use super::{Shared, StoreError, encode, prepare, record};
+use super::error::StoreError;
+use super::layout::{Shared, prepare};
+use super::record::{self, Entry, Group, MARK, Mark, SEGMENT, Segment, encode};
 use boomfs_io::{File, Open, watch};
 use std::collections::VecDeque;
 use std::path::PathBuf;

@@ -1,10 +1,11 @@
 //! Formats a data directory. This must be requested explicitly, because an empty directory may be the mount point of an
 //! unmounted disk.
 
-use super::record::{self, Founding, Identity, Segment};
-use super::{Folder, Layout, Options, PARTITION, StoreError, encode, prepare};
+use super::Folder;
+use super::error::StoreError;
+use super::layout::{Layout, Options, check_empty, prepare};
+use super::record::{self, Founding, Identity, Segment, encode};
 use crate::planted::{Mistake, planted};
-use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
 use boomfs_io::{Io, Open};
 use boomfs_wire::ClusterId;
 use std::path::Path;
@@ -77,83 +78,6 @@ async fn made(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
         folder: layout.root.display().to_string(),
         cluster: layout.read_identity(io).await?.cluster,
     })
-}
-
-/// The error for a directory without an identity file.
-pub(super) async fn unmade(io: &Io, layout: &Layout) -> StoreError {
-    let why = match io.exists(&layout.root).await {
-        true => match check_empty(io, layout).await {
-            Ok(()) => "is empty",
-            Err(foreign) => return foreign,
-        },
-        false => "does not exist",
-    };
-    StoreError::Unmade {
-        folder: layout.root.display().to_string(),
-        why,
-    }
-}
-
-/// Checks that formatting would overwrite nothing of value.
-async fn check_empty(io: &Io, layout: &Layout) -> Result<(), StoreError> {
-    let root = &layout.root;
-    let foreign = |why: String| StoreError::Foreign {
-        folder: root.display().to_string(),
-        why,
-    };
-    if io.exists(&root.join(super::backup::STAGE)).await {
-        let why = "`boomfs restore` or `boomfs recover` was interrupted in it and must be repeated";
-        return Err(foreign(why.to_owned()));
-    }
-    for item in io
-        .read_dir(root)
-        .await
-        .map_err(StoreError::io("read", root))?
-    {
-        match item.name.as_str() {
-            "lock" | "identity.tmp" | "lost+found" | AUTHORITY | CERTIFICATE => {}
-            // An interrupted start of a new partition leaves these behind.
-            PARTITION | "partition.tmp" => {}
-            // A certificate that was being written.
-            name if name.ends_with(".pem.tmp") => {}
-            // The state that a restore has set aside.
-            name if name.starts_with(super::backup::REPLACED) => {}
-            // An interrupted format leaves these behind.
-            "log" | "checkpoints" | "local" => {
-                let dir = root.join(&item.name);
-                let items = io
-                    .read_dir(&dir)
-                    .await
-                    .map_err(StoreError::io("read", &dir))?;
-                let left_over = |name: &str| name == "spare" || name == "00000000000000000001.log";
-                if let Some(item) = items.iter().find(|i| !left_over(&i.name)) {
-                    return Err(foreign(format!(
-                        "it contains {}/{} but no identity file",
-                        dir.display(),
-                        item.name
-                    )));
-                }
-                let file = layout.segment(1);
-                if item.name == "log" && io.exists(&file).await {
-                    let bytes = io
-                        .read_file(&file)
-                        .await
-                        .map_err(StoreError::io("read", &file))?;
-                    let header = record::read_at::<Segment>(record::SEGMENT, &bytes, 0);
-                    if header.is_ok_and(|(_, end)| {
-                        bytes.get(end..).unwrap_or_default().iter().any(|b| *b != 0)
-                    }) {
-                        return Err(foreign(format!(
-                            "{} has entries, but there is no identity file",
-                            file.display()
-                        )));
-                    }
-                }
-            }
-            name => return Err(foreign(format!("it contains {name} but no identity file"))),
-        }
-    }
-    Ok(())
 }
 
 /// Writes the identity file last, so that its presence implies a complete directory.

@@ -1,8 +1,8 @@
 //! The record types stored in a NameNode's data directory.
 
-use super::StoreError;
+use super::error::StoreError;
 use crate::planted::next_level;
-use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, record_len};
+use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, encode_record, record_len};
 use overlog::Row;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -253,4 +253,24 @@ pub fn split(bytes: &[u8], count: u64, columns: u32) -> Option<Vec<Row>> {
         rows.push(row);
     }
     rest.is_empty().then_some(rows)
+}
+
+pub(super) fn encode<T: serde::Serialize>(
+    file: &Path,
+    kind: u16,
+    value: &T,
+) -> Result<Vec<u8>, StoreError> {
+    encode_as(file, kind, BASE_FORMAT, value)
+}
+
+pub(super) fn encode_as<T: serde::Serialize>(
+    file: &Path,
+    kind: u16,
+    version: u16,
+    value: &T,
+) -> Result<Vec<u8>, StoreError> {
+    encode_record(kind, version, value).map_err(|e| StoreError::Encode {
+        file: file.display().to_string(),
+        why: e.to_string(),
+    })
 }

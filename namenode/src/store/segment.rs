@@ -1,6 +1,6 @@
 //! Reads a log segment and distinguishes torn writes from corruption.
 
-use super::StoreError;
+use super::error::StoreError;
 use super::record::{self, Bad, Entry, Group, Mark, Segment};
 use boomfs_wire::ClusterId;
 use std::path::Path;

@@ -8,7 +8,7 @@ mod damage;
 
 use super::*;
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_wire::Blob;
+use boomfs_wire::{Blob, encode_record};
 use overlog::{Row, Value};
 use proptest::prelude::*;
 use record::Founding;

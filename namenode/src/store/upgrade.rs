@@ -1,8 +1,9 @@
 //! Upgrades a data directory from an earlier format.
 
-use super::checkpoint::Part;
-use super::record;
-use super::{Folder, Layout, Shared, StoreError, encode_as, numbered};
+use super::Folder;
+use super::error::StoreError;
+use super::layout::{Layout, Part, Shared, numbered};
+use super::record::{self, encode_as};
 use boomfs_io::Io;
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
 use std::path::{Path, PathBuf};

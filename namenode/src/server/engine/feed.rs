@@ -1,10 +1,10 @@
 //! Selects the input of one run: timers, Paxos messages, and the client and DataNode requests that can proceed.
 
-use super::{Engine, MAX_COMMANDS, MAX_READS};
-use crate::codec::{ConnId, errno, input, steps};
+use super::{Engine, Feed};
+use crate::codec::{errno, input, steps};
 use crate::metrics::Metrics;
 use crate::planted::{Mistake, makes};
-use crate::server::Reads;
+use crate::server::config::Reads;
 use crate::server::conn::Item;
 use crate::server::context::now;
 use crate::server::outbox::Mail;
@@ -15,24 +15,17 @@ use overlog::Row;
 use overlog::api::Time;
 use overlog::ir::RelId;
 
+/// Maximum commands per run.
+const MAX_COMMANDS: usize = 256;
+
+/// Maximum read requests and other events per run.
+const MAX_READS: usize = 1_024;
+
 /// Approximate limit on event bytes per run. Eight slots of this size must fit in one catch-up message.
 const MAX_RUN_BYTES: usize = 384 << 10;
 
 /// Minimum number of waiting requests that a run takes.
 const LEAST_SHARE: usize = 16;
-
-/// The input of one run.
-#[derive(Default)]
-pub(super) struct Feed {
-    pub(super) inputs: Vec<(RelId, Row)>,
-    pub(super) commands: Vec<(ConnId, u64)>,
-    /// How many of the commands have a waiting caller.
-    pub(super) awaited: usize,
-    pub(super) reads: Vec<(ConnId, i64)>,
-    pub(super) bytes: usize,
-    /// Estimated cost in rule steps.
-    pub(super) steps: usize,
-}
 
 impl Engine {
     /// Collects due timers, Paxos messages and one run's share of the backlog.

@@ -1,17 +1,20 @@
 //! Handles events from the Paxos rules: leadership changes, membership changes and checkpoint transfers.
 
-use super::{Engine, FETCH_PAUSE};
-use crate::codec::output;
-use crate::codec::{ConnId, Said, input};
+use super::Engine;
+use crate::codec::{ConnId, Said, input, output};
 use crate::metrics::Metrics;
-use crate::server::ServerError;
 use crate::server::context::{Role, now};
+use crate::server::error::ServerError;
 use crate::server::transfer;
 use boomfs_wire::{Answer, Caller, ReadOp};
 use overlog::{Row, Value};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::task::JoinHandle;
+
+/// Delay before a failed checkpoint transfer is retried.
+const FETCH_PAUSE: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Handles one observed event.
@@ -72,7 +75,8 @@ impl Engine {
                 self.standing.others = hosts.keys().any(|nonce| *nonce != me);
                 self.context.peers.set(&hosts);
                 let members = hosts.into_keys().collect();
-                self.context.roster.set_members(&self.context, members);
+                self.context.roster.set_members(members);
+                self.context.refresh_roster();
             }
             (Said::Differs, [Value::Int(slot), Value::Int(mine), Value::Int(leaders)]) => {
                 self.fault = Some(ServerError::Differs {
@@ -96,7 +100,7 @@ impl Engine {
         tracing::info!("this NameNode is now the active leader (ballot {ballot})");
         self.standing.ballot = Some(ballot);
         self.context.about().ballot = ballot;
-        self.context.roster.refresh(&self.context);
+        self.context.refresh_roster();
         self.look_up_defaults();
     }
 
@@ -110,7 +114,7 @@ impl Engine {
         self.standing.asked_ns = 0;
         self.standing.refuses = false;
         self.context.about().ballot = 0;
-        self.context.roster.refresh(&self.context);
+        self.context.refresh_roster();
         self.context.role.set(Role::Follows(None));
         let context = self.context.clone();
         self.context.outbox.turn_away(|| context.not_leader());

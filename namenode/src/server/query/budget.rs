@@ -1,6 +1,6 @@
 //! Limits on the number, work and memory of queries.
 
-use crate::server::QueryOptions;
+use crate::server::config::QueryOptions;
 use overlog::query::Limits;
 
 /// Open queries of one certificate, or of one connection in a cluster without certificates.

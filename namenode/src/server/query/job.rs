@@ -2,7 +2,8 @@
 
 use super::delivery::Delivery;
 use super::flush::FlushEvents;
-use super::{Class, MS, start};
+use super::share::MS;
+use super::start;
 use crate::server::node::Rules;
 use boomfs_io::Io;
 use boomfs_wire::QueryRequest;
@@ -10,6 +11,14 @@ use overlog::ir::RelId;
 use overlog::node::Node;
 use overlog::query::{Limits, Status, Stream};
 use overlog::{Prepared, Row};
+
+/// The kinds of work that have separate shares.
+#[derive(Clone, Copy)]
+pub(super) enum Class {
+    Updates,
+    /// One-shot queries and the initial results of subscriptions.
+    Scans,
+}
 
 /// The length of a slice.
 const SLICE_NS: u64 = MS;

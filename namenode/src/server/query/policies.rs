@@ -3,8 +3,8 @@
 //! **Invariant:** a policy runs as a query on a snapshot. It cannot change state, request a flush or fail a run.
 
 use super::budget::{Budget, Usage};
-use super::share::Share;
-use super::{MS, start};
+use super::share::{MS, Share};
+use super::start;
 use crate::codec::event;
 use crate::policy::Policy;
 use crate::server::node::Rules;

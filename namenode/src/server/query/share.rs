@@ -1,5 +1,7 @@
 //! A share of the engine thread's time, enforced only while the filesystem is busy.
 
+/// Nanoseconds per millisecond.
+pub const MS: u64 = 1_000_000;
 /// Unused time is saved up to this much, which bounds how long queries delay a run of the rules.
 const BURST_NS: u64 = 3_000_000;
 
@@ -51,8 +53,6 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MS: u64 = 1_000_000;
 
     #[test]
     fn the_share_applies_only_under_load() {

@@ -1,7 +1,8 @@
 //! The messages of backup and restore: an administrator's request for a backup, and a DataNode's revocations.
 
-use super::{Gone, Reader};
-use crate::codec::input::Packer;
+use super::Reader;
+use super::error::Gone;
+use crate::codec::packer::Packer;
 use crate::codec::{errno, event};
 use crate::server::backup::{Request, Source};
 use crate::server::conn::Item;

@@ -1,8 +1,9 @@
 //! A DataNode's reports of its used space, read rates and journal position (`rules/datanodes`).
 
-use super::{Gone, Reader};
+use super::Reader;
+use super::error::Gone;
 use crate::codec::event;
-use crate::codec::input::Packer;
+use crate::codec::packer::Packer;
 use crate::server::queue::What;
 use boomfs_wire::{BlockId, ClusterId, MAX_READ_RATES};
 

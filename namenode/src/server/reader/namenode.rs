@@ -1,6 +1,8 @@
 //! Serves the connection of another NameNode, which may run another release, and probes one that is to be added.
 
-use super::{Gone, OBSERVER_DEADLINE, Reader};
+use super::error::Gone;
+use super::{OBSERVER_DEADLINE, Reader};
+use crate::codec::packer::Packer;
 use crate::codec::{errno, event, input};
 use crate::metrics::Metrics;
 use crate::server::conn::{Greeting, Item};
@@ -8,7 +10,7 @@ use crate::server::inbox::Rows;
 use crate::server::queue::What;
 use crate::server::{peers, transfer};
 use boomfs_io::watch;
-use boomfs_wire::{Failure, FromNameNode, PeerEvent, PeerRow, ToNameNode};
+use boomfs_wire::{FromNameNode, PeerEvent, PeerRow, ToNameNode};
 use overlog::Row;
 use overlog::api::check_input;
 use overlog::ir::RelId;
@@ -20,12 +22,6 @@ const MAX_TOLD: usize = 256 << 20;
 
 /// The local event for each of the peer's event numbers, if there is one.
 type Events = BTreeMap<u32, Option<RelId>>;
-
-/// The refusal of a NameNode that identifies its rules by a hash.
-pub(super) fn predates_levels() -> Failure {
-    let why = "a release without rolling upgrades cannot work with a later one; upgrade all NameNodes together";
-    errno::failure(errno::EPROTO, why)
-}
 
 impl Reader {
     /// Checks that the peer's release supports the active rule level, and matches its events with the local ones.
@@ -54,7 +50,7 @@ impl Reader {
         }
         if !addr.is_empty() {
             self.context.peers.heard(nonce, addr);
-            self.context.roster.refresh(&self.context);
+            self.context.refresh_roster();
         }
         self.conn.welcome(0);
         self.conn.push(Item::message(self.welcome()));
@@ -78,7 +74,7 @@ impl Reader {
             return Ok(());
         };
         let why = format!("the leader cannot reach the new NameNode at {host} ({why})");
-        let mut row = input::Packer::new();
+        let mut row = Packer::new();
         row.uint(arrival).text(why.as_bytes());
         self.queue(What::Event(event, row.row().map_err(Gone::Refused)?))
             .await

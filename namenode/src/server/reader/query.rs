@@ -1,6 +1,7 @@
 //! The messages that open, pace and cancel queries.
 
-use super::{Gone, Reader};
+use super::Reader;
+use super::error::Gone;
 use crate::codec::errno;
 use crate::server::query::{Protocol, failed};
 use crate::server::queue::{What, query_size};

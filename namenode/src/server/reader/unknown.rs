@@ -1,20 +1,12 @@
 //! Declines the requests of a later release, and keeps their connection.
 
-use super::{Gone, Reader};
-use crate::codec::errno;
+use super::Reader;
+use super::error::{Gone, failure};
 use crate::codec::input::{self, Numbers};
 use crate::server::conn::Item;
 use crate::server::queue::What;
+use boomfs_wire::FromNameNode;
 use boomfs_wire::frame::UnknownRequest;
-use boomfs_wire::{Failure, FromNameNode};
-
-/// The error for an unknown kind of `what`.
-pub(super) fn failure(what: &str) -> Failure {
-    let why = format!(
-        "this NameNode's release does not support the {what}; upgrade the NameNodes before their clients"
-    );
-    errno::failure(errno::EOPNOTSUPP, why)
-}
 
 impl Reader {
     /// Answers a request with EOPNOTSUPP, and ignores a message that expects no answer.

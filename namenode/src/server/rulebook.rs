@@ -1,0 +1,49 @@
+//! The planned rules that a NameNode runs, and the hash that identifies them.
+
+use super::config::QueryOptions;
+use super::error::ServerError;
+use crate::rules;
+use overlog::ir::Program;
+use overlog::node::Planned;
+use std::sync::OnceLock;
+
+/// The rules that a NameNode runs.
+#[derive(Clone)]
+pub(crate) struct Rulebook {
+    pub(super) planned: Planned,
+    /// Hash of the rule text.
+    pub(super) hash: u64,
+    pub(super) queries: QueryOptions,
+}
+
+/// FNV-1a, 64 bits.
+pub(super) fn hash(text: &str) -> u64 {
+    let step = |h: u64, b: u8| (h ^ u64::from(b)).wrapping_mul(0x0000_0100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+impl Rulebook {
+    pub(super) fn new(program: Program, text: &str) -> Result<Rulebook, ServerError> {
+        Ok(Rulebook {
+            planned: rules::planned(program).map_err(|e| ServerError::Rules(e.to_string()))?,
+            hash: hash(text),
+            queries: QueryOptions::default(),
+        })
+    }
+
+    /// The built-in rules, planned once per process.
+    pub(super) fn own() -> Result<Rulebook, ServerError> {
+        static OWN: OnceLock<Rulebook> = OnceLock::new();
+        let read = || {
+            let program = rules::program().map_err(|e| ServerError::Rules(e.render()))?;
+            Rulebook::new(program, &rules::text())
+        };
+        if rules::are_changed() {
+            return read();
+        }
+        match OWN.get() {
+            Some(own) => Ok(own.clone()),
+            None => read().map(|own| OWN.get_or_init(|| own).clone()),
+        }
+    }
+}

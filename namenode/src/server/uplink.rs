@@ -1,0 +1,64 @@
+//! The state of a partition's link to the root partition, shared by the engine and the task that sends requests.
+
+use crate::codec::decode::from_fields;
+use crate::codec::event;
+use boomfs_io::Io;
+use boomfs_wire::{ClusterId, ReadOp};
+use overlog::Row;
+use overlog::ir::{Program, RelId};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+
+/// The latest row of `asks_root`: the root partition's ID and addresses, and the request that has not been sent yet.
+pub(super) type Asked = (ClusterId, Vec<String>, Option<ReadOp>);
+
+/// The link to the root partition. It is idle in the root partition itself.
+#[derive(Debug)]
+pub(super) struct Uplink {
+    /// `asks_root` and `root_replied`, unless the server runs other rules than the filesystem's.
+    pub(super) events: Option<(RelId, RelId)>,
+    asked: Mutex<Asked>,
+    pub(super) wake: Notify,
+}
+
+impl Uplink {
+    pub fn new(program: &Program) -> Uplink {
+        let [asks, replied] =
+            [("asks_root", 3), ("root_replied", 2)].map(|(name, n)| event(program, name, n).ok());
+        Uplink {
+            events: asks.zip(replied),
+            asked: Mutex::default(),
+            wake: Notify::new(),
+        }
+    }
+
+    pub fn asked(&self) -> MutexGuard<'_, Asked> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The event that [`Uplink::ask`] handles.
+    pub fn observed(&self) -> Option<RelId> {
+        self.events.map(|(asks, _)| asks)
+    }
+
+    /// Replaces the pending request.
+    pub fn ask(&self, row: &Row) {
+        match from_fields(row.as_bytes(), None) {
+            Ok(asked) => *self.asked() = asked,
+            Err(why) => tracing::error!("the rules produced a malformed asks_root event: {why}"),
+        }
+        self.wake.notify_one();
+    }
+
+    /// Whether this NameNode belongs to another partition than the root partition.
+    pub fn is_used(&self) -> bool {
+        !self.asked().1.is_empty()
+    }
+
+    /// A random NameNode of the root partition, unless this is the root partition.
+    pub fn any_root(&self, io: &Io) -> Option<String> {
+        let addresses = &self.asked().1;
+        let count = std::num::NonZeroU64::new(addresses.len() as u64)?;
+        addresses.get((io.random_u64() % count) as usize).cloned()
+    }
+}
