@@ -11,4 +11,3 @@ mod set_id;
 mod xattrs;
 
 pub(crate) use attrs::Space;
-pub(crate) use export::Parents;

@@ -11,7 +11,6 @@ use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
 use crate::lingering::Lingering;
 use crate::notify::Notify;
-use crate::ops::Parents;
 use crate::prefetch::{Fetched, Prefetched};
 use crate::requests::Requests;
 use crate::retries::Retries;
@@ -19,6 +18,7 @@ use crate::running::Running;
 use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ pub(crate) struct State {
     pub lingering: Lingering,
     pub requests: Arc<Requests>,
     pub retries: Retries,
-    pub parents: Parents,
+    /// The parent of each directory at the last search for a file handle. These are hints, verified before use.
+    pub parents: Mutex<HashMap<Ino, Ino>>,
     pub notify: Notify,
     pub running: Arc<Running>,
     /// Held while closing all handles at unmount.
@@ -73,7 +74,7 @@ impl State {
             lingering: Lingering::default(),
             requests: Arc::default(),
             retries: Retries::default(),
-            parents: Parents::default(),
+            parents: Mutex::default(),
             notify: Notify::default(),
             running: Arc::default(),
             closing: Mutex::default(),

@@ -4,14 +4,9 @@
 use crate::state::{State, failed_inode};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
 use fuser::{Errno, INodeNo};
-use std::collections::HashMap;
-use tokio::sync::Mutex;
 
 /// Entries per page of a search.
 const PAGE: u32 = 1024;
-
-/// The parent of each directory at the last search. These are hints, verified before use.
-pub(crate) type Parents = Mutex<HashMap<Ino, Ino>>;
 
 impl State {
     /// Resolves `.`, which may be any kind of inode.
