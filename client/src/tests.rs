@@ -4,7 +4,6 @@ mod budgets;
 mod data;
 mod delegations;
 mod failover;
-mod layers;
 mod model;
 mod recall;
 mod session;

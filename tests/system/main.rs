@@ -17,6 +17,7 @@ mod files;
 mod hdfs;
 mod host_names;
 mod http;
+mod imports;
 mod install;
 mod kernel;
 mod lent;
