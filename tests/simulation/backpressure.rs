@@ -112,7 +112,7 @@ fn writes_continue_without_a_datanode_that_stays_short() -> Result<()> {
 }
 
 #[test]
-fn a_shortage_in_the_client_is_blamed_on_no_datanode() -> Result<()> {
+fn client_resource_shortage_excludes_no_datanode() -> Result<()> {
     for seed in 1..=scaled(4)? {
         let injection = Injection::always(Shortage::Descriptors).percent(15);
         let (_, short) = flush_during(seed, &["user"], &injection, 2)?;

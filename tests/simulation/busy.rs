@@ -75,7 +75,7 @@ async fn outage(world: &World) -> Result<[Duration; 2]> {
 }
 
 #[test]
-fn a_busy_machine_serves_soon_after_an_outage() -> Result<()> {
+fn overloaded_cluster_serves_soon_after_an_outage() -> Result<()> {
     for seed in 1..=scaled(12)? {
         let world = World::new(seed);
         let [written, read] = world.run(outage(&world))?;

@@ -80,7 +80,7 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
 }
 
 #[test]
-fn one_namenode_confirms_its_reads_itself() -> Result<()> {
+fn single_namenode_confirms_reads_locally() -> Result<()> {
     let world = World::new(1);
     world.run(async {
         let group = Group::start_with(&world, 1, 0, Reads::Confirm).await?;
@@ -94,7 +94,7 @@ fn one_namenode_confirms_its_reads_itself() -> Result<()> {
 }
 
 #[test]
-fn confirmed_reads_are_right_whatever_the_clocks_do() -> Result<()> {
+fn confirmed_reads_are_linearizable_under_clock_drift() -> Result<()> {
     let stale = |seed, reads| {
         let world = World::new(seed);
         world.run(stale_reads(&world, reads))
@@ -114,7 +114,7 @@ fn confirmed_reads_are_right_whatever_the_clocks_do() -> Result<()> {
 
 /// A single wrong clock does not affect file timestamps, even on the leader.
 #[test]
-fn one_clock_in_the_future_moves_nothing() -> Result<()> {
+fn one_fast_wall_clock_does_not_advance_cluster_time() -> Result<()> {
     let years = 70 * 365 * 24 * 3600 * 1_000_000_000;
     let world = World::new(3);
     world.run(async {

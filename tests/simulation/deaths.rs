@@ -361,7 +361,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
 
 /// S31, S32, S43.
 #[test]
-fn a_client_that_dies_leaves_a_state_that_was() -> Result<()> {
+fn client_crash_leaves_a_prefix_of_its_operations() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
     let count = number("BOOMFS_SIM_SEEDS", scaled(60)?)?;
     let fails = |seed| {

@@ -214,7 +214,7 @@ fn note_sum(mut to: &File, trace: &str, seed: u64) -> std::io::Result<()> {
 }
 
 #[test]
-fn nothing_is_lost_whatever_goes_wrong() -> Result<()> {
+fn nothing_is_lost_under_random_faults() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
     let count = number("BOOMFS_SIM_SEEDS", scaled(100)?)?;
     let kept = kept(std::env::var("BOOMFS_SIM_FAULTS").ok().as_deref())?;
@@ -240,7 +240,7 @@ fn nothing_is_lost_whatever_goes_wrong() -> Result<()> {
 }
 
 #[test]
-fn one_seed_of_trouble_is_one_run() -> Result<()> {
+fn run_with_faults_is_deterministic() -> Result<()> {
     let traced = || -> Result<String> {
         let run = Run::new(77, None);
         run.done()?;

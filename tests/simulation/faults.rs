@@ -197,7 +197,7 @@ pub fn shrink(
 }
 
 #[test]
-fn what_does_not_matter_is_left_out() {
+fn shrinking_removes_irrelevant_faults() {
     let fails = |faults: &BTreeSet<usize>| faults.contains(&7) && faults.contains(&23);
     let left = shrink((0..40).collect(), 1_000, fails);
     assert_eq!(left, BTreeSet::from([7, 23]));
@@ -209,7 +209,7 @@ fn what_does_not_matter_is_left_out() {
 }
 
 #[test]
-fn one_seed_plans_one_trouble() {
+fn fault_schedule_is_deterministic() {
     let plans = [5, 5, 6].map(|seed| {
         let world = boomfs_io::sim::World::new(seed);
         plan(&world.node("fate"), 3, 3, 6_000, DRIFT)

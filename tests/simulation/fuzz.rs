@@ -82,7 +82,7 @@ where
 }
 
 #[test]
-fn frames_are_understood_or_refused() {
+fn mutated_frames_are_decoded_or_rejected() {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.unwrap();
     let all = frames(&[""]);
@@ -179,7 +179,7 @@ async fn block(io: &Io, addr: &str, cluster: ClusterId, replica: ReplicaInfo) ->
 }
 
 #[test]
-fn a_datanode_gives_the_right_bytes_or_none() {
+fn datanode_returns_correct_data_or_none() {
     let (_, files) = disks();
     let right = pattern(1, 9_000);
     try_out(|draw| {
@@ -205,7 +205,7 @@ fn a_datanode_gives_the_right_bytes_or_none() {
 }
 
 #[test]
-fn a_namenode_has_a_state_that_was_or_does_not_start() {
+fn namenode_recovers_a_past_state_or_refuses_to_start() {
     let (files, _) = disks();
     try_out(|draw| {
         let files = one_changed(&files, draw);
@@ -238,7 +238,7 @@ fn a_namenode_has_a_state_that_was_or_does_not_start() {
 }
 
 #[test]
-fn rules_are_understood_or_refused() {
+fn mutated_rules_are_compiled_or_rejected() {
     try_out(|draw| {
         let (name, text) = pick(rules::FILES, draw);
         let mut text = text.as_bytes().to_vec();
@@ -315,7 +315,7 @@ fn queries_are_answered_or_refused() {
 
 /// The fuzzed files must be in the data directories that the nodes read.
 #[test]
-fn disks_have_what_is_changed() {
+fn seed_disks_contain_the_files_to_mutate() {
     let (namenode, datanode) = disks();
     for (files, root) in [(namenode, "/namenode"), (datanode, "/datanode")] {
         assert!(files.len() > 2, "{files:?}");

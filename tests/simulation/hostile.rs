@@ -392,7 +392,7 @@ async fn attack(world: &World) -> Result<()> {
 
 /// T1, T3, T4, T9, T11.
 #[test]
-fn who_means_no_good_changes_nothing_and_keeps_nobody_waiting() -> Result<()> {
+fn malicious_peer_changes_nothing_and_delays_no_client() -> Result<()> {
     for seed in 1..=scaled(4)? {
         let world = World::new(seed);
         let done = world.run(attack(&world));
@@ -412,7 +412,7 @@ async fn stands(io: Io, addr: String) -> bool {
 
 /// T9.
 #[test]
-fn who_shows_no_certificate_has_few_connections() -> Result<()> {
+fn unauthenticated_connections_are_limited() -> Result<()> {
     let world = World::new(9);
     world.run(async {
         let group = Group::start(&world, 1, 1).await?;
@@ -429,7 +429,7 @@ fn who_shows_no_certificate_has_few_connections() -> Result<()> {
 
 /// T9.
 #[test]
-fn who_is_silent_makes_room_for_who_says_who_it_is() -> Result<()> {
+fn idle_unauthenticated_connections_yield_to_authenticated_peers() -> Result<()> {
     let world = World::new(10);
     world.run(async {
         let group = Group::start(&world, 1, 1).await?;
@@ -469,7 +469,7 @@ async fn look_on(io: &Io, addr: &str) -> Result<Stream> {
 
 /// T9.
 #[test]
-fn one_certificate_sends_few_large_messages_at_a_time() -> Result<()> {
+fn large_messages_in_flight_are_limited_per_certificate() -> Result<()> {
     let world = World::new(11);
     world.run(async {
         let group = Group::start(&world, 1, 1).await?;
@@ -498,7 +498,7 @@ fn one_certificate_sends_few_large_messages_at_a_time() -> Result<()> {
 
 /// T10.
 #[test]
-fn one_certificate_has_few_queries_at_a_time() -> Result<()> {
+fn open_queries_are_limited_per_certificate() -> Result<()> {
     let world = World::new(12);
     world.run(async {
         let group = Group::start(&world, 1, 1).await?;
@@ -573,7 +573,7 @@ async fn reads(io: &Io, cluster: ClusterId, at: &LocatedBlock) -> Result<Option<
 
 /// T5.
 #[test]
-fn who_is_revoked_reads_nothing_soon_after() -> Result<()> {
+fn revoked_certificate_soon_loses_read_access() -> Result<()> {
     let world = World::new(7);
     world.run(async {
         let group = Group::start(&world, 1, 3).await?;

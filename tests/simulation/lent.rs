@@ -346,7 +346,7 @@ async fn is_closed_behind(client: &Client, io: &Io, dir: Ino, pause_ms: u64) -> 
 }
 
 #[test]
-fn who_may_be_refused_a_block_is_told_so_by_close() -> Result<()> {
+fn close_waits_for_a_block_that_a_quota_could_refuse() -> Result<()> {
     let world = World::new(1);
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;
@@ -367,7 +367,7 @@ fn who_may_be_refused_a_block_is_told_so_by_close() -> Result<()> {
 }
 
 #[test]
-fn what_is_cut_off_before_it_left_is_written_again() -> Result<()> {
+fn file_truncated_before_its_flush_is_rewritten() -> Result<()> {
     let world = World::new(1);
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;
@@ -403,7 +403,7 @@ fn what_is_cut_off_before_it_left_is_written_again() -> Result<()> {
 }
 
 #[test]
-fn who_goes_on_making_directories_does_not_keep_them_from_others() -> Result<()> {
+fn repeated_mkdir_does_not_starve_a_delegation_recall() -> Result<()> {
     for seed in 1..=scaled(3)? {
         let world = World::new(seed);
         let done = world.run(set_quota_meanwhile(&world));
@@ -413,7 +413,7 @@ fn who_goes_on_making_directories_does_not_keep_them_from_others() -> Result<()>
 }
 
 #[test]
-fn what_is_answered_in_lent_directories_is_what_is_decided() -> Result<()> {
+fn delegated_results_match_the_namenode_decisions() -> Result<()> {
     for seed in 1..=scaled(20)? {
         let run = |delegate| {
             let world = World::new(seed);

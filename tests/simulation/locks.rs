@@ -91,7 +91,7 @@ async fn work(world: &World) -> Result<()> {
 }
 
 #[test]
-fn what_is_locked_stays_locked_and_everybody_gets_a_turn() -> Result<()> {
+fn locks_are_exclusive_and_fair_across_failovers() -> Result<()> {
     for seed in 1..=scaled(20)? {
         let world = World::new(seed);
         let done = world.run(work(&world));
@@ -101,7 +101,7 @@ fn what_is_locked_stays_locked_and_everybody_gets_a_turn() -> Result<()> {
 }
 
 #[test]
-fn who_has_locked_many_parts_has_locked_the_file() -> Result<()> {
+fn many_range_locks_escalate_to_the_whole_file() -> Result<()> {
     let world = World::new(1);
     world.run(async {
         let group = Group::start(&world, 1, 0).await?;
@@ -139,7 +139,7 @@ fn who_has_locked_many_parts_has_locked_the_file() -> Result<()> {
 
 /// S25. Returning a lock flushes earlier writes but does not wait for later ones.
 #[test]
-fn a_program_that_writes_without_pause_keeps_no_lock_from_others() -> Result<()> {
+fn continuous_writer_does_not_starve_lock_requests() -> Result<()> {
     const PART: usize = 64 << 10;
     let world = World::new(1);
     world.run(async {

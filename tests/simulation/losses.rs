@@ -23,7 +23,7 @@ pub async fn check_each(user: &User) -> Result<()> {
 /// Two of three DataNodes lose unsynced data of a closed file. The third restores it, and a later append must not fill
 /// the gap with zeros.
 #[test]
-fn bytes_that_a_power_cut_took_come_back_from_another_replica() -> Result<()> {
+fn data_lost_in_a_power_failure_is_restored_from_another_replica() -> Result<()> {
     for writes_first in [false, true] {
         let world = World::new(11);
         let done: Result<()> = world.run(async {
@@ -61,7 +61,7 @@ async fn lost(user: &User, losses: usize) -> Result<Vec<String>> {
 
 /// When all replicas lose unsynced data, the file is truncated to the longest one. Synced data survives.
 #[test]
-fn a_power_cut_of_everything_makes_a_file_shorter_and_says_so() -> Result<()> {
+fn total_power_failure_truncates_the_file_and_reports_it() -> Result<()> {
     let world = World::new(14);
     world.run(async {
         let mut cluster = Cluster::start(&world, 3).await?;
@@ -140,7 +140,7 @@ fn bytes_lost_in_the_middle_of_a_file_are_not_read_as_zeros() -> Result<()> {
 
 /// With three hosts of two DataNodes each, every host holds all synced data.
 #[test]
-fn two_of_three_hosts_fail_as_a_whole() -> Result<()> {
+fn data_survives_the_failure_of_two_of_three_hosts() -> Result<()> {
     let world = World::new(13);
     world.run(async {
         let mut cluster = Cluster::start(&world, 0).await?;

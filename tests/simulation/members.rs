@@ -32,7 +32,7 @@ async fn admit_one_that_is_cut_off(world: &World) -> Result<()> {
 }
 
 #[test]
-fn a_new_member_that_is_cut_off_learns_of_itself() -> Result<()> {
+fn partitioned_new_member_learns_of_its_membership() -> Result<()> {
     for seed in 1..=scaled(40)? {
         let world = World::new(seed);
         let done = world.run(admit_one_that_is_cut_off(&world));
@@ -43,7 +43,7 @@ fn a_new_member_that_is_cut_off_learns_of_itself() -> Result<()> {
 
 /// One of five NameNodes can send but not receive. Then the leader fails too.
 #[test]
-fn a_member_that_cannot_be_reached_keeps_nobody_from_leading() -> Result<()> {
+fn unreachable_member_does_not_block_elections() -> Result<()> {
     for seed in 1..=scaled(5)? {
         let world = World::new(seed);
         let done = world.run(async {

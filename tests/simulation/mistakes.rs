@@ -76,7 +76,7 @@ fn shows(mistake: Option<Mistake>, seed: u64) -> Option<String> {
 
 /// A NameNode whose state diverges stops, and the other two continue.
 #[test]
-fn who_has_another_state_than_the_leader_stops() -> Result<()> {
+fn diverged_follower_stops() -> Result<()> {
     let world = World::new(5);
     let why = world.run(async {
         let group = Group::start(&world, 3, 0).await?;
@@ -100,7 +100,7 @@ fn who_has_another_state_than_the_leader_stops() -> Result<()> {
 
 /// `BOOMFS_MISTAKE` selects the mutants whose names contain its value.
 #[test]
-fn mistakes_in_the_shell_are_found() -> Result<()> {
+fn server_mutants_are_detected() -> Result<()> {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
     ensure!(
         MISTAKES.iter().any(|(name, ..)| name.contains(&only)),

@@ -85,7 +85,7 @@ fn worked(seed: u64) -> Result<World> {
 }
 
 #[test]
-fn one_seed_is_one_run() -> Result<()> {
+fn run_is_deterministic() -> Result<()> {
     let first = worked(1)?;
     println!(
         "{:?} of virtual time, {} lines of trace",

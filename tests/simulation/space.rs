@@ -34,7 +34,7 @@ async fn make(client: &Client, name: &str) -> Result<(), boomfs_client::Error> {
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
+fn leader_with_a_full_disk_steps_down() -> Result<()> {
     let world = World::new(31);
     world.run(async {
         let group = Group::start(&world, 3, 0).await?;
@@ -81,7 +81,7 @@ fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
 }
 
 #[test]
-fn what_is_lent_comes_back_when_there_is_room_for_that() -> Result<()> {
+fn delegation_is_returned_once_the_namenode_has_disk_space() -> Result<()> {
     let world = World::new(33);
     world.run(async {
         let group = Group::start(&world, 1, 0).await?;
@@ -148,7 +148,7 @@ async fn fill(user: &mut User, name: &str) -> Result<()> {
 }
 
 #[test]
-fn full_datanodes_keep_what_they_have_and_take_more_when_files_go() -> Result<()> {
+fn full_datanodes_keep_their_data_and_accept_writes_after_deletions() -> Result<()> {
     let world = World::new(32);
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;

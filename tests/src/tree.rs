@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_makes_one_tree_and_a_change_shows() {
+    fn generated_tree_is_deterministic_and_changes_are_detected() {
         let folder = tempfile::tempdir().unwrap();
         let (a, b) = (folder.path().join("a"), folder.path().join("b"));
         Tree::generate(&a, 60, 7).unwrap();

@@ -281,7 +281,7 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
 }
 
 #[test]
-fn a_survivor_takes_the_datanodes_from_the_other_namenodes() -> Result<()> {
+fn recovered_namenode_takes_over_datanodes_from_old_namenodes() -> Result<()> {
     let lab = lab()?;
     let mut cluster = Cluster::start(&lab)?;
     cluster.script("head -c 900000 /dev/urandom > content; $BOOMFS fs put -q content /file")?;
@@ -394,7 +394,7 @@ fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
 }
 
 #[test]
-fn offline_commands_of_root_leave_a_directory_to_its_owner_and_can_be_repeated() -> Result<()> {
+fn offline_commands_run_as_root_keep_ownership_and_are_repeatable() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }

@@ -53,7 +53,7 @@ fn namenode(up: &Up) -> Result<String> {
 }
 
 #[test]
-fn a_data_folder_is_closed_to_other_users() -> Result<()> {
+fn data_directory_is_private_to_its_owner() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -76,7 +76,7 @@ fn a_data_folder_is_closed_to_other_users() -> Result<()> {
 }
 
 #[test]
-fn folders_that_are_not_ours_stay_as_they_were() -> Result<()> {
+fn foreign_directories_are_left_unchanged() -> Result<()> {
     let lab = lab()?;
     let here = lab.path(".");
     lab.sh(&here, "mkdir -p var/log var/trash; chmod 755 var/*")?;
@@ -91,7 +91,7 @@ fn folders_that_are_not_ours_stay_as_they_were() -> Result<()> {
 
 /// T2, T5.
 #[test]
-fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
+fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -201,7 +201,7 @@ fn who_is_new_comes_in_with_a_token_that_is_good_once() -> Result<()> {
 
 /// T6, T7.
 #[test]
-fn a_user_is_nobody_else_and_a_guest_stays_in_its_directory() -> Result<()> {
+fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -282,7 +282,7 @@ fn a_user_is_nobody_else_and_a_guest_stays_in_its_directory() -> Result<()> {
 
 /// T8.
 #[test]
-fn an_old_certificate_is_renewed_and_one_that_has_expired_is_worth_nothing() -> Result<()> {
+fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -349,7 +349,7 @@ fn as_who(file: &std::path::Path) -> Result<(Io, Credentials)> {
 
 /// T1, T3.
 #[test]
-fn a_certificate_lets_nobody_play_another_part() -> Result<()> {
+fn certificate_is_limited_to_its_role() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -405,7 +405,7 @@ fn a_certificate_lets_nobody_play_another_part() -> Result<()> {
 
 /// Both servers and clients of an unauthenticated cluster need `--insecure`.
 #[test]
-fn an_open_cluster_is_one_only_if_it_is_said() -> Result<()> {
+fn insecure_mode_must_be_explicit() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -156,7 +156,7 @@ fn expired_certificates_are_renewed_with_the_authority() -> Result<()> {
 
 /// T8.
 #[test]
-fn a_future_date_does_not_excuse_a_wrong_signature() -> Result<()> {
+fn future_dated_certificate_needs_a_valid_signature() -> Result<()> {
     let cluster = Cluster::create(0)?;
     let admin = keyring::files(&cluster.lab.path("config/boomfs"))?.remove(0);
     cluster.redate(&admin, 100)?;

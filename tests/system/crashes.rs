@@ -6,7 +6,7 @@ use boomfs_tests::{Fuse, Tree, Up, address, differences, fuse};
 
 /// S3.
 #[test]
-fn what_was_synced_is_there_after_everything_was_killed() -> Result<()> {
+fn synced_files_survive_sigkill_of_all_processes() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -38,7 +38,7 @@ fn what_was_synced_is_there_after_everything_was_killed() -> Result<()> {
 
 /// S3.
 #[test]
-fn every_line_that_was_synced_before_a_kill_is_there() -> Result<()> {
+fn synced_appends_survive_sigkill() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -58,7 +58,7 @@ fn every_line_that_was_synced_before_a_kill_is_there() -> Result<()> {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_done_without() -> Result<()> {
+fn namenode_recovers_without_a_corrupt_checkpoint() -> Result<()> {
     let lab = lab()?;
     let data = lab.path("namenode");
     let shown = data.display().to_string();

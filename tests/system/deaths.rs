@@ -341,7 +341,7 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool, existing: bool) -> Result<
 
 /// S32, S5.
 #[test]
-fn a_mount_that_dies_leaves_a_state_that_was() -> Result<()> {
+fn mount_crash_leaves_a_prefix_of_its_operations() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -350,7 +350,7 @@ fn a_mount_that_dies_leaves_a_state_that_was() -> Result<()> {
 
 /// S32, S5.
 #[test]
-fn a_mount_that_dies_with_all_namenodes_leaves_a_state_that_was() -> Result<()> {
+fn crash_of_mount_and_all_namenodes_leaves_a_prefix() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

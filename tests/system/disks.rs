@@ -79,7 +79,7 @@ fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) ->
 }
 
 #[test]
-fn one_full_disk_under_a_whole_cluster() -> Result<()> {
+fn cluster_survives_a_full_shared_disk() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -99,7 +99,7 @@ fn one_full_disk_under_a_whole_cluster() -> Result<()> {
 
 /// S27.
 #[test]
-fn full_disks_of_datanodes() -> Result<()> {
+fn cluster_survives_full_datanode_disks() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -35,7 +35,7 @@ fn query(line: &str) -> Option<(&str, bool)> {
 }
 
 #[test]
-fn continuous_integration_runs_the_two_commands() {
+fn ci_runs_the_readme_commands() {
     let shown = commands(README, "## Run and test");
     let (run, test) = (shown.first().unwrap(), shown.last().unwrap());
     let run = run.split("&& ").last().unwrap();
@@ -48,7 +48,7 @@ fn continuous_integration_runs_the_two_commands() {
 }
 
 #[test]
-fn the_queries_that_are_shown_are_answered() -> Result<()> {
+fn documented_queries_return_results() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

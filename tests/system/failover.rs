@@ -57,12 +57,12 @@ fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
 }
 
 #[test]
-fn leaders_that_are_killed_one_after_the_other_lose_nothing() -> Result<()> {
+fn repeated_leader_kills_lose_nothing() -> Result<()> {
     drill(Scenario::KillLeader, 3, 4)
 }
 
 #[test]
-fn a_leader_that_is_stopped_for_a_while_is_replaced_and_comes_back() -> Result<()> {
+fn paused_leader_is_replaced_and_rejoins() -> Result<()> {
     drill(Scenario::PauseLeader, 3, 2)
 }
 
@@ -72,12 +72,12 @@ fn hdfs_clients_survive_the_death_of_a_gateway_a_datanode_and_the_leader() -> Re
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_over() -> Result<()> {
+fn leader_transfers_leadership_on_sigterm() -> Result<()> {
     drill(Scenario::StopLeader, 3, 2)
 }
 
 #[test]
-fn a_leader_that_is_cut_off_for_a_while_is_replaced_and_comes_back() -> Result<()> {
+fn partitioned_leader_is_replaced_and_rejoins() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -85,7 +85,7 @@ fn a_leader_that_is_cut_off_for_a_while_is_replaced_and_comes_back() -> Result<(
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
+fn leader_with_a_full_disk_steps_down() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -94,7 +94,7 @@ fn a_leader_whose_disk_is_full_makes_way() -> Result<()> {
 
 /// One of the scheduled faults is due before the cluster has recovered from the previous one.
 #[test]
-fn a_schedule_says_when_what_goes_wrong() -> Result<()> {
+fn drill_follows_a_fault_schedule() -> Result<()> {
     let lab = lab()?;
     let file = lab.path("schedule");
     let text =
@@ -139,7 +139,7 @@ fn a_schedule_says_when_what_goes_wrong() -> Result<()> {
 
 /// An interrupted drill removes its files, mounts, network links and processes.
 #[test]
-fn a_drill_that_is_interrupted_clears_away() -> Result<()> {
+fn interrupted_drill_cleans_up() -> Result<()> {
     let lab = lab()?;
     let temporary = lab.path("tmp");
     std::fs::create_dir(&temporary)?;
@@ -192,7 +192,7 @@ fn processes_with(word: &str) -> Vec<String> {
 
 /// A drill on an existing cluster, described by a file with commands that pause its processes.
 #[test]
-fn a_cluster_that_runs_already_is_harmed_by_commands() -> Result<()> {
+fn drill_injects_faults_into_an_existing_cluster() -> Result<()> {
     let lab = lab()?;
     std::fs::create_dir(lab.path("cluster"))?;
     let cluster = Cluster::start(&lab.plan(3, 1))?;
@@ -243,7 +243,7 @@ fn a_cluster_that_runs_already_is_harmed_by_commands() -> Result<()> {
 }
 
 #[test]
-fn a_namenode_that_loses_its_folder_is_replaced() -> Result<()> {
+fn namenode_with_a_lost_data_directory_is_replaced() -> Result<()> {
     drill(Scenario::LoseNamenode, 3, 3)
 }
 
@@ -258,12 +258,12 @@ fn all_namenodes_killed_at_once_lose_nothing() -> Result<()> {
 }
 
 #[test]
-fn five_namenodes_go_on_without_two() -> Result<()> {
+fn five_namenodes_tolerate_two_failures() -> Result<()> {
     drill(Scenario::KillMinority, 5, 2)
 }
 
 #[test]
-fn five_namenodes_take_any_fault() -> Result<()> {
+fn five_namenodes_survive_random_faults() -> Result<()> {
     drill(Scenario::Random, 5, 3)
 }
 
@@ -393,7 +393,7 @@ async fn mkdir(client: &Client, name: &str) -> Result<()> {
 }
 
 #[test]
-fn a_watched_query_goes_on_at_the_next_leader() -> Result<()> {
+fn subscription_continues_after_failover() -> Result<()> {
     let lab = lab()?;
     std::fs::create_dir(lab.path("cluster"))?;
     let mut cluster = Cluster::start(&lab.plan(3, 0))?;

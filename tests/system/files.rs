@@ -44,7 +44,7 @@ const SHOW: &str = "
 ";
 
 #[test]
-fn what_was_done_in_a_mount_is_there_after_a_restart() -> Result<()> {
+fn file_operations_survive_a_restart() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -105,7 +105,7 @@ fn a_file_that_is_deleted_while_open_can_still_be_read_and_written() -> Result<(
 
 /// S19.
 #[test]
-fn errors_are_those_of_a_local_disk() -> Result<()> {
+fn errnos_match_a_local_filesystem() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -143,7 +143,7 @@ fn errors_are_those_of_a_local_disk() -> Result<()> {
 
 /// S38.
 #[test]
-fn a_directory_with_a_quota_takes_no_more() -> Result<()> {
+fn directory_quota_is_enforced() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -174,7 +174,7 @@ fn a_directory_with_a_quota_takes_no_more() -> Result<()> {
 
 /// S11, S27.
 #[test]
-fn bytes_that_were_lost_are_not_read() -> Result<()> {
+fn lost_data_is_never_returned() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

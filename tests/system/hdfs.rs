@@ -214,7 +214,7 @@ fn permissions_and_acls_apply_to_hdfs_users() -> Result<()> {
 }
 
 #[test]
-fn malformed_input_gets_an_error_and_harms_nobody() -> Result<()> {
+fn malformed_input_gets_an_error_and_other_clients_continue() -> Result<()> {
     with_gateway(async |_, _, addr| {
         let cases: [(&[u8], &str); 7] = [
             (b"GET / HTTP/1.1\r\n\r\n", "does not serve HTTP"),

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Process, eventually};
 
 #[test]
-fn every_node_is_known_by_the_name_it_was_given() -> Result<()> {
+fn nodes_advertise_their_configured_host_names() -> Result<()> {
     let lab = lab()?;
     let start = |args: &str| -> Result<(Process, String)> {
         let mut process = lab.start(&args.split(' ').collect::<Vec<_>>())?;

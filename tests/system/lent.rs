@@ -21,7 +21,7 @@ fn names(dir: &Path) -> Result<Vec<String>> {
 
 /// S31.
 #[test]
-fn what_one_mount_did_the_other_finds_at_once() -> Result<()> {
+fn delegated_changes_are_visible_to_other_mounts_at_once() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -55,7 +55,7 @@ fn what_one_mount_did_the_other_finds_at_once() -> Result<()> {
 }
 
 #[test]
-fn the_last_page_of_what_was_just_written_needs_no_datanode() -> Result<()> {
+fn last_written_page_is_read_without_a_datanode() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -86,7 +86,7 @@ fn the_last_page_of_what_was_just_written_needs_no_datanode() -> Result<()> {
 
 /// S31.
 #[test]
-fn observers_see_closed_files_and_leave_the_delegation() -> Result<()> {
+fn observers_see_closed_files_without_recalling_the_delegation() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -79,7 +79,7 @@ fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
 }
 
 #[test]
-fn the_benchmark_measures_both_kinds_of_directories_and_leaves_nothing() -> Result<()> {
+fn bench_covers_new_and_existing_directories_and_cleans_up() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -25,7 +25,7 @@ fn count(file: &File) -> Result<()> {
 
 /// S25.
 #[test]
-fn programs_on_two_mounts_that_lock_a_file_lose_no_change() -> Result<()> {
+fn locked_updates_from_two_mounts_are_not_lost() -> Result<()> {
     const EACH: u64 = 40;
     if fuse()? == Fuse::Skip {
         return Ok(());
@@ -63,7 +63,7 @@ fn programs_on_two_mounts_that_lock_a_file_lose_no_change() -> Result<()> {
 
 /// S25.
 #[test]
-fn a_lock_is_refused_to_others_and_goes_with_the_mount_that_dies() -> Result<()> {
+fn lock_excludes_other_mounts_until_its_mount_dies() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -62,7 +62,7 @@ fn drop_records(journal: &Path) -> Result<()> {
 }
 
 #[test]
-fn a_file_that_lost_its_end_everywhere_is_shorter_and_named() -> Result<()> {
+fn file_with_a_lost_tail_is_truncated_and_reported() -> Result<()> {
     let lab = lab()?;
     let (_namenode, address) = namenode(&lab)?;
     let start = |number: u64| datanode(&lab, &format!("dn{number}"), "h", "r", &address);

@@ -13,7 +13,7 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_mount_point_that_cannot_be_used_is_named() -> Result<()> {
+fn unusable_mount_point_is_named_in_the_error() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -109,7 +109,7 @@ fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
 
 /// autofs blocks other process groups until the mount completes, as with `x-systemd.automount`.
 #[test]
-fn a_mount_in_the_background_is_made_by_the_process_group_of_its_caller() -> Result<()> {
+fn background_mount_uses_the_process_group_of_its_caller() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -130,7 +130,7 @@ fn a_mount_in_the_background_is_made_by_the_process_group_of_its_caller() -> Res
 
 /// S30. A container volume is such a bind mount.
 #[test]
-fn a_mount_that_is_bound_elsewhere_too_stops_and_loses_nothing() -> Result<()> {
+fn bind_mounted_filesystem_stops_without_data_loss() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -148,7 +148,7 @@ fn a_mount_that_is_bound_elsewhere_too_stops_and_loses_nothing() -> Result<()> {
 
 /// As mount(8) does it for `mount -t boomfs` and /etc/fstab.
 #[test]
-fn under_the_name_mount_boomfs_it_mounts_and_changes_options() -> Result<()> {
+fn mount_helper_mounts_and_remounts() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -225,7 +225,7 @@ fn two_mounts(lab: &Lab) -> Result<(Up<'_>, PathBuf)> {
 
 /// S11.
 #[test]
-fn a_file_that_changed_is_read_anew_whatever_its_times_say() -> Result<()> {
+fn changed_file_is_reread_regardless_of_timestamps() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -249,7 +249,7 @@ fn a_file_that_changed_is_read_anew_whatever_its_times_say() -> Result<()> {
 
 /// S17.
 #[test]
-fn a_directory_that_is_removed_while_a_shell_is_in_it_lists_as_empty() -> Result<()> {
+fn removed_working_directory_lists_as_empty() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

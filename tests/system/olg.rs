@@ -25,7 +25,7 @@ fn with_examples() -> Result<Lab> {
 }
 
 #[test]
-fn the_tutorial_shows_what_its_commands_print() -> Result<()> {
+fn tutorial_output_matches_its_commands() -> Result<()> {
     let lab = with_examples()?;
     let blocks = TUTORIAL.split("```console\n").skip(1);
     let transcript: String = blocks

@@ -231,7 +231,7 @@ fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
 }
 
 #[test]
-fn a_running_cluster_gains_a_partition_and_refuses_mistakes() -> Result<()> {
+fn running_cluster_adds_a_partition_and_refuses_invalid_requests() -> Result<()> {
     let lab = lab()?;
     let mut cluster = Cluster::start(&lab.plan(1, 1))?;
     let root = cluster.addrs().join(",");
@@ -318,7 +318,7 @@ fn a_running_cluster_gains_a_partition_and_refuses_mistakes() -> Result<()> {
 }
 
 #[test]
-fn the_rest_of_the_tree_outlives_the_majority_of_a_partition() -> Result<()> {
+fn quorum_loss_in_one_partition_does_not_affect_the_others() -> Result<()> {
     let ran = lab()?.boomfs(&[
         "drill",
         "kill-partition",

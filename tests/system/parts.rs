@@ -35,7 +35,7 @@ fn write_slowly(path: &Path, content: &[u8], mut middle: impl FnMut() -> Result<
 }
 
 #[test]
-fn a_datanode_killed_during_a_copy_and_during_a_read_is_not_noticed() -> Result<()> {
+fn copy_and_read_survive_a_datanode_kill() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -81,7 +81,7 @@ fn with_replicas(lab: &Lab, parts: &Parts) -> Result<Vec<usize>> {
 }
 
 #[test]
-fn a_file_that_stays_open_gets_its_replicas_back() -> Result<()> {
+fn open_file_is_rereplicated() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -126,7 +126,7 @@ fn a_file_that_stays_open_gets_its_replicas_back() -> Result<()> {
 
 /// S28.
 #[test]
-fn a_namenode_killed_under_a_live_mount_is_waited_for() -> Result<()> {
+fn mount_waits_for_a_killed_namenode() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

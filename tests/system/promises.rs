@@ -61,7 +61,7 @@ fn quoted(folder: &Path, found: &mut BTreeMap<String, PathBuf>) -> Result<()> {
 }
 
 #[test]
-fn each_promise_has_a_test_that_quotes_it() -> Result<()> {
+fn each_documented_guarantee_has_a_test() -> Result<()> {
     let mut tests = BTreeMap::new();
     quoted(Path::new(env!("CARGO_MANIFEST_DIR")), &mut tests)?;
     let lines = SEMANTICS.lines().chain(SECURITY.lines());
@@ -105,7 +105,7 @@ fn holding(mapper: &Path, file: &Path, what: &str) -> Result<Child> {
 
 /// S1, S14.
 #[test]
-fn what_is_written_is_seen_by_mappings_and_the_other_way_round() -> Result<()> {
+fn writes_and_shared_mappings_are_coherent() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -129,7 +129,7 @@ fn what_is_written_is_seen_by_mappings_and_the_other_way_round() -> Result<()> {
 
 /// S2, S11, S14. Another descriptor that has the file mapped stays open.
 #[test]
-fn what_a_mapping_changed_is_there_after_a_close() -> Result<()> {
+fn mapped_writes_are_visible_after_close() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -148,7 +148,7 @@ fn what_a_mapping_changed_is_there_after_a_close() -> Result<()> {
 
 /// S33.
 #[test]
-fn a_file_that_is_mapped_and_locked_is_locked_as_a_whole_elsewhere() -> Result<()> {
+fn lock_on_a_mapped_file_covers_the_whole_file_for_other_mounts() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -171,7 +171,7 @@ fn a_file_that_is_mapped_and_locked_is_locked_as_a_whole_elsewhere() -> Result<(
 
 /// S2, S4, S8. Closed files and `O_SYNC` writes survive an immediate kill of the mount.
 #[test]
-fn what_was_closed_outlives_its_mount() -> Result<()> {
+fn closed_files_survive_a_mount_crash() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -266,7 +266,7 @@ fn replace_while_reading(option: &str) -> Result<()> {
 
 /// S18, S19.
 #[test]
-fn a_listing_shows_each_name_once_whatever_comes_and_goes() -> Result<()> {
+fn listing_shows_each_name_once_under_concurrent_changes() -> Result<()> {
     const STAYING: usize = 3_000;
     if fuse()? == Fuse::Skip {
         return Ok(());
@@ -388,7 +388,7 @@ fn extents(file: &File) -> Result<Vec<(u64, u64)>> {
 
 /// S24. Holes as small as a chunk are found, while the file is written and afterwards, by this mount and another one.
 #[test]
-fn small_holes_are_found() -> Result<()> {
+fn seek_hole_finds_small_holes() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -459,7 +459,7 @@ fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
 
 /// S30. A mount flushes open files when it stops.
 #[test]
-fn what_is_open_is_there_after_a_stop() -> Result<()> {
+fn open_files_are_flushed_when_the_mount_stops() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -477,7 +477,7 @@ fn what_is_open_is_there_after_a_stop() -> Result<()> {
 
 /// S3, S11. One mount's page cache does not hide data that another synced before it died.
 #[test]
-fn bytes_of_a_dead_mount_are_not_hidden_by_old_pages() -> Result<()> {
+fn stale_pages_do_not_hide_data_of_a_crashed_mount() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -500,7 +500,7 @@ fn bytes_of_a_dead_mount_are_not_hidden_by_old_pages() -> Result<()> {
 
 /// S3, S11. Other mounts see data after `fdatasync`, even if the writer never pauses or closes the file.
 #[test]
-fn others_see_what_is_synced_again_and_again() -> Result<()> {
+fn other_mounts_see_each_fsync() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

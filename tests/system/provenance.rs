@@ -81,7 +81,7 @@ fn paths_are_explained_by_directory_entries() -> Result<()> {
 }
 
 #[test]
-fn the_trace_names_who_removed_files_in_a_delegated_directory() -> Result<()> {
+fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -123,7 +123,7 @@ fn the_trace_names_who_removed_files_in_a_delegated_directory() -> Result<()> {
 }
 
 #[test]
-fn a_new_leader_knows_earlier_removals_and_why_it_leads() -> Result<()> {
+fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
     let lab = lab()?;
     lab.script("$BOOMFS namenode format --data nn1")?.ok()?;
     // The first one is not traced. A follower whose digest differed from the leader's would stop.

@@ -17,7 +17,7 @@ fn rows(text: &str) -> Result<Vec<Value>> {
 }
 
 #[test]
-fn the_metadata_answers_queries() -> Result<()> {
+fn queries_return_live_metadata() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -103,7 +103,7 @@ fn a_query_with_errors_is_refused() -> Result<()> {
 
 /// T10.
 #[test]
-fn a_query_that_would_take_everything_is_ended() -> Result<()> {
+fn query_over_its_budget_is_aborted() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

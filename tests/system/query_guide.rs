@@ -97,7 +97,7 @@ const ORACLES: [(&str, &str); 20] = [
 ];
 
 #[test]
-fn the_twenty_questions_agree_with_find_and_du() -> Result<()> {
+fn example_queries_agree_with_find_and_du() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -40,7 +40,7 @@ fn with_tool(test: impl FnOnce(Tool) -> Result<()>) -> Result<()> {
 }
 
 #[test]
-fn names_stay_distinct_and_stay_text() -> Result<()> {
+fn output_formats_keep_names_distinct_and_textual() -> Result<()> {
     with_tool(|tool| {
         let names = r#"for n in 'a\376' 'a\377' 'a\\xfe' 'a\357\277\275fe' '=1' "'=1" '\033[2J'; do touch "$(printf "$n")"; done"#;
         tool.lab.sh(&tool.up.mount, names)?;

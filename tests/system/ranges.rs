@@ -20,7 +20,7 @@ fn nameless(dir: &Path) -> Result<File> {
 
 /// S36.
 #[test]
-fn a_file_without_a_name_goes_with_its_program_or_gets_one() -> Result<()> {
+fn tmpfile_is_deleted_on_close_unless_linked() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -139,7 +139,7 @@ fn holes_and_zeros_are_as_in_a_local_file() -> Result<()> {
 
 /// S37.
 #[test]
-fn a_copy_is_made_by_the_datanodes() -> Result<()> {
+fn copy_file_range_runs_on_the_datanodes() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

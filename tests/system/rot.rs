@@ -23,7 +23,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
 
 /// S15.
 #[test]
-fn a_flipped_byte_that_nobody_reads_is_found_and_mended() -> Result<()> {
+fn scrub_repairs_corruption_in_unread_data() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

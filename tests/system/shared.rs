@@ -89,14 +89,14 @@ fn a_log_that_stays_open_is_appended_to_on_another_mount() -> Result<()> {
 
 /// S7, S9.
 #[test]
-fn programs_that_append_on_two_mounts_lose_no_line_and_none_starves() -> Result<()> {
+fn appends_from_two_mounts_are_complete_and_fair() -> Result<()> {
     // Lines sometimes cross a page boundary, where the kernel splits a write.
     append_on_two_mounts(log, 700, 100)
 }
 
 /// S4, S9.
 #[test]
-fn lines_that_are_synced_on_two_mounts_stay_together() -> Result<()> {
+fn synced_lines_from_two_mounts_are_not_interleaved() -> Result<()> {
     append_on_two_mounts(synced_log, 3_000, 30)
 }
 
@@ -163,7 +163,7 @@ fn append_on_two_mounts(open: fn(&Path) -> Result<File>, dots: usize, enough: us
 
 /// S6.
 #[test]
-fn the_log_of_a_mount_that_died_is_appended_to() -> Result<()> {
+fn file_of_a_crashed_mount_can_be_appended_to() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -7,8 +7,7 @@ use serde_json::Value;
 use std::fs;
 
 #[test]
-fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_waited_out()
--> Result<()> {
+fn empty_namenode_does_not_bootstrap_and_foreign_namenode_is_ignored() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -65,7 +64,7 @@ fn a_namenode_without_its_folder_founds_nothing_and_a_stranger_in_its_place_is_w
 }
 
 #[test]
-fn up_founds_no_cluster_beside_blocks() -> Result<()> {
+fn up_does_not_bootstrap_beside_existing_blocks() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -111,7 +110,7 @@ fn says(process: &Process, words: &str) -> Result<()> {
 }
 
 #[test]
-fn a_datanode_with_a_new_folder_waits_until_the_old_one_is_removed() -> Result<()> {
+fn datanode_with_a_new_directory_waits_for_removal_of_the_old_one() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

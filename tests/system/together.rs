@@ -103,7 +103,7 @@ fn work(
 /// S16, S31. Three mounts without attribute caching run two programs each. Each directory is delegated to its creator
 /// and recalled by the others. Two of the mounts also request existing directories (S43).
 #[test]
-fn what_three_mounts_do_in_one_directory_has_an_order() -> Result<()> {
+fn operations_of_three_mounts_in_one_directory_are_linearizable() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -346,7 +346,7 @@ fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
 /// S11, S13, S17, S25, S31. Every operation, against every state on another mount, gives the same result and tree as on
 /// a local disk.
 #[test]
-fn every_act_beside_every_state_on_another_mount_is_as_on_one_disk() -> Result<()> {
+fn cross_mount_operations_match_a_local_disk_in_every_state() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

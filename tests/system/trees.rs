@@ -28,7 +28,7 @@ fn a_copied_tree_is_identical_and_survives_a_restart() -> Result<()> {
 }
 
 #[test]
-fn put_and_get_keep_a_tree_and_ask_before_they_replace() -> Result<()> {
+fn put_and_get_preserve_a_tree_and_do_not_overwrite_by_default() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -139,7 +139,7 @@ fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
 }
 
 #[test]
-fn directories_of_format_2_run_as_open_clusters_with_a_warning() -> Result<()> {
+fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -88,7 +88,7 @@ fn attributes_are_the_same_on_all_mounts() -> Result<()> {
 
 /// S21, S34.
 #[test]
-fn access_lists_let_in_whom_they_name() -> Result<()> {
+fn acls_grant_access_to_named_entries() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -130,7 +130,7 @@ fn access_lists_let_in_whom_they_name() -> Result<()> {
 
 /// S21, S35.
 #[test]
-fn a_write_takes_away_what_a_file_gives_to_who_runs_it() -> Result<()> {
+fn write_clears_setuid_and_file_capabilities() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

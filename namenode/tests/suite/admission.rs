@@ -53,7 +53,7 @@ fn make_limited(token: &str, part: &str, limits: Value) -> Command {
 }
 
 #[test]
-fn users_and_guests_are_bound_before_they_are_welcome() {
+fn users_and_guests_are_bound_before_the_handshake_completes() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let limits = |of: Value, dir, read_only| list([of, i(dir), b(read_only), b(false)]);
@@ -85,7 +85,7 @@ fn users_and_guests_are_bound_before_they_are_welcome() {
 }
 
 #[test]
-fn a_session_is_taken_up_by_who_began_it() {
+fn session_is_resumed_only_by_its_creator() {
     let mut c = Real::new(3);
     let a = c.client("a");
     let session = c.rows("session")[0].clone();
@@ -108,7 +108,7 @@ fn a_session_is_taken_up_by_who_began_it() {
 }
 
 #[test]
-fn a_token_is_good_once_for_one_part_and_a_while() {
+fn join_token_is_single_use_for_one_role_and_expires() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     assert_eq!(
@@ -139,7 +139,7 @@ fn a_token_is_good_once_for_one_part_and_a_while() {
 }
 
 #[test]
-fn who_administers_lets_others_in_until_it_is_revoked() {
+fn administrator_issues_tokens_until_revoked() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     for (at, part) in ["datanode", "mount", "namenode", "user"].iter().enumerate() {
@@ -171,7 +171,7 @@ fn who_administers_lets_others_in_until_it_is_revoked() {
 }
 
 #[test]
-fn who_has_a_certificate_gets_another_one_that_says_the_same() {
+fn renewal_issues_a_certificate_for_the_same_principal() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     c.ok(&mut a, make_token("t", "datanode"));
@@ -205,7 +205,7 @@ fn who_has_a_certificate_gets_another_one_that_says_the_same() {
 }
 
 #[test]
-fn nobody_gets_the_number_of_somebody_else() {
+fn certificate_ids_are_unique() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     c.datanode("d", 40);
@@ -232,7 +232,7 @@ fn nobody_gets_the_number_of_somebody_else() {
 
 /// T9.
 #[test]
-fn a_certificate_has_a_share_of_sessions() {
+fn sessions_are_limited_per_certificate() {
     let mut c = Real::new(3);
     let hello = |c: &mut Real, number: i64, badge: i64| {
         c.arrival += 1;
@@ -268,7 +268,7 @@ fn a_certificate_has_a_share_of_sessions() {
 }
 
 #[test]
-fn nobody_gets_the_number_of_who_founded_the_cluster() {
+fn id_of_the_bootstrap_node_is_never_issued() {
     let mut c = Real::new(3);
     c.arrival += 1;
     let row = vec![i(c.arrival), Value::addr("f"), i(0), i(78), s("b"), i(7)];
@@ -288,7 +288,7 @@ fn nobody_gets_the_number_of_who_founded_the_cluster() {
 }
 
 #[test]
-fn what_strangers_say_of_themselves_is_short() {
+fn enrollment_fields_are_limited_in_length() {
     let mut c = Real::new(3);
     assert_eq!(asks(&mut c, "x", guest("t", "king", 7, "k")), ["EINVAL"]);
     for (length, refusals) in [(255, 0), (256, 1)] {
@@ -310,7 +310,7 @@ fn what_strangers_say_of_themselves_is_short() {
 
 /// T3, T5. What a certificate may not do any more, a session that began with it does not with another one.
 #[test]
-fn a_session_goes_on_with_the_certificate_that_it_began_with() {
+fn session_stays_bound_to_its_certificate() {
     let mut c = Real::new(3);
     let hello = |c: &mut Real, conn: &str, session: i64, badge: i64| {
         c.arrival += 1;

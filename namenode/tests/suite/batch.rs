@@ -205,7 +205,7 @@ fn differences(net: &Net, together: &Outcome, in_order: &Outcome) -> String {
 }
 
 #[test]
-fn messages_that_come_together_do_what_they_do_in_some_order() {
+fn message_batch_equals_some_sequential_order() {
     let programs = [program(3), program(5)];
     let counts: Vec<usize> = (0..2 * crate::driver::cases())
         .map(|case| try_case(&programs, case).unwrap_or_else(|why| panic!("{why}")))
@@ -216,7 +216,7 @@ fn messages_that_come_together_do_what_they_do_in_some_order() {
 
 /// If each message were heard by its own ballot, a vote and a promise of one tick would not know of one another.
 #[test]
-fn votes_and_promises_of_one_tick_that_ignore_one_another_are_noticed() {
+fn unordered_votes_and_promises_in_one_tick_are_detected() {
     let mistake = Mistake {
         name: "each message of a tick is heard by its own ballot",
         from: "bound(max(Ballot, Promised)) :- asked_most(Ballot), promised(Promised);",

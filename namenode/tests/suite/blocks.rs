@@ -154,7 +154,7 @@ fn create_with_block(base: i64, names: &str) -> Command {
 }
 
 #[test]
-fn a_create_brings_the_first_block_along() {
+fn create_allocates_the_first_block() {
     let (mut c, mut a, _) = cluster();
     c.datanode("d4", 4);
     c.datanode("d5", 5);
@@ -329,7 +329,7 @@ fn a_hole_is_an_absent_row() {
 }
 
 #[test]
-fn a_block_that_is_there_is_answered_again() {
+fn add_block_returns_an_existing_block() {
     let (mut c, mut a, nodes) = cluster();
     let f = file(&mut c, &mut a);
     let block = written(&mut c, &mut a, f, 0, 100);
@@ -380,7 +380,7 @@ fn an_empty_block_whose_targets_failed_gets_others() {
 }
 
 #[test]
-fn an_empty_block_that_nobody_has_gets_new_targets() {
+fn empty_block_without_replicas_gets_new_targets() {
     let (mut c, mut a, nodes) = cluster();
     let f = file(&mut c, &mut a);
     // The writer died before it opened a pipeline.
@@ -395,7 +395,7 @@ fn an_empty_block_that_nobody_has_gets_new_targets() {
 }
 
 #[test]
-fn only_replicas_of_the_generation_are_answered() {
+fn only_replicas_of_the_current_generation_are_returned() {
     let (mut c, mut a, nodes) = cluster();
     let f = file(&mut c, &mut a);
     let block = written(&mut c, &mut a, f, 0, 100);
@@ -559,7 +559,7 @@ fn a_length_fits_its_block_and_its_file() {
 }
 
 #[test]
-fn cutting_drops_what_is_behind_the_end() {
+fn truncate_drops_blocks_beyond_the_new_size() {
     let (mut c, mut a, _) = cluster();
     let f = file(&mut c, &mut a);
     for n in 0..4 {
@@ -582,7 +582,7 @@ fn cutting_drops_what_is_behind_the_end() {
 }
 
 #[test]
-fn a_hole_takes_whole_blocks_and_the_end_of_one() {
+fn punch_drops_whole_blocks_and_shortens_a_partial_one() {
     let (mut c, mut a, _) = cluster();
     let f = file(&mut c, &mut a);
     for n in 0..4 {
@@ -612,7 +612,7 @@ fn a_hole_takes_whole_blocks_and_the_end_of_one() {
 }
 
 #[test]
-fn a_copy_goes_to_who_has_the_original() {
+fn block_copy_is_placed_on_the_holders_of_its_source() {
     let mut c = Real::new(2);
     for n in 1..=6 {
         c.datanode(&format!("d{n}"), n);
@@ -633,7 +633,7 @@ fn a_copy_goes_to_who_has_the_original() {
 }
 
 #[test]
-fn stretching_makes_a_hole() {
+fn extending_truncate_makes_a_hole() {
     let (mut c, mut a, _) = cluster();
     let f = file(&mut c, &mut a);
     written(&mut c, &mut a, f, 0, 100);
@@ -647,7 +647,7 @@ fn stretching_makes_a_hole() {
 }
 
 #[test]
-fn an_empty_block_behind_the_end_is_cut_too() {
+fn truncate_drops_an_empty_block_beyond_the_end() {
     let (mut c, mut a, _) = cluster();
     let f = file(&mut c, &mut a);
     added(&mut c, &mut a, add(f, 2 * BLOCK, &[]));
@@ -711,7 +711,7 @@ fn long_files_are_reaped_one_after_the_other() {
 }
 
 #[test]
-fn numbers_that_nobody_means_are_refused() {
+fn out_of_range_numbers_are_refused() {
     let (mut c, mut a, _) = cluster();
     let ino = file(&mut c, &mut a);
     let block = written(&mut c, &mut a, ino, 0, 100);

@@ -33,14 +33,14 @@ fn ends_of_two(c: &mut Real, files: usize) -> u64 {
 }
 
 #[test]
-fn of_sessions_that_have_much_one_ends_in_a_tick() {
+fn one_large_session_expires_per_tick() {
     let mut c = with_limits(1, &[("MUCH", 2)]);
     assert_eq!(ends_of_two(&mut c, 2), 1);
     assert_eq!(ends_of_two(&mut c, 3), 2);
 }
 
 #[test]
-fn sessions_that_died_end_together_if_they_had_little() {
+fn small_sessions_expire_together() {
     let mut c = with_limits(1, &[("MAX_ENDED", 6)]);
     for (name, files) in [("a", 3), ("bb", 5), ("ccc", 3), ("dddd", 4)] {
         let mut client = c.client(name);
@@ -62,7 +62,7 @@ fn sessions_that_died_end_together_if_they_had_little() {
 }
 
 #[test]
-fn a_session_writes_so_many_files_at_a_time() {
+fn write_leases_are_limited_per_session() {
     let mut c = with_limits(1, &[("MAX_LEASES", 3)]);
     let (mut a, mut other) = (c.client("a"), c.client("bb"));
     let free = c.attr(&mut a, create(1, "free")).ino;
@@ -84,7 +84,7 @@ fn a_session_writes_so_many_files_at_a_time() {
 }
 
 #[test]
-fn a_session_that_only_greets_ends() {
+fn session_without_renewals_expires_despite_handshakes() {
     let mut c = Real::new(1);
     let a = c.client("a");
     for _ in 0..4 {
@@ -125,7 +125,7 @@ fn bearer(c: &mut Real, conn: &str, badge: i64) -> Client {
 }
 
 #[test]
-fn nobody_keeps_a_removed_file_that_he_could_not_have_open() {
+fn session_cannot_hold_an_unlinked_file_it_could_not_have_open() {
     let mut c = Real::new(1);
     // A user, and a guest that speaks for several.
     let limits = |of| list([of, i(0), b(false), b(false)]);
@@ -166,7 +166,7 @@ fn nobody_keeps_a_removed_file_that_he_could_not_have_open() {
 }
 
 #[test]
-fn a_session_holds_so_many_removed_files() {
+fn held_unlinked_files_are_limited_per_session() {
     let mut c = with_limits(1, &[("MOST_HELD", 2)]);
     let mut a = c.client("a");
     let files = ["0", "1", "2"].map(|name| {
@@ -187,7 +187,7 @@ fn a_session_holds_so_many_removed_files() {
 // Files.
 
 #[test]
-fn a_writer_that_names_a_node_often_gets_it_once() {
+fn duplicate_datanodes_from_a_writer_count_once() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let f = leased(&mut c, &mut a, "f");
     let added = c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]));
@@ -198,7 +198,7 @@ fn a_writer_that_names_a_node_often_gets_it_once() {
 }
 
 #[test]
-fn a_commit_looks_at_few_blocks() {
+fn commit_reads_a_bounded_number_of_blocks() {
     let mut c = with_limits(1, &[("MAX_BEHIND", 3)]);
     c.datanode("d", 1);
     let mut a = c.client("a");
@@ -217,7 +217,7 @@ fn a_commit_looks_at_few_blocks() {
 }
 
 #[test]
-fn what_names_no_block_looks_at_none() {
+fn command_without_a_block_reads_no_blocks() {
     let mut c = Real::new(1);
     c.datanode("d", 1);
     let mut a = c.client("a");
@@ -243,7 +243,7 @@ fn what_names_no_block_looks_at_none() {
 }
 
 #[test]
-fn large_files_are_cut_one_after_the_other() {
+fn large_files_are_truncated_one_at_a_time() {
     let mut c = with_limits(1, &[("LARGE_CUT", 3)]);
     c.datanode("d", 1);
     let mut a = c.client("a");
@@ -292,7 +292,7 @@ fn sessions_with_locks_of_the_same_files_end_one_after_the_other() {
 }
 
 #[test]
-fn an_inode_has_so_many_attributes() {
+fn xattrs_are_limited_per_inode() {
     let mut c = with_limits(1, &[("MAX_XATTRS", 2)]);
     let mut a = c.client("a");
     let [f, g] = ["f", "g"].map(|name| c.attr(&mut a, create(1, name)).ino);
@@ -308,7 +308,7 @@ fn an_inode_has_so_many_attributes() {
 }
 
 #[test]
-fn attributes_are_looked_at_when_it_is_their_turn() {
+fn xattrs_are_read_only_when_their_command_runs() {
     let mut c = Real::new(1);
     let mut a = c.client("a");
     let f = c.attr(&mut a, create(1, "f")).ino;
@@ -324,7 +324,7 @@ fn attributes_are_looked_at_when_it_is_their_turn() {
 }
 
 #[test]
-fn a_directory_moves_to_no_place_that_is_very_deep() {
+fn directory_rename_is_limited_in_depth() {
     let mut c = with_limits(1, &[("MAX_DEPTH", 3)]);
     let mut a = c.client("a");
     let mut dirs = vec![1];
@@ -343,7 +343,7 @@ fn a_directory_moves_to_no_place_that_is_very_deep() {
 
 /// One that does not delete what it is told to, and has any number of it.
 #[test]
-fn replicas_that_nobody_needs_are_looked_at_in_parts() {
+fn garbage_replicas_are_scanned_in_steps() {
     let (mut c, a, nodes) = cluster(1, 1);
     c.restart_within(50_000, |table, rows| {
         // Numbers that the log gave out.

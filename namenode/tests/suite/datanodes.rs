@@ -105,7 +105,7 @@ fn a_new_node_is_registered_in_the_log() {
 }
 
 #[test]
-fn a_node_that_greets_again_is_the_same() {
+fn repeated_handshake_keeps_the_datanode_id() {
     let mut c = Real::new(3);
     let node = c.greet("d1", 0, 7, "host:1");
     let slot = c.slot;
@@ -134,7 +134,7 @@ fn a_node_that_greets_again_is_the_same() {
 }
 
 #[test]
-fn two_greetings_of_a_new_node_in_one_run_register_it_once() {
+fn duplicate_handshakes_in_one_run_register_a_datanode_once() {
     let mut c = Real::new(3);
     let hello = |conn: &str, arrival: i64, node: i64| {
         let room = i(1 << 40);
@@ -218,7 +218,7 @@ fn several_heartbeats_in_one_run() {
 // What they have.
 
 #[test]
-fn a_report_replaces_what_was_known() {
+fn full_report_replaces_the_known_replicas() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let one = file(&mut c, &mut a, "f", &nodes);
     let two = file(&mut c, &mut a, "g", &nodes);
@@ -243,7 +243,7 @@ fn a_report_replaces_what_was_known() {
 }
 
 #[test]
-fn what_comes_and_goes_is_told() {
+fn incremental_reports_add_and_remove_replicas() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let block = file(&mut c, &mut a, "f", &[]);
     let (conn, node) = &nodes[0];
@@ -260,7 +260,7 @@ fn what_comes_and_goes_is_told() {
 }
 
 #[test]
-fn several_words_of_one_replica_in_one_run() {
+fn several_reports_of_one_replica_in_one_run_are_merged() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let block = file(&mut c, &mut a, "f", &[]);
     let (conn, node) = &nodes[0];
@@ -278,7 +278,7 @@ fn several_words_of_one_replica_in_one_run() {
 }
 
 #[test]
-fn a_block_that_nobody_reported_yet_is_located_without_nodes() {
+fn unreported_block_is_located_without_datanodes() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let block = file(&mut c, &mut a, "f", &nodes);
     assert_eq!(located(&mut c, block), [nodes[0].1, nodes[1].1]);
@@ -348,7 +348,7 @@ fn a_heartbeat_in_the_run_of_the_timer_counts() {
 }
 
 #[test]
-fn what_a_dead_node_says_does_not_count() {
+fn reports_of_a_dead_datanode_are_ignored() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let block = file(&mut c, &mut a, "f", &nodes);
     pass(&mut c, &a, &nodes[1..], 12);
@@ -367,7 +367,7 @@ fn what_a_dead_node_says_does_not_count() {
 }
 
 #[test]
-fn what_comes_late_on_a_connection_that_was_left_does_not_count() {
+fn late_messages_on_a_replaced_connection_are_ignored() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let block = file(&mut c, &mut a, "f", &nodes);
     let node = nodes[0].1;
@@ -389,7 +389,7 @@ fn what_comes_late_on_a_connection_that_was_left_does_not_count() {
 }
 
 #[test]
-fn a_greeting_that_comes_late_on_a_connection_that_was_left_is_mended() {
+fn datanode_recovers_from_a_late_handshake_on_a_replaced_connection() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let block = file(&mut c, &mut a, "f", &nodes[..1]);
     let (conn, node) = &nodes[0];
@@ -515,7 +515,7 @@ fn nothing_is_repaired_or_deleted_until_all_nodes_have_reported() {
 }
 
 #[test]
-fn a_node_that_does_not_come_is_waited_for_30_s() {
+fn safe_mode_waits_30_s_for_an_absent_datanode() {
     let (mut c, a, nodes, block) = restarted();
     for (nonce, (conn, node)) in (1..).zip(&nodes[..2]) {
         c.datanode_at(conn, *node, nonce, "host:1");
@@ -544,7 +544,7 @@ fn safe_mode_lasts_while_a_report_arrives() {
 // Copies.
 
 #[test]
-fn a_block_with_too_few_replicas_is_copied_to_who_has_none() {
+fn under_replicated_block_is_copied_to_a_datanode_without_it() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let block = file(&mut c, &mut a, "f", &nodes[..2]);
     pass(&mut c, &a, &nodes, 1);
@@ -603,7 +603,7 @@ fn a_copy_to_a_node_that_died_goes_to_another_at_once() {
 }
 
 #[test]
-fn another_try_may_take_other_nodes() {
+fn retried_copy_may_choose_other_datanodes() {
     let (mut c, mut a, nodes) = cluster(2, 4);
     let block = file(&mut c, &mut a, "f", &nodes[..1]);
     c.sent.clear();
@@ -638,7 +638,7 @@ fn blocks_that_cannot_be_copied_do_not_keep_others_waiting() {
 }
 
 #[test]
-fn a_file_that_is_being_written_is_left_alone() {
+fn file_under_write_is_not_rereplicated() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let few = file(&mut c, &mut a, "few", &nodes[..1]);
     let many = file(&mut c, &mut a, "many", &nodes);
@@ -664,7 +664,7 @@ fn a_file_that_is_being_written_is_left_alone() {
 }
 
 #[test]
-fn a_block_that_nobody_has_is_missing_and_not_copied() {
+fn block_without_replicas_is_missing_and_not_copied() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let block = file(&mut c, &mut a, "f", &[]);
     c.sent.clear();

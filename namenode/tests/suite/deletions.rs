@@ -6,7 +6,7 @@ use crate::helpers::*;
 use crate::leaving::refused;
 
 #[test]
-fn one_replica_too_many_goes_at_a_time() {
+fn excess_replicas_are_deleted_one_at_a_time() {
     let (mut c, mut a, nodes) = cluster(1, 3);
     let block = file(&mut c, &mut a, "f", &nodes);
     c.sent.clear();
@@ -109,7 +109,7 @@ fn a_datanode_is_not_removed_while_the_other_replica_is_unconfirmed() {
 }
 
 #[test]
-fn replicas_of_dead_nodes_do_not_make_others_superfluous() {
+fn replicas_on_dead_datanodes_do_not_make_others_excess() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     let block = Block::from(
@@ -175,7 +175,7 @@ fn stale_replicas_go_when_there_are_enough_others() {
 }
 
 #[test]
-fn replicas_of_blocks_that_are_no_more_are_garbage() {
+fn replicas_of_deleted_blocks_are_garbage() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let block = file(&mut c, &mut a, "f", &nodes);
     c.ok(
@@ -250,7 +250,7 @@ fn a_node_deletes_at_most_4096_replicas_a_second() {
 }
 
 #[test]
-fn what_is_removed_is_on_its_way_back_until_its_nodes_have_deleted_it() {
+fn removed_data_counts_as_pending_space_until_it_is_deleted() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let returning = |c: &mut Real| {
         let answer = c.ask_by(0, 0, &[], "statfs", 0, "", vec![]);
@@ -273,7 +273,7 @@ fn what_is_removed_is_on_its_way_back_until_its_nodes_have_deleted_it() {
 
 /// T9.
 #[test]
-fn a_datanode_does_not_make_up_replicas_without_end() {
+fn unknown_replicas_are_limited_per_datanode() {
     let mut c = with_limits(1, &[("MAX_UNKNOWN", 128 * 64)]);
     let (conn, node) = ("d1", c.datanode("d1", 1));
     let mut a = c.client("a");

@@ -19,7 +19,7 @@ pub fn refused(c: &mut Real, conn: &str, node: i64, nonce: i64, addr: &str) -> V
 }
 
 #[test]
-fn a_dead_datanode_is_removed_and_not_taken_back() {
+fn removed_datanode_cannot_rejoin() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let gone = nodes[2].1;
     file(&mut c, &mut a, "f", &nodes[..2]);
@@ -43,7 +43,7 @@ fn a_dead_datanode_is_removed_and_not_taken_back() {
 }
 
 #[test]
-fn a_live_datanode_is_thrown_out_by_force() {
+fn forced_removal_evicts_a_live_datanode() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     file(&mut c, &mut a, "f", &nodes[..2]);
     pass(&mut c, &a, &nodes[..2], 12);
@@ -60,7 +60,7 @@ fn a_live_datanode_is_thrown_out_by_force() {
 }
 
 #[test]
-fn one_that_may_have_the_last_replica_is_removed_by_force_alone() {
+fn possible_holder_of_a_last_replica_is_removed_only_by_force() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     file(&mut c, &mut a, "f", &nodes[..1]);
     pass(&mut c, &a, &nodes[1..], 12);
@@ -78,7 +78,7 @@ fn one_that_may_have_the_last_replica_is_removed_by_force_alone() {
 
 /// Its disk may not be mounted.
 #[test]
-fn a_new_folder_at_the_address_of_another_waits_until_that_one_is_removed() {
+fn new_directory_at_a_known_address_waits_for_removal_of_the_old_one() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let (old, slot) = (nodes[0].1, c.slot);
     assert_eq!(refused(&mut c, "x", 0, 8, "d1:1"), ["EEXIST"]);

@@ -154,7 +154,7 @@ fn new_behaviour_starts_when_the_level_is_decided() {
 }
 
 #[test]
-fn level_1_logs_only_what_its_release_understands_until_the_upgrade_is_finished() {
+fn level_1_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
     let mut log = old_store(1).configured(1).log;
     let mut c = replay(1, &log);
     c.govern();

@@ -20,7 +20,7 @@ fn lent() -> (Real, Client, Client, i64) {
 }
 
 #[test]
-fn whoever_looks_into_a_lent_directory_has_it_called_back() {
+fn lookup_by_another_session_recalls_the_delegation() {
     let (mut c, mut a, mut other, d) = lent();
     c.ok(&mut a, create(d, "f"));
     let set = Set {
@@ -67,7 +67,7 @@ fn whoever_looks_into_a_lent_directory_has_it_called_back() {
 }
 
 #[test]
-fn who_may_not_go_as_far_hears_of_no_loan() {
+fn caller_without_search_permission_causes_no_recall() {
     let (mut c, mut a, mut other, d) = lent();
     let closed = c.attr(&mut a, mkdir_mode(1, "closed", 0o700)).ino;
     let within = c.ok(&mut a, lent_mkdir(closed, "d"));
@@ -105,7 +105,7 @@ fn who_may_not_go_as_far_hears_of_no_loan() {
 }
 
 #[test]
-fn what_is_lent_before_a_return_is_returned_and_the_rest_is_not() {
+fn return_covers_only_earlier_delegations() {
     let (mut c, mut a, _, _) = lent();
     let batch = [
         lent_mkdir(1, "x"),
@@ -122,7 +122,7 @@ fn what_is_lent_before_a_return_is_returned_and_the_rest_is_not() {
 }
 
 #[test]
-fn a_holder_that_is_silent_loses_what_was_lent_to_it() {
+fn silent_holder_loses_its_delegations() {
     let (mut c, a, mut other, d) = lent();
     assert_eq!(c.err(&mut other, create(d, "f")), "EAGAIN");
     for _ in 0..12 {
@@ -134,7 +134,7 @@ fn a_holder_that_is_silent_loses_what_was_lent_to_it() {
 }
 
 #[test]
-fn a_holder_that_renews_and_does_not_return_has_hung() {
+fn holder_that_renews_but_ignores_a_recall_expires() {
     let (mut c, a, mut other, d) = lent();
     assert_eq!(c.err(&mut other, create(d, "f")), "EAGAIN");
     for _ in 0..12 {
@@ -146,7 +146,7 @@ fn a_holder_that_renews_and_does_not_return_has_hung() {
 }
 
 #[test]
-fn what_was_answered_before_it_was_decided_has_its_own_time() {
+fn delegated_command_keeps_its_client_timestamp() {
     let (mut c, mut a, _, d) = lent();
     let now = c.rows("clock")[0][1].as_int().unwrap();
     let (first, second) = (now + 10, now + 20);

@@ -33,7 +33,7 @@ fn shared() -> (Real, Client, Client, i64) {
 }
 
 #[test]
-fn locks_are_held_against_those_of_other_sessions() {
+fn locks_conflict_across_sessions() {
     let (mut c, mut a, mut other, file) = shared();
     let mine = [(0, 9, true), (20, 29, false)];
     let answer = c.ok(&mut a, locks(file, &mine, false, false));
@@ -74,7 +74,7 @@ fn locks_are_held_against_those_of_other_sessions() {
 }
 
 #[test]
-fn who_keeps_a_files_locks_is_called_back() {
+fn cached_locks_are_recalled_from_their_holder() {
     let (mut c, mut a, mut other, file) = shared();
     let answer = c.ok(&mut a, locks(file, &[(0, 9, true)], true, false));
     assert_eq!(said(&answer), (true, true, list([])));
@@ -96,7 +96,7 @@ fn who_keeps_a_files_locks_is_called_back() {
 }
 
 #[test]
-fn a_keeper_that_does_not_give_back_has_hung() {
+fn lock_holder_that_ignores_a_recall_expires() {
     let (mut c, mut a, mut other, file) = shared();
     c.ok(&mut a, locks(file, &[], true, false));
     assert_eq!(
@@ -113,7 +113,7 @@ fn a_keeper_that_does_not_give_back_has_hung() {
 }
 
 #[test]
-fn who_waits_is_told_when_something_is_unlocked() {
+fn waiter_is_notified_of_an_unlock() {
     let (mut c, mut a, mut other, file) = shared();
     c.ok(&mut a, locks(file, &[(0, 9, true)], false, false));
     let wish = locks(file, &[(0, 0, true)], false, true);
@@ -134,7 +134,7 @@ fn who_waits_is_told_when_something_is_unlocked() {
 
 /// T9.
 #[test]
-fn a_session_keeps_the_locks_of_so_many_files_and_waits_for_so_many() {
+fn cached_locks_and_waits_are_limited_per_session() {
     let mut c = with_limits(1, &[("MAX_KEPT", 2), ("MAX_WAITS", 1)]);
     let (mut a, mut other) = (c.client("a"), c.client("bb"));
     let files = ["f", "g", "h"].map(|name| c.attr(&mut a, create(1, name)).ino);
@@ -154,7 +154,7 @@ fn a_session_keeps_the_locks_of_so_many_files_and_waits_for_so_many() {
 
 /// T9.
 #[test]
-fn a_session_locks_so_many_parts_of_a_file() {
+fn lock_ranges_are_limited_per_session_and_file() {
     let (mut c, mut a, _, file) = shared();
     let parts = |count| {
         (0..count)
@@ -169,7 +169,7 @@ fn a_session_locks_so_many_parts_of_a_file() {
 }
 
 #[test]
-fn what_others_have_locked_is_not_kept() {
+fn locks_are_not_cached_while_other_sessions_hold_some() {
     let (mut c, mut a, mut other, file) = shared();
     let theirs: Vec<_> = (0..17)
         .map(|n| (1_000 + 2 * n, 1_000 + 2 * n, true))
@@ -190,7 +190,7 @@ fn what_others_have_locked_is_not_kept() {
 }
 
 #[test]
-fn all_sessions_together_lock_so_many_parts() {
+fn lock_ranges_are_limited_across_sessions() {
     let (mut c, _, _, file) = shared();
     let parts = |count| {
         (0..count)
@@ -209,7 +209,7 @@ fn all_sessions_together_lock_so_many_parts() {
 }
 
 #[test]
-fn a_session_locks_so_many_parts_of_all_files() {
+fn lock_ranges_are_limited_per_session() {
     let (mut c, mut a, mut other, file) = shared();
     let parts = |count| {
         (0..count)

@@ -3,7 +3,7 @@
 use crate::driver::*;
 
 #[test]
-fn who_is_no_member_cannot_be_removed() {
+fn non_member_cannot_be_removed() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let add = cmd("add_namenode", 0, "", [s("host:1"), i(77), i(0)]);

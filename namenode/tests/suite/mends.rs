@@ -26,7 +26,7 @@ fn open_and_short() -> (Real, Client, i64, i64, Nodes, (String, i64)) {
 }
 
 #[test]
-fn a_file_that_stays_open_is_called_back_and_copied() {
+fn lease_of_an_open_file_is_recalled_for_repair() {
     let (mut c, mut a, f, block, nodes, free) = open_and_short();
     c.taken();
     pass(&mut c, &a, &nodes, 6);
@@ -51,7 +51,7 @@ fn a_file_that_stays_open_is_called_back_and_copied() {
 }
 
 #[test]
-fn a_copy_that_is_not_made_keeps_nobody_from_writing() {
+fn stalled_repair_does_not_block_writers() {
     let (mut c, mut a, f, _, nodes, _) = open_and_short();
     pass(&mut c, &a, &nodes, 6);
     c.ok(&mut a, cmd("release", f, "", []));
@@ -68,14 +68,14 @@ fn a_copy_that_is_not_made_keeps_nobody_from_writing() {
 }
 
 #[test]
-fn a_mount_that_only_has_a_file_open_is_not_ended_for_a_copy() {
+fn repair_does_not_expire_a_session_with_an_idle_open_file() {
     let (mut c, a, _, _, nodes, _) = open_and_short();
     pass(&mut c, &a, &nodes, 120);
     assert_eq!(c.sessions(), [a.session]);
 }
 
 #[test]
-fn nobody_is_called_back_where_there_is_no_node_to_copy_to() {
+fn no_lease_is_recalled_without_a_repair_target() {
     let (mut c, a, _, _, mut nodes, free) = open_and_short();
     nodes.retain(|node| *node != free);
     // The last node without a replica dies, too; what was called for before is over by then.

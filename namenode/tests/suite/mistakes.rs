@@ -41,7 +41,7 @@ fn found(mistake: &Mistake, known: u32, cases: u32) -> Option<u32> {
 
 /// `BOOMFS_MISTAKE` selects the mutants whose names contain its value. `BOOMFS_SEED` generates other cases.
 #[test]
-fn mistakes_in_the_rules_are_found() {
+fn paxos_rule_mutants_are_detected() {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
     let mistakes: Vec<_> = MISTAKES
         .iter()

@@ -498,7 +498,7 @@ fn play(steps: &[Step]) {
 }
 
 #[test]
-fn the_rules_keep_a_posix_tree() {
+fn rules_match_the_posix_model() {
     let seed: u64 = std::env::var("BOOMFS_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());

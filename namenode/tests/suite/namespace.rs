@@ -9,7 +9,7 @@ fn cluster() -> (Real, Client) {
 }
 
 #[test]
-fn made_things_have_what_was_asked_for() {
+fn new_inodes_have_the_requested_attributes() {
     let (mut c, mut a) = cluster();
     let d = c.attr(&mut a, mkdir_mode(1, "d", 0o1750));
     assert_eq!(
@@ -53,7 +53,7 @@ fn names_that_exist_are_refused() {
 }
 
 #[test]
-fn create_opens_what_exists_if_not_exclusive() {
+fn non_exclusive_create_opens_an_existing_file() {
     let (mut c, mut a) = cluster();
     let f = c.attr(&mut a, create(1, "f"));
     assert_eq!(
@@ -156,7 +156,7 @@ fn paths_are_walked() {
 }
 
 #[test]
-fn paths_that_lead_nowhere() {
+fn unresolvable_paths_return_their_errno() {
     let (mut c, mut a) = cluster();
     c.ok(&mut a, mkdir(1, "d"));
     c.ok(&mut a, create(1, "f"));
@@ -180,7 +180,7 @@ fn paths_that_lead_nowhere() {
 }
 
 #[test]
-fn names_are_names() {
+fn invalid_names_are_refused() {
     let (mut c, mut a) = cluster();
     let longest = "n".repeat(255);
     c.ok(&mut a, create(1, &longest));
@@ -308,7 +308,7 @@ fn rename_replaces() {
 }
 
 #[test]
-fn rename_checks() {
+fn invalid_renames_are_refused() {
     let (mut c, mut a) = cluster();
     c.ok(&mut a, mkdir(1, "d"));
     c.ok(&mut a, mkdir(1, "d/e"));
@@ -419,7 +419,7 @@ fn reserved_numbers_are_used() {
 }
 
 #[test]
-fn times_of_a_directory() {
+fn entry_changes_update_directory_times() {
     let (mut c, mut a) = cluster();
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let f = c.attr(&mut a, create(d, "f"));
@@ -479,7 +479,7 @@ fn unknown_operations_are_refused() {
 }
 
 #[test]
-fn links_that_lead_far_count_as_several() {
+fn long_symlinks_count_as_several_hops() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     c.ok(&mut a, mkdir(1, "d"));
@@ -494,7 +494,7 @@ fn links_that_lead_far_count_as_several() {
 }
 
 #[test]
-fn a_file_has_so_many_replicas() {
+fn replication_factor_is_limited() {
     let (mut c, mut a) = cluster();
     for (replicas, errno) in [(16, ""), (17, "EINVAL")] {
         let mut file = create(1, &format!("f{replicas}"));

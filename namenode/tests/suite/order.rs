@@ -287,7 +287,7 @@ fn compare(draws: &[Draw]) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn a_batch_is_as_its_commands_one_by_one() {
+fn batch_equals_serial_execution() {
     let mut config = ProptestConfig::with_cases(cases());
     config.failure_persistence = None;
     config.max_shrink_iters = 3_000;
@@ -346,7 +346,7 @@ fn of_two_creates_of_one_name_the_first_wins() {
 
 /// A path of several names that is in the way leads elsewhere once what is before it has run.
 #[test]
-fn what_follows_a_blocked_path_waits() {
+fn commands_after_a_blocked_path_wait() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let d = c.attr(&mut a, mkdir(1, "d")).ino;

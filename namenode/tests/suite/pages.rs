@@ -14,7 +14,7 @@ fn quoted(line: &str) -> impl Iterator<Item = &str> {
 
 /// In a row of a table that names rule files, every other name is of a rule in one of them.
 #[test]
-fn rules_that_pages_name_are_in_the_files_that_they_name() {
+fn documented_rules_exist_in_the_named_files() {
     let mut checked = 0;
     for (page, text) in PAGES {
         let rows = text.lines().filter(|line| line.starts_with('|'));

@@ -592,7 +592,7 @@ impl Net {
 }
 
 #[test]
-fn nodes_elect_one_that_decides_what_is_proposed_in_order() {
+fn elected_leader_decides_proposals_in_order() {
     let mut dice = Dice(3);
     let mut net = Net::new(&program(3), 3, &mut dice);
     net.calm(2_000 * MS);
@@ -612,7 +612,7 @@ fn nodes_elect_one_that_decides_what_is_proposed_in_order() {
 }
 
 #[test]
-fn another_leads_within_a_second_when_the_leader_stops() {
+fn new_leader_is_elected_within_a_second() {
     let mut dice = Dice(4);
     let mut net = Net::new(&program(3), 3, &mut dice);
     net.calm(2_000 * MS);
@@ -628,7 +628,7 @@ fn another_leads_within_a_second_when_the_leader_stops() {
 }
 
 #[test]
-fn one_that_quits_hands_over_at_once() {
+fn resigning_leader_transfers_leadership_at_once() {
     let mut dice = Dice(6);
     let mut net = Net::new(&program(3), 3, &mut dice);
     net.calm(2_000 * MS);
@@ -646,7 +646,7 @@ fn one_that_quits_hands_over_at_once() {
 }
 
 #[test]
-fn a_calm_cluster_keeps_its_leader_and_stores_nothing() {
+fn idle_cluster_keeps_its_leader_and_writes_nothing() {
     let mut dice = Dice(5);
     let mut net = Net::new(&program(3), 3, &mut dice);
     net.calm(2_000 * MS);
@@ -715,7 +715,7 @@ fn seed() -> u64 {
 }
 
 #[test]
-fn no_slot_gets_two_values_whatever_the_network_does() {
+fn agreement_holds_under_random_schedules() {
     let programs = [program(3), program(5)];
     // Every fourth case has five nodes.
     for case in 0..(crate::driver::cases() / 4).max(4) {

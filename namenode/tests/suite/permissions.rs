@@ -166,7 +166,7 @@ fn changing_a_directory_needs_write_and_search_permission() {
 
 /// As with fs.protected_hardlinks of Linux: others link only what they could copy, and nothing that runs as somebody else.
 #[test]
-fn who_is_not_the_owner_links_what_he_may_read_and_write() {
+fn link_by_non_owner_needs_read_and_write_permission() {
     let (mut c, mut a) = cluster();
     let d = dir(&mut c, &mut a, "d", 0o777);
     for (mode, may) in [
@@ -333,7 +333,7 @@ fn every_directory_on_the_way_must_be_searchable() {
 }
 
 #[test]
-fn the_class_that_fits_decides_alone() {
+fn only_the_first_matching_permission_class_applies() {
     let (mut c, mut a) = cluster();
     // Others may, and owner and group may not.
     let d = dir(&mut c, &mut a, "d", 0o007);
@@ -348,7 +348,7 @@ fn the_class_that_fits_decides_alone() {
 }
 
 #[test]
-fn in_a_sticky_directory_names_go_by_their_owner() {
+fn sticky_directory_restricts_removal_to_owners() {
     let (mut c, mut a) = cluster();
     let d = dir(&mut c, &mut a, "tmp", 0o1777);
     for name in ["f", "g", "h"] {
@@ -408,7 +408,7 @@ fn new_names_in_a_set_gid_directory_have_its_group() {
 }
 
 #[test]
-fn a_stranger_makes_no_set_gid_program_of_a_group() {
+fn non_member_cannot_create_a_setgid_executable() {
     let (mut c, mut a) = cluster();
     let d = dir(&mut c, &mut a, "d", 0o2777);
     let program = |name: &str| {
@@ -458,7 +458,7 @@ fn set_gid_is_for_members_of_the_group() {
 }
 
 #[test]
-fn root_gives_files_away() {
+fn only_root_changes_the_owner() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "f", 0o644);
     for who in [owner, member, stranger] {
@@ -478,7 +478,7 @@ fn root_gives_files_away() {
 }
 
 #[test]
-fn the_owner_chooses_among_his_groups() {
+fn owner_changes_the_group_only_to_its_own_groups() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "f", 0o644);
     let mine = |gid: i64| chgrp(f, gid).by(OWNER, 200, &[300, 400]);
@@ -530,7 +530,7 @@ fn a_new_owner_or_group_takes_set_id_bits_off() {
 }
 
 #[test]
-fn times_of_choice_are_for_the_owner_and_now_is_for_writers() {
+fn explicit_times_need_ownership_and_now_needs_write_permission() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "f", 0o664);
     let (now, old) = (Some(None), Some(Some(5)));
@@ -566,7 +566,7 @@ fn times_of_choice_are_for_the_owner_and_now_is_for_writers() {
 }
 
 #[test]
-fn cutting_a_file_needs_write_permission() {
+fn truncate_needs_write_permission() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "f", 0o464);
     assert_eq!(tried(&mut c, &mut a, stranger(resize(f))), "EACCES");
@@ -595,7 +595,7 @@ fn cutting_a_file_needs_write_permission() {
 }
 
 #[test]
-fn opening_what_exists_by_create_needs_permission_on_the_file_and_not_on_the_directory() {
+fn create_of_an_existing_file_checks_the_file_not_the_directory() {
     let (mut c, mut a) = cluster();
     let d = dir(&mut c, &mut a, "d", 0o755);
     let f = c.attr(&mut a, owner(create(d, "f"))).ino;
@@ -635,7 +635,7 @@ fn access(mode: i64, group: i64, users: &[(i64, i64)], groups: &[(i64, i64)]) ->
 
 /// A mount whose kernel has checked the rights counts as any of its users, and so may what one of these may.
 #[test]
-fn somebody_of_a_mount_may_what_one_of_its_users_may() {
+fn mount_has_the_permissions_of_any_of_its_users() {
     const SOMEBODY: i64 = 4_294_967_295;
     const NOBODY: i64 = 65_534;
     let (mut c, mut a) = cluster();
@@ -680,7 +680,7 @@ fn somebody_of_a_mount_may_what_one_of_its_users_may() {
 }
 
 #[test]
-fn entries_are_told_to_who_may_look_them_up() {
+fn readdir_needs_read_and_search_permission() {
     let (mut c, mut a) = cluster();
     for (mode, errno) in [(0o744, "EACCES"), (0o711, "EACCES"), (0o755, "")] {
         let d = dir(&mut c, &mut a, &format!("d{mode:o}"), mode);

@@ -135,7 +135,7 @@ fn a_sample_of_a_large_cluster_places_as_well_as_all_of_it() {
 }
 
 #[test]
-fn a_host_is_taken_twice_when_there_is_no_other_with_room() {
+fn host_is_reused_when_no_other_has_free_space() {
     let sites = [("h1", "r"), ("h1", "r"), ("h2", "r"), ("h3", "r")];
     let (mut c, mut a, nodes, sites) = cluster(3, &sites);
     let full = |n: usize| {
@@ -150,7 +150,7 @@ fn a_host_is_taken_twice_when_there_is_no_other_with_room() {
 }
 
 #[test]
-fn with_one_host_there_is_nothing_to_do() {
+fn single_host_cluster_moves_no_replicas() {
     let (mut c, mut a, nodes, _) = cluster(3, &[("h", "r"); 4]);
     let block = file(&mut c, &mut a, "f", &nodes[..3]);
     assert_eq!(obey(&mut c, &a, &nodes, 5), 0);
@@ -200,7 +200,7 @@ fn a_file_that_is_being_written_is_not_moved() {
 }
 
 #[test]
-fn all_blocks_are_looked_at_in_turn() {
+fn placement_scan_visits_all_blocks() {
     let sites = [("h1", "r"), ("h1", "r"), ("h2", "r")];
     let (mut c, mut a, nodes, sites) = cluster(2, &sites);
     let ino = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
@@ -234,7 +234,7 @@ fn all_blocks_are_looked_at_in_turn() {
 /// Nodes come and go on hosts of several racks, one of them with nodes that name different racks. Whenever they stay as
 /// they are, copying ends, and the replicas are as far apart as can be.
 #[test]
-fn it_comes_to_rest_whoever_comes_and_goes() {
+fn placement_converges_as_datanodes_join_and_leave() {
     let sites = [
         ("h1", "r1"),
         ("h1", "r1"),

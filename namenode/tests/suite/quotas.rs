@@ -88,7 +88,7 @@ fn a_directory_holds_no_more_than_its_quota() {
 }
 
 #[test]
-fn where_little_is_left_of_a_quota_no_directory_is_lent() {
+fn nearly_full_quota_prevents_delegation() {
     let mut c = Real::new(1);
     let mut a = c.client("a");
     let lend = |base: i64, name: &str| cmd("mkdir", base, name, [i(0o755), i(0), b(true)]);
@@ -198,7 +198,7 @@ impl Seen {
 }
 
 #[test]
-fn whatever_is_done_the_counts_stay_right() {
+fn quota_usage_stays_correct_under_random_commands() {
     let seed = std::env::var("BOOMFS_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut chance = Chance(seed);
     let (mut c, mut made) = (Real::new(1), 0);
@@ -272,7 +272,7 @@ fn whatever_is_done_the_counts_stay_right() {
 }
 
 #[test]
-fn a_block_that_failed_is_replaced_whatever_is_left() {
+fn failed_block_is_replaced_regardless_of_the_quota() {
     let mut c = Real::new(1);
     let mut a = c.client("a");
     let nodes = [c.datanode("d1", 1), c.datanode("d2", 2)];

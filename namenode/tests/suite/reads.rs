@@ -91,7 +91,7 @@ fn lookup_follows_the_last_link_if_asked() {
 }
 
 #[test]
-fn lookup_of_dots() {
+fn lookup_resolves_dot_and_dot_dot() {
     let (mut c, mut a) = cluster();
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let e = c.attr(&mut a, mkdir(d, "e")).ino;
@@ -125,7 +125,7 @@ fn lookup_of_dots() {
 }
 
 #[test]
-fn names_in_what_is_no_directory() {
+fn lookup_in_a_non_directory_fails() {
     let (mut c, mut a) = cluster();
     let f = c.attr(&mut a, create(1, "f")).ino;
     for path in ["x", "x/y", "..", "../f"] {
@@ -172,7 +172,7 @@ fn at_most_40_links_are_followed() {
 }
 
 #[test]
-fn links_in_circles_are_no_answer() {
+fn symlink_loops_fail() {
     let (mut c, mut a) = cluster();
     c.ok(&mut a, symlink(1, "a", "b"));
     c.ok(&mut a, symlink(1, "b", "a"));
@@ -183,7 +183,7 @@ fn links_in_circles_are_no_answer() {
 }
 
 #[test]
-fn several_questions_in_one_run_are_answered_each() {
+fn several_read_requests_in_one_run_are_all_answered() {
     let (mut c, mut a) = cluster();
     let f = c.attr(&mut a, create(1, "f")).ino;
     c.ok(&mut a, symlink(1, "l", "f"));
@@ -219,7 +219,7 @@ fn several_questions_in_one_run_are_answered_each() {
 }
 
 #[test]
-fn questions_change_nothing() {
+fn read_requests_change_nothing() {
     let (mut c, mut a) = cluster();
     c.ok(&mut a, create(1, "f"));
     let (before, slot) = (c.replicated(), c.slot);
@@ -357,7 +357,7 @@ fn the_parent_of_a_directory_comes_with_its_page() {
 }
 
 #[test]
-fn what_is_no_directory_is_not_listed() {
+fn readdir_of_a_non_directory_fails() {
     let (mut c, mut a) = cluster();
     let f = c.attr(&mut a, create(1, "f")).ino;
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
@@ -510,7 +510,7 @@ fn statfs_adds_up_the_live_nodes_and_each_disk_once() {
 }
 
 #[test]
-fn status_tells_of_nodes_and_replicas() {
+fn status_reports_datanodes_and_replicas() {
     let (mut c, mut a) = cluster();
     let status = |c: &mut Real| asked(c, "status", 0, vec![]).unwrap();
     assert_eq!(

@@ -24,7 +24,7 @@ fn pass(c: &mut Real, clients: [&Client; 2], seconds: i64) {
 }
 
 #[test]
-fn whoever_needs_a_lease_has_it_called_back() {
+fn conflicting_request_recalls_the_lease() {
     let (mut c, mut a, mut b, f) = leased();
     let cut = Set {
         size: Some(0),
@@ -51,7 +51,7 @@ fn whoever_needs_a_lease_has_it_called_back() {
 }
 
 #[test]
-fn who_may_not_write_calls_nobody_back() {
+fn caller_without_write_permission_recalls_no_lease() {
     let (mut c, _, mut b, f) = leased();
     let cut = Set {
         size: Some(0),
@@ -68,7 +68,7 @@ fn who_may_not_write_calls_nobody_back() {
 }
 
 #[test]
-fn a_session_that_gives_nothing_back_ends() {
+fn session_that_ignores_a_recall_expires() {
     let (mut c, a, mut b, f) = leased();
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     pass(&mut c, [&a, &b], 10);
@@ -79,7 +79,7 @@ fn a_session_that_gives_nothing_back_ends() {
 }
 
 #[test]
-fn a_session_that_is_at_it_has_a_minute() {
+fn session_that_reports_recall_progress_gets_a_minute() {
     let (mut c, a, mut b, f) = leased();
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     for _ in 0..12 {
@@ -92,7 +92,7 @@ fn a_session_that_is_at_it_has_a_minute() {
 }
 
 #[test]
-fn a_new_leader_counts_anew() {
+fn new_leader_restarts_recall_timeouts() {
     let (mut c, a, mut b, f) = leased();
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     pass(&mut c, [&a, &b], 9);
@@ -108,7 +108,7 @@ fn a_new_leader_counts_anew() {
 
 /// T4. A DataNode takes bytes from whoever was told of a block under a lease.
 #[test]
-fn a_block_is_told_again_as_long_as_the_file_is_written() {
+fn retried_block_allocation_is_answered_while_the_file_is_written() {
     let mut c = Real::new(1);
     c.datanode("d", 1);
     let a = c.client("a");

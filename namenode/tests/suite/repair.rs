@@ -56,7 +56,7 @@ fn copied(c: &mut Real) -> Vec<i64> {
 }
 
 #[test]
-fn all_blocks_get_their_turn() {
+fn repair_starves_no_block() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let blocks = files(&mut c, &mut a, 300, 100, &nodes[..1].to_vec());
     c.sent.clear();
@@ -69,7 +69,7 @@ fn all_blocks_get_their_turn() {
 }
 
 #[test]
-fn blocks_that_cannot_be_copied_are_in_nobodys_way() {
+fn unrepairable_blocks_do_not_delay_other_repairs() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let big = files(&mut c, &mut a, 260, MIB, &nodes[..1].to_vec());
     let small = files(&mut c, &mut a, 3, 100, &nodes[..1].to_vec());
@@ -85,7 +85,7 @@ fn blocks_that_cannot_be_copied_are_in_nobodys_way() {
 }
 
 #[test]
-fn the_bytes_under_way_are_bounded() {
+fn repair_bytes_in_flight_are_bounded() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let blocks = files(&mut c, &mut a, 8, 64 * MIB, &nodes[..1].to_vec());
     c.sent.clear();

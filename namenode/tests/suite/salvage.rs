@@ -72,7 +72,7 @@ pub fn lost(c: &mut Real) -> Vec<(i64, i64, i64, bool)> {
 }
 
 #[test]
-fn the_longest_that_is_left_becomes_the_block() {
+fn longest_remaining_replica_becomes_the_block() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
@@ -109,7 +109,7 @@ fn the_longest_that_is_left_becomes_the_block() {
 }
 
 #[test]
-fn a_node_that_is_away_is_waited_for() {
+fn salvage_waits_for_an_absent_datanode() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
@@ -126,7 +126,7 @@ fn a_node_that_is_away_is_waited_for() {
 }
 
 #[test]
-fn a_node_that_has_not_answered_is_waited_for() {
+fn salvage_waits_for_every_datanode_to_answer() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
@@ -145,7 +145,7 @@ fn a_node_that_has_not_answered_is_waited_for() {
 }
 
 #[test]
-fn an_older_copy_of_the_log_cuts_nothing() {
+fn older_copy_of_the_log_truncates_nothing() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     assert_eq!(refused(&mut c, "dx", 1_000_000, 7, "dx:1"), ["ENODEV"]);
@@ -165,7 +165,7 @@ fn an_older_copy_of_the_log_cuts_nothing() {
 }
 
 #[test]
-fn a_node_is_waited_for_when_the_log_has_come_to_its_number() {
+fn salvage_waits_for_a_datanode_once_the_log_reaches_its_id() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     let node = c.column("counter", 0)[0] + 3;
@@ -185,7 +185,7 @@ fn a_node_is_waited_for_when_the_log_has_come_to_its_number() {
 }
 
 #[test]
-fn a_node_that_makes_up_a_number_keeps_nothing_from_being_judged() {
+fn datanode_with_an_invented_id_does_not_block_salvage() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     // It has the nonce of the first one.
@@ -198,7 +198,7 @@ fn a_node_that_makes_up_a_number_keeps_nothing_from_being_judged() {
 }
 
 #[test]
-fn a_file_of_which_nothing_is_left_is_empty() {
+fn file_without_remaining_data_becomes_empty() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, _) = file(&mut c, &mut a, "f", &nodes, &[BLOCK, BLOCK, 100]);
     let used = c.rows("usage")[0][1].as_int().unwrap();
@@ -215,7 +215,7 @@ fn a_file_of_which_nothing_is_left_is_empty() {
 }
 
 #[test]
-fn what_is_lost_before_other_bytes_is_held_until_it_is_seen() {
+fn loss_in_the_middle_of_a_file_is_held_until_acknowledged() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[BLOCK, BLOCK, 100]);
     for node in &nodes {
@@ -261,7 +261,7 @@ fn what_is_lost_before_other_bytes_is_held_until_it_is_seen() {
 }
 
 #[test]
-fn a_file_that_is_being_written_is_not_judged() {
+fn file_under_write_is_not_salvaged() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     c.ok(&mut a, cmd("acquire", ino, "", []));
@@ -276,7 +276,7 @@ fn a_file_that_is_being_written_is_not_judged() {
 }
 
 #[test]
-fn a_replica_that_has_rotted_is_left_to_people() {
+fn corrupt_replica_is_left_to_the_operator() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
@@ -320,7 +320,7 @@ fn an_older_replica_is_kept_where_there_is_no_other() {
 }
 
 #[test]
-fn what_changed_since_it_was_proposed_is_not_cut() {
+fn block_changed_since_the_salvage_proposal_is_not_truncated() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     let salvage = |generation: i64, length: i64| {

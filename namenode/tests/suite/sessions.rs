@@ -39,7 +39,7 @@ fn stale(answer: Option<Answer>) -> bool {
 // Numbered commands.
 
 #[test]
-fn a_command_that_no_operation_knows_is_answered() {
+fn command_with_an_unknown_operation_is_answered() {
     let (mut c, mut a) = cluster();
     assert_eq!(c.err(&mut a, cmd("mkdir", 1, "x", [])), "EPROTO");
     c.ok(&mut a, cmd("mkdir", 1, "x", [i(0o755), i(0)]));
@@ -98,7 +98,7 @@ fn commands_run_in_the_order_of_their_numbers() {
 }
 
 #[test]
-fn a_command_that_comes_before_the_one_before_it_is_refused() {
+fn out_of_order_command_is_refused() {
     let (mut c, a) = cluster();
     let rows = [3, 2, 1].map(|seq| c.request(&a, seq, 0, &create(1, &format!("f{seq}"))));
     c.run(rows.to_vec());
@@ -129,7 +129,7 @@ fn a_gap_is_refused_until_it_is_filled() {
 }
 
 #[test]
-fn what_a_client_has_received_is_no_gap() {
+fn acknowledged_commands_leave_no_gap() {
     let (mut c, a) = cluster();
     // Command 1 was answered before it came to the rules, for instance as malformed.
     assert!(c.send(&a, 2, 1, &create(1, "f")).unwrap().is_ok());
@@ -226,7 +226,7 @@ fn answers_survive_a_restart() {
 // Opening, and who speaks for a session.
 
 #[test]
-fn a_nonce_that_is_known_is_the_same_session() {
+fn known_nonce_resumes_its_session() {
     let mut c = Real::new(3);
     c.hello("x", 0, 7);
     c.hello("y", 0, 7);
@@ -240,7 +240,7 @@ fn a_nonce_that_is_known_is_the_same_session() {
 }
 
 #[test]
-fn two_greetings_with_one_nonce_in_one_run_open_one_session() {
+fn duplicate_handshakes_in_one_run_open_one_session() {
     let mut c = Real::new(3);
     let hello =
         |conn: &str, arrival| vec![i(arrival), Value::addr(conn), i(0), i(7), s("client"), i(0)];
@@ -260,7 +260,7 @@ fn two_greetings_with_one_nonce_in_one_run_open_one_session() {
 }
 
 #[test]
-fn a_connection_that_was_left_and_greets_late_takes_no_replies_away() {
+fn late_handshake_on_a_replaced_connection_does_not_divert_replies() {
     let (mut c, a) = cluster();
     let nonce = c.nonces[&a.session];
     let hello = |conn: &str, arrival| {
@@ -387,7 +387,7 @@ fn a_renewal_that_waited_with_the_timer_counts() {
 }
 
 #[test]
-fn a_node_that_starts_gives_everybody_a_full_period() {
+fn restart_gives_every_session_a_full_timeout() {
     let (mut c, a) = cluster();
     c.pass(9);
     c.restart();
@@ -409,7 +409,7 @@ fn a_node_that_starts_gives_everybody_a_full_period() {
 }
 
 #[test]
-fn what_a_session_had_goes_with_it() {
+fn ending_a_session_releases_its_resources() {
     let (mut c, mut a) = cluster();
     let mut other = c.client("bb");
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
@@ -515,7 +515,7 @@ fn commands_before_the_expiry_run() {
 // Orphans.
 
 #[test]
-fn an_orphan_goes_when_all_have_said_twice_that_they_do_not_hold_it() {
+fn orphan_is_reaped_after_two_renewals_of_every_session_omit_it() {
     let (mut c, mut a) = cluster();
     c.pass(20);
     let mut b = c.client("bb");
@@ -542,7 +542,7 @@ fn an_orphan_goes_when_all_have_said_twice_that_they_do_not_hold_it() {
 }
 
 #[test]
-fn a_file_that_lost_its_name_in_a_lent_directory_does_so_when_that_is_decided() {
+fn delegated_unlink_orphans_the_file_at_commit_time() {
     let (mut c, a) = cluster();
     c.pass(20);
     let mut b = c.client("bb");
@@ -643,7 +643,7 @@ fn an_orphan_that_is_being_written_stays() {
 }
 
 #[test]
-fn a_file_without_a_name_goes_unless_it_gets_one() {
+fn tmpfile_is_reaped_unless_linked() {
     let (mut c, mut a) = cluster();
     let dir = c.attr(&mut a, mkdir_mode(1, "d", 0o2775)).ino;
     let made = [0, 1].map(|_| c.attr(&mut a, tmpfile(dir, 0o640)));
@@ -719,7 +719,7 @@ fn a_session_keeps_no_more_numbers_than_it_uses() {
 
 /// T9. Who has locked the same file ends one after the other, each in a tick of its own.
 #[test]
-fn sessions_that_died_together_end_in_parts() {
+fn many_dead_sessions_expire_in_steps() {
     let mut c = Real::new(3);
     let mut first = c.client("0");
     let file = c.attr(&mut first, create(1, "f")).ino;
@@ -745,7 +745,7 @@ fn sessions_that_died_together_end_in_parts() {
 
 /// S17.
 #[test]
-fn a_renewal_in_parts_holds_what_all_of_them_name() {
+fn fragmented_renewal_holds_the_files_of_all_fragments() {
     let (mut c, mut a) = cluster();
     let files: Vec<i64> = ["f", "g", "h"]
         .map(|name| {

@@ -14,7 +14,7 @@ fn off(c: &mut Real, a: &mut Client, last: &mut i64, name: &str, jumped: i64) ->
 }
 
 #[test]
-fn a_clock_that_jumps_is_believed_after_a_minute() {
+fn clock_jump_is_accepted_after_a_minute() {
     let mut c = Real::new(1);
     let mut a = c.client("a");
     let mut last = 0;
@@ -37,7 +37,7 @@ fn a_clock_that_jumps_is_believed_after_a_minute() {
 }
 
 #[test]
-fn a_small_step_is_followed_and_no_stamp_goes_back() {
+fn small_clock_step_is_followed_and_timestamps_stay_monotonic() {
     let mut c = Real::new(1);
     let mut a = c.client("a");
     let mut last = 0;

@@ -219,7 +219,7 @@ pub fn any_weather(programs: &[Planned; 2], case: u32) {
 }
 
 #[test]
-fn no_slot_gets_two_values_in_any_weather() {
+fn agreement_holds_under_timed_faults() {
     let programs = [program(3), program(5)];
     for case in 0..crate::driver::cases() {
         any_weather(&programs, case);
@@ -247,7 +247,7 @@ fn outage(program: &Planned, case: u64) -> i64 {
 
 /// Late timers must not prevent nodes from starting elections.
 #[test]
-fn a_busy_machine_delays_elections_and_does_not_prevent_them() {
+fn overload_delays_but_does_not_prevent_elections() {
     let program = program(3);
     let mut took: Vec<i64> = (0..30).map(|case| outage(&program, case)).collect();
     took.sort_unstable();

@@ -26,7 +26,7 @@ fn acl(mode: i64) -> Value {
 }
 
 #[test]
-fn attributes_come_change_and_go() {
+fn xattrs_are_set_replaced_and_removed() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let file = c.attr(&mut a, create(1, "f"));
@@ -49,7 +49,7 @@ fn attributes_come_change_and_go() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_changes_nothing() {
+fn invalid_xattr_requests_are_refused_and_change_nothing() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let file = c.attr(&mut a, create(1, "f")).ino;
@@ -85,7 +85,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn each_kind_of_name_has_its_masters() {
+fn each_xattr_namespace_has_its_own_permissions() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let made = create(1, "f").by(5, 50, &[]);
@@ -113,7 +113,7 @@ fn each_kind_of_name_has_its_masters() {
 }
 
 #[test]
-fn a_list_shows_the_mode_that_the_file_has() {
+fn acl_reflects_the_file_mode() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let ino = c.attr(&mut a, create(1, "f")).ino;
@@ -134,7 +134,7 @@ fn a_list_shows_the_mode_that_the_file_has() {
 }
 
 #[test]
-fn attributes_go_with_their_inode_and_capabilities_with_an_owner() {
+fn xattrs_are_freed_with_the_inode_and_chown_clears_capabilities() {
     let mut c = Real::new(3);
     let mut a = c.client("a");
     let file = c.attr(&mut a, create(1, "f")).ino;
@@ -158,7 +158,7 @@ fn attributes_go_with_their_inode_and_capabilities_with_an_owner() {
 
 /// T6.
 #[test]
-fn who_writes_a_program_does_not_keep_what_it_was_trusted_with() {
+fn write_clears_setuid_and_file_capabilities() {
     const SOMEBODY: i64 = 4_294_967_295;
     let mut c = Real::new(1);
     let mut a = c.client("a");

@@ -196,7 +196,7 @@ fn with_lab(test: impl AsyncFnOnce(&mut Lab) -> Result<()>) -> Result<()> {
 }
 
 #[test]
-fn a_number_is_not_reused_while_everything_that_knows_it_is_down() -> Result<()> {
+fn partition_number_is_not_reused_while_its_nodes_are_down() -> Result<()> {
     with_lab(async |lab| {
         let backup = lab.backup("root").await?;
         let old = lab.add("/old", "a").await?;

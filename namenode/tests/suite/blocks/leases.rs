@@ -48,7 +48,7 @@ fn one_session_writes_at_a_time() {
 }
 
 #[test]
-fn the_last_commit_gives_the_lease_back_if_it_is_done() {
+fn final_commit_releases_the_lease() {
     let (mut c, mut a, _) = cluster();
     let mut b = c.client("bb");
     let f = file(&mut c, &mut a);
@@ -102,7 +102,7 @@ fn a_removed_file_is_still_written() {
 }
 
 #[test]
-fn a_writer_goes_on_where_the_block_was_not_reported_yet() {
+fn writer_resumes_a_block_that_is_not_reported_yet() {
     let (mut c, mut a, nodes) = cluster();
     let ino = file(&mut c, &mut a);
     let added = c.ok(&mut a, add(ino, 0, &[]));
