@@ -24,8 +24,8 @@ mod driver;
 #[path = "suite/helpers.rs"]
 mod helpers;
 
-#[path = "suite/bounds.rs"]
-mod bounds;
+#[path = "suite/resource_limits.rs"]
+mod resource_limits;
 
 #[path = "suite/plans.rs"]
 mod plans;
@@ -45,11 +45,11 @@ mod blocks;
 #[path = "suite/recalls.rs"]
 mod recalls;
 
-#[path = "suite/loans.rs"]
-mod loans;
+#[path = "suite/delegations.rs"]
+mod delegations;
 
-#[path = "suite/existing.rs"]
-mod existing;
+#[path = "suite/existing_directories.rs"]
+mod existing_directories;
 
 #[path = "suite/locks.rs"]
 mod locks;
@@ -57,8 +57,8 @@ mod locks;
 #[path = "suite/members.rs"]
 mod members;
 
-#[path = "suite/pages.rs"]
-mod pages;
+#[path = "suite/docs.rs"]
+mod docs;
 
 #[path = "suite/datanodes.rs"]
 mod datanodes;
@@ -66,8 +66,8 @@ mod datanodes;
 #[path = "suite/deletions.rs"]
 mod deletions;
 
-#[path = "suite/leaving.rs"]
-mod leaving;
+#[path = "suite/datanode_removal.rs"]
+mod datanode_removal;
 
 #[path = "suite/admission.rs"]
 mod admission;
@@ -81,14 +81,14 @@ mod repair;
 #[path = "suite/placement.rs"]
 mod placement;
 
-#[path = "suite/moves.rs"]
-mod moves;
+#[path = "suite/replica_moves.rs"]
+mod replica_moves;
 
 #[path = "suite/policies.rs"]
 mod policies;
 
-#[path = "suite/mends.rs"]
-mod mends;
+#[path = "suite/open_file_repair.rs"]
+mod open_file_repair;
 
 #[path = "suite/rollback.rs"]
 mod rollback;

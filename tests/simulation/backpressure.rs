@@ -1,8 +1,8 @@
 //! Writers wait out a shortage of descriptors or memory without losing bytes, replicas or their session (S39).
 
 use crate::cluster::Cluster;
+use crate::model_client::{User, pattern};
 use crate::seeds::scaled;
-use crate::user::{User, pattern};
 use anyhow::{Result, ensure};
 use boomfs_client::FileWriter;
 use boomfs_io::sim::{Injection, Shortage, World};

@@ -2,10 +2,10 @@
 
 #[path = "everything/machines.rs"]
 mod machines;
-#[path = "everything/mistakes.rs"]
-mod mistakes;
 #[path = "everything/mount.rs"]
 mod mount;
+#[path = "everything/mutants.rs"]
+mod mutants;
 
 use crate::seeds::{first, number, scaled};
 use crate::trace;

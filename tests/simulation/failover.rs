@@ -7,8 +7,8 @@
 //! prints a command that reproduces it with a reduced list of faults in `BOOMFS_SIM_FAULTS`. `BOOMFS_SIM_TRACES` names
 //! a file that receives a checksum of each seed's trace.
 
-#[path = "mistakes.rs"]
-mod mistakes;
+#[path = "mutants.rs"]
+mod mutants;
 
 use crate::faults::{self, Planned, kept};
 use crate::group::Group;

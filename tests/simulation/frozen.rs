@@ -1,7 +1,7 @@
 //! A DataNode that accepts connections but never responds, like a stopped process.
 
 use crate::cluster::{BLOCK, Cluster};
-use crate::user::{User, pattern};
+use crate::model_client::{User, pattern};
 use anyhow::{Result, ensure};
 use boomfs_client::{At, Caller, Client, CreateFile, Ino};
 use boomfs_io::sim::World;

@@ -7,10 +7,10 @@
     clippy::indexing_slicing
 )] // A test may fail.
 
-use crate::changed::{arrives, change, frames};
 use crate::cluster::Cluster;
+use crate::model_client::{User, pattern};
+use crate::mutated_input::{arrives, change, frames};
 use crate::seeds::scaled;
-use crate::user::{User, pattern};
 use boomfs_client::{At, Caller, Client, Config, Ino, errno};
 use boomfs_datanode::DataNode;
 use boomfs_io::Io;

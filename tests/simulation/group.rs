@@ -1,7 +1,7 @@
 //! A replicated, authenticated cluster into which tests inject faults.
 
-#[path = "rot.rs"]
-mod rot;
+#[path = "corruption.rs"]
+mod corruption;
 
 use crate::cluster::found_at_first;
 use crate::faults::Fault;
@@ -62,7 +62,7 @@ pub struct Group {
     renewed: Rc<Cell<Option<Renewed>>>,
     /// The task that performs the replacement.
     renewing: Rc<Cell<Option<JoinHandle<()>>>>,
-    rotten: Rc<RefCell<rot::Rotten>>,
+    rotten: Rc<RefCell<corruption::Rotten>>,
     /// A mutant: a NameNode that loses its disk returns under its old identity.
     pub made_again: bool,
     reads: Reads,

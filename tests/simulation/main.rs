@@ -3,25 +3,27 @@
 //! A run depends only on its seed, so every failure can be reproduced.
 
 mod backpressure;
-mod busy;
-mod changed;
+mod client_crashes;
 mod clocks;
 mod cluster;
-mod deaths;
+mod data_loss;
+mod delegations;
 mod everything;
-mod existing;
+mod existing_directories;
 mod failover;
 mod faults;
 mod frozen;
+mod full_disks;
 mod fuzz;
 mod gateways;
 mod group;
-mod hostile;
-mod lent;
 mod locks;
-mod losses;
+mod malicious_peer;
 mod members;
 mod membership_changes;
+mod model_client;
+mod mutated_input;
+mod overload;
 mod partitions;
 mod publishing;
 mod queries;
@@ -29,11 +31,9 @@ mod rollback;
 mod seeds;
 mod shortage;
 mod smoke;
-mod space;
 mod timestamps;
 mod trace;
 mod unsynced;
-mod user;
 
 /// As in the binary.
 #[global_allocator]

@@ -1,8 +1,8 @@
 //! A name never publishes incomplete data, although delegated operations and closes return early (S32).
 
 use crate::cluster::{BLOCK, Cluster};
+use crate::model_client::pattern;
 use crate::seeds::scaled;
-use crate::user::pattern;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
     At, Attr, Caller, Client, CreateFile, FileWriter, Ino, Kind, SetAttr, SetTime, errno,

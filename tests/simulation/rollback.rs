@@ -1,8 +1,8 @@
 //! A DataNode that is started on an older copy of its disk neither serves old bytes nor causes a loss.
 
 use crate::cluster::{Cluster, until};
-use crate::losses::check_each;
-use crate::user::{User, pattern};
+use crate::data_loss::check_each;
+use crate::model_client::{User, pattern};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::Op;
 use boomfs_io::sim::World;

@@ -1,8 +1,8 @@
 //! An ordinary workload on one NameNode and three DataNodes, with crashes in between.
 
 use crate::cluster::{BLOCK, Cluster, noted};
+use crate::model_client::{User, pattern};
 use crate::trace;
-use crate::user::{User, pattern};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::sim::World;
 use std::time::Duration;

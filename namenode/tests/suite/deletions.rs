@@ -1,9 +1,9 @@
 //! Which replicas the NameNode orders DataNodes to delete.
 
+use crate::datanode_removal::refused;
 use crate::datanodes::{Nodes, cluster, file, located, pass};
 use crate::driver::*;
 use crate::helpers::*;
-use crate::leaving::refused;
 
 #[test]
 fn excess_replicas_are_deleted_one_at_a_time() {

@@ -4,11 +4,11 @@
 //! Every step checks that no slot has two values, that at most one leader holds a lease, that this leader has applied
 //! all acknowledged slots, and that promises and votes are durable before they are sent.
 
-mod batch;
-mod between;
-mod mistakes;
+mod message_batches;
+mod mutants;
+mod paxos_checks;
 mod paxos_mutants;
-mod weather;
+mod timed_faults;
 
 use overlog::api::{Change, Message, Options, Output, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
@@ -352,7 +352,7 @@ impl Net {
             let to = to.unwrap_or(at);
             self.check_told(at, &message);
             let link = self.links.get(&(at, to)).copied();
-            let Some(delay) = weather::delay(link, &mut self.delays) else {
+            let Some(delay) = timed_faults::delay(link, &mut self.delays) else {
                 continue;
             };
             self.flying.push(Flying {
@@ -493,7 +493,7 @@ impl Net {
             11 => self.change_link(dice),
             12 => {
                 let span = dice.span(600 * MS);
-                weather::Weather::any(dice).pass(self, dice, span);
+                timed_faults::Weather::any(dice).pass(self, dice, span);
             }
             _ if self.flying.is_empty() => {}
             7 => {

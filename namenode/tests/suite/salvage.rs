@@ -1,9 +1,9 @@
 //! Blocks of which a crash of everything left no whole replica.
 
+use crate::datanode_removal::refused;
 use crate::datanodes::{Nodes, cluster, pass};
 use crate::driver::*;
 use crate::helpers::*;
-use crate::leaving::refused;
 use overlog::Value;
 
 pub const BLOCK: i64 = 65_536;

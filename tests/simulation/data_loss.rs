@@ -1,7 +1,7 @@
 //! Replicas that lost data in a crash or missed a write never return wrong bytes.
 
 use crate::cluster::{BLOCK, Cluster, until};
-use crate::user::{User, pattern};
+use crate::model_client::{User, pattern};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
 //! Mutation tests: the simulation must detect each of these bugs. Mutants of the Paxos rules are tested without a
-//! server, which is faster (`namenode/tests/suite/mistakes.rs`).
+//! server, which is faster (`namenode/tests/suite/mutants.rs`).
 
 use super::{Run, failure};
 use crate::group::Group;

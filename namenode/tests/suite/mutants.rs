@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::paxos_mutants::{MISTAKES, Mistake};
-use super::{any_schedule, changed_program, seed, weather::any_weather};
+use super::{any_schedule, changed_program, seed, timed_faults::any_weather};
 
 /// Returns `known` if that case kills the mutant, and otherwise the first of `cases` that does.
 fn found(mistake: &Mistake, known: u32, cases: u32) -> Option<u32> {

@@ -1,8 +1,8 @@
 //! A malicious peer: in plaintext, without a certificate, with a user certificate, and with a DataNode certificate. It
 //! sends reordered, repeated, truncated and mutated messages to every server, and opens thousands of idle connections.
 
-use crate::changed::{arrives, change, frames};
 use crate::group::Group;
+use crate::mutated_input::{arrives, change, frames};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino, ask_admission};

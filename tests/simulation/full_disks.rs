@@ -1,9 +1,9 @@
 //! Full disks.
 
 use crate::cluster::{BLOCK, Cluster};
+use crate::data_loss::check_each;
 use crate::group::Group;
-use crate::losses::check_each;
-use crate::user::{User, pattern};
+use crate::model_client::{User, pattern};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, errno};
 use boomfs_io::sim::World;
