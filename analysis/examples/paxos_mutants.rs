@@ -20,7 +20,7 @@ const FOLDERS: [&str; 4] = [
 const INVARIANTS: &str = "namenode/tests/suite/paxos_invariants.olg";
 
 /// Copies the rules with a mutation. Returns whether it affects leases, which `core.olg` omits.
-fn copy(to: &Path, mutant: &mutants::Mistake) -> std::io::Result<bool> {
+fn copy(to: &Path, mutant: &mutants::Mutant) -> std::io::Result<bool> {
     let mut affects_leases = mutant.from.contains("Mono");
     for folder in FOLDERS {
         std::fs::create_dir_all(to.join(folder))?;
@@ -83,7 +83,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let only = args.next().unwrap_or_default();
     let folder = std::env::temp_dir().join(format!("paxos-mutants-{}", std::process::id()));
     println!("| Mutant | Faults | Exhaustive | Lineage | Random |\n|---|---|---|---|---|");
-    for (_, mutant) in mutants::MISTAKES
+    for (_, mutant) in mutants::MUTANTS
         .iter()
         .filter(|(_, mutant)| mutant.name.contains(&only))
     {

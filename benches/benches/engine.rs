@@ -4,7 +4,7 @@
 
 use anyhow::Result;
 use boomfs_benches::measure::{machine, median, resident, timed, us};
-use boomfs_benches::plain::{Create, Plain, ROOT};
+use boomfs_benches::plain::{Baseline, Create, ROOT};
 use boomfs_benches::rules::Rules;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ fn main() -> Result<()> {
         (empty - before) >> 10,
         (loaded - empty) / files as u64
     );
-    let mut plain = Plain::new();
+    let mut plain = Baseline::new();
     let (session, mut seq, plain_dirs) = load_plain(&mut plain, files);
 
     let only = std::env::args().skip(1).find(|a| !a.starts_with('-'));
@@ -92,10 +92,10 @@ fn load_rules(rules: &mut Rules, files: usize) -> Result<Vec<i64>> {
     Ok(dirs)
 }
 
-fn load_plain(plain: &mut Plain, files: usize) -> (i64, i64, Vec<i64>) {
+fn load_plain(plain: &mut Baseline, files: usize) -> (i64, i64, Vec<i64>) {
     let session = plain.open();
     let mut seq = 0;
-    let mut make = |plain: &mut Plain, parent: i64, name: String, dir: bool| {
+    let mut make = |plain: &mut Baseline, parent: i64, name: String, dir: bool| {
         seq += 1;
         let create = Create {
             session,
@@ -156,7 +156,7 @@ fn create_rules(rules: &mut Rules, dirs: &[i64], batch: usize) -> Result<Duratio
     let mut times = Vec::new();
     for round in 0..ROUNDS {
         let part = names(dirs, round, batch, &format!("new{batch}"), 1);
-        let asked = rules.ask_make("create", &part);
+        let asked = rules.make_commands("create", &part);
         let (time, outputs) = timed(|| rules.run(asked));
         rules.made("create", batch, &outputs?)?;
         times.push(time);
@@ -165,7 +165,7 @@ fn create_rules(rules: &mut Rules, dirs: &[i64], batch: usize) -> Result<Duratio
 }
 
 fn create_plain(
-    plain: &mut Plain,
+    plain: &mut Baseline,
     (session, seq): (i64, &mut i64),
     dirs: &[i64],
     batch: usize,
@@ -201,7 +201,7 @@ fn lookup_rules(rules: &mut Rules, dirs: &[i64], batch: usize) -> Result<Duratio
     let mut times = Vec::new();
     for round in 0..ROUNDS {
         let part = existing(dirs, round, batch);
-        let asked = rules.ask_lookup(&part);
+        let asked = rules.lookup_requests(&part);
         let (time, outputs) = timed(|| rules.run(asked));
         rules.found(batch, &outputs?)?;
         times.push(time);
@@ -209,7 +209,7 @@ fn lookup_rules(rules: &mut Rules, dirs: &[i64], batch: usize) -> Result<Duratio
     Ok(median(times))
 }
 
-fn lookup_plain(plain: &Plain, dirs: &[i64], batch: usize) -> Duration {
+fn lookup_plain(plain: &Baseline, dirs: &[i64], batch: usize) -> Duration {
     let mut times = Vec::new();
     for round in 0..ROUNDS {
         let part = existing(dirs, round, batch);

@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
-use boomfs_benches::load::{Ask, Load, at, create, ino, mkdir};
+use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
 use boomfs_benches::measure::{machine, median, resident};
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_io::Io;
@@ -73,7 +73,7 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     let n = if in_flight == 1 { 1_000 } else { 10_000 };
     let top = load
         .run(
-            vec![Ask::Command(mkdir(
+            vec![Operation::Command(mkdir(
                 Ino::ROOT,
                 format!("bench-{in_flight}-{round}"),
             ))],
@@ -83,7 +83,7 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
         .0;
     let top = ino(top.first().context("no answer")?)?;
     let dirs = (0..n / 10)
-        .map(|i| Ask::Command(mkdir(top, format!("d{i}"))))
+        .map(|i| Operation::Command(mkdir(top, format!("d{i}"))))
         .collect();
     let (dirs, time) = load.run(dirs, in_flight).await?;
     report.note("mkdir", in_flight, n / 10, time);
@@ -95,13 +95,13 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     // Create takes the write lease; close commits the length and gives it back.
     let start = Instant::now();
     let creates = (0..n)
-        .map(|i| Ask::Command(create(dir(i), format!("f{i}"))))
+        .map(|i| Operation::Command(create(dir(i), format!("f{i}"))))
         .collect();
     let (files, _) = load.run(creates, in_flight).await?;
     let files = files.iter().map(ino).collect::<Result<Vec<_>>>()?;
     let closes = files
         .iter()
-        .map(|f| Ask::Command(Op::ReleaseLease { ino: *f }))
+        .map(|f| Operation::Command(Op::ReleaseLease { ino: *f }))
         .collect();
     load.run(closes, in_flight).await?;
     report.note("create+close", in_flight, n, start.elapsed());
@@ -110,7 +110,7 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     }
     let stats = (0..n)
         .map(|i| {
-            Ask::Read(ReadOp::Lookup {
+            Operation::Read(ReadOp::Lookup {
                 at: at(dir(i), format!("f{i}")),
                 follow: false,
             })
@@ -122,7 +122,7 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     }
     let lists = (0..n / 10)
         .map(|i| {
-            Ask::Read(ReadOp::ReadDir {
+            Operation::Read(ReadOp::ReadDir {
                 ino: top,
                 after: i as u64,
                 limit: 200,
@@ -138,7 +138,7 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     let renames = (0..n)
         .map(|i| {
             let (from, to) = (at(dir(i), format!("f{i}")), at(dir(i), format!("g{i}")));
-            Ask::Command(Op::Rename {
+            Operation::Command(Op::Rename {
                 from,
                 to,
                 no_replace: false,
@@ -154,7 +154,7 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     );
     let deletes = (0..n)
         .map(|i| {
-            Ask::Command(Op::Unlink {
+            Operation::Command(Op::Unlink {
                 at: at(dir(i), format!("g{i}")),
             })
         })
@@ -167,12 +167,12 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
     );
     if in_flight > 1 {
         let one = load
-            .run(vec![Ask::Command(mkdir(top, "one".to_string()))], 1)
+            .run(vec![Operation::Command(mkdir(top, "one".to_string()))], 1)
             .await?
             .0;
         let one = ino(one.first().context("no answer")?)?;
         let creates = (0..n)
-            .map(|i| Ask::Command(create(one, format!("file{i}"))))
+            .map(|i| Operation::Command(create(one, format!("file{i}"))))
             .collect();
         report.note(
             "creates in one directory",

@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
-use boomfs_benches::load::{Ask, Load, at, create, ino, mkdir};
+use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
 use boomfs_io::trust::Keys;
 use boomfs_io::{Io, keyring};
 use boomfs_wire::{Ino, Op, SetTime};
@@ -21,7 +21,9 @@ fn name(number: u64) -> String {
 }
 
 async fn directory(load: &mut Load, parent: Ino, name: String) -> Result<Ino> {
-    let (answers, _) = load.run(vec![Ask::Command(mkdir(parent, name))], 1).await?;
+    let (answers, _) = load
+        .run(vec![Operation::Command(mkdir(parent, name))], 1)
+        .await?;
     ino(answers.first().context("mkdir was not answered")?)
 }
 
@@ -60,7 +62,10 @@ async fn tree(load: &mut Load, files: u64, empty: bool) -> Result<()> {
             });
         let attributes = attributes.filter(|_| !empty);
         load.run(
-            creates(dir).chain(attributes).map(Ask::Command).collect(),
+            creates(dir)
+                .chain(attributes)
+                .map(Operation::Command)
+                .collect(),
             500,
         )
         .await?;
@@ -77,14 +82,20 @@ async fn churn(load: &mut Load, seconds: u64) -> Result<()> {
             at: at(dir, name(n)),
         });
         commands += load
-            .run(creates(dir).chain(unlinks).map(Ask::Command).collect(), 64)
+            .run(
+                creates(dir)
+                    .chain(unlinks)
+                    .map(Operation::Command)
+                    .collect(),
+                64,
+            )
             .await?
             .0
             .len();
     }
     println!("{:.0}", commands as f64 / start.elapsed().as_secs_f64());
     load.run(
-        vec![Ask::Command(Op::Rmdir {
+        vec![Operation::Command(Op::Rmdir {
             at: at(Ino::ROOT, own),
         })],
         1,

@@ -26,7 +26,7 @@ const RENEWAL: Duration = Duration::from_secs(3);
 
 /// A request.
 #[derive(Clone)]
-pub enum Ask {
+pub enum Operation {
     /// A change.
     Command(Op),
     /// A read request.
@@ -79,10 +79,10 @@ impl Load {
         Ok(message)
     }
 
-    fn message(&mut self, ask: Ask) -> (u64, ToNameNode) {
+    fn message(&mut self, ask: Operation) -> (u64, ToNameNode) {
         let caller = Caller::default();
         match ask {
-            Ask::Command(op) => {
+            Operation::Command(op) => {
                 self.seq += 1;
                 (
                     self.seq,
@@ -95,7 +95,7 @@ impl Load {
                     },
                 )
             }
-            Ask::Read(op) => {
+            Operation::Read(op) => {
                 self.req += 1;
                 (
                     1 << 40 | self.req,
@@ -112,7 +112,7 @@ impl Load {
     /// Sends the requests, `in_flight` at a time. Returns the answers in order and the elapsed time.
     pub async fn run(
         &mut self,
-        asks: Vec<Ask>,
+        asks: Vec<Operation>,
         in_flight: usize,
     ) -> Result<(Vec<Answer>, Duration)> {
         let start = Instant::now();

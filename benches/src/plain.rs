@@ -32,7 +32,7 @@ struct Session {
 
 /// Metadata on hash maps.
 #[derive(Default)]
-pub struct Plain {
+pub struct Baseline {
     inodes: HashMap<i64, Inode>,
     dentries: HashMap<(i64, Vec<u8>), (i64, i64)>,
     by_cookie: std::collections::BTreeMap<(i64, i64), Vec<u8>>,
@@ -61,12 +61,12 @@ pub struct Create<'a> {
     pub dir: bool,
 }
 
-impl Plain {
+impl Baseline {
     /// An empty tree.
-    pub fn new() -> Plain {
-        let mut plain = Plain {
+    pub fn new() -> Baseline {
+        let mut plain = Baseline {
             next: 16,
-            ..Plain::default()
+            ..Baseline::default()
         };
         let root = Inode {
             dir: true,

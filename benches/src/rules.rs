@@ -152,7 +152,7 @@ impl Rules {
 
     /// Makes directories or files in one batch; gives their numbers.
     pub fn make(&mut self, op: &str, names: &[(i64, String)]) -> Result<Vec<i64>> {
-        let asked = self.ask_make(op, names);
+        let asked = self.make_commands(op, names);
         let outputs = self.run(asked)?;
         self.made(op, names.len(), &outputs)
     }
@@ -163,7 +163,7 @@ impl Rules {
     }
 
     /// Commands that make directories or files.
-    pub fn ask_make(&mut self, op: &str, names: &[(i64, String)]) -> Vec<(RelId, Row)> {
+    pub fn make_commands(&mut self, op: &str, names: &[(i64, String)]) -> Vec<(RelId, Row)> {
         names
             .iter()
             .map(|(parent, name)| {
@@ -226,7 +226,7 @@ impl Rules {
     }
 
     /// Lookup requests.
-    pub fn ask_lookup(&self, names: &[(i64, String)]) -> Vec<(RelId, Row)> {
+    pub fn lookup_requests(&self, names: &[(i64, String)]) -> Vec<(RelId, Row)> {
         names
             .iter()
             .enumerate()

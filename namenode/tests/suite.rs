@@ -1,6 +1,6 @@
-//! The NameNode's rules, run on the engine without a shell: requests in, batches decided, replies out.
+//! Tests of the NameNode's rules on the engine, without a server: requests in, batches decided, replies out.
 //!
-//! `BOOMFS_RULES` names a folder of rule files to test instead of the built-in ones; `BOOMFS_CASES` is the number of
+//! `BOOMFS_RULES` names a directory of rule files to test instead of the built-in ones; `BOOMFS_CASES` is the number of
 //! cases of each property (7 by default, 64 with `BOOMFS_TEST_SCALE=10`); `BOOMFS_SEED` is the seed of the model's.
 
 #![allow(

@@ -1,7 +1,7 @@
 //! A client crashes while it works in delegated directories under faults. The surviving tree must match a prefix of its
 //! operations (S32), and other clients must see all completed operations before the crash (S31).
 
-use crate::faults::{DRIFT, Fault, Planned, plan};
+use crate::faults::{DRIFT, Fault, TimedFault, plan};
 use crate::group::Group;
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
@@ -307,12 +307,12 @@ async fn death(world: &World, seed: u64) -> Result<()> {
     let trouble = trouble
         .into_iter()
         .filter(|planned| !calm && planned.at_ms < dies_ms);
-    for Planned { at_ms, fault } in trouble {
+    for TimedFault { at_ms, fault } in trouble {
         let passed = Duration::from_nanos(fate.mono_ns() - began);
         fate.sleep(Duration::from_millis(at_ms).saturating_sub(passed))
             .await;
         world.note(&format!("{fault:?}"));
-        group.harm(fault);
+        group.inject(fault);
     }
     while Duration::from_nanos(fate.mono_ns() - began) < Duration::from_millis(dies_ms) {
         if calm {
@@ -334,7 +334,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
     world.crash("user");
     if seed.is_multiple_of(9) {
         for at in 0..NAMENODES {
-            group.harm(Fault::Crash(at, Unsynced::Random, 100));
+            group.inject(Fault::Crash(at, Unsynced::Random, 100));
         }
     }
     group.calm().await?;

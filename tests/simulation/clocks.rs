@@ -41,7 +41,7 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
     reader.lookup(&Caller::default(), &place(), true).await.ok();
     for at in 0..3 {
         let ppm = if at == leader { -APART } else { APART };
-        group.harm(Fault::Drift(at, ppm));
+        group.inject(Fault::Drift(at, ppm));
     }
     let reading = tokio::spawn({
         let io = io.clone();
@@ -61,14 +61,14 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
     });
     io.sleep(Duration::from_millis(500)).await;
     let cut = io.mono_ns();
-    group.harm(Fault::Apart(leader));
+    group.inject(Fault::Apart(leader));
     world.partition(&group.host(leader), "user", true);
     writer.mkdir(&Caller::default(), &place(), 0o755).await?;
     let acked = io.mono_ns();
     let missed = reading.await?;
-    group.harm(Fault::Join);
+    group.inject(Fault::Join);
     for at in 0..3 {
-        group.harm(Fault::Drift(at, 0));
+        group.inject(Fault::Drift(at, 0));
     }
     group.settle().await?;
     let answered = missed.iter().filter(|begun| **begun < cut).count();

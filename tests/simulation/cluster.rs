@@ -22,7 +22,7 @@ pub const NAMENODE: &str = "nn:9000";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Formats a new cluster, unless the data directory is already initialized.
-pub async fn found_at_first(io: &Io, data: &Path, block_size: u64) -> Result<()> {
+pub async fn bootstrap_once(io: &Io, data: &Path, block_size: u64) -> Result<()> {
     if !Folder::is_made(io, data).await {
         let founding = Founding {
             block_size,
@@ -62,7 +62,7 @@ impl Cluster {
             segment_bytes: 1 << 20,
             ..boomfs_namenode::Config::new("/namenode", NAMENODE)
         };
-        found_at_first(&io, &config.data, BLOCK as u64).await?;
+        bootstrap_once(&io, &config.data, BLOCK as u64).await?;
         let server = Server::start_local(io, config).await?;
         self.namenode = Some(server);
         Ok(())

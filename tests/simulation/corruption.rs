@@ -25,7 +25,7 @@ type Stored = (PathBuf, Vec<u8>);
 
 /// The corruption injected so far.
 #[derive(Default)]
-pub struct Rotten {
+pub struct Corruption {
     namenode: Option<usize>,
     blocks: BTreeSet<u64>,
 }
@@ -77,17 +77,17 @@ fn contents<'a>(disk: &'a [Stored], closed: &Closed) -> Option<(&'a [u8], &'a [u
 
 impl Group {
     /// Whether this NameNode's disk was corrupted, so that it may refuse to start.
-    pub(super) fn is_rotten(&self, at: usize) -> bool {
-        self.rotten.borrow().namenode == Some(at)
+    pub(super) fn is_corrupted(&self, at: usize) -> bool {
+        self.corruption.borrow().namenode == Some(at)
     }
 
     /// Records that the corrupted disk was replaced.
     pub(super) fn note_replaced(&self) {
-        self.rotten.borrow_mut().namenode = None;
+        self.corruption.borrow_mut().namenode = None;
     }
 
     /// Flips a bit in one of a NameNode's files, and restarts the node half of the time.
-    pub(super) async fn rot_namenode(&self, at: usize, which: u64) {
+    pub(super) async fn corrupt_namenode(&self, at: usize, which: u64) {
         let host = self.host(at);
         let mut which = which;
         let starts_again = one_of(&mut which, 2) == 0;
@@ -115,7 +115,7 @@ impl Group {
         {
             return;
         }
-        self.rotten.borrow_mut().namenode = Some(at);
+        self.corruption.borrow_mut().namenode = Some(at);
         if starts_again && self.runs(at) {
             self.crash(at, Unsynced::Random);
             if let Err(why) = self.start_again(at).await {
@@ -125,7 +125,7 @@ impl Group {
     }
 
     /// Flips a bit in about half of the replicas of closed files that have a good copy elsewhere.
-    pub(super) async fn rot_replicas(&self, at: usize, which: u64) {
+    pub(super) async fn corrupt_replicas(&self, at: usize, which: u64) {
         let closed = match self.closed_blocks().await {
             Ok(closed) => closed,
             Err(why) => {
@@ -142,12 +142,12 @@ impl Group {
             let here = contents(&mine, &closed);
             let is_there = |disk: &Vec<Stored>| contents(disk, &closed) == here;
             if here.is_some() && others.iter().any(is_there) && one_of(&mut which, 2) == 0 {
-                self.rot_replica(at, closed, &mut which);
+                self.corrupt_replica(at, closed, &mut which);
             }
         }
     }
 
-    fn rot_replica(&self, at: usize, (block, _, length): Closed, which: &mut u64) {
+    fn corrupt_replica(&self, at: usize, (block, _, length): Closed, which: &mut u64) {
         let path = replica(block);
         // Headers and checksums are small: they are hit as often as the data.
         let offset = match one_of(which, 4) {
@@ -156,7 +156,7 @@ impl Group {
             _ => DATA_AT + one_of(which, length),
         };
         // At most one replica per block.
-        if self.rotten.borrow_mut().blocks.insert(block)
+        if self.corruption.borrow_mut().blocks.insert(block)
             && let Err(why) = self
                 .world
                 .corrupt(&self.host(at), &path, offset as u64, bit(which))
@@ -166,8 +166,8 @@ impl Group {
     }
 
     /// Waits until scrubbing has replaced all corrupted replicas.
-    pub async fn is_mended(&self) -> Result<()> {
-        let rotten = self.rotten.borrow().blocks.clone();
+    pub async fn until_repaired(&self) -> Result<()> {
+        let corruption = self.corruption.borrow().blocks.clone();
         let started = self.io.mono_ns();
         loop {
             let disks: Vec<_> = (self.namenodes..self.count())
@@ -179,7 +179,7 @@ impl Group {
                 let first = all.next();
                 all.any(|other| Some(other) != first)
             };
-            let mut left = closed.iter().filter(|block| rotten.contains(&block.0));
+            let mut left = closed.iter().filter(|block| corruption.contains(&block.0));
             let Some(block) = left.find(differs) else {
                 return Ok(());
             };

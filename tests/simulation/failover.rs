@@ -10,7 +10,7 @@
 #[path = "mutants.rs"]
 mod mutants;
 
-use crate::faults::{self, Planned, kept};
+use crate::faults::{self, TimedFault, kept};
 use crate::group::Group;
 use crate::seeds::{first, number, scaled};
 use crate::trace;
@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Duration of the fault period in virtual time, ms.
-const TROUBLE_MS: u64 = 4_000;
+const FAULT_PERIOD_MS: u64 = 4_000;
 /// Maximum number of runs spent on shrinking a failure.
 const SHRINK_TRIES: usize = 60;
 const NAMENODES: usize = 3;
@@ -63,28 +63,28 @@ impl Run {
         }
     }
 
-    fn plan(&self) -> Vec<(usize, Planned)> {
+    fn plan(&self) -> Vec<(usize, TimedFault)> {
         let all = faults::plan(
             &self.world.node("fate"),
             NAMENODES,
             self.datanodes,
-            TROUBLE_MS,
+            FAULT_PERIOD_MS,
             match self.reads {
                 Reads::Lease => faults::DRIFT,
                 Reads::Confirm => faults::WILD_DRIFT,
             },
         );
-        let happens = |(number, _): &(usize, Planned)| {
+        let happens = |(number, _): &(usize, TimedFault)| {
             self.kept.as_ref().is_none_or(|kept| kept.contains(number))
         };
         all.into_iter().enumerate().filter(happens).collect()
     }
 
     fn done(&self) -> Result<()> {
-        self.world.run(self.trouble())
+        self.world.run(self.inject_faults())
     }
 
-    async fn trouble(&self) -> Result<()> {
+    async fn inject_faults(&self) -> Result<()> {
         let world = &self.world;
         let plan = self.plan();
         let mut group = Group::start_with(world, NAMENODES, self.datanodes, self.reads).await?;
@@ -102,12 +102,12 @@ impl Run {
             .map(|(habit, number)| tokio::spawn(work(shared.clone(), group.addrs(), number, habit)))
             .collect();
         let started = io.mono_ns();
-        for (number, Planned { at_ms, fault }) in plan {
+        for (number, TimedFault { at_ms, fault }) in plan {
             let due = Duration::from_millis(at_ms);
             let passed = Duration::from_nanos(io.mono_ns() - started);
             io.sleep(due.saturating_sub(passed)).await;
             world.note(&format!("{number}: {fault:?}"));
-            group.harm(fault);
+            group.inject(fault);
         }
         group.calm().await?;
         io.sleep(Duration::from_secs(2)).await;
@@ -127,7 +127,7 @@ impl Run {
         let more = shared.errors.load(Ordering::Relaxed) - errors;
         ensure!(more == 0, "{more} operations failed in the calm");
         check_histories(world, &shared, &group).await?;
-        group.is_mended().await?;
+        group.until_repaired().await?;
         group.settle().await
     }
 }

@@ -49,7 +49,7 @@ pub enum Fault {
 
 /// A fault and its time from the start of the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct TimedFault {
     pub at_ms: u64,
     pub fault: Fault,
 }
@@ -111,7 +111,13 @@ impl Draw<'_> {
 }
 
 /// Draws a schedule of `span_ms` with clock drift of at most `drift` ppm.
-pub fn plan(io: &Io, namenodes: usize, datanodes: usize, span_ms: u64, drift: u64) -> Vec<Planned> {
+pub fn plan(
+    io: &Io,
+    namenodes: usize,
+    datanodes: usize,
+    span_ms: u64,
+    drift: u64,
+) -> Vec<TimedFault> {
     let draw = Draw { io, drift };
     let pause = [60, 200, 500];
     let pause = pause.get(draw.node(3)).copied().unwrap_or(200);
@@ -119,7 +125,7 @@ pub fn plan(io: &Io, namenodes: usize, datanodes: usize, span_ms: u64, drift: u6
     let mut at_ms = 0;
     while at_ms < span_ms {
         let fault = draw.fault(namenodes, namenodes + datanodes);
-        all.push(Planned { at_ms, fault });
+        all.push(TimedFault { at_ms, fault });
         at_ms += 20 + draw.below(2 * pause);
     }
     let mut losses = Vec::new();
@@ -133,20 +139,20 @@ pub fn plan(io: &Io, namenodes: usize, datanodes: usize, span_ms: u64, drift: u6
     let all_keep = losses.is_empty();
     for fault in losses {
         let at_ms = draw.below(span_ms);
-        all.push(Planned { at_ms, fault });
+        all.push(TimedFault { at_ms, fault });
     }
     // Corrupt replicas late in the run, when closed files exist.
     for _ in 0..draw.below(3) {
         if datanodes > 0 {
             let fault = Fault::Rot(namenodes + draw.node(datanodes), io.random_u64());
             let at_ms = span_ms - draw.below(span_ms / 4);
-            all.push(Planned { at_ms, fault });
+            all.push(TimedFault { at_ms, fault });
         }
     }
     if all_keep && draw.below(2) == 0 {
         let fault = Fault::Rejoin(draw.node(namenodes));
         let at_ms = draw.below(span_ms);
-        all.push(Planned { at_ms, fault });
+        all.push(TimedFault { at_ms, fault });
     }
     all.sort_by_key(|planned| planned.at_ms);
     all

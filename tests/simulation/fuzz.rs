@@ -35,7 +35,7 @@ type Stored = (PathBuf, Vec<u8>);
 
 /// Calls `test` with a source of random choices until the time budget is spent.
 #[expect(clippy::disallowed_methods, reason = "the fuzzing budget is real time")]
-fn try_out(test: impl Fn(&mut dyn FnMut() -> u64)) {
+fn fuzz_with(test: impl Fn(&mut dyn FnMut() -> u64)) {
     let budget = match std::env::var("BOOMFS_FUZZ_SECONDS") {
         Ok(text) => Duration::from_secs(text.parse().expect("BOOMFS_FUZZ_SECONDS")),
         Err(_) => Duration::from_millis(scaled(12_000).unwrap()),
@@ -96,7 +96,7 @@ fn mutated_frames_are_decoded_or_rejected() {
         seq: 1,
         ack: 0,
     };
-    try_out(|draw| {
+    fuzz_with(|draw| {
         let mut frame = pick(&all, draw).clone();
         let is_whole = draw() % 8 > 0;
         change(&mut frame, &mut *draw);
@@ -134,7 +134,7 @@ async fn put(io: &Io, files: &[Stored]) {
 }
 
 /// Copies the files and mutates one of them.
-fn one_changed(files: &[Stored], draw: &mut dyn FnMut() -> u64) -> Vec<Stored> {
+fn mutate_one(files: &[Stored], draw: &mut dyn FnMut() -> u64) -> Vec<Stored> {
     let mut files = files.to_vec();
     let at = usize::try_from(draw()).unwrap_or(0) % files.len();
     change(&mut files[at].1, draw);
@@ -182,8 +182,8 @@ async fn block(io: &Io, addr: &str, cluster: ClusterId, replica: ReplicaInfo) ->
 fn datanode_returns_correct_data_or_none() {
     let (_, files) = disks();
     let right = pattern(1, 9_000);
-    try_out(|draw| {
-        let files = one_changed(&files, draw);
+    fuzz_with(|draw| {
+        let files = mutate_one(&files, draw);
         let world = World::new(1);
         world.run(async {
             let io = world.node("dn1");
@@ -207,8 +207,8 @@ fn datanode_returns_correct_data_or_none() {
 #[test]
 fn namenode_recovers_a_past_state_or_refuses_to_start() {
     let (files, _) = disks();
-    try_out(|draw| {
-        let files = one_changed(&files, draw);
+    fuzz_with(|draw| {
+        let files = mutate_one(&files, draw);
         let world = World::new(1);
         world.run(async {
             let io = world.node("nn");
@@ -239,7 +239,7 @@ fn namenode_recovers_a_past_state_or_refuses_to_start() {
 
 #[test]
 fn mutated_rules_are_compiled_or_rejected() {
-    try_out(|draw| {
+    fuzz_with(|draw| {
         let (name, text) = pick(rules::FILES, draw);
         let mut text = text.as_bytes().to_vec();
         change(&mut text, &mut *draw);
@@ -278,7 +278,7 @@ fn queries_are_answered_or_refused() {
         node.start(true, time).unwrap();
         node
     });
-    try_out(|draw| {
+    fuzz_with(|draw| {
         let mut text = pick(&QUERIES, draw).as_bytes().to_vec();
         if draw() % 16 > 0 {
             change(&mut text, &mut *draw);

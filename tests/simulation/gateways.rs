@@ -28,7 +28,7 @@ struct Site {
 impl Site {
     async fn start(world: &World) -> Result<Site> {
         let group = Group::start(world, 3, 3).await?;
-        let admin = group.with_badge("admin", part::ADMIN, 4_000)?;
+        let admin = group.with_certificate("admin", part::ADMIN, 4_000)?;
         let credential = credential(&admin, group.addrs()).await?;
         let mut site = Site {
             world: world.clone(),
@@ -56,7 +56,7 @@ impl Site {
         };
         let io = self
             .group
-            .with_badge(HOSTS[at], part::GATEWAY, 5_000 + 2 * at as u64)?;
+            .with_certificate(HOSTS[at], part::GATEWAY, 5_000 + 2 * at as u64)?;
         self.gateways[at] = Some(Gateway::start(io, config).await?);
         Ok(())
     }

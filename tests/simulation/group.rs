@@ -3,7 +3,7 @@
 #[path = "corruption.rs"]
 mod corruption;
 
-use crate::cluster::found_at_first;
+use crate::cluster::bootstrap_once;
 use crate::faults::Fault;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Caller, Client, Config, Error, Ino, NodeId, errno};
@@ -38,7 +38,7 @@ const USERS: [&str; 2] = ["user", "look"];
 
 /// The progress of replacing a NameNode, which gets a new disk and a new identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Renewed {
+enum Replacement {
     /// The disk is lost, and the new node replaces the old member.
     Lost(usize),
     /// The old member must be removed first.
@@ -59,10 +59,10 @@ pub struct Group {
     world: World,
     io: Io,
     namenodes: usize,
-    renewed: Rc<Cell<Option<Renewed>>>,
+    renewed: Rc<Cell<Option<Replacement>>>,
     /// The task that performs the replacement.
     renewing: Rc<Cell<Option<JoinHandle<()>>>>,
-    rotten: Rc<RefCell<corruption::Rotten>>,
+    corruption: Rc<RefCell<corruption::Corruption>>,
     /// A mutant: a NameNode that loses its disk returns under its old identity.
     pub made_again: bool,
     reads: Reads,
@@ -105,7 +105,7 @@ impl Group {
             namenodes,
             renewed: Rc::default(),
             renewing: Rc::default(),
-            rotten: Rc::default(),
+            corruption: Rc::default(),
             made_again: false,
             reads,
             nodes: Rc::new(RefCell::new(nodes)),
@@ -132,7 +132,7 @@ impl Group {
             namenodes,
             renewed: Rc::default(),
             renewing: Rc::default(),
-            rotten: Rc::default(),
+            corruption: Rc::default(),
             nodes: Rc::new(RefCell::new((0..namenodes).map(|_| None).collect())),
             numbers: Rc::new(RefCell::new(numbers.collect())),
             root: Some(self.addrs()),
@@ -199,22 +199,22 @@ impl Group {
             true => part::NAMENODE,
             false => part::DATANODE,
         };
-        self.with_badge(&self.host(at), part, number.context("no such node")?)
+        self.with_certificate(&self.host(at), part, number.context("no such node")?)
     }
 
     /// A client host with an admin certificate.
     pub fn user(&self, host: &str) -> Result<Io> {
-        self.with_badge(host, part::ADMIN, 1)
+        self.with_certificate(host, part::ADMIN, 1)
     }
 
     /// A host that knows the CA's fingerprint but has no certificate.
-    pub fn newcomer(&self, host: &str) -> Result<Io> {
+    pub fn unenrolled_host(&self, host: &str) -> Result<Io> {
         let keys = Keys::newcomer(self.authority.fingerprint())?;
         Ok(self.world.node(host).with_keys(Arc::new(keys)))
     }
 
     /// A host with a certificate for this role and ID.
-    pub fn with_badge(&self, host: &str, part: &str, number: u64) -> Result<Io> {
+    pub fn with_certificate(&self, host: &str, part: &str, number: u64) -> Result<Io> {
         let (io, part) = (self.world.node(host), part.to_owned());
         let own = self.authority.credentials(&io, &Badge { part, number })?;
         Ok(io.with_keys(Arc::new(Keys::new(&[own])?)))
@@ -249,7 +249,7 @@ impl Group {
     /// Restarts a node. If it rejects a corrupted disk, it is replaced.
     async fn start_again(&self, at: usize) -> Result<()> {
         match self.start_one(at).await {
-            Err(why) if self.is_rotten(at) => {
+            Err(why) if self.is_corrupted(at) => {
                 self.world
                     .note(&format!("{} refuses: {why:#}", self.host(at)));
                 self.note_replaced();
@@ -284,7 +284,7 @@ impl Group {
                 Some(root) if !Folder::is_made(&io, &config.data).await => {
                     partition::found(&io, &config.data, root).await?;
                 }
-                _ => found_at_first(&io, &config.data, 64 << 10).await?,
+                _ => bootstrap_once(&io, &config.data, 64 << 10).await?,
             }
             io.create_dir_all(&config.data).await?;
             let authority = self.authority.to_pem();
@@ -338,21 +338,21 @@ impl Group {
 
     /// The member that this node replaces, or 0.
     fn replaces(&self, at: usize) -> NodeId {
-        match self.renewed.get() == Some(Renewed::Lost(at)) {
+        match self.renewed.get() == Some(Replacement::Lost(at)) {
             true => first_id(at),
             false => NodeId(0),
         }
     }
 
     fn has_new_disk(&self, at: usize) -> bool {
-        [Renewed::Lost(at), Renewed::Left(at)]
+        [Replacement::Lost(at), Replacement::Left(at)]
             .map(Some)
             .contains(&self.renewed.get())
     }
 
     async fn admin(&self) -> Result<Client> {
         let config = Config::new(self.addrs(), "admin");
-        let io = self.with_badge("admin", part::ADMIN, 2)?;
+        let io = self.with_certificate("admin", part::ADMIN, 2)?;
         Ok(Client::connect(io, config).await?)
     }
 
@@ -387,14 +387,14 @@ impl Group {
     async fn renew(&self) -> Result<()> {
         match self.renewed.get() {
             None => Ok(()),
-            Some(Renewed::Lost(at) | Renewed::Left(at)) => self.admit(at).await,
-            Some(Renewed::Leaves(at)) => {
+            Some(Replacement::Lost(at) | Replacement::Left(at)) => self.admit(at).await,
+            Some(Replacement::Leaves(at)) => {
                 self.remove(at).await?;
                 self.world.note(&format!("{} has left", self.host(at)));
                 self.world.crash_and_lose_disk(&self.host(at));
                 self.renew_number(at);
                 self.set(at, None);
-                self.renewed.set(Some(Renewed::Left(at)));
+                self.renewed.set(Some(Replacement::Left(at)));
                 self.start_one(at).await?;
                 self.admit(at).await
             }
@@ -403,7 +403,7 @@ impl Group {
 
     /// Removes a NameNode and adds a new one at its address. If faults prevent that, [`Group::calm`] completes it.
     async fn rejoin(&self, at: usize) {
-        self.renewed.set(Some(Renewed::Leaves(at)));
+        self.renewed.set(Some(Replacement::Leaves(at)));
         if let Err(why) = self.renew().await {
             self.world
                 .note(&format!("{} is not renewed yet: {why:#}", self.host(at)));
@@ -416,7 +416,7 @@ impl Group {
         self.world.crash_and_lose_disk(&self.host(at));
         self.renew_number(at);
         self.set(at, None);
-        self.renewed.set(Some(Renewed::Lost(at)));
+        self.renewed.set(Some(Replacement::Lost(at)));
         if self.made_again {
             plant(nonce.map(Mistake::MadeAgainAs));
         }
@@ -450,19 +450,19 @@ impl Group {
         })
     }
 
-    fn everybody(&self) -> Vec<String> {
+    fn all_hosts(&self) -> Vec<String> {
         let nodes = self.hosts.borrow().clone();
         nodes.into_iter().chain(USERS.map(str::to_owned)).collect()
     }
 
     fn alone(&self, host: &str) {
-        for other in self.everybody().iter().filter(|other| *other != host) {
+        for other in self.all_hosts().iter().filter(|other| *other != host) {
             self.world.partition(host, other, true);
         }
     }
 
     fn join_all(&self) {
-        let all = self.everybody();
+        let all = self.all_hosts();
         for a in &all {
             for b in all.iter().filter(|b| *b != a) {
                 self.world.cut(a, b, false);
@@ -471,7 +471,7 @@ impl Group {
     }
 
     /// Injects a fault. A fault that does not apply, such as crashing a stopped node, is ignored.
-    pub fn harm(&self, fault: Fault) {
+    pub fn inject(&self, fault: Fault) {
         let world = &self.world;
         match fault {
             Fault::Crash(at, unsynced, down_ms) if self.runs(at) => {
@@ -497,10 +497,14 @@ impl Group {
                 self.renewing.set(Some(task));
             }
             Fault::Rot(at, which) if at < self.namenodes => {
-                self.later(0, async move |group| group.rot_namenode(at, which).await);
+                self.later(0, async move |group| {
+                    group.corrupt_namenode(at, which).await
+                });
             }
             Fault::Rot(at, which) => {
-                self.later(0, async move |group| group.rot_replicas(at, which).await);
+                self.later(0, async move |group| {
+                    group.corrupt_replicas(at, which).await
+                });
             }
             Fault::Cut(a, b) => world.cut(&self.host(a), &self.host(b), true),
             Fault::Part(a, b) => world.partition(&self.host(a), &self.host(b), true),
@@ -609,7 +613,7 @@ impl Group {
         }
         let mut ended = self.ended().await?;
         // A node with a new disk must contact the others, so it starts last.
-        ended.sort_by_key(|at| self.has_new_disk(*at) || self.is_rotten(*at));
+        ended.sort_by_key(|at| self.has_new_disk(*at) || self.is_corrupted(*at));
         for at in ended {
             self.crash(at, Unsynced::Random);
             self.start_again(at).await?;

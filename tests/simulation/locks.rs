@@ -83,7 +83,7 @@ async fn work(world: &World) -> Result<()> {
             ended = programs.join_next() => ended.context("no program")???,
             () = fate.sleep(Duration::from_secs(2)) => {
                 let at = usize::try_from(fate.random_u64() % 3)?;
-                group.harm(Fault::Crash(at, Unsynced::Random, fate.random_u64() % 1_500));
+                group.inject(Fault::Crash(at, Unsynced::Random, fate.random_u64() % 1_500));
             }
         }
     }

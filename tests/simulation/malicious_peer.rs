@@ -82,13 +82,13 @@ async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
         part: part::USER.to_owned(),
         number,
     };
-    let newcomer = group.newcomer("thief")?;
-    let given = ask_admission(&newcomer, &group.addrs(), &badge, &token, minute).await?;
-    Ok(newcomer.with_keys(Arc::new(Keys::new(&[given.credentials])?)))
+    let unenrolled_host = group.unenrolled_host("thief")?;
+    let given = ask_admission(&unenrolled_host, &group.addrs(), &badge, &token, minute).await?;
+    Ok(unenrolled_host.with_keys(Arc::new(Keys::new(&[given.credentials])?)))
 }
 
 /// Performs the client handshake. Returns the session if it is accepted.
-async fn greet(io: &Io, stream: &mut Stream) -> Option<u64> {
+async fn handshake(io: &Io, stream: &mut Stream) -> Option<u64> {
     let hello = ToNameNode::Hello {
         cluster: None,
         peer: Peer::Client {
@@ -140,7 +140,7 @@ async fn visit(io: &Io, addr: &str, part: &str, strange: &[Vec<u8>], fit: &[Vec<
         return 0;
     };
     let is_greeted = !io.random_u64().is_multiple_of(4) && part == part::NAMENODE;
-    if is_greeted && greet(io, &mut stream).await.is_none() {
+    if is_greeted && handshake(io, &mut stream).await.is_none() {
         return 0;
     }
     let (mut seq, mut answers) = (0, 0);
@@ -282,7 +282,7 @@ fn aimed_at_blocks(cluster: ClusterId, blocks: &[u64]) -> Vec<ToDataNode> {
     all
 }
 
-async fn crowd(io: &Io, addr: &str) {
+async fn flood(io: &Io, addr: &str) {
     let mut all = Vec::new();
     for _ in 0..CROWD {
         if let Ok(stream) = io.connect(addr, part::NAMENODE, SOON).await {
@@ -308,10 +308,10 @@ async fn attack(world: &World) -> Result<()> {
     }
     let thieves = [
         world.node("thief"),
-        group.newcomer("thief")?,
+        group.unenrolled_host("thief")?,
         user(&group, &owner, 70_001).await?,
         user(&group, &owner, 72_001).await?,
-        group.with_badge("thief", part::DATANODE, 74_001)?,
+        group.with_certificate("thief", part::DATANODE, 74_001)?,
     ];
     let before = tables(&owner).await?;
     let numbers = async |query: &str| -> Result<Vec<u64>> {
@@ -359,13 +359,13 @@ async fn attack(world: &World) -> Result<()> {
             anyhow::Ok(())
         };
         let crowded = visited % 50 == 7;
-        let harm = async {
+        let inject = async {
             heard += visit(thief, &addr, part, &all, fit).await;
             if crowded {
-                crowd(thief, &addr).await;
+                flood(thief, &addr).await;
             }
         };
-        let (worked, ()) = tokio::join!(biased; work, harm);
+        let (worked, ()) = tokio::join!(biased; work, inject);
         worked.with_context(|| format!("beside visit {visited}"))?;
     }
     ensure!(served == VISITS, "{served}");
@@ -402,7 +402,7 @@ fn malicious_peer_changes_nothing_and_delays_no_client() -> Result<()> {
 }
 
 /// Whether an idle connection stays open for a second.
-async fn stands(io: Io, addr: String) -> bool {
+async fn stays_open(io: Io, addr: String) -> bool {
     let Ok(mut stream) = io.connect(&addr, part::NAMENODE, SOON).await else {
         return false;
     };
@@ -416,10 +416,10 @@ fn unauthenticated_connections_are_limited() -> Result<()> {
     let world = World::new(9);
     world.run(async {
         let group = Group::start(&world, 1, 1).await?;
-        let thief = group.newcomer("thief")?;
+        let thief = group.unenrolled_host("thief")?;
         let mut crowd = tokio::task::JoinSet::new();
         for _ in 0..1_000 {
-            crowd.spawn_local(stands(thief.clone(), group.addr(0)));
+            crowd.spawn_local(stays_open(thief.clone(), group.addr(0)));
         }
         let standing = crowd.join_all().await.into_iter().filter(|s| *s).count();
         ensure!((200..=256).contains(&standing), "{standing}");
@@ -454,7 +454,7 @@ fn idle_unauthenticated_connections_yield_to_authenticated_peers() -> Result<()>
 }
 
 /// Connects as an observer, which may stay idle.
-async fn look_on(io: &Io, addr: &str) -> Result<Stream> {
+async fn connect_observer(io: &Io, addr: &str) -> Result<Stream> {
     let mut stream = io.connect(addr, part::NAMENODE, SOON).await?;
     let hello = ToNameNode::Hello {
         cluster: None,
@@ -485,7 +485,7 @@ fn large_messages_in_flight_are_limited_per_certificate() -> Result<()> {
         frame.pop();
         let (mut all, mut taken) = (Vec::new(), 0);
         for _ in 0..6 {
-            let mut stream = look_on(&io, &group.addr(0)).await?;
+            let mut stream = connect_observer(&io, &group.addr(0)).await?;
             let sent = io.timeout(5 * SOON, stream.write_all(&frame)).await;
             taken += usize::from(matches!(sent, Ok(Ok(()))));
             all.push(stream);
@@ -505,7 +505,7 @@ fn open_queries_are_limited_per_certificate() -> Result<()> {
         let io = group.user("user")?;
         let (mut all, mut refused) = (Vec::new(), 0);
         for _ in 0..2 {
-            let mut stream = look_on(&io, &group.addr(0)).await?;
+            let mut stream = connect_observer(&io, &group.addr(0)).await?;
             for req in 1..=130 {
                 let query = ToNameNode::Query {
                     req,
@@ -582,7 +582,9 @@ fn revoked_certificate_soon_loses_read_access() -> Result<()> {
         make(&owner, "file", 0o644).await?;
         let io = user(&group, &owner, 70_001).await?;
         let mut stream = io.connect(&group.addr(0), part::NAMENODE, SOON).await?;
-        greet(&io, &mut stream).await.context("it is not let in")?;
+        handshake(&io, &mut stream)
+            .await
+            .context("it is not let in")?;
         let path = vec![b"file".to_vec()];
         let base = Ino::ROOT;
         let find = ToNameNode::Read {
@@ -606,7 +608,10 @@ fn revoked_certificate_soon_loses_read_access() -> Result<()> {
         ensure!(reads(&io, owner.cluster(), at).await?.is_none());
         owner.revoke(&Caller::default(), 70_001).await?;
         let mut next = io.connect(&group.addr(0), part::NAMENODE, SOON).await?;
-        ensure!(greet(&io, &mut next).await.is_none(), "it is let in again");
+        ensure!(
+            handshake(&io, &mut next).await.is_none(),
+            "it is let in again"
+        );
         // Let the revocation reach the DataNodes.
         io.sleep(Duration::from_secs(1)).await;
         let cut = reads(&io, owner.cluster(), at).await;

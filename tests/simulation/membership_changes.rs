@@ -1,6 +1,6 @@
 //! Which membership changes the leader refuses, and how clients and DataNodes follow the others.
 
-use crate::cluster::{BLOCK, found_at_first, until};
+use crate::cluster::{BLOCK, bootstrap_once, until};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, Error, NodeId, errno};
 use boomfs_datanode::DataNode;
@@ -32,7 +32,7 @@ impl NameNodes {
             ..boomfs_namenode::Config::new("/namenode", addr(number))
         };
         if config.join.is_empty() {
-            found_at_first(&io, &config.data, BLOCK as u64).await?;
+            bootstrap_once(&io, &config.data, BLOCK as u64).await?;
         }
         Ok(Server::start_local(io, config).await?)
     }

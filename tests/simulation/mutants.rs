@@ -14,7 +14,7 @@ const SEEDS: u64 = 500;
 
 /// The name of each mutant, a seed that kills it, and the mutation (`None` is [`Group::made_again`]). The seed only
 /// saves time: if it is outdated, the test searches, and prints the new one with `--nocapture`.
-const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
+const MUTANTS: &[(&str, u64, Option<Mistake>)] = &[
     (
         "promises and votes are told before they are stored",
         179,
@@ -62,11 +62,11 @@ const MISTAKES: &[(&str, u64, Option<Mistake>)] = &[
 ];
 
 /// Runs one seed with a mutant and returns the failure, if any.
-fn shows(mistake: Option<Mistake>, seed: u64) -> Option<String> {
-    plant(mistake);
+fn shows(mutant: Option<Mistake>, seed: u64) -> Option<String> {
+    plant(mutant);
     let run = Run {
         datanodes: 0,
-        made_again: mistake.is_none(),
+        made_again: mutant.is_none(),
         ..Run::new(seed, None)
     };
     let shows = failure(&run);
@@ -103,12 +103,12 @@ fn diverged_follower_stops() -> Result<()> {
 fn server_mutants_are_detected() -> Result<()> {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
     ensure!(
-        MISTAKES.iter().any(|(name, ..)| name.contains(&only)),
+        MUTANTS.iter().any(|(name, ..)| name.contains(&only)),
         "BOOMFS_MISTAKE={only} matches nothing"
     );
     let mut missed = Vec::new();
-    for (name, known, mistake) in MISTAKES.iter().filter(|(name, ..)| name.contains(&only)) {
-        let how = |seed| shows(*mistake, seed).map(|why| (seed, why));
+    for (name, known, mutant) in MUTANTS.iter().filter(|(name, ..)| name.contains(&only)) {
+        let how = |seed| shows(*mutant, seed).map(|why| (seed, why));
         match how(*known).or_else(|| first(1..=SEEDS, how)) {
             Some((seed, why)) => {
                 let line = why.lines().next().unwrap_or_default();

@@ -53,7 +53,7 @@ async fn outage(world: &World) -> Result<[Duration; 2]> {
     io.sleep(Duration::from_secs(1)).await;
     let left = usize::try_from(io.random_u64() % 3)?;
     for at in (0..3).filter(|at| *at != left) {
-        group.harm(Fault::Crash(at, Unsynced::Random, DEAD));
+        group.inject(Fault::Crash(at, Unsynced::Random, DEAD));
     }
     io.sleep(Duration::from_millis(DEAD)).await;
     let began = io.mono_ns();

@@ -49,7 +49,7 @@ fn errno_of<T>(result: Result<T, Error>) -> i32 {
 }
 
 /// A cluster with a partition at `/up/p`.
-struct Two {
+struct TwoGroups {
     io: Io,
     root: Group,
     other: Group,
@@ -57,8 +57,8 @@ struct Two {
     admin: Client,
 }
 
-impl Two {
-    async fn start(world: &World, namenodes: usize, datanodes: usize) -> Result<Two> {
+impl TwoGroups {
+    async fn start(world: &World, namenodes: usize, datanodes: usize) -> Result<TwoGroups> {
         let root = Group::start(world, namenodes, datanodes).await?;
         let io = root.user("user")?;
         let admin = Client::connect(io.clone(), Config::new(root.addrs(), "admin")).await?;
@@ -66,7 +66,7 @@ impl Two {
         let top = admin.mkdir(&ROOT, &at("/up/p"), 0o777).await?.ino;
         let other = root.start_beside(namenodes).await?;
         other.attach(top).await?;
-        Ok(Two {
+        Ok(TwoGroups {
             io,
             root,
             other,
@@ -92,7 +92,7 @@ impl Two {
         self.admin
             .make_token(&ROOT, &token, role, 60 * SECOND, Some(limits))
             .await?;
-        let io = self.root.newcomer("user")?;
+        let io = self.root.unenrolled_host("user")?;
         let given = ask_admission(&io, &self.other.addrs(), &badge, &token, 10 * SECOND).await?;
         let io = io.with_keys(Arc::new(Keys::new(&[given.credentials])?));
         Ok((
@@ -102,9 +102,12 @@ impl Two {
     }
 }
 
-fn with_two(datanodes: usize, test: impl AsyncFnOnce(&World, Two) -> Result<()>) -> Result<()> {
+fn with_two(
+    datanodes: usize,
+    test: impl AsyncFnOnce(&World, TwoGroups) -> Result<()>,
+) -> Result<()> {
     let world = World::new(1);
-    world.run(async { test(&world, Two::start(&world, 1, datanodes).await?).await })
+    world.run(async { test(&world, TwoGroups::start(&world, 1, datanodes).await?).await })
 }
 
 async fn put(client: &Client, caller: &Caller, at: &At, replication: u32) -> Result<Ino> {
@@ -133,7 +136,7 @@ async fn check_contents(client: &Client, ino: Ino) -> Result<()> {
 }
 
 /// Both groups and the DataNodes suffer the faults of `failover.rs` at once, while clients work in both.
-async fn trouble(world: &World) -> Result<()> {
+async fn inject_faults(world: &World) -> Result<()> {
     let fate = world.node("fate");
     let plan = |datanodes| faults::plan(&fate, 3, datanodes, 4_000, faults::DRIFT).into_iter();
     let mut plan: Vec<_> = plan(3)
@@ -141,13 +144,13 @@ async fn trouble(world: &World) -> Result<()> {
         .chain(plan(0).map(|fault| (fault, true)))
         .collect();
     plan.sort_by_key(|(planned, _)| planned.at_ms);
-    let Two {
+    let TwoGroups {
         io,
         root,
         other,
         top,
         admin,
-    } = Two::start(world, 3, 3).await?;
+    } = TwoGroups::start(world, 3, 3).await?;
     admin.close().await?;
     let both = [Ino::ROOT, top].map(|ground| {
         Arc::new(Shared::new(
@@ -180,7 +183,7 @@ async fn trouble(world: &World) -> Result<()> {
             "{:?}, in the other partition: {in_other}",
             planned.fault
         ));
-        if in_other { &other } else { &root }.harm(planned.fault);
+        if in_other { &other } else { &root }.inject(planned.fault);
     }
     root.calm().await?;
     other.calm().await?;
@@ -204,7 +207,7 @@ async fn trouble(world: &World) -> Result<()> {
     for shared in &both {
         check_histories(world, shared, &root).await?;
     }
-    root.is_mended().await?;
+    root.until_repaired().await?;
     root.settle().await?;
     other.settle().await
 }
@@ -217,7 +220,10 @@ fn two_groups_on_shared_datanodes_lose_nothing() -> Result<()> {
     );
     let fails = |seed| {
         let world = World::new(seed);
-        world.run(trouble(&world)).err().map(|why| (seed, why))
+        world
+            .run(inject_faults(&world))
+            .err()
+            .map(|why| (seed, why))
     };
     match first(from..=from + count - 1, fails) {
         Some((seed, why)) => bail!("BOOMFS_SIM_SEED={seed}: {why:#}"),
@@ -227,7 +233,7 @@ fn two_groups_on_shared_datanodes_lose_nothing() -> Result<()> {
 
 #[test]
 fn only_an_empty_directory_outside_quotas_and_partitions_is_attached() -> Result<()> {
-    with_two(0, async |_, Two { admin, other, .. }| {
+    with_two(0, async |_, TwoGroups { admin, other, .. }| {
         let dir = async |path| anyhow::Ok(admin.mkdir(&ROOT, &at(path), 0o755).await?.ino);
         let add = async |dir, group| {
             errno_of(
@@ -432,7 +438,7 @@ fn a_datanode_with_the_last_replica_of_another_partition_is_not_removed() -> Res
         let index = (1..3)
             .find(|index| two.root.addr(*index) == holder.addr)
             .context("no such DataNode")?;
-        two.root.harm(Fault::Crash(index, Unsynced::Kept, 40_000));
+        two.root.inject(Fault::Crash(index, Unsynced::Kept, 40_000));
         two.io.sleep(15 * SECOND).await;
         assert_eq!(
             errno_of(two.admin.remove_datanode(&ROOT, holder.node, false).await),
@@ -446,8 +452,8 @@ fn a_datanode_with_the_last_replica_of_another_partition_is_not_removed() -> Res
             .await?;
         two.io.sleep(10 * SECOND).await;
         two.root
-            .harm(Fault::Crash(index, Unsynced::Kept, 1_000_000));
-        two.other.harm(Fault::Crash(0, Unsynced::Kept, 50_000));
+            .inject(Fault::Crash(index, Unsynced::Kept, 1_000_000));
+        two.other.inject(Fault::Crash(0, Unsynced::Kept, 50_000));
         two.io.sleep(15 * SECOND).await;
         assert_eq!(
             errno_of(two.admin.remove_datanode(&ROOT, holder.node, false).await),
@@ -466,11 +472,11 @@ fn a_datanode_with_the_last_replica_of_another_partition_is_not_removed() -> Res
 fn a_partition_works_without_the_root_partition() -> Result<()> {
     with_two(3, async |_, two| {
         let old = put(&two.admin, &ROOT, &at("/up/p/old"), 0).await?;
-        two.root.harm(Fault::Crash(0, Unsynced::Kept, 1_000_000));
+        two.root.inject(Fault::Crash(0, Unsynced::Kept, 1_000_000));
         for index in 1..4 {
-            two.root.harm(Fault::Crash(index, Unsynced::Lost, 100));
+            two.root.inject(Fault::Crash(index, Unsynced::Lost, 100));
         }
-        two.other.harm(Fault::Crash(0, Unsynced::Lost, 100));
+        two.other.inject(Fault::Crash(0, Unsynced::Lost, 100));
         two.io.sleep(5 * SECOND).await;
         check_contents(&two.admin, old).await?;
         put(
@@ -525,7 +531,7 @@ fn an_unlock_flushes_the_files_of_other_partitions() -> Result<()> {
 
 #[test]
 fn a_query_covers_all_partitions_or_fails() -> Result<()> {
-    with_two(0, async |_, Two { admin, other, .. }| {
+    with_two(0, async |_, TwoGroups { admin, other, .. }| {
         for path in ["/a", "/up/p/b", "/c", "/up/p/d"] {
             admin
                 .create(&ROOT, &at(path), CreateFile::file(0o644))
@@ -565,7 +571,7 @@ fn a_query_covers_all_partitions_or_fails() -> Result<()> {
         assert_eq!(catch_up().await?, 4);
         admin.unlink(&ROOT, &at("/up/p/b")).await?;
         assert_eq!(catch_up().await?, 3);
-        other.harm(Fault::Crash(0, Unsynced::Kept, 40_000));
+        other.inject(Fault::Crash(0, Unsynced::Kept, 40_000));
         let failure = rows(names).await.err().context("a partial result")?;
         assert!(
             failure.to_string().starts_with("partition /up/p: "),

@@ -29,7 +29,7 @@ fn at(base: Ino, path: &str) -> At {
 
 /// How a step gives its file the final name.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Method {
     Rename,
     RenameOpen,
     RenameLarge,
@@ -42,24 +42,24 @@ enum Way {
 }
 
 /// These leave the directories in the client's cache.
-const CACHED: [Way; 6] = [
-    Way::Rename,
-    Way::RenameOpen,
-    Way::RenameLarge,
-    Way::Link,
-    Way::Symlink,
-    Way::Replace,
+const CACHED: [Method; 6] = [
+    Method::Rename,
+    Method::RenameOpen,
+    Method::RenameLarge,
+    Method::Link,
+    Method::Symlink,
+    Method::Replace,
 ];
-const LAST: [Way; 4] = [
-    Way::Rename,
-    Way::LinkUnnamed,
-    Way::Exchange,
-    Way::RenameParent,
+const LAST: [Method; 4] = [
+    Method::Rename,
+    Method::LinkUnnamed,
+    Method::Exchange,
+    Method::RenameParent,
 ];
 
-impl Way {
+impl Method {
     fn contents(self, step: usize) -> Vec<u8> {
-        let length = if matches!(self, Way::RenameLarge) {
+        let length = if matches!(self, Method::RenameLarge) {
             BLOCK + 1000
         } else {
             3000
@@ -152,15 +152,15 @@ impl Maildir {
         self.client.rename(&ROOT, &from, &to, false, false).await
     }
 
-    async fn publish(&self, step: usize, way: Way, release_ms: u64) -> Result<()> {
+    async fn publish(&self, step: usize, way: Method, release_ms: u64) -> Result<()> {
         let (client, name, contents) = (&self.client, step.to_string(), way.contents(step));
         let (from, to) = (at(self.tmp, &name), at(self.new, &name));
         let writer = match way {
-            Way::LinkUnnamed => {
+            Method::LinkUnnamed => {
                 let file = client.tmpfile(&ROOT, self.tmp, 0o644.into()).await?;
                 self.open(file.ino, &contents).await?
             }
-            Way::RenameParent => {
+            Method::RenameParent => {
                 let dir = client.mkdir(&ROOT, &from, 0o755).await?.ino;
                 self.write(&at(dir, "file"), &contents).await?
             }
@@ -168,10 +168,12 @@ impl Maildir {
         };
         let ino = writer.ino();
         let mut open = Some(writer);
-        if let Some(writer) = open.take_if(|_| !matches!(way, Way::RenameOpen | Way::LinkUnnamed)) {
+        if let Some(writer) =
+            open.take_if(|_| !matches!(way, Method::RenameOpen | Method::LinkUnnamed))
+        {
             self.close(writer, release_ms).await?;
         }
-        if matches!(way, Way::Replace | Way::Exchange) {
+        if matches!(way, Method::Replace | Method::Exchange) {
             let placeholder = CreateFile {
                 kind: Kind::Fifo,
                 ..CreateFile::file(0o644)
@@ -179,13 +181,13 @@ impl Maildir {
             client.create(&ROOT, &to, placeholder).await?;
         }
         match way {
-            Way::Link | Way::LinkUnnamed => client.link(&ROOT, ino, &to).await?,
-            Way::Symlink => {
+            Method::Link | Method::LinkUnnamed => client.link(&ROOT, ino, &to).await?,
+            Method::Symlink => {
                 client
                     .symlink(&ROOT, &to, format!("../tmp/{name}").as_bytes())
                     .await?
             }
-            Way::Exchange => client.rename(&ROOT, &to, &from, false, true).await?,
+            Method::Exchange => client.rename(&ROOT, &to, &from, false, true).await?,
             _ => self.rename(&name, &name).await?,
         };
         if let Some(writer) = open {
@@ -195,14 +197,14 @@ impl Maildir {
     }
 
     /// Returns how many steps were published. They must be complete, and a prefix of all operations.
-    async fn check(&self, reader: &Client, ways: &[Way]) -> Result<usize> {
+    async fn check(&self, reader: &Client, ways: &[Method]) -> Result<usize> {
         let find = async |place: At| match reader.lookup(&ROOT, &place, true).await {
             Err(error) if error.errno() == errno::ENOENT => Ok(None),
             found => found.map(Some),
         };
         let mut published = 0;
         for (step, way) in ways.iter().enumerate() {
-            let inside = if matches!(way, Way::RenameParent) {
+            let inside = if matches!(way, Method::RenameParent) {
                 "file"
             } else {
                 ""
@@ -241,7 +243,7 @@ async fn crash_clients(world: &World, seed: u64) -> Result<()> {
         let name = format!("user{number}");
         let maildir =
             Maildir::start(world, &cluster, &name, (number % 8 < 4).then_some(&other)).await?;
-        let mut ways: Vec<Way> = (0..4)
+        let mut ways: Vec<Method> = (0..4)
             .filter_map(|_| CACHED.get(numbers.below(6) as usize).copied())
             .collect();
         ways.push(last);
@@ -251,7 +253,7 @@ async fn crash_clients(world: &World, seed: u64) -> Result<()> {
         let is_synced = number == 12;
         if is_synced {
             maildir.client.settle_closed().await?;
-        } else if matches!(last, Way::Rename) {
+        } else if matches!(last, Method::Rename) {
             maildir
                 .io
                 .sleep(Duration::from_millis(numbers.below(30)))
@@ -300,7 +302,7 @@ fn with_maildir(test: impl AsyncFnOnce(&World, &Maildir, &Client) -> Result<()>)
 #[test]
 fn a_rename_does_not_block_its_caller_and_adds_no_command() -> Result<()> {
     with_maildir(async |_, maildir, other| {
-        let (ways, client) = ([Way::Rename; 20], &maildir.client);
+        let (ways, client) = ([Method::Rename; 20], &maildir.client);
         let (began_ns, commands) = (maildir.io.mono_ns(), client.traffic().commands);
         for (step, way) in ways.iter().enumerate() {
             maildir.publish(step, *way, 0).await?;
@@ -317,7 +319,7 @@ fn a_rename_does_not_block_its_caller_and_adds_no_command() -> Result<()> {
 #[test]
 fn data_overtakes_a_full_queue() -> Result<()> {
     with_maildir(async |_, maildir, other| {
-        maildir.publish(0, Way::Rename, 100).await?;
+        maildir.publish(0, Method::Rename, 100).await?;
         for number in 0..1100 {
             // Alternating inodes keep the commands from being merged.
             let dir = if number % 2 == 0 {
@@ -331,7 +333,7 @@ fn data_overtakes_a_full_queue() -> Result<()> {
                 .await?;
         }
         maildir.client.settle_closed().await?;
-        ensure!(maildir.check(other, &[Way::Rename]).await? == 1);
+        ensure!(maildir.check(other, &[Method::Rename]).await? == 1);
         Ok(())
     })
 }
@@ -388,7 +390,7 @@ fn a_file_that_cannot_be_stored_gets_no_new_name() -> Result<()> {
         maildir
             .close(maildir.write(&at(maildir.tmp, "late"), b"lost").await?, 0)
             .await?;
-        let ways = [Way::Rename, Way::Link];
+        let ways = [Method::Rename, Method::Link];
         for (step, way) in ways.iter().enumerate() {
             maildir.publish(step, *way, 0).await?;
         }
@@ -419,7 +421,7 @@ fn a_file_that_is_still_being_written_holds_up_no_rename() -> Result<()> {
             anyhow::bail!("the rename waited for the writer to stop")
         };
         let publish = async {
-            maildir.publish(0, Way::Rename, 0).await?;
+            maildir.publish(0, Method::Rename, 0).await?;
             log.flush().await?;
             drop(closing);
             Ok(client.settle_closed().await?)

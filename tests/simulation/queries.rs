@@ -115,7 +115,7 @@ fn queries_survive_a_frozen_leader_unless_partly_read() -> Result<()> {
         io.sleep(SECOND).await;
 
         let (_, leader) = client.status().await?.ballot.context("no leader")?;
-        group.harm(Fault::Pause(usize::try_from(leader.0)? - 1, 60_000));
+        group.inject(Fault::Pause(usize::try_from(leader.0)? - 1, 60_000));
         let again = io.timeout(5 * SECOND, page(&mut watch)).await??;
         ensure!(again.restarted && again.added == [r#"["a"]"#], "{again:?}");
         let gap = page(&mut changes).await?;

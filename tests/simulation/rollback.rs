@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// What follows the overwrite that the snapshot lacks.
 #[derive(Clone, Copy, Debug)]
-enum Then {
+enum NextStep {
     Fsync,
     Fdatasync,
     Close,
@@ -20,10 +20,10 @@ enum Then {
 #[test]
 fn a_replica_from_before_an_overwrite_is_never_read() -> Result<()> {
     for then in [
-        Then::Fsync,
-        Then::Fdatasync,
-        Then::Close,
-        Then::IdlePipeline,
+        NextStep::Fsync,
+        NextStep::Fdatasync,
+        NextStep::Close,
+        NextStep::IdlePipeline,
     ] {
         let world = World::new(21);
         world
@@ -43,12 +43,12 @@ fn a_replica_from_before_an_overwrite_is_never_read() -> Result<()> {
                 writer.write_at(0, pattern(3, 5_000).into()).await?;
                 user.files.insert("f".to_owned(), pattern(3, 5_000));
                 match then {
-                    Then::Fsync => writer.fsync().await?,
-                    Then::Fdatasync => writer.fdatasync().await?,
-                    Then::IdlePipeline => user.io.sleep(Duration::from_secs(20)).await,
-                    Then::Close => {}
+                    NextStep::Fsync => writer.fsync().await?,
+                    NextStep::Fdatasync => writer.fdatasync().await?,
+                    NextStep::IdlePipeline => user.io.sleep(Duration::from_secs(20)).await,
+                    NextStep::Close => {}
                 }
-                if matches!(then, Then::Close) {
+                if matches!(then, NextStep::Close) {
                     writer.close().await?;
                     cluster.roll_back(2, &snapshot).await?;
                 } else {
@@ -102,7 +102,7 @@ fn an_overwrite_in_a_directory_over_its_quota_outdates_old_replicas() -> Result<
 
 /// What lies between the loss of an acknowledged overwrite and the `fsync`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Meanwhile {
+enum Interruption {
     Nothing,
     IdlePipeline,
     /// The last overwritten range is written again, so only an earlier one shows the loss.
@@ -111,7 +111,7 @@ enum Meanwhile {
     Closed,
 }
 
-async fn lose_overwrite(world: &World, rolled_back: u32, meanwhile: Meanwhile) -> Result<()> {
+async fn lose_overwrite(world: &World, rolled_back: u32, meanwhile: Interruption) -> Result<()> {
     let mut cluster = Cluster::start(world, 3).await?;
     let mut user = User::new(world, &cluster).await?;
     user.create("f").await?;
@@ -131,17 +131,17 @@ async fn lose_overwrite(world: &World, rolled_back: u32, meanwhile: Meanwhile) -
     writer.write_at(19_000, pattern(3, 1_000).into()).await?;
     writer.flush().await?;
     let open = match meanwhile {
-        Meanwhile::Closed => writer.close().await.map(|()| None)?,
+        Interruption::Closed => writer.close().await.map(|()| None)?,
         _ => Some(writer),
     };
     for (node, snapshot) in (1..).zip(&snapshots) {
         cluster.roll_back(node, snapshot).await?;
     }
     match (&open, meanwhile) {
-        (Some(writer), Meanwhile::SameRange) => {
+        (Some(writer), Interruption::SameRange) => {
             writer.write_at(19_000, pattern(3, 1_000).into()).await?;
         }
-        (_, Meanwhile::IdlePipeline) => user.io.sleep(Duration::from_secs(20)).await,
+        (_, Interruption::IdlePipeline) => user.io.sleep(Duration::from_secs(20)).await,
         _ => {}
     }
     let synced = user.client.sync_file(&user.caller, ino).await;
@@ -162,7 +162,7 @@ async fn lose_overwrite(world: &World, rolled_back: u32, meanwhile: Meanwhile) -
 
 #[test]
 fn fsync_succeeds_only_on_replicas_that_kept_an_acknowledged_overwrite() -> Result<()> {
-    use Meanwhile::{Closed, IdlePipeline, Nothing, SameRange};
+    use Interruption::{Closed, IdlePipeline, Nothing, SameRange};
     for rolled_back in [2, 3] {
         for meanwhile in [Nothing, IdlePipeline, SameRange, Closed] {
             let world = World::new(22);

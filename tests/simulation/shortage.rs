@@ -76,7 +76,7 @@ async fn run(world: &World, namenodes: usize) -> Result<()> {
     // A power cut shows whether a retried sync really stored its data.
     io.sleep(Duration::from_secs(5)).await;
     for at in 0..hosts.len() {
-        group.harm(Fault::Crash(at, Unsynced::Lost, 1));
+        group.inject(Fault::Crash(at, Unsynced::Lost, 1));
     }
     group.calm().await?;
     check_histories(world, &shared, &group).await?;

@@ -77,7 +77,7 @@ async fn work(world: &World) -> Result<()> {
 }
 
 /// Runs the workload with a seed.
-fn worked(seed: u64) -> Result<World> {
+fn run_workload(seed: u64) -> Result<World> {
     let world = World::new(seed);
     let done = world.run(work(&world));
     done.with_context(|| format!("with seed {seed}"))?;
@@ -86,15 +86,15 @@ fn worked(seed: u64) -> Result<World> {
 
 #[test]
 fn run_is_deterministic() -> Result<()> {
-    let first = worked(1)?;
+    let first = run_workload(1)?;
     println!(
         "{:?} of virtual time, {} lines of trace",
         first.elapsed(),
         first.trace().lines().count()
     );
-    trace::same(&first.trace(), &worked(1)?.trace())?;
+    trace::same(&first.trace(), &run_workload(1)?.trace())?;
     ensure!(
-        first.trace() != worked(2)?.trace(),
+        first.trace() != run_workload(2)?.trace(),
         "another seed is the same run"
     );
     Ok(())

@@ -341,7 +341,7 @@ fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
 }
 
 /// Loads a certificate for outgoing connections.
-fn as_who(file: &std::path::Path) -> Result<(Io, Credentials)> {
+fn load_identity(file: &std::path::Path) -> Result<(Io, Credentials)> {
     let own = keyring::read(file)?.with_context(|| file.display().to_string())?;
     let keys = Keys::new(std::slice::from_ref(&own))?;
     Ok((Io::real().with_keys(Arc::new(keys)), own))
@@ -376,7 +376,7 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
         // Neither plaintext nor a DataNode certificate can open a session.
         let errno = refused(Client::connect(Io::real(), config()).await)?;
         ensure!(errno == errno::EACCES, "{errno}");
-        let (datanode, _) = as_who(&up.data.join("datanode-1/certificate.pem"))?;
+        let (datanode, _) = load_identity(&up.data.join("datanode-1/certificate.pem"))?;
         let errno = refused(Client::connect(datanode.clone(), config()).await)?;
         ensure!(errno == errno::EACCES, "{errno}");
         // A DataNode certificate cannot obtain other certificates.
@@ -387,7 +387,7 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
         let asked = boomfs_client::ask_admission(&datanode, &all, &badge, b"", MINUTE).await;
         let why = asked.err().context("it was let in")?;
         ensure!(why.errno() == errno::EACCES, "{why}");
-        let (person, _) = as_who(&up.data.join("client.pem"))?;
+        let (person, _) = load_identity(&up.data.join("client.pem"))?;
         let client = Client::connect(person, config()).await?;
         let user = Caller {
             uid: 7,

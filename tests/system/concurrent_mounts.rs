@@ -187,7 +187,7 @@ const STATES: [State; 5] = [
     State::Locked,
 ];
 
-type Act = fn(&Path) -> io::Result<String>;
+type Action = fn(&Path) -> io::Result<String>;
 
 fn done(result: io::Result<()>) -> io::Result<String> {
     result.map(|()| String::new())
@@ -206,7 +206,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// The operations of the other mount.
-const ACTS: [(&str, Act); 24] = [
+const ACTIONS: [(&str, Action); 24] = [
     ("read", |d| fs::read_to_string(d.join("f"))),
     ("look", |d| {
         let meta = fs::metadata(d.join("f"))?;
@@ -283,7 +283,7 @@ const ACTS: [(&str, Act); 24] = [
 struct Pair {
     state: State,
     name: &'static str,
-    act: Act,
+    act: Action,
     directory: String,
     open: Option<File>,
 }
@@ -292,7 +292,7 @@ struct Pair {
 fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
     let mut pairs = Vec::new();
     for state in STATES {
-        for (name, act) in ACTS {
+        for (name, act) in ACTIONS {
             let directory = format!("{state:?} {name}");
             pairs.push(Pair {
                 state,

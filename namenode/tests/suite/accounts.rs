@@ -8,14 +8,14 @@ fn set_account(name: &str, uid: Option<i64>) -> Command {
     cmd("set_account", 0, "", [s(name), list(identity)])
 }
 
-fn find(c: &mut Real, op: &str, key: &str, value: Value) -> String {
-    let answer = c.ask(op, 0, "", vec![list([s(key), value])]);
+fn find(c: &mut Driver, op: &str, key: &str, value: Value) -> String {
+    let answer = c.read_request(op, 0, "", vec![list([s(key), value])]);
     answer.unwrap().unwrap()[1].to_string()
 }
 
 #[test]
 fn names_and_ids_map_both_ways() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     c.ok(a, set_account("spark", Some(7)));
     c.ok(a, set_account("alias", Some(7)));
@@ -46,15 +46,18 @@ fn names_and_ids_map_both_ways() {
 
 #[test]
 fn a_credential_ends_by_expiry_revocation_or_the_removal_of_its_account() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     let issue = |name, seconds| cmd("issue_credential", 0, "", [s(name), i(seconds * SECOND)]);
     assert_eq!(c.err(a, issue("spark", 1)), "ENOENT");
     c.ok(a, set_account("spark", Some(7)));
     let ids = [2, 100, 100].map(|seconds| c.ok(a, issue("spark", seconds))[1].clone());
-    let valid = |c: &mut Real| {
-        ids.clone()
-            .map(|id| c.ask("credential", 0, "", vec![id]).unwrap().is_ok())
+    let valid = |c: &mut Driver| {
+        ids.clone().map(|id| {
+            c.read_request("credential", 0, "", vec![id])
+                .unwrap()
+                .is_ok()
+        })
     };
     assert_eq!(valid(&mut c), [true, true, true]);
     c.pass(3);

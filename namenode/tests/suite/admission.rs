@@ -1,10 +1,10 @@
-//! Who is let in, and who is not any more.
+//! Enrollment, renewal and revocation of certificates.
 
 use crate::driver::*;
 use overlog::Value;
 
-/// Who asks for a certificate.
-struct New {
+/// A peer that requests a certificate.
+struct Applicant {
     badge: &'static str,
     shown: i64,
     token: &'static str,
@@ -14,8 +14,8 @@ struct New {
 }
 
 /// A guest with this token.
-fn guest(token: &'static str, part: &'static str, number: i64, key: &'static str) -> New {
-    New {
+fn guest(token: &'static str, part: &'static str, number: i64, key: &'static str) -> Applicant {
+    Applicant {
         badge: "",
         shown: 0,
         token,
@@ -25,17 +25,17 @@ fn guest(token: &'static str, part: &'static str, number: i64, key: &'static str
     }
 }
 
-/// Somebody with a certificate already, which has the number 9.
-fn friend(badge: &'static str, part: &'static str, number: i64) -> New {
-    New {
+/// A peer that already has a certificate, with the ID 9.
+fn enrolled(badge: &'static str, part: &'static str, number: i64) -> Applicant {
+    Applicant {
         badge,
         shown: 9,
         ..guest("", part, number, "k")
     }
 }
 
-/// How somebody is refused who asks, if so.
-fn asks(c: &mut Real, conn: &str, new: New) -> Vec<String> {
+/// Requests a certificate and returns the errors.
+fn enrollment_errors(c: &mut Driver, conn: &str, new: Applicant) -> Vec<String> {
     c.arrival += 1;
     let mut row = vec![i(c.arrival), Value::addr(conn), s(new.badge), i(new.shown)];
     row.extend([s(new.token), s(new.part), i(new.number), s(new.key)]);
@@ -54,7 +54,7 @@ fn make_limited(token: &str, part: &str, limits: Value) -> Command {
 
 #[test]
 fn users_and_guests_are_bound_before_the_handshake_completes() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let limits = |of: Value, dir, read_only| list([of, i(dir), b(read_only), b(false)]);
     let user = |uid| list([i(uid), i(uid), none()]);
@@ -71,10 +71,13 @@ fn users_and_guests_are_bound_before_the_handshake_completes() {
     }
     let nowhere = make_limited("t", "guest", limits(none(), 99, false));
     assert_eq!(c.err(&mut a, nowhere), "ENOTDIR");
-    // Who can let others in does not get round the limits.
-    assert_eq!(asks(&mut c, "x", friend("admin", "user", 7)), ["EACCES"]);
+    // An administrator cannot request a user certificate without limits.
+    assert_eq!(
+        enrollment_errors(&mut c, "x", enrolled("admin", "user", 7)),
+        ["EACCES"]
+    );
     c.ok(&mut a, make_limited("t", "user", limits(user(5), 0, false)));
-    assert!(asks(&mut c, "y", guest("t", "user", 7, "k")).is_empty());
+    assert!(enrollment_errors(&mut c, "y", guest("t", "user", 7, "k")).is_empty());
     c.sent.clear();
     c.arrival += 1;
     let row = vec![i(c.arrival), Value::addr("z"), i(0), i(78), s("b"), i(7)];
@@ -86,10 +89,10 @@ fn users_and_guests_are_bound_before_the_handshake_completes() {
 
 #[test]
 fn session_is_resumed_only_by_its_creator() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let a = c.client("a");
     let session = c.rows("session")[0].clone();
-    let greets = |c: &mut Real, conn: &str, nonce: Value| {
+    let greets = |c: &mut Driver, conn: &str, nonce: Value| {
         c.arrival += 1;
         let name = s("thief");
         let row = vec![
@@ -109,10 +112,10 @@ fn session_is_resumed_only_by_its_creator() {
 
 #[test]
 fn join_token_is_single_use_for_one_role_and_expires() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     assert_eq!(
-        asks(&mut c, "x", guest("t", "datanode", 1, "k1")),
+        enrollment_errors(&mut c, "x", guest("t", "datanode", 1, "k1")),
         ["EACCES"]
     );
     assert_eq!(
@@ -121,18 +124,24 @@ fn join_token_is_single_use_for_one_role_and_expires() {
     );
     assert_eq!(c.err(&mut a, make_token("t", "king")), "EINVAL");
     c.ok(&mut a, make_token("t", "datanode"));
-    assert_eq!(asks(&mut c, "y", guest("t", "mount", 1, "k1")), ["EACCES"]);
-    assert!(asks(&mut c, "z", guest("t", "datanode", 1, "k1")).is_empty());
-    assert_eq!(c.got("z", "admit"), 1);
-    // Its answer may have been lost.
-    assert!(asks(&mut c, "z2", guest("t", "datanode", 1, "k1")).is_empty());
     assert_eq!(
-        asks(&mut c, "w", guest("t", "datanode", 2, "k2")),
+        enrollment_errors(&mut c, "y", guest("t", "mount", 1, "k1")),
+        ["EACCES"]
+    );
+    assert!(enrollment_errors(&mut c, "z", guest("t", "datanode", 1, "k1")).is_empty());
+    assert_eq!(c.count_sent("z", "admit"), 1);
+    // Its answer may have been lost.
+    assert!(enrollment_errors(&mut c, "z2", guest("t", "datanode", 1, "k1")).is_empty());
+    assert_eq!(
+        enrollment_errors(&mut c, "w", guest("t", "datanode", 2, "k2")),
         ["EACCES"]
     );
     c.ok(&mut a, make_token("u", "mount"));
     c.pass(61);
-    assert_eq!(asks(&mut c, "v", guest("u", "mount", 3, "k3")), ["EACCES"]);
+    assert_eq!(
+        enrollment_errors(&mut c, "v", guest("u", "mount", 3, "k3")),
+        ["EACCES"]
+    );
     let mut b = c.client("b");
     c.ok(&mut b, make_token("w", "mount"));
     assert_eq!(c.rows("token").len(), 1, "old ones go");
@@ -140,17 +149,17 @@ fn join_token_is_single_use_for_one_role_and_expires() {
 
 #[test]
 fn administrator_issues_tokens_until_revoked() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     for (at, part) in ["datanode", "mount", "namenode", "user"].iter().enumerate() {
-        let asked = asks(&mut c, &format!("x{at}"), friend(part, "datanode", 8));
+        let asked = enrollment_errors(&mut c, &format!("x{at}"), enrolled(part, "datanode", 8));
         assert_eq!(asked, ["EACCES"], "{part}");
     }
-    assert!(asks(&mut c, "y", friend("admin", "datanode", 8)).is_empty());
+    assert!(enrollment_errors(&mut c, "y", enrolled("admin", "datanode", 8)).is_empty());
     assert_eq!(c.column("certificate", 0), [8]);
     let revoke = |number| cmd("revoke", 0, "", [i(number)]);
     assert_eq!(c.err(&mut a, revoke(9).by(5, 5, &[])), "EPERM");
-    let hello = |c: &mut Real, conn: &str| {
+    let hello = |c: &mut Driver, conn: &str| {
         c.arrival += 1;
         let row = vec![i(c.arrival), Value::addr(conn), i(0), i(77), s("b"), i(9)];
         c.feed("hello_client", row);
@@ -165,67 +174,77 @@ fn administrator_issues_tokens_until_revoked() {
     assert!(c.rows("token").is_empty());
     assert_eq!(c.refusals("b"), ["EACCES"], "it is cut off");
     assert_eq!(hello(&mut c, "b2"), ["EACCES"]);
-    assert_eq!(c.got("b2", "welcome_client"), 0);
+    assert_eq!(c.count_sent("b2", "welcome_client"), 0);
     // Nor does it get another certificate.
-    assert_eq!(asks(&mut c, "z", friend("admin", "mount", 10)), ["EACCES"]);
+    assert_eq!(
+        enrollment_errors(&mut c, "z", enrolled("admin", "mount", 10)),
+        ["EACCES"]
+    );
 }
 
 #[test]
 fn renewal_issues_a_certificate_for_the_same_principal() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     c.ok(&mut a, make_token("t", "datanode"));
-    assert!(asks(&mut c, "x", guest("t", "datanode", 80, "k1")).is_empty());
+    assert!(enrollment_errors(&mut c, "x", guest("t", "datanode", 80, "k1")).is_empty());
     c.datanode("d", 40);
-    let again = |part, number| New {
+    let again = |part, number| Applicant {
         badge: part,
         shown: number,
         ..guest("", part, number, "k2")
     };
-    assert!(asks(&mut c, "y", again("datanode", 80)).is_empty());
-    assert_eq!(c.got("y", "admit"), 1);
+    assert!(enrollment_errors(&mut c, "y", again("datanode", 80)).is_empty());
+    assert_eq!(c.count_sent("y", "admit"), 1);
     // One that the founder made, who wrote nothing down.
-    assert!(asks(&mut c, "z", again("namenode", 99)).is_empty());
-    let other = New {
+    assert!(enrollment_errors(&mut c, "z", again("namenode", 99)).is_empty());
+    let other = Applicant {
         shown: 99,
         ..again("datanode", 80)
     };
-    assert_eq!(asks(&mut c, "w", other), ["EACCES"]);
+    assert_eq!(enrollment_errors(&mut c, "w", other), ["EACCES"]);
     // A DataNode's goes with the DataNode.
     assert_eq!(c.err(&mut a, cmd("revoke", 0, "", [i(80)])), "EINVAL");
     c.ok(&mut a, make_token("u", "datanode"));
-    assert!(asks(&mut c, "s", guest("u", "datanode", 90, "k3")).is_empty());
+    assert!(enrollment_errors(&mut c, "s", guest("u", "datanode", 90, "k3")).is_empty());
     let node = c.datanode("e", 45);
     let remove = cmd("remove_datanode", 0, "", [i(node), b(true)]);
     c.feed("closed", vec![Value::addr("e")]);
     c.pass(11);
     let mut a = c.client("aa");
     c.ok(&mut a, remove);
-    assert_eq!(asks(&mut c, "r", again("datanode", 90)), ["EACCES"]);
+    assert_eq!(
+        enrollment_errors(&mut c, "r", again("datanode", 90)),
+        ["EACCES"]
+    );
 }
 
 #[test]
 fn certificate_ids_are_unique() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     c.datanode("d", 40);
     for number in [80, 81] {
-        let new = friend("admin", "datanode", number);
-        assert_eq!(asks(&mut c, "x", new).last().unwrap(), "EACCES", "{number}");
+        let new = enrolled("admin", "datanode", number);
+        assert_eq!(
+            enrollment_errors(&mut c, "x", new).last().unwrap(),
+            "EACCES",
+            "{number}"
+        );
     }
     c.ok(&mut a, make_token("t", "datanode"));
-    assert!(asks(&mut c, "y", guest("t", "datanode", 5, "mine")).is_empty());
+    assert!(enrollment_errors(&mut c, "y", guest("t", "datanode", 5, "mine")).is_empty());
     // A DataNode is removed with both numbers that have its nonce.
-    let twin = asks(&mut c, "v", friend("admin", "datanode", 4));
+    let twin = enrollment_errors(&mut c, "v", enrolled("admin", "datanode", 4));
     assert_eq!(twin, ["EACCES"]);
-    // Somebody who has seen the token and the number.
+    // A peer that has seen the token and the ID.
     assert_eq!(
-        asks(&mut c, "z", guest("t", "datanode", 5, "theirs")),
+        enrollment_errors(&mut c, "z", guest("t", "datanode", 5, "theirs")),
         ["EACCES"]
     );
     c.ok(&mut a, make_token("u", "datanode"));
     assert_eq!(
-        asks(&mut c, "w", guest("u", "datanode", 5, "theirs")),
+        enrollment_errors(&mut c, "w", guest("u", "datanode", 5, "theirs")),
         ["EACCES"]
     );
 }
@@ -233,8 +252,8 @@ fn certificate_ids_are_unique() {
 /// T9.
 #[test]
 fn sessions_are_limited_per_certificate() {
-    let mut c = Real::new(3);
-    let hello = |c: &mut Real, number: i64, badge: i64| {
+    let mut c = Driver::new(3);
+    let hello = |c: &mut Driver, number: i64, badge: i64| {
         c.arrival += 1;
         let conn = Value::addr(format!("c{number}"));
         c.row(
@@ -269,28 +288,34 @@ fn sessions_are_limited_per_certificate() {
 
 #[test]
 fn id_of_the_bootstrap_node_is_never_issued() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     c.arrival += 1;
     let row = vec![i(c.arrival), Value::addr("f"), i(0), i(78), s("b"), i(7)];
     c.feed("hello_client", row);
     let mut a = c.client("a");
     c.ok(&mut a, make_token("t", "mount"));
-    assert_eq!(asks(&mut c, "x", guest("t", "mount", 7, "k")), ["EACCES"]);
-    assert!(asks(&mut c, "y", guest("t", "mount", 8, "k")).is_empty());
+    assert_eq!(
+        enrollment_errors(&mut c, "x", guest("t", "mount", 7, "k")),
+        ["EACCES"]
+    );
+    assert!(enrollment_errors(&mut c, "y", guest("t", "mount", 8, "k")).is_empty());
     // It is renewed as any other.
-    let again = New {
+    let again = Applicant {
         badge: "admin",
         shown: 7,
         ..guest("", "admin", 7, "k2")
     };
-    assert!(asks(&mut c, "z", again).is_empty());
+    assert!(enrollment_errors(&mut c, "z", again).is_empty());
     assert_eq!(c.column("certificate", 0), [7, 8]);
 }
 
 #[test]
 fn enrollment_fields_are_limited_in_length() {
-    let mut c = Real::new(3);
-    assert_eq!(asks(&mut c, "x", guest("t", "king", 7, "k")), ["EINVAL"]);
+    let mut c = Driver::new(3);
+    assert_eq!(
+        enrollment_errors(&mut c, "x", guest("t", "king", 7, "k")),
+        ["EINVAL"]
+    );
     for (length, refusals) in [(255, 0), (256, 1)] {
         let (conn, name) = (format!("c{length}"), "n".repeat(length));
         c.arrival += 1;
@@ -311,8 +336,8 @@ fn enrollment_fields_are_limited_in_length() {
 /// T3, T5. What a certificate may not do any more, a session that began with it does not with another one.
 #[test]
 fn session_stays_bound_to_its_certificate() {
-    let mut c = Real::new(3);
-    let hello = |c: &mut Real, conn: &str, session: i64, badge: i64| {
+    let mut c = Driver::new(3);
+    let hello = |c: &mut Driver, conn: &str, session: i64, badge: i64| {
         c.arrival += 1;
         let row = [
             i(c.arrival),
@@ -330,22 +355,22 @@ fn session_stays_bound_to_its_certificate() {
     assert!(hello(&mut c, "y", session, 7).is_empty());
     for (conn, session) in [("z", session), ("w", 0)] {
         assert_eq!(hello(&mut c, conn, session, 8), ["ESTALE"]);
-        assert_eq!(c.got(conn, "welcome_client"), 0);
+        assert_eq!(c.count_sent(conn, "welcome_client"), 0);
     }
 }
 
 #[test]
 fn a_token_expires_while_the_time_of_the_log_is_ahead() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     c.decide(list([i(c.wall + 100 * 86_400 * SECOND), none()]));
     c.ok(&mut a, make_token("early", "mount"));
     c.ok(&mut a, make_token("late", "mount"));
     c.pass(59);
-    assert!(asks(&mut c, "x", guest("early", "mount", 10, "k1")).is_empty());
+    assert!(enrollment_errors(&mut c, "x", guest("early", "mount", 10, "k1")).is_empty());
     c.pass(3);
     assert_eq!(
-        asks(&mut c, "y", guest("late", "mount", 20, "k2")),
+        enrollment_errors(&mut c, "y", guest("late", "mount", 20, "k2")),
         ["EACCES"]
     );
 }

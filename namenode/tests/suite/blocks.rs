@@ -1,4 +1,4 @@
-//! Blocks of files: where they go, their generations and lengths, and the lease that one needs to change them.
+//! Block placement, generations and lengths, and the lease that protects them.
 
 #[path = "blocks/leases.rs"]
 mod leases;
@@ -10,15 +10,15 @@ use overlog::Row;
 const BLOCK: i64 = 65_536;
 
 /// Three DataNodes and a client.
-fn cluster() -> (Real, Client, Vec<i64>) {
-    let mut c = Real::new(3);
+fn cluster() -> (Driver, Client, Vec<i64>) {
+    let mut c = Driver::new(3);
     let nodes = (1..=3).map(|n| c.datanode(&format!("d{n}"), n)).collect();
     let client = c.client("a");
     (c, client, nodes)
 }
 
 /// A file of this client, with its lease.
-fn file(c: &mut Real, a: &mut Client) -> i64 {
+fn file(c: &mut Driver, a: &mut Client) -> i64 {
     c.attr(a, create_with(1, "f", true, true, 0)).ino
 }
 
@@ -61,12 +61,12 @@ fn resize(ino: i64, size: i64) -> Command {
 }
 
 /// A block at this offset, written on all nodes and committed with this length.
-fn written(c: &mut Real, a: &mut Client, ino: i64, offset: i64, length: i64) -> Block {
+fn written(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, length: i64) -> Block {
     let block = added(c, a, add(ino, offset, &[]));
     for (conn, node) in members(c, &block.nodes) {
         c.received(&conn, node, &[(block.block, block.generation, length)], &[]);
     }
-    let size = c.look(ino).unwrap().size.max(offset + length);
+    let size = c.attr_of(ino).unwrap().size.max(offset + length);
     c.attr(
         a,
         commit(ino, size, &[(block.block, block.generation, length)]),
@@ -74,12 +74,12 @@ fn written(c: &mut Real, a: &mut Client, ino: i64, offset: i64, length: i64) -> 
     block
 }
 
-fn added(c: &mut Real, a: &mut Client, command: Command) -> Block {
+fn added(c: &mut Driver, a: &mut Client, command: Command) -> Block {
     Block::from(c.ok(a, command).as_slice())
 }
 
 /// Connections of nodes.
-fn members(c: &mut Real, nodes: &[i64]) -> Vec<(String, i64)> {
+fn members(c: &mut Driver, nodes: &[i64]) -> Vec<(String, i64)> {
     let conn =
         |row: &Vec<overlog::Value>| String::from_utf8(row[1].as_bytes().unwrap().to_vec()).unwrap();
     let rows = c.rows("node");
@@ -93,9 +93,9 @@ fn sorted(mut nodes: Vec<i64>) -> Vec<i64> {
 }
 
 /// `fileblock` of a file: offset and length of each block.
-fn layout(c: &mut Real, ino: i64) -> Vec<(i64, i64)> {
+fn layout(c: &mut Driver, ino: i64) -> Vec<(i64, i64)> {
     let payload = c
-        .ask("locate", ino, "", vec![i(0), i(1 << 40)])
+        .read_request("locate", ino, "", vec![i(0), i(1 << 40)])
         .unwrap()
         .unwrap();
     let mut blocks: Vec<(i64, i64)> = payload[3]
@@ -138,7 +138,7 @@ fn a_new_block_goes_to_as_many_live_nodes_as_the_file_wants() {
             .count(),
         0
     );
-    assert_eq!(c.look(f).unwrap().allocated, 0);
+    assert_eq!(c.attr_of(f).unwrap().allocated, 0);
     assert_eq!(c.column("usage", 1), [1]);
     let mut two = create_with(1, "two", true, true, 0);
     two.args[6] = i(2);
@@ -184,7 +184,7 @@ fn create_allocates_the_first_block() {
     // A file that is there gets none.
     assert_eq!(c.ok(&mut a, create_with_block(1, "f")).len(), 2);
     // Nor does one where no DataNode is: it is made all the same.
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     assert_eq!(c.ok(&mut a, create_with_block(1, "f")).len(), 2);
 }
@@ -317,7 +317,7 @@ fn a_hole_is_an_absent_row() {
     let (mut c, mut a, _) = cluster();
     let f = file(&mut c, &mut a);
     written(&mut c, &mut a, f, 2 * BLOCK, 100);
-    let attr = c.look(f).unwrap();
+    let attr = c.attr_of(f).unwrap();
     assert_eq!((attr.size, attr.allocated), (2 * BLOCK + 100, 100));
     assert_eq!(layout(&mut c, f), [(2 * BLOCK, 100)]);
     let longer = c.attr(&mut a, commit(f, 10 * BLOCK, &[]));
@@ -388,7 +388,7 @@ fn empty_block_without_replicas_gets_new_targets() {
     let again = added(&mut c, &mut a, add(f, 0, &[]));
     assert_eq!(sorted(again.nodes), nodes);
     assert_ne!(again.block, block.block);
-    // One that somebody has is there, though nothing was committed.
+    // A block with a replica exists, although nothing was committed.
     c.received("d1", nodes[0], &[(again.block, 1, 10)], &[]);
     let same = added(&mut c, &mut a, add(f, 0, &[]));
     assert_eq!((same.block, same.nodes), (again.block, nodes[..1].to_vec()));
@@ -403,7 +403,10 @@ fn only_replicas_of_the_current_generation_are_returned() {
     c.received("d2", nodes[1], &[(block.block, 2, 100)], &[]);
     c.ok(&mut a, adopt(f, block.block, 2, &nodes[1..2]));
     assert_eq!(added(&mut c, &mut a, add(f, 0, &[])).nodes, nodes[1..2]);
-    let located = c.ask("locate", f, "", vec![i(0), i(100)]).unwrap().unwrap();
+    let located = c
+        .read_request("locate", f, "", vec![i(0), i(100)])
+        .unwrap()
+        .unwrap();
     assert_eq!(
         firsts(&located[3].as_list().unwrap()[0].as_list().unwrap()[4]),
         nodes[1..2]
@@ -464,7 +467,7 @@ fn stale_generations_are_refused() {
     // A length that was written under another generation is not the block's.
     assert_eq!(c.err(&mut a, commit(f, 200, &[(block, 1, 200)])), "ESTALE");
     assert_eq!(c.err(&mut a, commit(f, 200, &[(block, 4, 200)])), "ESTALE");
-    assert_eq!(c.look(f).unwrap().size, 100);
+    assert_eq!(c.attr_of(f).unwrap().size, 100);
     assert_eq!(c.attr(&mut a, commit(f, 200, &[(block, 3, 200)])).size, 200);
 }
 
@@ -494,7 +497,7 @@ fn blocks_of_other_files_are_refused() {
     assert_eq!(c.err(&mut a, commit(g, 10, &[(block, 1, 10)])), "ENOENT");
     assert_eq!(c.err(&mut a, commit(g, 10, &[(999, 1, 10)])), "ENOENT");
     assert_eq!(
-        (c.look(g).unwrap().size, layout(&mut c, f)),
+        (c.attr_of(g).unwrap().size, layout(&mut c, f)),
         (0, vec![(0, 100)])
     );
 }
@@ -508,7 +511,7 @@ fn commit_makes_lengths_and_times_visible() {
     let one = written(&mut c, &mut a, f, 0, BLOCK).block;
     let two = written(&mut c, &mut a, f, BLOCK, 10).block;
     assert_eq!(layout(&mut c, f), [(0, BLOCK), (BLOCK, 10)]);
-    let before = c.look(f).unwrap();
+    let before = c.attr_of(f).unwrap();
     let grown = c.attr(
         &mut a,
         commit(f, BLOCK + 50, &[(one, 1, BLOCK), (two, 1, 50)]),
@@ -548,7 +551,7 @@ fn a_length_fits_its_block_and_its_file() {
         );
     }
     assert_eq!(
-        (c.look(f).unwrap().size, layout(&mut c, f)),
+        (c.attr_of(f).unwrap().size, layout(&mut c, f)),
         (BLOCK + 100, vec![(0, 100), (BLOCK, 100)])
     );
     let full = c.attr(
@@ -588,10 +591,10 @@ fn punch_drops_whole_blocks_and_shortens_a_partial_one() {
     for n in 0..4 {
         written(&mut c, &mut a, f, n * BLOCK, BLOCK);
     }
-    let before = c.look(f).unwrap();
+    let before = c.attr_of(f).unwrap();
     // The block that the hole begins in becomes shorter; of the one that it ends in nothing can go.
     let holed = c.attr(&mut a, punch(f, BLOCK + 10, 3 * BLOCK + 10));
-    assert_eq!(holed, c.look(f).unwrap());
+    assert_eq!(holed, c.attr_of(f).unwrap());
     assert_eq!(
         (holed.size, holed.allocated),
         (4 * BLOCK, 2 * BLOCK + 10),
@@ -613,7 +616,7 @@ fn punch_drops_whole_blocks_and_shortens_a_partial_one() {
 
 #[test]
 fn block_copy_is_placed_on_the_holders_of_its_source() {
-    let mut c = Real::new(2);
+    let mut c = Driver::new(2);
     for n in 1..=6 {
         c.datanode(&format!("d{n}"), n);
     }
@@ -706,7 +709,7 @@ fn long_files_are_reaped_one_after_the_other() {
     let reaped = |batch: &overlog::Value| batch.to_string().matches("\"reap\"").count();
     let batches: Vec<_> = c.log.iter().map(reaped).filter(|n| *n > 0).collect();
     assert_eq!(batches, [2, 1]);
-    assert!(files.iter().all(|file| c.look(*file).is_err()));
+    assert!(files.iter().all(|file| c.attr_of(*file).is_err()));
     assert!(c.rows("fileblock").is_empty());
 }
 
@@ -716,10 +719,10 @@ fn out_of_range_numbers_are_refused() {
     let ino = file(&mut c, &mut a);
     let block = written(&mut c, &mut a, ino, 0, 100);
     let named = |length| (block.block, block.generation, length);
-    let before = c.look(ino).unwrap().allocated;
+    let before = c.attr_of(ino).unwrap().allocated;
     let twice = commit(ino, 100, &[named(100), named(0), named(1)]);
     assert_eq!(c.err(&mut a, twice), "EINVAL");
-    assert_eq!(c.look(ino).unwrap().allocated, before);
+    assert_eq!(c.attr_of(ino).unwrap().allocated, before);
     assert_eq!(c.err(&mut a, add(ino, i64::MAX - BLOCK + 1, &[])), "EFBIG");
     assert_eq!(c.err(&mut a, add(ino, 262_144 * BLOCK, &[])), "EFBIG");
     added(&mut c, &mut a, add(ino, 262_143 * BLOCK, &[]));

@@ -1,4 +1,4 @@
-//! DataNodes that do not come back, and new folders in the place of old ones.
+//! Removal of DataNodes, and new data directories that replace old ones.
 
 use crate::datanodes::{cluster, file, pass};
 use crate::driver::*;
@@ -9,7 +9,7 @@ fn remove(node: i64, force: bool) -> Command {
 }
 
 /// Says hello as a DataNode; how it was refused, if it was.
-pub fn refused(c: &mut Real, conn: &str, node: i64, nonce: i64, addr: &str) -> Vec<String> {
+pub fn refused(c: &mut Driver, conn: &str, node: i64, nonce: i64, addr: &str) -> Vec<String> {
     let room = i(1 << 40);
     let mut hello = vec![i(c.arrival + 1), Value::addr(conn), i(node), i(nonce), i(9)];
     hello.extend([s(addr), room.clone(), room, s("host"), s("default")]);
@@ -32,7 +32,7 @@ fn removed_datanode_cannot_rejoin() {
     assert_eq!((c.rows("datanode_at").len(), c.rows("node").len()), (2, 2));
     assert_eq!(refused(&mut c, "x", gone, 3, "d3:1"), ["ENODEV"]);
     assert_eq!(c.rows("datanode").len(), 2);
-    // Another folder may be there now, and nobody waits for the old one.
+    // Another data directory may now use the address, and the old one is not waited for.
     c.restart();
     for (at, (conn, node)) in nodes[..2].iter().enumerate() {
         c.datanode_at(conn, *node, at as i64 + 1, &format!("{conn}:1"));
@@ -86,11 +86,11 @@ fn new_directory_at_a_known_address_waits_for_removal_of_the_old_one() {
     assert_eq!(refused(&mut c, "y", 0, 8, "d1:1"), ["EEXIST"]);
     assert_eq!((c.slot, c.rows("greeting").len()), (slot, 0));
     // The address is free as soon as the old one is known to be elsewhere.
-    c.greet("z", old, 1, "host:7");
-    let new = c.greet("x", 0, 8, "d1:1");
+    c.register("z", old, 1, "host:7");
+    let new = c.register("x", 0, 8, "d1:1");
     assert!(new > old);
     pass(&mut c, &a, &nodes[1..], 12);
     assert_eq!(refused(&mut c, "y", 0, 9, "host:7"), ["EEXIST"]);
     c.ok(&mut a, remove(old, false));
-    assert!(c.greet("y", 0, 9, "host:7") > new);
+    assert!(c.register("y", 0, 9, "host:7") > new);
 }

@@ -11,8 +11,8 @@ pub type Nodes = Vec<(String, i64)>;
 const FOREIGN: i64 = 1 << 53;
 
 /// Nodes that have reported nothing, a client, and a store that has settled.
-pub fn cluster(replication: i64, count: i64) -> (Real, Client, Nodes) {
-    let mut c = Real::new(replication);
+pub fn cluster(replication: i64, count: i64) -> (Driver, Client, Nodes) {
+    let mut c = Driver::new(replication);
     let nodes = (1..=count)
         .map(|n| (format!("d{n}"), c.datanode(&format!("d{n}"), n)))
         .collect();
@@ -23,7 +23,7 @@ pub fn cluster(replication: i64, count: i64) -> (Real, Client, Nodes) {
 }
 
 /// A closed file of one block that these nodes have.
-pub fn file(c: &mut Real, a: &mut Client, name: &str, nodes: &[(String, i64)]) -> i64 {
+pub fn file(c: &mut Driver, a: &mut Client, name: &str, nodes: &[(String, i64)]) -> i64 {
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
     let block = Block::from(
         c.ok(a, cmd("add_block", ino, "", [i(0), none()]))
@@ -39,7 +39,7 @@ pub fn file(c: &mut Real, a: &mut Client, name: &str, nodes: &[(String, i64)]) -
 }
 
 /// Time passes; everybody else is heard of.
-pub fn pass(c: &mut Real, a: &Client, alive: &[(String, i64)], seconds: i64) {
+pub fn pass(c: &mut Driver, a: &Client, alive: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
         c.pass(1);
         // One run for all heartbeats, because checking the invariants makes every run expensive.
@@ -62,12 +62,12 @@ fn beat(conn: &str, node: i64, free: i64) -> Vec<Value> {
 }
 
 /// Nodes that are alive.
-fn up(c: &mut Real) -> Vec<i64> {
+fn up(c: &mut Driver) -> Vec<i64> {
     c.column("up", 0)
 }
 
-/// Who has a block, as a reader hears it.
-pub fn located(c: &mut Real, block: i64) -> Vec<i64> {
+/// The locations of a block that a reader receives.
+pub fn located(c: &mut Driver, block: i64) -> Vec<i64> {
     let ino = c
         .rows("block")
         .iter()
@@ -76,23 +76,23 @@ pub fn located(c: &mut Real, block: i64) -> Vec<i64> {
         .as_int()
         .unwrap();
     let payload = c
-        .ask("locate", ino, "", vec![i(0), i(1 << 40)])
+        .read_request("locate", ino, "", vec![i(0), i(1 << 40)])
         .unwrap()
         .unwrap();
     firsts(&payload[3].as_list().unwrap()[0].as_list().unwrap()[4])
 }
 
-fn under_replicated(c: &mut Real) -> Vec<i64> {
+fn under_replicated(c: &mut Driver) -> Vec<i64> {
     c.column("under_replicated", 0)
 }
 
-// Who they are.
+// Identity.
 
 #[test]
 fn a_new_node_is_registered_in_the_log() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let slot = c.slot;
-    let node = c.greet("d1", 0, 7, "host:1");
+    let node = c.register("d1", 0, 7, "host:1");
     assert_eq!(c.rows("datanode"), [vec![i(node), i(7)]]);
     assert_eq!((c.slot, up(&mut c)), (slot + 1, vec![node]));
     let row = &c.rows("node")[0];
@@ -106,15 +106,15 @@ fn a_new_node_is_registered_in_the_log() {
 
 #[test]
 fn repeated_handshake_keeps_the_datanode_id() {
-    let mut c = Real::new(3);
-    let node = c.greet("d1", 0, 7, "host:1");
+    let mut c = Driver::new(3);
+    let node = c.register("d1", 0, 7, "host:1");
     let slot = c.slot;
     // It did not hear its number.
-    assert_eq!(c.greet("d2", 0, 7, "host:1"), node);
+    assert_eq!(c.register("d2", 0, 7, "host:1"), node);
     // It restarted elsewhere.
-    assert_eq!(c.greet("d3", node, 7, "host:2"), node);
-    // Who has another folder is another one, whatever number it says.
-    c.says_hello("x", node, 8);
+    assert_eq!(c.register("d3", node, 7, "host:2"), node);
+    // A different data directory is a different DataNode, whatever ID it claims.
+    c.send_hello("x", node, 8);
     let refused = c.taken();
     assert!(refused.iter().all(|(event, _)| event != "welcome_datanode"));
     let refused = refused.iter().find(|(event, _)| event == "refuse");
@@ -125,17 +125,17 @@ fn repeated_handshake_keeps_the_datanode_id() {
     let row = &c.rows("node")[0];
     assert_eq!((&row[1], &row[2]), (&Value::addr("d3"), &s("host:2")));
     c.restart();
-    assert_eq!(c.greet("d4", node, 7, "host:2"), node);
+    assert_eq!(c.register("d4", node, 7, "host:2"), node);
     assert_eq!(up(&mut c), [node]);
     assert_eq!(
-        c.greet("d5", 0, 8, "host:3"),
+        c.register("d5", 0, 8, "host:3"),
         c.rows("datanode")[1][0].as_int().unwrap()
     );
 }
 
 #[test]
 fn duplicate_handshakes_in_one_run_register_a_datanode_once() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let hello = |conn: &str, arrival: i64, node: i64| {
         let room = i(1 << 40);
         vec![
@@ -158,8 +158,8 @@ fn duplicate_handshakes_in_one_run_register_a_datanode_once() {
     c.run(rows);
     assert_eq!(
         (
-            c.got("x", "welcome_datanode"),
-            c.got("y", "welcome_datanode")
+            c.count_sent("x", "welcome_datanode"),
+            c.count_sent("y", "welcome_datanode")
         ),
         (1, 1)
     );
@@ -181,7 +181,7 @@ fn duplicate_handshakes_in_one_run_register_a_datanode_once() {
 
 #[test]
 fn nodes_of_other_clusters_are_refused() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let room = i(1 << 40);
     let hello = vec![
         i(1),
@@ -283,9 +283,9 @@ fn unreported_block_is_located_without_datanodes() {
     let block = file(&mut c, &mut a, "f", &nodes);
     assert_eq!(located(&mut c, block), [nodes[0].1, nodes[1].1]);
     c.restart();
-    // The block and its length are known, and who has it is not: a client that finds nobody asks again.
+    // The block and its length are known, but not its locations: a client that gets none retries.
     assert_eq!(located(&mut c, block), Vec::<i64>::new());
-    c.greet("d2", nodes[1].1, 2, "host:1");
+    c.register("d2", nodes[1].1, 2, "host:1");
     assert_eq!(located(&mut c, block), Vec::<i64>::new());
     c.report("d2", nodes[1].1, (true, true), &[(block, 1, 100)]);
     assert_eq!(located(&mut c, block), [nodes[1].1]);
@@ -319,7 +319,7 @@ fn a_dead_node_comes_back() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let block = file(&mut c, &mut a, "f", &nodes);
     pass(&mut c, &a, &nodes[1..], 12);
-    c.greet("d1", nodes[0].1, 1, "host:1");
+    c.register("d1", nodes[0].1, 1, "host:1");
     assert_eq!(
         located(&mut c, block),
         [nodes[1].1],
@@ -362,7 +362,7 @@ fn reports_of_a_dead_datanode_are_ignored() {
         "what is not alive has nothing"
     );
     assert_eq!(c.rows("reported").len(), 1);
-    c.greet("d1", nodes[0].1, 1, "host:1");
+    c.register("d1", nodes[0].1, 1, "host:1");
     assert_eq!(located(&mut c, block), [nodes[1].1]);
 }
 
@@ -371,7 +371,7 @@ fn late_messages_on_a_replaced_connection_are_ignored() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let block = file(&mut c, &mut a, "f", &nodes);
     let node = nodes[0].1;
-    c.greet("d2", node, 1, "host:1");
+    c.register("d2", node, 1, "host:1");
     c.report("d2", node, (true, true), &[(block, 1, 100)]);
     let known = (c.rows("node"), c.rows("replica"));
     c.received("d1", node, &[(block, 2, 50)], &[]);
@@ -394,12 +394,12 @@ fn datanode_recovers_from_a_late_handshake_on_a_replaced_connection() {
     let block = file(&mut c, &mut a, "f", &nodes[..1]);
     let (conn, node) = &nodes[0];
     // It had left that one before it greeted on the one that it uses.
-    c.greet("left", *node, 1, "host:1");
+    c.register("left", *node, 1, "host:1");
     assert_eq!(c.rows("reported").len(), 1, "what greets has to report");
     c.sent.clear();
     c.beat(conn, *node);
     assert_eq!(c.refusals(conn), ["ESTALE"], "it has to greet again");
-    c.greet("d3", *node, 1, "host:1");
+    c.register("d3", *node, 1, "host:1");
     c.report("d3", *node, (true, true), &[(block, 1, 100)]);
     c.sent.clear();
     c.beat("d3", *node);
@@ -408,7 +408,7 @@ fn datanode_recovers_from_a_late_handshake_on_a_replaced_connection() {
     c.received("d3", *node, &[(block, 1, 100), (3, 1, 1)], &[]);
     c.pass(1);
     assert_eq!(c.deletions().len(), 1);
-    assert_eq!(c.got("d3", "order_delete"), 1);
+    assert_eq!(c.count_sent("d3", "order_delete"), 1);
 }
 
 #[test]
@@ -456,14 +456,14 @@ fn the_replicas_of_a_dead_datanode_are_forgotten_in_steps() {
     let (mut c, _, nodes) = cluster(1, 1);
     let node = nodes[0].1;
     let replicas = Vec::from_iter((FOREIGN..FOREIGN + 1_100).map(|block| (block, 1, 1)));
-    let state = |c: &mut Real| ["replica", "up", "dying"].map(|table| c.rows(table).len());
+    let state = |c: &mut Driver| ["replica", "up", "dying"].map(|table| c.rows(table).len());
     c.report("d1", node, (true, true), &replicas);
     c.pass(11);
     assert_eq!(state(&mut c), [588, 1, 1]);
     // A late report on the old connection is refused, but a new handshake ends the expiry.
     c.report("d1", node, (true, true), &replicas);
     assert_eq!(state(&mut c), [588, 1, 1]);
-    c.greet("d1", node, 1, "d1:1");
+    c.register("d1", node, 1, "d1:1");
     c.report("d1", node, (true, true), &replicas);
     c.pass(10);
     assert_eq!(state(&mut c), [1_100, 1, 0]);
@@ -476,7 +476,7 @@ fn the_replicas_of_a_dead_datanode_are_forgotten_in_steps() {
 // The start.
 
 /// Restarts a store in which block `f` should have two replicas and has one, and the store does not know `x`.
-fn restarted() -> (Real, Client, Nodes, i64) {
+fn restarted() -> (Driver, Client, Nodes, i64) {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let block = file(&mut c, &mut a, "f", &nodes[..1]);
     c.restart();
@@ -494,7 +494,7 @@ fn nothing_is_repaired_or_deleted_until_all_nodes_have_reported() {
     c.received("d1", nodes[0].1, &[(block, 1, 100), (3, 1, 1)], &[]);
     pass(&mut c, &a, &nodes[..2], 5);
     assert_eq!((c.copies(), c.deletions()), (vec![], vec![]));
-    c.greet("d3", nodes[2].1, 3, "host:3");
+    c.register("d3", nodes[2].1, 3, "host:3");
     pass(&mut c, &a, &nodes, 1);
     assert_eq!(
         (c.copies(), c.deletions()),
@@ -532,7 +532,7 @@ fn safe_mode_waits_30_s_for_an_absent_datanode() {
 fn safe_mode_lasts_while_a_report_arrives() {
     let (mut c, a, nodes, block) = restarted();
     c.datanode_at("d1", nodes[0].1, 1, "host:1");
-    c.greet("d2", nodes[1].1, 2, "host:2");
+    c.register("d2", nodes[1].1, 2, "host:2");
     c.report("d2", nodes[1].1, (true, false), &[]);
     pass(&mut c, &a, &nodes[..2], 35);
     assert_eq!(c.rows("settled").len(), 0);

@@ -1,19 +1,19 @@
-//! Directories that are lent to who makes them: others have them called back, and what was done there has its own time.
+//! Delegations of new directories: recall, return, and the timestamps of delegated commands.
 
 use crate::driver::*;
 
-fn lent_mkdir(base: i64, names: &str) -> Command {
+fn delegated_mkdir(base: i64, names: &str) -> Command {
     cmd("mkdir", base, names, [i(0o755), i(0), b(true)])
 }
 
-/// Two clients, and a directory that is lent to the first one.
-fn lent() -> (Real, Client, Client, i64) {
-    let mut c = Real::new(3);
+/// Two clients, and a directory that is delegated to the first.
+fn delegated() -> (Driver, Client, Client, i64) {
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let other = c.client("bb");
     let d = c.attr(&mut a, mkdir(1, "plain")).ino;
     assert_eq!(c.column("loan", 0), [] as [i64; 0], "{d} is not lent");
-    let d = c.ok(&mut a, lent_mkdir(1, "d"));
+    let d = c.ok(&mut a, delegated_mkdir(1, "d"));
     let d = Attr::from(&d[1]).ino;
     assert_eq!(c.column("loan", 0), [d]);
     (c, a, other, d)
@@ -21,7 +21,7 @@ fn lent() -> (Real, Client, Client, i64) {
 
 #[test]
 fn lookup_by_another_session_recalls_the_delegation() {
-    let (mut c, mut a, mut other, d) = lent();
+    let (mut c, mut a, mut other, d) = delegated();
     c.ok(&mut a, create(d, "f"));
     let set = Set {
         mode: Some(0o700),
@@ -41,7 +41,10 @@ fn lookup_by_another_session_recalls_the_delegation() {
     ] {
         let text = format!("{command:?}");
         assert_eq!(c.err(&mut other, command), "EAGAIN", "{text}");
-        assert_eq!((c.got("a", "recall"), c.got("bb", "recall")), (1, 0));
+        assert_eq!(
+            (c.count_sent("a", "recall"), c.count_sent("bb", "recall")),
+            (1, 0)
+        );
     }
     for (op, base, names, args) in [
         ("lookup", d, "f", vec![b(false)]),
@@ -52,15 +55,15 @@ fn lookup_by_another_session_recalls_the_delegation() {
         ("call_back", 0, "", vec![]),
     ] {
         c.taken();
-        let answer = c.ask(op, base, names, args);
+        let answer = c.read_request(op, base, names, args);
         assert_eq!(answer, Some(Err("EAGAIN".to_owned())), "{op} {names}");
-        assert_eq!(c.got("a", "recall"), 1, "{op} {names}");
+        assert_eq!(c.count_sent("a", "recall"), 1, "{op} {names}");
     }
-    // Elsewhere nobody is in the way.
+    // Other directories are not affected.
     c.ok(&mut other, create(1, "plain/f"));
     c.ok(&mut a, create(d, "g"));
     c.ok(&mut a, cmd("return_loans", 0, "", []));
-    assert_eq!(c.ask("call_back", 0, "", vec![]), Some(Ok(vec![])));
+    assert_eq!(c.read_request("call_back", 0, "", vec![]), Some(Ok(vec![])));
     c.ok(&mut other, unlink(1, "d/g"));
     c.ok(&mut other, unlink(d, "f"));
     c.ok(&mut other, rmdir(1, "d"));
@@ -68,9 +71,9 @@ fn lookup_by_another_session_recalls_the_delegation() {
 
 #[test]
 fn caller_without_search_permission_causes_no_recall() {
-    let (mut c, mut a, mut other, d) = lent();
+    let (mut c, mut a, mut other, d) = delegated();
     let closed = c.attr(&mut a, mkdir_mode(1, "closed", 0o700)).ino;
-    let within = c.ok(&mut a, lent_mkdir(closed, "d"));
+    let within = c.ok(&mut a, delegated_mkdir(closed, "d"));
     let within = Attr::from(&within[1]).ino;
     for command in [
         create(1, "closed/d/f"),
@@ -83,14 +86,14 @@ fn caller_without_search_permission_causes_no_recall() {
         let text = format!("{command:?}");
         let stranger = command.by(7, 7, &[]);
         assert_eq!(c.err(&mut other, stranger), "EACCES", "{text}");
-        assert_eq!(c.got("a", "recall"), 0, "{text}");
+        assert_eq!(c.count_sent("a", "recall"), 0, "{text}");
     }
     for names in ["closed/d", "closed/d/f", "closed/none/f"] {
-        let answer = c.ask_by(7, 7, &[], "lookup", 1, names, vec![b(false)]);
+        let answer = c.read_by(7, 7, &[], "lookup", 1, names, vec![b(false)]);
         assert_eq!(answer, Some(Err("EACCES".to_owned())), "{names}");
-        assert_eq!(c.got("a", "recall"), 0, "{names}");
+        assert_eq!(c.count_sent("a", "recall"), 0, "{names}");
     }
-    // What is lent may have been opened to him a moment ago.
+    // The holder may just have granted the caller access to the delegated directory.
     for dir in [d, within] {
         let set = Set {
             mode: Some(0o700),
@@ -100,19 +103,19 @@ fn caller_without_search_permission_causes_no_recall() {
         c.ok(&mut a, mkdir(dir, "x"));
         let stranger = create(dir, "x/f").by(7, 7, &[]);
         assert_eq!(c.err(&mut other, stranger), "EAGAIN");
-        assert_eq!(c.got("a", "recall"), 1);
+        assert_eq!(c.count_sent("a", "recall"), 1);
     }
 }
 
 #[test]
 fn return_covers_only_earlier_delegations() {
-    let (mut c, mut a, _, _) = lent();
+    let (mut c, mut a, _, _) = delegated();
     let batch = [
-        lent_mkdir(1, "x"),
+        delegated_mkdir(1, "x"),
         cmd("return_loans", 0, "", []),
-        lent_mkdir(1, "y"),
+        delegated_mkdir(1, "y"),
         rmdir(1, "x"),
-        lent_mkdir(1, "z"),
+        delegated_mkdir(1, "z"),
         rmdir(1, "z"),
     ];
     assert!(c.batch(&mut a, &batch).iter().all(Result::is_ok));
@@ -123,7 +126,7 @@ fn return_covers_only_earlier_delegations() {
 
 #[test]
 fn silent_holder_loses_its_delegations() {
-    let (mut c, a, mut other, d) = lent();
+    let (mut c, a, mut other, d) = delegated();
     assert_eq!(c.err(&mut other, create(d, "f")), "EAGAIN");
     for _ in 0..12 {
         c.pass(1);
@@ -135,7 +138,7 @@ fn silent_holder_loses_its_delegations() {
 
 #[test]
 fn holder_that_renews_but_ignores_a_recall_expires() {
-    let (mut c, a, mut other, d) = lent();
+    let (mut c, a, mut other, d) = delegated();
     assert_eq!(c.err(&mut other, create(d, "f")), "EAGAIN");
     for _ in 0..12 {
         c.pass(1);
@@ -147,14 +150,14 @@ fn holder_that_renews_but_ignores_a_recall_expires() {
 
 #[test]
 fn delegated_command_keeps_its_client_timestamp() {
-    let (mut c, mut a, _, d) = lent();
+    let (mut c, mut a, _, d) = delegated();
     let now = c.rows("clock")[0][1].as_int().unwrap();
     let (first, second) = (now + 10, now + 20);
     let future = now + 1_000 * SECOND;
     let batch = [
-        dated(second, create(d, "late")),
-        dated(first, create(d, "early")),
-        dated(future, create(d, "future")),
+        applied_at(second, create(d, "late")),
+        applied_at(first, create(d, "early")),
+        applied_at(future, create(d, "future")),
     ];
     (c.wall, c.mono) = (c.wall + SECOND, c.mono + SECOND);
     let answers = c.batch(&mut a, &batch);
@@ -168,16 +171,16 @@ fn delegated_command_keeps_its_client_timestamp() {
     let shown = shown.iter().find(|row| row[0] == i(d)).unwrap();
     assert_eq!(shown[4..], [i(stamp), i(stamp)], "the last one counts");
     let more = [
-        dated(second, create(d, "x")),
-        dated(first, unlink(d, "late")),
+        applied_at(second, create(d, "x")),
+        applied_at(first, unlink(d, "late")),
     ];
     assert!(c.batch(&mut a, &more).iter().all(Result::is_ok));
     // The unlink waits for the create of its file, so it runs after the later create.
     (c.wall, c.mono) = (c.wall + SECOND, c.mono + SECOND);
     let overtaken = [
-        dated(stamp + 1, create(d, "y")),
-        dated(stamp + 2, unlink(d, "y")),
-        dated(stamp + 3, create(d, "z")),
+        applied_at(stamp + 1, create(d, "y")),
+        applied_at(stamp + 2, unlink(d, "y")),
+        applied_at(stamp + 3, create(d, "z")),
     ];
     assert!(c.batch(&mut a, &overtaken).iter().all(Result::is_ok));
     let shown = c.rows("dirstat");
@@ -191,7 +194,7 @@ fn delegated_command_keeps_its_client_timestamp() {
 #[test]
 fn a_query_recalls_only_from_a_mount_that_cannot_flush() {
     for can_flush in [true, false] {
-        let (mut c, mut a, _, _) = lent();
+        let (mut c, mut a, _, _) = delegated();
         let (conn, session) = (overlog::Value::addr("a"), i(a.session));
         let ack = |flush| vec![conn.clone(), session.clone(), i(flush)];
         if can_flush {
@@ -205,7 +208,7 @@ fn a_query_recalls_only_from_a_mount_that_cannot_flush() {
             c.feed("query_reads", vec![i(query), list([s(relation)])]);
         }
         assert_eq!(c.column("flush_wait", 0), [2, 3]);
-        assert_eq!(c.got("a", "recall"), usize::from(!can_flush));
+        assert_eq!(c.count_sent("a", "recall"), usize::from(!can_flush));
         if can_flush {
             // The first query needed no flush.
             c.feed("flush_ack", ack(1));

@@ -26,7 +26,7 @@ fn excess_replicas_are_deleted_one_at_a_time() {
 }
 
 /// A block with two replicas whose replication factor has just been lowered to 1.
-fn lowered(silent_for: i64) -> (Real, Client, Nodes, i64) {
+fn lowered(silent_for: i64) -> (Driver, Client, Nodes, i64) {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let block = file(&mut c, &mut a, "f", &nodes);
     pass(&mut c, &a, &nodes, 1);
@@ -61,7 +61,7 @@ fn a_removed_datanode_does_not_make_a_live_replica_excess() {
 #[test]
 fn a_restarted_datanode_confirms_its_replicas_with_its_block_report() {
     let (mut c, a, nodes, block) = lowered(0);
-    c.greet("d1", nodes[0].1, 1, "d1:1");
+    c.register("d1", nodes[0].1, 1, "d1:1");
     pass(&mut c, &a, &nodes, 4);
     assert_eq!(c.deletions(), []);
     c.report("d1", nodes[0].1, (true, true), &[(block, 1, 100)]);
@@ -224,7 +224,7 @@ fn blocks_of_other_partitions_are_never_deleted() {
             *rows = vec![counter.clone()]
         }
     });
-    c.greet("d1", node, 1, "d1:1");
+    c.register("d1", node, 1, "d1:1");
     let blocks = [17, first - 1, first + 17, 3 << 53].map(|block| (block, 1, 1));
     c.report("d1", node, (true, true), &blocks);
     c.pass(1);
@@ -241,7 +241,7 @@ fn a_node_deletes_at_most_4096_replicas_a_second() {
         c.batch(&mut a, &commands);
     }
     let last = c.column("counter", 0)[0];
-    let dropped: Vec<Told> = (last - 4_196..last).map(|block| (block, 1, 1)).collect();
+    let dropped: Vec<ReportedReplica> = (last - 4_196..last).map(|block| (block, 1, 1)).collect();
     c.received("d1", nodes[0].1, &dropped, &[]);
     c.sent.clear();
     c.pass(1);
@@ -252,8 +252,8 @@ fn a_node_deletes_at_most_4096_replicas_a_second() {
 #[test]
 fn removed_data_counts_as_pending_space_until_it_is_deleted() {
     let (mut c, mut a, nodes) = cluster(1, 1);
-    let returning = |c: &mut Real| {
-        let answer = c.ask_by(0, 0, &[], "statfs", 0, "", vec![]);
+    let returning = |c: &mut Driver| {
+        let answer = c.read_by(0, 0, &[], "statfs", 0, "", vec![]);
         answer.unwrap().unwrap()[7].as_int().unwrap()
     };
     pass(&mut c, &a, &nodes, 20);
@@ -278,7 +278,7 @@ fn unknown_replicas_are_limited_per_datanode() {
     let (conn, node) = ("d1", c.datanode("d1", 1));
     let mut a = c.client("a");
     c.pass(1);
-    let part = |number: i64| -> Vec<Told> {
+    let part = |number: i64| -> Vec<ReportedReplica> {
         let first = 1_000_000 + number * 64;
         (first..first + 64).map(|block| (block, 0, 10)).collect()
     };
@@ -296,12 +296,12 @@ fn unknown_replicas_are_limited_per_datanode() {
     // The rest is asked for when there is room for it.
     c.sent.clear();
     c.pass(1);
-    assert_eq!(c.got(conn, "lead"), 0);
+    assert_eq!(c.count_sent(conn, "lead"), 0);
     for number in 0..66 {
         let gone: Vec<i64> = part(number).iter().map(|told| told.0).collect();
         c.received(conn, node, &[], &gone);
     }
     c.sent.clear();
     c.pass(2);
-    assert_eq!(c.got(conn, "lead"), 1);
+    assert_eq!(c.count_sent(conn, "lead"), 1);
 }

@@ -1,4 +1,4 @@
-//! The rules that pages name are there.
+//! The rules that the manual names exist.
 
 use boomfs_namenode::rules::FILES;
 

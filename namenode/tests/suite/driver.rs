@@ -1,4 +1,4 @@
-//! Runs the rules as the shell does: inputs, then the batch that they propose is decided, until nothing is left.
+//! Runs the rules as the server does: feeds inputs, then decides each proposed batch until none is left.
 //! Every run must be free of errors, conflicts and violated invariants.
 
 #[path = "driver/commands.rs"]
@@ -80,7 +80,7 @@ pub fn program() -> Arc<Program> {
     static PROGRAM: OnceLock<Arc<Program>> = OnceLock::new();
     Arc::clone(PROGRAM.get_or_init(|| {
         let mut sources = match std::env::var("BOOMFS_RULES") {
-            Ok(folder) => read_folder(&folder),
+            Ok(folder) => read_sources(&folder),
             Err(_) => rules::sources(),
         };
         sources.add("invariants.olg", include_str!("invariants.olg"));
@@ -95,8 +95,8 @@ pub fn program() -> Arc<Program> {
     }))
 }
 
-/// The rule files in a folder and those below it.
-pub fn read_folder(folder: &str) -> Sources {
+/// The rule files in a directory and its subdirectories.
+pub fn read_sources(folder: &str) -> Sources {
     let (mut sources, mut folders) = (Sources::new(), vec![std::path::PathBuf::from(folder)]);
     while let Some(below) = folders.pop() {
         for entry in std::fs::read_dir(below).unwrap() {
@@ -137,7 +137,7 @@ pub fn new_node(program: Arc<Program>, options: Options) -> Result<Node, RunErro
     Node::of(&planned, options)
 }
 
-/// A result of a command or a question: the payload, or the name of the error.
+/// The result of a command or read request: the payload, or the name of the error.
 pub type Answer = Result<Vec<Value>, String>;
 
 /// Checks that a reply decodes to a variant that its operation declares.
@@ -186,7 +186,7 @@ pub struct Cluster<E> {
 pub const SECOND: i64 = 1_000_000_000;
 pub const START: i64 = 1_700_000_000 * SECOND;
 
-pub type Real = Cluster<overlog::node::Node>;
+pub type Driver = Cluster<overlog::node::Node>;
 
 impl<E: Engine> Cluster<E> {
     /// A new store, started and configured with this replication.
@@ -201,7 +201,7 @@ impl<E: Engine> Cluster<E> {
             "configure",
             vec![i(replication), i(65_536), i(1), s("nn:1"), me],
         );
-        self.govern();
+        self.activate_leader();
         self
     }
 
@@ -233,8 +233,8 @@ impl<E: Engine> Cluster<E> {
         cluster
     }
 
-    /// The node's word is the cluster's from now on. It is not the founder, whom a leader would enter into the log.
-    pub fn govern(&mut self) {
+    /// Makes the node the active leader. It is not the bootstrap node, which a leader would enter into the log.
+    pub fn activate_leader(&mut self) {
         self.feed("begins", vec![list([i(1), i(2)])]);
     }
 
@@ -322,9 +322,9 @@ impl<E: Engine> Cluster<E> {
         self.datanode_at(conn, 0, nonce, &format!("{conn}:1"))
     }
 
-    /// A DataNode greets, and reports that it has nothing if it is welcome.
+    /// Registers a DataNode and, if it is accepted, sends an empty block report.
     pub fn datanode_at(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
-        let node = self.greet(conn, node, nonce, addr);
+        let node = self.register(conn, node, nonce, addr);
         self.feed(
             "report",
             vec![Value::addr(conn), i(node), b(true), b(true), none()],
@@ -332,13 +332,13 @@ impl<E: Engine> Cluster<E> {
         node
     }
 
-    /// A DataNode greets, on a host of its own; the number that it is welcomed with.
-    pub fn greet(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
-        self.greet_from((conn, "default"), conn, node, nonce, addr)
+    /// Registers a DataNode on its own host, and returns its ID.
+    pub fn register(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
+        self.register_from((conn, "default"), conn, node, nonce, addr)
     }
 
-    /// A DataNode greets from a host in a rack.
-    pub fn greet_from(
+    /// Registers a DataNode on a host in a rack.
+    pub fn register_from(
         &mut self,
         (host, rack): (&str, &str),
         conn: &str,
@@ -347,7 +347,7 @@ impl<E: Engine> Cluster<E> {
         addr: &str,
     ) -> i64 {
         self.sent.clear();
-        self.says_hello_from((host, rack), conn, node, nonce, addr);
+        self.send_hello_from((host, rack), conn, node, nonce, addr);
         let welcome = self
             .sent
             .iter()
@@ -359,12 +359,12 @@ impl<E: Engine> Cluster<E> {
         node
     }
 
-    /// A DataNode greets, welcome or not.
-    pub fn says_hello(&mut self, conn: &str, node: i64, nonce: i64) {
-        self.says_hello_from((conn, "default"), conn, node, nonce, "host:9");
+    /// Sends the handshake of a DataNode, which may be refused.
+    pub fn send_hello(&mut self, conn: &str, node: i64, nonce: i64) {
+        self.send_hello_from((conn, "default"), conn, node, nonce, "host:9");
     }
 
-    fn says_hello_from(
+    fn send_hello_from(
         &mut self,
         (host, rack): (&str, &str),
         conn: &str,
@@ -550,7 +550,7 @@ impl<E: Engine> Cluster<E> {
         assert_eq!(payload[0], s("attr"), "{text}");
         let shown = Attr::from(&payload[1]);
         if shown.nlink > 0 {
-            let looked = self.look(shown.ino).unwrap();
+            let looked = self.attr_of(shown.ino).unwrap();
             assert_eq!(
                 shown, looked,
                 "the answer shows what a lookup shows: {text}"
@@ -574,12 +574,18 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Asks a question as root; `None` if it is not answered in the run.
-    pub fn ask(&mut self, op: &str, base: i64, names: &str, args: Vec<Value>) -> Option<Answer> {
-        self.ask_as(0, op, base, names, args)
+    /// Sends a read request as root; `None` if it is not answered in the run.
+    pub fn read_request(
+        &mut self,
+        op: &str,
+        base: i64,
+        names: &str,
+        args: Vec<Value>,
+    ) -> Option<Answer> {
+        self.read_as(0, op, base, names, args)
     }
 
-    pub fn ask_as(
+    pub fn read_as(
         &mut self,
         uid: i64,
         op: &str,
@@ -604,7 +610,7 @@ impl<E: Engine> Cluster<E> {
         self.answered(req).map(|answer| declared(op, answer))
     }
 
-    /// The answer to the question with this number, if it came.
+    /// The reply to the read request with this number, if it has arrived.
     pub fn answered(&self, req: i64) -> Option<Answer> {
         let mut found = self
             .sent
@@ -615,19 +621,19 @@ impl<E: Engine> Cluster<E> {
         answer
     }
 
-    /// The number of the last question.
+    /// The number of the last read request.
     pub fn last_req(&self) -> i64 {
         self.arrival
     }
 
     /// Attributes of an inode.
-    pub fn look(&mut self, ino: i64) -> Result<Attr, String> {
+    pub fn attr_of(&mut self, ino: i64) -> Result<Attr, String> {
         self.lookup(ino, "", false)
     }
 
     pub fn lookup(&mut self, base: i64, names: &str, follow: bool) -> Result<Attr, String> {
         let payload = self
-            .ask("lookup", base, names, vec![b(follow)])
+            .read_request("lookup", base, names, vec![b(follow)])
             .expect("an answer")?;
         Ok(Attr::from(&payload[1]))
     }

@@ -30,15 +30,15 @@ fn chmod(file: i64) -> Command {
 }
 
 /// A holder called "reader", whose connection `ask` uses, or "holder"; another client; and its directory with one file.
-fn existing(holder: &str) -> (Real, Client, Client, i64, i64) {
-    let mut c = Real::new(3);
+fn existing(holder: &str) -> (Driver, Client, Client, i64, i64) {
+    let mut c = Driver::new(3);
     let (holder, mut other) = (c.client(holder), c.client("other"));
     let dir = c.attr(&mut other, mkdir(1, "d")).ino;
     let file = c.attr(&mut other, create(dir, "f")).ino;
     (c, holder, other, dir, file)
 }
 
-fn acknowledge(c: &mut Real, holder: &Client, flush: i64) {
+fn acknowledge(c: &mut Driver, holder: &Client, flush: i64) {
     c.feed(
         "flush_ack",
         vec![Value::addr(&holder.conn), i(holder.session), i(flush)],
@@ -58,7 +58,7 @@ fn a_request_is_declined_without_a_recall() {
         request(&[taken, extended, full, file, 999_999]),
     );
     assert_eq!(ints(&granted[1]), [dir]);
-    assert_eq!(c.got("other", "recall"), 0);
+    assert_eq!(c.count_sent("other", "recall"), 0);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_change_by_inode_number_recalls_the_directory() {
     for command in commands {
         let text = format!("{command:?}");
         assert_eq!(c.err(&mut other, command), "EAGAIN", "{text}");
-        assert_eq!(c.got("holder", "recall"), 1, "{text}");
+        assert_eq!(c.count_sent("holder", "recall"), 1, "{text}");
     }
     c.ok(&mut holder, chmod(file));
     c.ok(&mut holder, cmd("return_loans", 0, "", []));
@@ -101,8 +101,8 @@ fn files_that_can_change_elsewhere_are_marked_and_their_writer_commits() {
         ["linked", "written"].map(|name| c.attr(&mut other, create(dir, name)).ino);
     c.ok(&mut other, link(linked, 1, "second"));
     c.ok(&mut other, acquire(written));
-    let read = |c: &mut Real, name| {
-        c.ask("read_delegated", dir, "", vec![s(name), i(0), i(9)])
+    let read = |c: &mut Driver, name| {
+        c.read_request("read_delegated", dir, "", vec![s(name), i(0), i(9)])
             .unwrap()
     };
     assert_eq!(read(&mut c, ""), Err("ENOLCK".to_owned()));
@@ -124,9 +124,9 @@ fn a_read_waits_for_a_flush_that_started_after_it() {
     let (mut c, mut holder, _, dir, file) = existing("holder");
     acknowledge(&mut c, &holder, 0);
     c.ok(&mut holder, request(&[dir]));
-    assert_eq!(c.ask("lookup", dir, "new", vec![b(false)]), None);
+    assert_eq!(c.read_request("lookup", dir, "new", vec![b(false)]), None);
     let first = c.last_req();
-    assert_eq!(c.ask("lookup", file, "", vec![b(false)]), None);
+    assert_eq!(c.read_request("lookup", file, "", vec![b(false)]), None);
     let second = c.last_req();
     let new = Attr::from(&c.ok(&mut holder, create(dir, "new"))[1]).ino;
     acknowledge(&mut c, &holder, 1);
@@ -134,7 +134,7 @@ fn a_read_waits_for_a_flush_that_started_after_it() {
     assert_eq!(c.answered(second), None);
     acknowledge(&mut c, &holder, 2);
     assert!(c.answered(second).unwrap().is_ok());
-    assert_eq!(c.got("holder", "recall"), 0);
+    assert_eq!(c.count_sent("holder", "recall"), 0);
     assert_eq!(c.column("loan", 0), [dir]);
 }
 
@@ -145,15 +145,15 @@ fn frequent_reads_and_a_silent_holder_cause_a_recall() {
         acknowledge(&mut c, &holder, 0);
         c.ok(&mut holder, request(&[dir]));
         for _ in 0..if is_silent { 1 } else { 33 } {
-            assert_eq!(c.got("holder", "recall"), 0);
-            c.ask("readdir", dir, "", vec![i(0), i(9)]);
+            assert_eq!(c.count_sent("holder", "recall"), 0);
+            c.read_request("readdir", dir, "", vec![i(0), i(9)]);
         }
         let req = c.last_req();
         if is_silent {
             c.pass(1);
         }
         assert_eq!(c.answered(req), Some(Err("EAGAIN".to_owned())));
-        assert_eq!(c.got("holder", "recall"), 1);
+        assert_eq!(c.count_sent("holder", "recall"), 1);
     }
 }
 
@@ -167,9 +167,9 @@ fn a_sweep_recalls_the_root_before_it_creates_lost_and_found() {
     c.ok(&mut other, remove_tree(1, "open/top").by(7, 7, &[]));
     c.ok(&mut holder, request(&[1]));
     let has_lost_and_found =
-        |c: &mut Real| c.rows("dentry").iter().any(|row| row[1] == s("lost+found"));
+        |c: &mut Driver| c.rows("dentry").iter().any(|row| row[1] == s("lost+found"));
     c.pass(4);
-    assert!(!has_lost_and_found(&mut c) && c.got("holder", "recall") > 0);
+    assert!(!has_lost_and_found(&mut c) && c.count_sent("holder", "recall") > 0);
     c.ok(&mut holder, cmd("return_loans", 0, "", []));
     c.pass(2);
     assert!(has_lost_and_found(&mut c));

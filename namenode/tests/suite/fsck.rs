@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type State = BTreeMap<String, Vec<Vec<Value>>>;
 
-fn state(c: &mut Real) -> State {
+fn state(c: &mut Driver) -> State {
     let volatile = ["replica", "up"].map(String::from);
     let names = c.replicated().into_keys().chain(volatile);
     names.map(|name| (name.clone(), c.rows(&name))).collect()
@@ -216,7 +216,7 @@ fn the_trash_and_unfinished_background_jobs_are_not_damage() {
             c.wall += 1_000_000;
             by_leader(&mut c, job, 0, if job == "sweep" { args } else { none() });
         }
-        c.govern();
+        c.activate_leader();
         c.hello("a", a.session, 0);
     }
     assert!(c.column("trashed", 0).contains(&removed));

@@ -1,4 +1,4 @@
-//! What several tests do with a node: restarts, renewals, reports, and looks at what was sent.
+//! Shared test helpers: restarts, renewals, block reports, and inspection of sent messages.
 
 use crate::driver::*;
 use boomfs_namenode::rules::FILES;
@@ -8,7 +8,7 @@ use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::sync::Arc;
 
 /// A replica as a DataNode tells of it: block, generation, length.
-pub type Told = (i64, i64, i64);
+pub type ReportedReplica = (i64, i64, i64);
 
 /// Order to copy: where it goes to, block, generation, length, target.
 pub type Copy = (String, i64, i64, i64, i64);
@@ -60,7 +60,7 @@ impl From<&[Value]> for Block {
 }
 
 /// A new store whose rules have these numbers for their constants: limits that are reached soon.
-pub fn with_limits(replication: i64, limits: &[(&str, i64)]) -> Real {
+pub fn with_limits(replication: i64, limits: &[(&str, i64)]) -> Driver {
     let (mut sources, mut found) = (Sources::new(), 0);
     for (name, text) in FILES {
         let mut changed = String::new();
@@ -82,10 +82,10 @@ pub fn with_limits(replication: i64, limits: &[(&str, i64)]) -> Real {
     sources.add("checked.olg", both);
     let compiled = compile("checked.olg", &sources, &[], CompileOptions::default());
     let (program, _) = compiled.unwrap_or_else(|errors| panic!("{}", errors.render()));
-    Real::running(Arc::new(program)).configured(replication)
+    Driver::running(Arc::new(program)).configured(replication)
 }
 
-impl Real {
+impl Driver {
     /// The node stops and starts again with what is durable.
     pub fn restart(&mut self) {
         self.restart_with(|_, _| ());
@@ -123,24 +123,24 @@ impl Real {
         };
         let output = self.node.start(false, time).unwrap();
         assert_eq!(output.messages, vec![], "a start says nothing by itself");
-        self.govern();
+        self.activate_leader();
     }
 
     /// A client says that it is there, and which inodes it has open.
     pub fn renew(&mut self, client: &Client, open: &[i64]) {
         let open = list(open.iter().map(|x| i(*x)));
-        self.renew_part(client, open, self.mono, true);
+        self.renew_fragment(client, open, self.mono, true);
     }
 
     /// A part of a renewal with a number, or its last one.
-    pub fn renew_part(&mut self, client: &Client, open: Value, number: i64, ends: bool) {
+    pub fn renew_fragment(&mut self, client: &Client, open: Value, number: i64, ends: bool) {
         let who = [Value::addr(&client.conn), i(client.session)];
         let row = who.into_iter().chain([open, i(number), b(ends)]);
         self.feed("renew", row.collect());
     }
 
-    /// A client says that it is bringing what it was called back for.
-    pub fn bringing(&mut self, client: &Client, inodes: &[i64]) {
+    /// A client reports progress on recalled files.
+    pub fn report_progress(&mut self, client: &Client, inodes: &[i64]) {
         let inodes = list(inodes.iter().map(|x| i(*x)));
         let row = vec![Value::addr(&client.conn), i(client.session), inodes];
         self.feed("bringing", row);
@@ -154,9 +154,9 @@ impl Real {
         self.reply(&client.conn, seq)
     }
 
-    /// Asks a question as this user, in a run of its own.
+    /// Sends a read request as this user, in its own run.
     #[expect(clippy::too_many_arguments, reason = "the columns of the event")]
-    pub fn ask_by(
+    pub fn read_by(
         &mut self,
         uid: i64,
         gid: i64,
@@ -197,7 +197,7 @@ impl Real {
     }
 
     /// How often a connection got this message since messages were last taken.
-    pub fn got(&self, conn: &str, event: &str) -> usize {
+    pub fn count_sent(&self, conn: &str, event: &str) -> usize {
         let to = |sent: &&Sent| sent.0 == event && sent.1[0] == Value::addr(conn);
         self.sent.iter().filter(to).count()
     }
@@ -219,7 +219,13 @@ impl Real {
     }
 
     /// A part of a DataNode's report.
-    pub fn report(&mut self, conn: &str, node: i64, ends: (bool, bool), replicas: &[Told]) {
+    pub fn report(
+        &mut self,
+        conn: &str,
+        node: i64,
+        ends: (bool, bool),
+        replicas: &[ReportedReplica],
+    ) {
         let told = replicas
             .iter()
             .map(|(block, generation, length)| list([i(*block), i(*generation), i(*length)]));

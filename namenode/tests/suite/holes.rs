@@ -12,8 +12,8 @@ pub fn commit_sparse(file: i64, size: i64, block: i64, length: i64, holes: i64) 
 }
 
 /// A leased file with one empty block, in a directory with a quota of 20,000 bytes.
-fn file_with_block() -> (Real, Client, i64, i64) {
-    let mut c = Real::new(1);
+fn file_with_block() -> (Driver, Client, i64, i64) {
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     c.datanode("d", 1);
     let dir = c.attr(&mut a, mkdir(1, "d")).ino;

@@ -2,7 +2,7 @@
 
 use crate::driver::*;
 use crate::order::{LEVEL_0_OPS, LEVEL_1_OPS, draw, seed, stage};
-use crate::salvage::{comes_back, file, judge};
+use crate::salvage::{file, rejoin_with, run_salvage};
 use overlog::ir::{Program, RelKind};
 use overlog::{CompileOptions, Row, Value, compile};
 use proptest::prelude::*;
@@ -26,20 +26,20 @@ fn released(level: usize, file: &str) -> Arc<Program> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     untar(level, &["-C", path]);
-    let compiled = compile(file, &read_folder(path), &[], CompileOptions::default());
+    let compiled = compile(file, &read_sources(path), &[], CompileOptions::default());
     Arc::new(compiled.unwrap().0)
 }
 
 /// A new store that runs the released rules of a level.
-fn old_store(level: usize) -> Real {
+fn old_store(level: usize) -> Driver {
     static RULES: [OnceLock<Arc<Program>>; RELEASES.len()] = [const { OnceLock::new() }; _];
     let rules = RULES[level].get_or_init(|| released(level, "main.olg"));
-    Real::running(Arc::clone(rules))
+    Driver::running(Arc::clone(rules))
 }
 
 /// Applies a log under both programs and compares the replicated tables after every slot. Returns today's store.
-fn replay(level: usize, log: &[Value]) -> Real {
-    let (mut old, mut new) = (old_store(level), Real::blank());
+fn replay(level: usize, log: &[Value]) -> Driver {
+    let (mut old, mut new) = (old_store(level), Driver::blank());
     for batch in log {
         old.decide(batch.clone());
         new.decide(batch.clone());
@@ -97,7 +97,7 @@ fn replay_random_logs(level: usize, ops: usize) {
 
 /// What differs between levels 0 and 1: the mode after root's chown and after an outsider's truncate, the result of an
 /// authorized mkdir and of a rename with a whiteout, and the allocated bytes of a sparse file.
-fn probe(c: &mut Real, name: &str) -> (i64, i64, bool, bool, i64) {
+fn probe(c: &mut Driver, name: &str) -> (i64, i64, bool, bool, i64) {
     let a = &mut c.client(name);
     let dir = c.attr(a, mkdir(1, name)).ino;
     let file = c.attr(a, create_with(dir, "f", true, true, 0)).ino;
@@ -123,7 +123,7 @@ fn probe(c: &mut Real, name: &str) -> (i64, i64, bool, bool, i64) {
         .as_int()
         .unwrap();
     let sparse = crate::holes::commit_sparse(file, 9000, block, 9000, 8192);
-    let allocated = c.attr(a, dated(c.wall, sparse)).allocated;
+    let allocated = c.attr(a, applied_at(c.wall, sparse)).allocated;
     (chowned, truncated, made.is_ok(), moved.is_ok(), allocated)
 }
 
@@ -137,7 +137,7 @@ fn whiteout(dir: i64, from: &str, to: &str) -> Command {
 fn new_behaviour_starts_when_the_level_is_decided() {
     let mut log = old_store(0).configured(1).log;
     let mut c = replay(0, &log);
-    c.govern();
+    c.activate_leader();
     c.datanode("d", 1);
     assert_eq!(probe(&mut c, "a"), (0o666, 0o2666, false, false, 9000));
     let mut gateway = c.client("g");
@@ -157,14 +157,14 @@ fn new_behaviour_starts_when_the_level_is_decided() {
 fn level_1_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
     let mut log = old_store(1).configured(1).log;
     let mut c = replay(1, &log);
-    c.govern();
+    c.activate_leader();
     let nodes = vec![("d1".to_owned(), c.datanode("d1", 1))];
     let mut a = c.client("a");
     let (ino, _) = file(&mut c, &mut a, "f", &nodes, &[100]);
     let report = vec![Value::addr("d1"), i(nodes[0].1), list([1, 1, 1].map(i))];
     c.feed("reports_position", report);
-    comes_back(&mut c, &nodes[0], &[]);
-    judge(&mut c, &a, &nodes, 40);
+    rejoin_with(&mut c, &nodes[0], &[]);
+    run_salvage(&mut c, &a, &nodes, 40);
     assert_eq!(
         c.column("missing", 1),
         [ino],
@@ -174,7 +174,7 @@ fn level_1_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
     replay(1, &log);
     let members = list(c.column("namenode", 0).into_iter().map(i));
     crate::restore::by_leader(&mut c, "set_level", 0, list([i(2), members]));
-    judge(&mut c, &a, &nodes, 35);
+    run_salvage(&mut c, &a, &nodes, 35);
     assert_eq!(c.column("lost", 1), [ino]);
     assert_eq!(c.column("logged_position", 0), [nodes[0].1]);
 }
@@ -196,13 +196,13 @@ fn the_level_waits_for_every_namenode() {
 /// Otherwise a NameNode could confirm a level and then be downgraded.
 #[test]
 fn every_level_raises_the_directory_format() {
-    let level = Real::new(1).column("rule_level", 0)[0];
+    let level = Driver::new(1).column("rule_level", 0)[0];
     assert_eq!(i64::from(boomfs_namenode::store::record::FORMAT), 3 + level);
 }
 
 #[test]
 fn a_whiteout_is_a_device_that_counts_against_the_quota() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     let dir = c.attr(a, mkdir_mode(1, "d", 0o777)).ino;
     c.ok(a, cmd("set_quota", dir, "", [i(3), i(0)]));
@@ -218,7 +218,7 @@ fn a_whiteout_is_a_device_that_counts_against_the_quota() {
 
 #[test]
 fn a_retry_gets_its_errno_also_when_the_message_is_gone() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     let command = unlink(1, "f");
     c.err(&mut a, command.clone());

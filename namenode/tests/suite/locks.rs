@@ -1,4 +1,4 @@
-//! Locks of files: between sessions, with one that keeps them, and with one that waits.
+//! File locks: conflicts between sessions, cached locks and waiters.
 
 use crate::driver::*;
 use crate::helpers::*;
@@ -15,7 +15,7 @@ fn locks(file: i64, locks: &[(i64, i64, bool)], keep: bool, waits: bool) -> Comm
 }
 
 /// Taken, kept, and what others have.
-fn said(answer: &[Value]) -> (bool, bool, Value) {
+fn lock_reply(answer: &[Value]) -> (bool, bool, Value) {
     assert_eq!(answer[0], s("locks"));
     (
         answer[1] == b(true),
@@ -24,8 +24,8 @@ fn said(answer: &[Value]) -> (bool, bool, Value) {
     )
 }
 
-fn shared() -> (Real, Client, Client, i64) {
-    let mut c = Real::new(3);
+fn shared() -> (Driver, Client, Client, i64) {
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let other = c.client("bb");
     let file = c.attr(&mut a, create(1, "f")).ino;
@@ -37,7 +37,7 @@ fn locks_conflict_across_sessions() {
     let (mut c, mut a, mut other, file) = shared();
     let mine = [(0, 9, true), (20, 29, false)];
     let answer = c.ok(&mut a, locks(file, &mine, false, false));
-    assert_eq!(said(&answer), (true, false, list([])));
+    assert_eq!(lock_reply(&answer), (true, false, list([])));
     let theirs = list([list([i(0), i(9), b(true)]), list([i(20), i(29), b(false)])]);
     for (first, last, exclusive, taken) in [
         (9, 9, false, false),
@@ -49,7 +49,11 @@ fn locks_conflict_across_sessions() {
     ] {
         let wish = [(first, last, exclusive)];
         let answer = c.ok(&mut other, locks(file, &wish, true, false));
-        assert_eq!(said(&answer), (taken, false, theirs.clone()), "{wish:?}");
+        assert_eq!(
+            lock_reply(&answer),
+            (taken, false, theirs.clone()),
+            "{wish:?}"
+        );
     }
     // All at once, or nothing: what it had before is still there.
     assert_eq!(c.column("locks", 1), [a.session, other.session]);
@@ -77,15 +81,18 @@ fn locks_conflict_across_sessions() {
 fn cached_locks_are_recalled_from_their_holder() {
     let (mut c, mut a, mut other, file) = shared();
     let answer = c.ok(&mut a, locks(file, &[(0, 9, true)], true, false));
-    assert_eq!(said(&answer), (true, true, list([])));
+    assert_eq!(lock_reply(&answer), (true, true, list([])));
     assert_eq!(
         c.err(&mut other, locks(file, &[(50, 59, true)], true, false)),
         "EAGAIN"
     );
-    assert_eq!((c.got("a", "recall"), c.got("bb", "recall")), (1, 0));
+    assert_eq!(
+        (c.count_sent("a", "recall"), c.count_sent("bb", "recall")),
+        (1, 0)
+    );
     c.ok(&mut a, locks(file, &[(0, 3, true)], false, false));
     let answer = c.ok(&mut other, locks(file, &[(50, 59, true)], true, false));
-    assert!(said(&answer).0);
+    assert!(lock_reply(&answer).0);
     for _ in 0..15 {
         c.pass(1);
         c.renew(&a, &[]);
@@ -117,19 +124,25 @@ fn waiter_is_notified_of_an_unlock() {
     let (mut c, mut a, mut other, file) = shared();
     c.ok(&mut a, locks(file, &[(0, 9, true)], false, false));
     let wish = locks(file, &[(0, 0, true)], false, true);
-    assert!(!said(&c.ok(&mut other, wish.clone())).0);
-    assert_eq!(c.got("a", "recall"), 1, "somebody waits");
+    assert!(!lock_reply(&c.ok(&mut other, wish.clone())).0);
+    assert_eq!(c.count_sent("a", "recall"), 1, "somebody waits");
     c.taken();
     c.ok(&mut a, locks(file, &[(1, 9, true)], false, false));
-    assert_eq!((c.got("a", "unlocked"), c.got("bb", "unlocked")), (0, 1));
-    assert!(said(&c.ok(&mut other, wish)).0);
+    assert_eq!(
+        (
+            c.count_sent("a", "unlocked"),
+            c.count_sent("bb", "unlocked")
+        ),
+        (0, 1)
+    );
+    assert!(lock_reply(&c.ok(&mut other, wish)).0);
     // The end of a session unlocks, too.
     let wish = locks(file, &[(0, 5, true)], false, true);
-    assert!(!said(&c.ok(&mut other, wish.clone())).0);
+    assert!(!lock_reply(&c.ok(&mut other, wish.clone())).0);
     c.taken();
     c.ok(&mut a, cmd("close_session", 0, "", []));
-    assert_eq!(c.got("bb", "unlocked"), 1);
-    assert!(said(&c.ok(&mut other, wish)).0);
+    assert_eq!(c.count_sent("bb", "unlocked"), 1);
+    assert!(lock_reply(&c.ok(&mut other, wish)).0);
 }
 
 /// T9.
@@ -140,14 +153,14 @@ fn cached_locks_and_waits_are_limited_per_session() {
     let files = ["f", "g", "h"].map(|name| c.attr(&mut a, create(1, name)).ino);
     let kept = files.map(|file| {
         let answer = c.ok(&mut a, locks(file, &[], true, false));
-        said(&answer).1
+        lock_reply(&answer).1
     });
     assert_eq!(kept, [true, true, false]);
     assert_eq!(c.column("locks", 0), files[..2]);
     let all = [(0, END, true)];
     for file in files {
         c.ok(&mut a, locks(file, &all, false, false));
-        assert!(!said(&c.ok(&mut other, locks(file, &all, false, true))).0);
+        assert!(!lock_reply(&c.ok(&mut other, locks(file, &all, false, true))).0);
     }
     assert_eq!(c.column("waits_for_locks", 0), files[..1]);
 }

@@ -1,10 +1,10 @@
-//! Which NameNodes there are.
+//! NameNode membership.
 
 use crate::driver::*;
 
 #[test]
 fn non_member_cannot_be_removed() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let add = cmd("add_namenode", 0, "", [s("host:1"), i(77), i(0)]);
     assert_eq!(c.ok(&mut a, add), [s("namenode"), i(2)]);

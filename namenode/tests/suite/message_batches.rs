@@ -1,8 +1,8 @@
 //! Messages that come together do what they do one after the other in some order, in which a few of the answers may be
 //! lost. So what holds of nodes that take one message at a time holds of these.
 
-use super::paxos_mutants::Mistake;
-use super::{Dice, Flying, MS, Net, changed_program, of_case, program, seed};
+use super::paxos_mutants::Mutant;
+use super::{InFlight, MS, Net, Rng, mutated_program, of_case, program, seed};
 use overlog::api::Time;
 use overlog::ir::RelId;
 use overlog::node::Planned;
@@ -54,17 +54,17 @@ impl Outcome {
 
 /// Nodes to which much has happened, always the same for a case.
 fn net_of(programs: &[Planned; 2], case: u32) -> Net {
-    let mut dice = Dice(seed().wrapping_mul(2_000_003) + u64::from(case));
+    let mut rng = Rng(seed().wrapping_mul(2_000_003) + u64::from(case));
     let (program, count) = of_case(programs, case);
-    let mut net = Net::new(program, count, &mut dice);
-    if dice.one_in(2) {
+    let mut net = Net::new(program, count, &mut rng);
+    if rng.one_in(2) {
         net.calm(600 * MS);
     }
     // Few messages are delivered, so that many are on their way.
-    let chances = [10, 12, 20, 2, 6, 40, 3, 4, 4, 1, 20, 6, 3].map(|most| dice.below(most) + 1);
-    let least = 60 + dice.below(60);
+    let chances = [10, 12, 20, 2, 6, 40, 3, 4, 4, 1, 20, 6, 3].map(|most| rng.below(most) + 1);
+    let least = 60 + rng.below(60);
     for step in 0..4 * least {
-        net.step(&mut dice, &chances);
+        net.step(&mut rng, &chances);
         if step >= least && awaited(&net, 0).is_some() {
             break;
         }
@@ -83,12 +83,12 @@ fn awaited(net: &Net, from: usize) -> Option<usize> {
 }
 
 /// A node that runs, and some of the messages that are on their way to it.
-fn arrivals(net: &Net, dice: &mut Dice) -> Option<(usize, Vec<(RelId, Row)>)> {
-    let at = awaited(net, dice.below(net.peers.len()))?;
-    let mut all: Vec<&Flying> = net.flying.iter().filter(|m| m.to == at).collect();
+fn arrivals(net: &Net, rng: &mut Rng) -> Option<(usize, Vec<(RelId, Row)>)> {
+    let at = awaited(net, rng.below(net.peers.len()))?;
+    let mut all: Vec<&InFlight> = net.flying.iter().filter(|m| m.to == at).collect();
     let mut rows = Vec::new();
     while !all.is_empty() && rows.len() < MOST {
-        let message = all.swap_remove(dice.below(all.len()));
+        let message = all.swap_remove(rng.below(all.len()));
         rows.push((message.rel, message.row.clone()));
     }
     Some((at, rows))
@@ -161,7 +161,7 @@ fn orders(count: usize) -> Vec<Vec<usize>> {
 /// How many messages came together; or what they did that they do in no order.
 fn try_case(programs: &[Planned; 2], case: u32) -> Result<usize, String> {
     let mut net = net_of(programs, case);
-    let Some((at, rows)) = arrivals(&net, &mut Dice(u64::from(case))) else {
+    let Some((at, rows)) = arrivals(&net, &mut Rng(u64::from(case))) else {
         return Ok(0);
     };
     let together = outcome(&mut net, at, std::slice::from_ref(&rows));
@@ -217,12 +217,12 @@ fn message_batch_equals_some_sequential_order() {
 /// If each message were heard by its own ballot, a vote and a promise of one tick would not know of one another.
 #[test]
 fn unordered_votes_and_promises_in_one_tick_are_detected() {
-    let mistake = Mistake {
+    let mutant = Mutant {
         name: "each message of a tick is heard by its own ballot",
         from: "bound(max(Ballot, Promised)) :- asked_most(Ballot), promised(Promised);",
         to: "bound(max(Ballot, Promised)) :- asked(Ballot), promised(Promised);",
     };
-    let programs = [3, 5].map(|count| changed_program(count, Some(&mistake)));
+    let programs = [3, 5].map(|count| mutated_program(count, Some(&mutant)));
     let noticed = |case: &u32| {
         let tried = catch_unwind(AssertUnwindSafe(|| try_case(&programs, *case)));
         // A case that goes wrong before is none.

@@ -1,4 +1,4 @@
-//! Property: whatever two users and root do, the rules do what a tree in memory does.
+//! Property: for any operations of two users and root, the rules match an in-memory tree.
 //!
 //! A case has up to 60 steps, so an eighth of `BOOMFS_CASES` will do. `BOOMFS_SEED` is the seed; it has a default, so that
 //! a run repeats itself.
@@ -10,16 +10,16 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::collections::BTreeMap;
 
-/// One step: who does what.
+/// One step: a caller and an operation.
 #[derive(Clone, Debug)]
 struct Step {
     who: usize,
-    what: What,
+    what: Action,
 }
 
 /// How a path is chosen: by what there is then, so that most steps have something to do.
 #[derive(Clone, Debug)]
-enum Way {
+enum PathChoice {
     /// The path from the root to one of the entries that there are.
     To(usize),
     /// A name in one of the directories that there are, as a kernel asks for it.
@@ -30,17 +30,17 @@ enum Way {
 
 /// An operation; inodes are given by their place among those that there have been.
 #[derive(Clone, Debug)]
-enum What {
-    Mkdir(Way, i64),
-    Create(Way, i64),
-    Symlink(Way, String),
-    Link(usize, Way),
-    Unlink(Way),
-    Rmdir(Way),
-    Rename(Way, Way, bool, bool),
-    SetAttr(Way, Set),
+enum Action {
+    Mkdir(PathChoice, i64),
+    Create(PathChoice, i64),
+    Symlink(PathChoice, String),
+    Link(usize, PathChoice),
+    Unlink(PathChoice),
+    Rmdir(PathChoice),
+    Rename(PathChoice, PathChoice, bool, bool),
+    SetAttr(PathChoice, Set),
     SetList(usize, bool, Option<List>),
-    Lookup(Way, bool),
+    Lookup(PathChoice, bool),
     Readdir(usize),
 }
 
@@ -81,20 +81,20 @@ fn path() -> impl Strategy<Value = Vec<String>> {
 }
 
 /// The weights of the three ways.
-fn way(to: u32, within: u32, any: u32) -> impl Strategy<Value = Way> {
+fn path_choice(to: u32, within: u32, any: u32) -> impl Strategy<Value = PathChoice> {
     prop_oneof![
-        to => (0..64_usize).prop_map(Way::To),
-        within => (0..64_usize, name()).prop_map(|(dir, name)| Way::In(dir, name)),
-        any => (0..64_usize, path()).prop_map(|(base, path)| Way::Any(base, path)),
+        to => (0..64_usize).prop_map(PathChoice::To),
+        within => (0..64_usize, name()).prop_map(|(dir, name)| PathChoice::In(dir, name)),
+        any => (0..64_usize, path()).prop_map(|(base, path)| PathChoice::Any(base, path)),
     ]
 }
 
-fn new() -> impl Strategy<Value = Way> {
-    way(1, 6, 2)
+fn new() -> impl Strategy<Value = PathChoice> {
+    path_choice(1, 6, 2)
 }
 
-fn old() -> impl Strategy<Value = Way> {
-    way(6, 2, 2)
+fn old() -> impl Strategy<Value = PathChoice> {
+    path_choice(6, 2, 2)
 }
 
 fn mode() -> impl Strategy<Value = i64> {
@@ -139,7 +139,7 @@ fn set() -> impl Strategy<Value = Set> {
         })
 }
 
-/// A list that may name user 2 and group 13, or nobody.
+/// An ACL that may name user 2 and group 13.
 fn access_list() -> impl Strategy<Value = List> {
     let bits = || prop::sample::select(&[0_i64, 1, 3, 4, 5, 7, 7][..]);
     let named = |id: i64| prop::option::of(bits().prop_map(move |bits| (id, bits)));
@@ -155,75 +155,75 @@ fn access_list() -> impl Strategy<Value = List> {
     )
 }
 
-fn what() -> impl Strategy<Value = What> {
+fn action() -> impl Strategy<Value = Action> {
     let flag = prop::bool::weighted;
     prop_oneof![
-        5 => (new(), mode()).prop_map(|(way, mode)| What::Mkdir(way, mode)),
-        4 => (new(), mode()).prop_map(|(way, mode)| What::Create(way, mode)),
-        3 => (new(), target()).prop_map(|(way, target)| What::Symlink(way, target)),
-        4 => (0..64_usize, new()).prop_map(|(ino, way)| What::Link(ino, way)),
-        4 => old().prop_map(What::Unlink),
-        4 => old().prop_map(What::Rmdir),
-        16 => (old(), way(5, 4, 1), flag(0.1), flag(0.4)).prop_map(|(old, new, keep, swap)| What::Rename(old, new, keep, swap)),
-        6 => (old(), set()).prop_map(|(way, set)| What::SetAttr(way, set)),
+        5 => (new(), mode()).prop_map(|(way, mode)| Action::Mkdir(way, mode)),
+        4 => (new(), mode()).prop_map(|(way, mode)| Action::Create(way, mode)),
+        3 => (new(), target()).prop_map(|(way, target)| Action::Symlink(way, target)),
+        4 => (0..64_usize, new()).prop_map(|(ino, way)| Action::Link(ino, way)),
+        4 => old().prop_map(Action::Unlink),
+        4 => old().prop_map(Action::Rmdir),
+        16 => (old(), path_choice(5, 4, 1), flag(0.1), flag(0.4)).prop_map(|(old, new, keep, swap)| Action::Rename(old, new, keep, swap)),
+        6 => (old(), set()).prop_map(|(way, set)| Action::SetAttr(way, set)),
         4 => (0..64_usize, flag(0.4), prop::option::weighted(0.8, access_list()))
-            .prop_map(|(ino, default, list)| What::SetList(ino, default, list)),
-        3 => (old(), flag(0.5)).prop_map(|(way, follow)| What::Lookup(way, follow)),
-        1 => (0..64_usize).prop_map(What::Readdir),
+            .prop_map(|(ino, default, list)| Action::SetList(ino, default, list)),
+        3 => (old(), flag(0.5)).prop_map(|(way, follow)| Action::Lookup(way, follow)),
+        1 => (0..64_usize).prop_map(Action::Readdir),
     ]
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let who = prop_oneof![1 => Just(0_usize), 4 => Just(1), 4 => Just(2)];
-    (who, what()).prop_map(|(who, what)| Step { who, what })
+    (who, action()).prop_map(|(who, what)| Step { who, what })
 }
 
 /// What a step comes to in this tree: a base and an operation. `inos`: those that there have been.
-fn resolve(tree: &Tree, inos: &[Ino], what: &What) -> (Ino, Op) {
+fn resolve(tree: &Tree, inos: &[Ino], what: &Action) -> (Ino, Op) {
     let ino = |place: usize| inos[place % inos.len()];
-    let place = |way: &Way| match way {
-        Way::To(place) => {
+    let place = |way: &PathChoice| match way {
+        PathChoice::To(place) => {
             let all = paths(tree);
             // Not the root, if there is anything else.
             let entries = all.get(1..).filter(|entries| !entries.is_empty());
             (ROOT, pick(entries.unwrap_or(&all), *place).1)
         }
-        Way::In(place, name) => {
+        PathChoice::In(place, name) => {
             let dirs: Vec<(Ino, Vec<String>)> = paths(tree)
                 .into_iter()
                 .filter(|(ino, _)| tree.is_dir(*ino))
                 .collect();
             (pick(&dirs, *place).0, vec![name.clone()])
         }
-        Way::Any(place, path) => (ino(*place), path.clone()),
+        PathChoice::Any(place, path) => (ino(*place), path.clone()),
     };
     match what.clone() {
-        What::Mkdir(way, mode) => {
+        Action::Mkdir(way, mode) => {
             let (base, path) = place(&way);
             (base, Op::Mkdir { path, mode })
         }
-        What::Create(way, mode) => {
+        Action::Create(way, mode) => {
             let (base, path) = place(&way);
             (base, Op::Create { path, mode })
         }
-        What::Symlink(way, target) => {
+        Action::Symlink(way, target) => {
             let (base, path) = place(&way);
             (base, Op::Symlink { path, target })
         }
-        What::Link(from, way) => {
+        Action::Link(from, way) => {
             let (base, path) = place(&way);
             let from = ino(from);
             (base, Op::Link { ino: from, path })
         }
-        What::Unlink(way) => {
+        Action::Unlink(way) => {
             let (base, path) = place(&way);
             (base, Op::Unlink { path })
         }
-        What::Rmdir(way) => {
+        Action::Rmdir(way) => {
             let (base, path) = place(&way);
             (base, Op::Rmdir { path })
         }
-        What::Rename(old, new, keep, swap) => {
+        Action::Rename(old, new, keep, swap) => {
             let ((base, from), (to_base, to)) = (place(&old), place(&new));
             (
                 base,
@@ -236,19 +236,19 @@ fn resolve(tree: &Tree, inos: &[Ino], what: &What) -> (Ino, Op) {
                 },
             )
         }
-        What::SetAttr(way, set) => {
+        Action::SetAttr(way, set) => {
             let (base, path) = place(&way);
             (base, Op::SetAttr { path, set })
         }
-        What::SetList(place, default, list) => {
+        Action::SetList(place, default, list) => {
             let ino = ino(place);
             (ino, Op::SetList { ino, default, list })
         }
-        What::Lookup(way, follow) => {
+        Action::Lookup(way, follow) => {
             let (base, path) = place(&way);
             (base, Op::Lookup { path, follow })
         }
-        What::Readdir(dir) => (ino(dir), Op::Readdir),
+        Action::Readdir(dir) => (ino(dir), Op::Readdir),
     }
 }
 
@@ -284,7 +284,7 @@ fn packed(acl: &List) -> Value {
     ])
 }
 
-/// The command of an operation; questions have none.
+/// The command of an operation; read requests have none.
 fn command(base: Ino, op: &Op) -> Command {
     match op {
         Op::Mkdir { path, mode } => mkdir_mode(base, &names(path), *mode),
@@ -319,11 +319,11 @@ fn command(base: Ino, op: &Op) -> Command {
 }
 
 /// Runs a step on the rules.
-fn run(c: &mut Real, client: &mut Client, user: &User, base: Ino, op: &Op) -> Answer {
+fn run(c: &mut Driver, client: &mut Client, user: &User, base: Ino, op: &Op) -> Answer {
     c.wall += 1_000_000;
     c.mono += 1_000_000;
     match op {
-        Op::Lookup { path, follow } => c.ask_by(
+        Op::Lookup { path, follow } => c.read_by(
             user.uid,
             user.gid,
             &user.groups,
@@ -332,7 +332,7 @@ fn run(c: &mut Real, client: &mut Client, user: &User, base: Ino, op: &Op) -> An
             &names(path),
             vec![b(*follow)],
         ),
-        Op::Readdir => c.ask_by(
+        Op::Readdir => c.read_by(
             user.uid,
             user.gid,
             &user.groups,
@@ -351,7 +351,7 @@ fn run(c: &mut Real, client: &mut Client, user: &User, base: Ino, op: &Op) -> An
 }
 
 /// Attributes of all inodes, from the tables.
-fn attributes(c: &mut Real) -> BTreeMap<Ino, Attr> {
+fn attributes(c: &mut Driver) -> BTreeMap<Ino, Attr> {
     let stats: BTreeMap<Value, Vec<Value>> = c
         .rows("dirstat")
         .into_iter()
@@ -378,7 +378,7 @@ fn attributes(c: &mut Real) -> BTreeMap<Ino, Attr> {
 }
 
 /// All names, by directory and in the order of their listing.
-fn listings(c: &mut Real) -> BTreeMap<Ino, Vec<(String, Ino)>> {
+fn listings(c: &mut Driver) -> BTreeMap<Ino, Vec<(String, Ino)>> {
     let mut rows = c.rows("dentry");
     rows.sort_by_key(|row| row[3].as_int());
     let mut all: BTreeMap<Ino, Vec<(String, Ino)>> = BTreeMap::new();
@@ -391,7 +391,7 @@ fn listings(c: &mut Real) -> BTreeMap<Ino, Vec<(String, Ino)>> {
 }
 
 /// What the rules hold is what the tree holds.
-fn same(c: &mut Real, tree: &Tree) {
+fn same(c: &mut Driver, tree: &Tree) {
     let expected: BTreeMap<Ino, Attr> = tree
         .inos()
         .into_iter()
@@ -438,36 +438,36 @@ fn check_answer(tree: &Tree, op: &Op, shown: Option<Ino>, payload: &[Value]) {
 }
 
 /// What is there at first: `a` and `b` with directories and a file, of both users, and a link.
-fn furnish() -> Vec<Step> {
-    let at = |names: &str| Way::Any(0, names.split('/').map(str::to_owned).collect());
+fn initial_steps() -> Vec<Step> {
+    let at = |names: &str| PathChoice::Any(0, names.split('/').map(str::to_owned).collect());
     let open = Set {
         mode: Some(0o777),
         ..Set::default()
     };
     let steps = [
-        (0, What::SetAttr(Way::Any(0, vec![]), open)),
-        (1, What::Mkdir(at("a"), 0o777)),
-        (2, What::Mkdir(at("b"), 0o777)),
-        (1, What::Mkdir(at("a/a"), 0o777)),
-        (2, What::Mkdir(at("a/b"), 0o777)),
-        (2, What::Create(at("a/c"), 0o666)),
-        (1, What::Create(at("b/a"), 0o666)),
-        (2, What::Mkdir(at("b/b"), 0o777)),
-        (1, What::Symlink(at("c"), "a".to_owned())),
-        (2, What::Mkdir(at("a/a/a"), 0o777)),
-        (1, What::Mkdir(at("b/b/c"), 0o777)),
+        (0, Action::SetAttr(PathChoice::Any(0, vec![]), open)),
+        (1, Action::Mkdir(at("a"), 0o777)),
+        (2, Action::Mkdir(at("b"), 0o777)),
+        (1, Action::Mkdir(at("a/a"), 0o777)),
+        (2, Action::Mkdir(at("a/b"), 0o777)),
+        (2, Action::Create(at("a/c"), 0o666)),
+        (1, Action::Create(at("b/a"), 0o666)),
+        (2, Action::Mkdir(at("b/b"), 0o777)),
+        (1, Action::Symlink(at("c"), "a".to_owned())),
+        (2, Action::Mkdir(at("a/a/a"), 0o777)),
+        (1, Action::Mkdir(at("b/b/c"), 0o777)),
     ];
     steps.map(|(who, what)| Step { who, what }).to_vec()
 }
 
 /// Runs steps on both.
 fn play(steps: &[Step]) {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut client = c.client("a");
     let mut tree = Tree::new(65_536, 3);
     let users = users();
     let mut inos = vec![ROOT];
-    for (n, step) in furnish().iter().chain(steps).enumerate() {
+    for (n, step) in initial_steps().iter().chain(steps).enumerate() {
         let user = &users[step.who];
         let (base, op) = resolve(&tree, &inos, &step.what);
         let answer = run(&mut c, &mut client, user, base, &op);

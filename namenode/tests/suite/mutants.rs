@@ -2,18 +2,18 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::paxos_mutants::{MISTAKES, Mistake};
-use super::{any_schedule, changed_program, seed, timed_faults::any_weather};
+use super::paxos_mutants::{MUTANTS, Mutant};
+use super::{any_schedule, mutated_program, seed, timed_faults::timed_schedule};
 
 /// Returns `known` if that case kills the mutant, and otherwise the first of `cases` that does.
-fn found(mistake: &Mistake, known: u32, cases: u32) -> Option<u32> {
-    let programs = [3, 5].map(|count| changed_program(count, Some(mistake)));
+fn killing_case(mutant: &Mutant, known: u32, cases: u32) -> Option<u32> {
+    let programs = [3, 5].map(|count| mutated_program(count, Some(mutant)));
     let shows = |case: u32| {
         let run = std::panic::AssertUnwindSafe(|| {
             if case.is_multiple_of(4) {
                 any_schedule(&programs, seed(), case);
             } else {
-                any_weather(&programs, case);
+                timed_schedule(&programs, case);
             }
         });
         std::panic::catch_unwind(run).is_err()
@@ -43,19 +43,16 @@ fn found(mistake: &Mistake, known: u32, cases: u32) -> Option<u32> {
 #[test]
 fn paxos_rule_mutants_are_detected() {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
-    let mistakes: Vec<_> = MISTAKES
+    let mutants: Vec<_> = MUTANTS
         .iter()
         .filter(|(_, m)| m.name.contains(&only))
         .collect();
-    assert!(
-        !mistakes.is_empty(),
-        "BOOMFS_MISTAKE={only} matches nothing"
-    );
+    assert!(!mutants.is_empty(), "BOOMFS_MISTAKE={only} matches nothing");
     let mut missed = Vec::new();
-    for (known, mistake) in mistakes {
-        match found(mistake, *known, 500) {
-            Some(case) => println!("found in case {case}: {}", mistake.name),
-            None => missed.push(mistake.name),
+    for (known, mutant) in mutants {
+        match killing_case(mutant, *known, 500) {
+            Some(case) => println!("found in case {case}: {}", mutant.name),
+            None => missed.push(mutant.name),
         }
     }
     assert!(missed.is_empty(), "not found in 500 cases: {missed:#?}");

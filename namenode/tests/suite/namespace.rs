@@ -2,8 +2,8 @@
 
 use crate::driver::*;
 
-fn cluster() -> (Real, Client) {
-    let mut c = Real::new(3);
+fn cluster() -> (Driver, Client) {
+    let mut c = Driver::new(3);
     let client = c.client("a");
     (c, client)
 }
@@ -32,9 +32,13 @@ fn new_inodes_have_the_requested_attributes() {
     assert_eq!((l.kind.as_str(), l.mode, l.size), ("symlink", 0o777, 3));
     let p = c.attr(&mut a, node_of("fifo", 1, "p"));
     assert_eq!((p.kind.as_str(), p.rdev), ("fifo", 7));
-    assert_eq!(c.look(1).unwrap().nlink, 3, "the root has one subdirectory");
     assert_eq!(
-        c.look(1).unwrap().mtime,
+        c.attr_of(1).unwrap().nlink,
+        3,
+        "the root has one subdirectory"
+    );
+    assert_eq!(
+        c.attr_of(1).unwrap().mtime,
         p.mtime,
         "a directory changes when a name comes"
     );
@@ -235,7 +239,7 @@ fn unlinked_files_are_orphans_and_get_no_other_name() {
     assert_eq!(c.attr(&mut a, unlink(1, "f")).nlink, 0);
     assert_eq!(c.rows("orphan").len(), 1);
     assert_eq!(
-        c.look(f.ino).unwrap().nlink,
+        c.attr_of(f.ino).unwrap().nlink,
         0,
         "it stays while it may be open"
     );
@@ -261,7 +265,7 @@ fn unlink_and_rmdir_errors() {
     assert_eq!(c.err(&mut a, rmdir(1, "")), "EBUSY");
     c.ok(&mut a, unlink(1, "d/f"));
     assert_eq!(c.ok(&mut a, rmdir(1, "d")), vec![]);
-    assert_eq!(c.look(1).unwrap().nlink, 2);
+    assert_eq!(c.attr_of(1).unwrap().nlink, 2);
 }
 
 #[test]
@@ -282,11 +286,17 @@ fn rename_moves_names() {
     assert_eq!(moved.ino, f.ino);
     assert!(moved.ctime > f.ctime);
     assert_eq!(c.attr(&mut a, rename(1, "e", 1, "d/e")).ino, e);
-    assert_eq!((c.look(1).unwrap().nlink, c.look(d).unwrap().nlink), (3, 3));
+    assert_eq!(
+        (c.attr_of(1).unwrap().nlink, c.attr_of(d).unwrap().nlink),
+        (3, 3)
+    );
     assert_eq!(c.lookup(1, "d/e", false).unwrap().ino, e);
     assert_eq!(c.lookup(1, "f", false).unwrap_err(), "ENOENT");
     assert_eq!(c.attr(&mut a, rename(d, "e", 1, "e2")).ino, e);
-    assert_eq!((c.look(1).unwrap().nlink, c.look(d).unwrap().nlink), (4, 2));
+    assert_eq!(
+        (c.attr_of(1).unwrap().nlink, c.attr_of(d).unwrap().nlink),
+        (4, 2)
+    );
 }
 
 #[test]
@@ -300,11 +310,11 @@ fn rename_replaces() {
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     c.ok(&mut a, mkdir(1, "e"));
     assert_eq!(c.attr(&mut a, rename(1, "d", 1, "e")).ino, d);
-    assert_eq!(c.look(1).unwrap().nlink, 3);
+    assert_eq!(c.attr_of(1).unwrap().nlink, 3);
     c.ok(&mut a, mkdir(1, "h"));
     c.ok(&mut a, mkdir(1, "h/i"));
     assert_eq!(c.attr(&mut a, rename(1, "h/i", 1, "e")).nlink, 2);
-    assert_eq!(c.look(1).unwrap().nlink, 4);
+    assert_eq!(c.attr_of(1).unwrap().nlink, 4);
 }
 
 #[test]
@@ -335,7 +345,7 @@ fn rename_to_the_same_inode_does_nothing() {
     let (mut c, mut a) = cluster();
     let f = c.attr(&mut a, create(1, "f"));
     c.ok(&mut a, link(f.ino, 1, "g"));
-    let before = c.look(f.ino).unwrap();
+    let before = c.attr_of(f.ino).unwrap();
     assert_eq!(c.attr(&mut a, rename(1, "f", 1, "g")), before);
     assert_eq!(c.attr(&mut a, rename(1, "f", 1, "f")), before);
     assert_eq!(c.rows("dentry").len(), 2);
@@ -369,7 +379,10 @@ fn exchange_swaps_names() {
         ),
         (e, g)
     );
-    assert_eq!((c.look(1).unwrap().nlink, c.look(d).unwrap().nlink), (4, 2));
+    assert_eq!(
+        (c.attr_of(1).unwrap().nlink, c.attr_of(d).unwrap().nlink),
+        (4, 2)
+    );
     assert_eq!(c.err(&mut a, exchange(1, "g", 1, "none")), "ENOENT");
     c.ok(&mut a, mkdir(1, "f/deep"));
     assert_eq!(c.err(&mut a, exchange(1, "f", e, "deep")), "EINVAL");
@@ -424,7 +437,7 @@ fn entry_changes_update_directory_times() {
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let f = c.attr(&mut a, create(d, "f"));
     assert_eq!(
-        (c.look(d).unwrap().mtime, c.look(d).unwrap().ctime),
+        (c.attr_of(d).unwrap().mtime, c.attr_of(d).unwrap().ctime),
         (f.mtime, f.mtime)
     );
     let changed = c.attr(
@@ -466,7 +479,7 @@ fn entry_changes_update_directory_times() {
     );
     let g = c.attr(&mut a, create(d, "g"));
     assert_eq!(
-        c.look(d).unwrap().mtime,
+        c.attr_of(d).unwrap().mtime,
         g.mtime,
         "a new name sets the mtime, also back from the future"
     );
@@ -480,7 +493,7 @@ fn unknown_operations_are_refused() {
 
 #[test]
 fn long_symlinks_count_as_several_hops() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     c.ok(&mut a, mkdir(1, "d"));
     for (slashes, errno) in [(200, ""), (4_000, "ELOOP")] {

@@ -1,4 +1,4 @@
-//! Files that stay open for writing: their blocks are copied too, and nobody writes them meanwhile.
+//! Re-replication of files that stay open for writing. Writes pause during the copy.
 
 use crate::datanodes::{Nodes, cluster, pass};
 use crate::driver::*;
@@ -6,7 +6,7 @@ use crate::helpers::*;
 
 /// A file of one block that a client keeps open, and a node of the block that has died. Gives the file, the block, the
 /// nodes that are left, and the one that has no replica.
-fn open_and_short() -> (Real, Client, i64, i64, Nodes, (String, i64)) {
+fn open_and_short() -> (Driver, Client, i64, i64, Nodes, (String, i64)) {
     let (mut c, mut a, mut nodes) = cluster(3, 4);
     let f = c.attr(&mut a, create_with(1, "log", true, true, 0)).ino;
     let added = c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]));
@@ -30,7 +30,7 @@ fn lease_of_an_open_file_is_recalled_for_repair() {
     let (mut c, mut a, f, block, nodes, free) = open_and_short();
     c.taken();
     pass(&mut c, &a, &nodes, 6);
-    assert!(c.got("a", "recall") > 0);
+    assert!(c.count_sent("a", "recall") > 0);
     assert_eq!(c.copies(), [], "it is written");
     c.ok(&mut a, cmd("release", f, "", []));
     assert_eq!(c.err(&mut a, cmd("acquire", f, "", [])), "EAGAIN");
@@ -47,7 +47,7 @@ fn lease_of_an_open_file_is_recalled_for_repair() {
     assert_eq!(Block::from(next.as_slice()).nodes.len(), 3);
     c.taken();
     pass(&mut c, &a, &nodes, 60);
-    assert_eq!(c.got("a", "recall"), 0);
+    assert_eq!(c.count_sent("a", "recall"), 0);
 }
 
 #[test]
@@ -62,9 +62,9 @@ fn stalled_repair_does_not_block_writers() {
     // The writer has a minute before it is tried again.
     c.taken();
     pass(&mut c, &a, &nodes, 50);
-    assert_eq!(c.got("a", "recall"), 0);
+    assert_eq!(c.count_sent("a", "recall"), 0);
     pass(&mut c, &a, &nodes, 20);
-    assert!(c.got("a", "recall") > 0);
+    assert!(c.count_sent("a", "recall") > 0);
 }
 
 #[test]
@@ -82,5 +82,5 @@ fn no_lease_is_recalled_without_a_repair_target() {
     pass(&mut c, &a, &nodes, 110);
     c.taken();
     pass(&mut c, &a, &nodes, 100);
-    assert_eq!(c.got("a", "recall"), 0);
+    assert_eq!(c.count_sent("a", "recall"), 0);
 }

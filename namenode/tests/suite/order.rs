@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// The tree and the sessions that random commands work on.
 pub struct Stage {
-    pub cluster: Real,
+    pub cluster: Driver,
     clients: Vec<Client>,
     /// Inodes to name: directories, files, and numbers that are reserved but not used yet.
     inos: Vec<i64>,
@@ -17,7 +17,7 @@ pub struct Stage {
     block: i64,
 }
 
-pub fn stage(mut c: Real) -> Stage {
+pub fn stage(mut c: Driver) -> Stage {
     for (conn, nonce) in [("dn1", 11), ("dn2", 12)] {
         c.datanode(conn, nonce);
     }
@@ -241,7 +241,7 @@ type Outcome = (
 );
 
 impl Stage {
-    /// Whether this is an answer again to what its client has acknowledged: nobody waits for it.
+    /// Whether this repeats a reply that its client has acknowledged, and no longer waits for.
     fn acknowledged(&self, (_, columns): &Sent) -> bool {
         let of = |c: &&Client| columns[0] == Value::addr(&c.conn);
         let client = self.clients.iter().find(of);
@@ -263,7 +263,7 @@ impl Stage {
 }
 
 fn compare(draws: &[Draw]) -> Result<(), TestCaseError> {
-    let (mut whole, mut single) = (stage(Real::new(2)), stage(Real::new(2)));
+    let (mut whole, mut single) = (stage(Driver::new(2)), stage(Driver::new(2)));
     let commands = whole.proposal(draws);
     prop_assert_eq!(&commands, &single.proposal(draws));
     let stamp = i(whole.cluster.wall + 1_000);
@@ -307,7 +307,7 @@ fn batch_equals_serial_execution() {
 
 #[test]
 fn creates_in_one_directory_are_one_tick() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     for round in 0..4 {
@@ -320,12 +320,12 @@ fn creates_in_one_directory_are_one_tick() {
     let mkdirs: Vec<Command> = (0..256).map(|n| mkdir(d, &format!("d{n}"))).collect();
     c.batch(&mut a, &mkdirs);
     assert_eq!(c.ticks, 1);
-    assert_eq!(c.look(d).unwrap().nlink, 258);
+    assert_eq!(c.attr_of(d).unwrap().nlink, 258);
 }
 
 #[test]
 fn of_two_creates_of_one_name_the_first_wins() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let answers = c.batch(
         &mut a,
@@ -347,7 +347,7 @@ fn of_two_creates_of_one_name_the_first_wins() {
 /// A path of several names that is in the way leads elsewhere once what is before it has run.
 #[test]
 fn commands_after_a_blocked_path_wait() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let inner = c.attr(&mut a, mkdir(d, "s")).ino;
@@ -366,7 +366,7 @@ fn commands_after_a_blocked_path_wait() {
 /// Whether a rename moves a directory may depend on the command before it.
 #[test]
 fn renames_between_directories_keep_their_order() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let z = c.attr(&mut a, mkdir(1, "z")).ino;
     let under_z = c.attr(&mut a, mkdir(z, "d")).ino;
@@ -391,7 +391,7 @@ fn renames_between_directories_keep_their_order() {
 
 #[test]
 fn the_end_of_a_session_keeps_its_order() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let (mut a, mut b) = (c.client("a"), c.client("b"));
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     // b's commands come after the end of a's session, in the same batch.

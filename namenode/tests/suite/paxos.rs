@@ -14,22 +14,22 @@ use overlog::api::{Change, Message, Options, Output, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
 use overlog::node::{Node, Planned};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
-use paxos_mutants::Mistake;
+use paxos_mutants::Mutant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 const MS: i64 = 1_000_000;
 
 fn program(count: usize) -> Planned {
-    changed_program(count, None)
+    mutated_program(count, None)
 }
 
 /// The rules for `count` nodes, optionally with a mutation.
-fn changed_program(count: usize, mistake: Option<&Mistake>) -> Planned {
+fn mutated_program(count: usize, mutant: Option<&Mutant>) -> Planned {
     let mut sources = Sources::new();
     let mut found = 0;
     for (name, text) in boomfs_namenode::rules::FILES {
-        match mistake {
+        match mutant {
             Some(m) if text.contains(m.from) => {
                 found += 1;
                 sources.add(*name, text.replace(m.from, m.to));
@@ -37,7 +37,7 @@ fn changed_program(count: usize, mistake: Option<&Mistake>) -> Planned {
             _ => sources.add(*name, *text),
         }
     }
-    if let Some(m) = mistake {
+    if let Some(m) = mutant {
         assert_eq!(found, 1, "{}: its text is in {found} files", m.name);
     }
     let members: Vec<String> = (1..=count).map(|n| n.to_string()).collect();
@@ -61,9 +61,9 @@ fn changed_program(count: usize, mistake: Option<&Mistake>) -> Planned {
 }
 
 /// Steele, Lea and Flood's SplitMix64 generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -127,7 +127,7 @@ struct Peer {
 
 /// A message on its way.
 #[derive(Clone)]
-struct Flying {
+struct InFlight {
     from: usize,
     to: usize,
     rel: RelId,
@@ -152,7 +152,7 @@ enum Link {
 struct Net {
     planned: Planned,
     peers: Vec<Peer>,
-    flying: Vec<Flying>,
+    flying: Vec<InFlight>,
     /// Faulty links, by sender and receiver.
     links: BTreeMap<(usize, usize), Link>,
     /// True time, ns.
@@ -163,19 +163,19 @@ struct Net {
     acknowledged: i64,
     proposed: i64,
     /// Draws how long messages take.
-    delays: Dice,
+    delays: Rng,
 }
 
 impl Net {
-    fn new(planned: &Planned, count: usize, dice: &mut Dice) -> Net {
+    fn new(planned: &Planned, count: usize, rng: &mut Rng) -> Net {
         let peers = (0..count).map(|_| Peer {
             node: None,
             stored: BTreeMap::new(),
             checkpoint: BTreeMap::new(),
             mark: 0,
             unsynced: VecDeque::new(),
-            rate: 950 + dice.span(101),
-            offset: dice.span(10_000 * MS),
+            rate: 950 + rng.span(101),
+            offset: rng.span(10_000 * MS),
             beaten: 0,
             governs: false,
             leased_until: 0,
@@ -192,7 +192,7 @@ impl Net {
             decided: BTreeMap::new(),
             acknowledged: 0,
             proposed: 0,
-            delays: Dice(dice.next()),
+            delays: Rng(rng.next()),
         };
         (0..count).for_each(|at| net.start(at));
         net
@@ -258,8 +258,8 @@ impl Net {
     }
 
     /// Crashes a node. A random prefix of its unsynced runs survives.
-    fn stop(&mut self, at: usize, dice: &mut Dice) {
-        let kept = dice.below(self.peers[at].unsynced.len() + 1);
+    fn stop(&mut self, at: usize, rng: &mut Rng) {
+        let kept = rng.below(self.peers[at].unsynced.len() + 1);
         self.sync(at, kept, false);
         let peer = &mut self.peers[at];
         peer.unsynced.clear();
@@ -303,7 +303,7 @@ impl Net {
             (out.errors, out.violations, out.conflicts),
             Default::default()
         );
-        self.check_said(at, &out.messages);
+        self.check_ballots(at, &out.messages);
         let (eager, held): (Vec<_>, Vec<_>) = out
             .messages
             .into_iter()
@@ -350,12 +350,12 @@ impl Net {
             let to = (0..self.peers.len()).find(|n| addr(*n) == message.to);
             assert!(to.is_some() || message.to == Value::addr("disk"));
             let to = to.unwrap_or(at);
-            self.check_told(at, &message);
+            self.check_durable(at, &message);
             let link = self.links.get(&(at, to)).copied();
             let Some(delay) = timed_faults::delay(link, &mut self.delays) else {
                 continue;
             };
-            self.flying.push(Flying {
+            self.flying.push(InFlight {
                 from: at,
                 to,
                 rel: message.rel,
@@ -474,61 +474,61 @@ impl Net {
     }
 
     /// Performs one random event, weighted by `chances`.
-    fn step(&mut self, dice: &mut Dice, chances: &[usize]) {
-        let at = dice.below(self.peers.len());
-        let mut left = dice.below(chances.iter().sum());
+    fn step(&mut self, rng: &mut Rng, chances: &[usize]) {
+        let at = rng.below(self.peers.len());
+        let mut left = rng.below(chances.iter().sum());
         let what = chances.iter().position(|chance| {
             let here = left < *chance;
             left = left.saturating_sub(*chance);
             here
         });
         match what.unwrap() {
-            0 => self.now += dice.span(100 * MS),
+            0 => self.now += rng.span(100 * MS),
             1 => self.propose(at),
             2 => self.beat(at),
-            3 if self.peers[at].node.is_some() => self.stop(at, dice),
+            3 if self.peers[at].node.is_some() => self.stop(at, rng),
             4 if self.peers[at].node.is_none() => self.start(at),
-            5 if self.peers[at].node.is_some() => self.sync(at, 1 + dice.below(3), true),
+            5 if self.peers[at].node.is_some() => self.sync(at, 1 + rng.below(3), true),
             6 => self.checkpoint(at),
-            11 => self.change_link(dice),
+            11 => self.change_link(rng),
             12 => {
-                let span = dice.span(600 * MS);
-                timed_faults::Weather::any(dice).pass(self, dice, span);
+                let span = rng.span(600 * MS);
+                timed_faults::FaultRates::any(rng).pass(self, rng, span);
             }
             _ if self.flying.is_empty() => {}
             7 => {
-                self.pick(dice, None);
+                self.pick(rng, None);
             }
             8 => {
                 // Deliver a duplicate.
-                let at = dice.below(self.flying.len());
-                let Flying { to, rel, row, .. } = self.flying[at].clone();
+                let at = rng.below(self.flying.len());
+                let InFlight { to, rel, row, .. } = self.flying[at].clone();
                 self.give(to, vec![(rel, row)]);
             }
             9 => {
-                let Flying { to, rel, row, .. } = self.pick(dice, None).unwrap();
+                let InFlight { to, rel, row, .. } = self.pick(rng, None).unwrap();
                 let mut rows = vec![(rel, row)];
-                for _ in 0..dice.below(4) {
-                    rows.extend(self.pick(dice, Some(to)).map(|m| (m.rel, m.row)));
+                for _ in 0..rng.below(4) {
+                    rows.extend(self.pick(rng, Some(to)).map(|m| (m.rel, m.row)));
                 }
                 self.give(to, rows);
             }
             _ => {
-                let Flying { to, rel, row, .. } = self.pick(dice, None).unwrap();
+                let InFlight { to, rel, row, .. } = self.pick(rng, None).unwrap();
                 self.give(to, vec![(rel, row)]);
             }
         }
     }
 
     /// Takes any message from the network, or any to this node.
-    fn pick(&mut self, dice: &mut Dice, to: Option<usize>) -> Option<Flying> {
+    fn pick(&mut self, rng: &mut Rng, to: Option<usize>) -> Option<InFlight> {
         let fits =
-            |(at, message): (usize, &Flying)| to.is_none_or(|to| to == message.to).then_some(at);
+            |(at, message): (usize, &InFlight)| to.is_none_or(|to| to == message.to).then_some(at);
         let all: Vec<usize> = self.flying.iter().enumerate().filter_map(fits).collect();
         if all.is_empty() {
             return None;
         }
-        Some(self.flying.swap_remove(all[dice.below(all.len())]))
+        Some(self.flying.swap_remove(all[rng.below(all.len())]))
     }
 
     /// Advances time without faults.
@@ -542,7 +542,7 @@ impl Net {
                 }
                 self.sync(at, usize::MAX, true);
             }
-            for Flying { to, rel, row, .. } in std::mem::take(&mut self.flying) {
+            for InFlight { to, rel, row, .. } in std::mem::take(&mut self.flying) {
                 self.give(to, vec![(rel, row)]);
             }
         }
@@ -593,8 +593,8 @@ impl Net {
 
 #[test]
 fn elected_leader_decides_proposals_in_order() {
-    let mut dice = Dice(3);
-    let mut net = Net::new(&program(3), 3, &mut dice);
+    let mut rng = Rng(3);
+    let mut net = Net::new(&program(3), 3, &mut rng);
     net.calm(2_000 * MS);
     let leader = net.leader().expect("a leader after two seconds");
     let before = net.applied(leader);
@@ -613,12 +613,12 @@ fn elected_leader_decides_proposals_in_order() {
 
 #[test]
 fn new_leader_is_elected_within_a_second() {
-    let mut dice = Dice(4);
-    let mut net = Net::new(&program(3), 3, &mut dice);
+    let mut rng = Rng(4);
+    let mut net = Net::new(&program(3), 3, &mut rng);
     net.calm(2_000 * MS);
     for _ in 0..10 {
         let leader = net.leader().expect("a leader");
-        net.stop(leader, &mut dice);
+        net.stop(leader, &mut rng);
         net.calm(1_000 * MS);
         let next = net.leader();
         assert!(next.is_some_and(|next| next != leader), "{}", net.show());
@@ -629,14 +629,14 @@ fn new_leader_is_elected_within_a_second() {
 
 #[test]
 fn resigning_leader_transfers_leadership_at_once() {
-    let mut dice = Dice(6);
-    let mut net = Net::new(&program(3), 3, &mut dice);
+    let mut rng = Rng(6);
+    let mut net = Net::new(&program(3), 3, &mut rng);
     net.calm(2_000 * MS);
     for _ in 0..10 {
         let leader = net.leader().expect("a leader");
         net.tell(leader, "quits", &[addr(leader)]);
         net.sync(leader, usize::MAX, true);
-        net.stop(leader, &mut dice);
+        net.stop(leader, &mut rng);
         net.calm(60 * MS);
         let next = net.leader();
         assert!(next.is_some_and(|next| next != leader), "{}", net.show());
@@ -647,8 +647,8 @@ fn resigning_leader_transfers_leadership_at_once() {
 
 #[test]
 fn idle_cluster_keeps_its_leader_and_writes_nothing() {
-    let mut dice = Dice(5);
-    let mut net = Net::new(&program(3), 3, &mut dice);
+    let mut rng = Rng(5);
+    let mut net = Net::new(&program(3), 3, &mut rng);
     net.calm(2_000 * MS);
     let leader = net.leader();
     let stored: Vec<_> = net.peers.iter().map(|peer| peer.stored.clone()).collect();
@@ -662,24 +662,24 @@ fn idle_cluster_keeps_its_leader_and_writes_nothing() {
 
 /// A random schedule of deliveries, losses, duplicates, crashes, restarts, syncs and clock steps, then recovery.
 fn any_schedule(programs: &[Planned; 2], seed: u64, case: u32) {
-    let mut dice = Dice(seed.wrapping_mul(1_000_003) + u64::from(case));
+    let mut rng = Rng(seed.wrapping_mul(1_000_003) + u64::from(case));
     let (program, count) = of_case(programs, case);
-    let mut net = Net::new(program, count, &mut dice);
-    if dice.below(2) == 0 {
+    let mut net = Net::new(program, count, &mut rng);
+    if rng.below(2) == 0 {
         net.calm(2_000 * MS);
     }
     // Each case draws its own weights, so that every kind of event is frequent in some case.
-    let chances = [20, 12, 30, 3, 6, 40, 3, 12, 6, 20, 60, 6, 6].map(|most| dice.below(most) + 1);
+    let chances = [20, 12, 30, 3, 6, 40, 3, 12, 6, 20, 60, 6, 6].map(|most| rng.below(most) + 1);
     for _ in 0..300 {
-        net.step(&mut dice, &chances);
+        net.step(&mut rng, &chances);
     }
-    settles(&mut net, &format!("case {case}"));
+    converges(&mut net, &format!("case {case}"));
 }
 
 /// Once faults end, a leader must emerge, decide a new value and bring all nodes up to date.
-fn settles(net: &mut Net, case: &str) {
+fn converges(net: &mut Net, case: &str) {
     let count = net.peers.len();
-    net.mend();
+    net.heal();
     for at in 0..count {
         net.peers[at].paused_until = 0;
         if net.peers[at].node.is_none() {

@@ -1,4 +1,4 @@
-//! What must hold between nodes, and between what a node says and what it has stored.
+//! Paxos invariants across nodes, and between a node's messages and its stored state.
 
 use super::{Net, int};
 use overlog::api::Message;
@@ -23,7 +23,7 @@ impl Net {
         let leader = ballot(&self.row(at, "governing").unwrap()[0]);
         let ends = self.true_time(at, self.peers[at].leased_until);
         let waits = |net: &mut Net, other: usize| {
-            // Whoever does not run waits for all when it starts.
+            // A stopped node waits for every lease when it starts.
             let (Some(granted), Some(promised)) =
                 (net.row(other, "granted"), net.row(other, "promised"))
             else {
@@ -48,7 +48,7 @@ impl Net {
     }
 
     /// No promise and no vote is of a lesser ballot than the node had promised before the run that says so.
-    pub fn check_said(&mut self, at: usize, messages: &[Message]) {
+    pub fn check_ballots(&mut self, at: usize, messages: &[Message]) {
         let now = self
             .row(at, "promised")
             .map_or_else(Vec::new, |row| ballot(&row[0]));
@@ -66,7 +66,7 @@ impl Net {
     }
 
     /// What a node says it has promised or voted for is on its disk.
-    pub fn check_told(&mut self, at: usize, message: &Message) {
+    pub fn check_durable(&mut self, at: usize, message: &Message) {
         let name = self.planned.program().relation(message.rel).name.clone();
         let told = message.row.values();
         let stored = |net: &Net, table: &str| -> Vec<Vec<Value>> {

@@ -1,7 +1,7 @@
 //! Bugs in the Paxos rules, for the mutation tests and for `analysis/examples/paxos_mutants.rs`.
 
 /// A mutation of the rule text.
-pub struct Mistake {
+pub struct Mutant {
     pub name: &'static str,
     /// The original text, which must occur in exactly one file.
     pub from: &'static str,
@@ -9,151 +9,151 @@ pub struct Mistake {
     pub to: &'static str,
 }
 
-const fn mistake(
+const fn mutant(
     name: &'static str,
     case: u32,
     from: &'static str,
     to: &'static str,
-) -> (u32, Mistake) {
-    (case, Mistake { name, from, to })
+) -> (u32, Mutant) {
+    (case, Mutant { name, from, to })
 }
 
 /// Each mutant with a case that kills it. The case only saves time: if it is outdated, the test searches, and prints
 /// the new one with `--nocapture`.
-pub const MISTAKES: &[(u32, Mistake)] = &[
-    mistake(
+pub const MUTANTS: &[(u32, Mutant)] = &[
+    mutant(
         "a promise is not stored",
         0,
         "table promised(Ballot: max<ballot>) keys();",
         "table promised(Ballot: max<ballot>) keys() volatile;",
     ),
-    mistake(
+    mutant(
         "a vote is not stored",
         0,
         "table accepted(Slot: int, Vote: max<list>) keys(Slot);",
         "table accepted(Slot: int, Vote: max<list>) keys(Slot) volatile;",
     ),
-    mistake(
-        "a vote is told before it is stored",
+    mutant(
+        "a vote is sent before it is stored",
         0,
         "event vote(@To: addr, From: int, Ballot: ballot, Slot: int);",
         "event vote(@To: addr, From: int, Ballot: ballot, Slot: int) eager;",
     ),
-    mistake(
+    mutant(
         "a leader counts its own vote before it is stored",
         50,
         "asks_votes: accept(@Addr, Addr == Mine ? addr(\"disk\") : Mine, Ballot, Slot, Upto, Value)",
         "asks_votes: accept(@Addr, Mine, Ballot, Slot, Upto, Value)",
     ),
-    mistake(
+    mutant(
         "a majority of votes is one short",
         0,
         "2 * Votes > size(Members);",
         "2 * Votes > size(Members) - 2;",
     ),
-    mistake(
+    mutant(
         "a majority of promises is one short",
         4,
         "2 * Promises <= size(Members);",
         "2 * Promises <= size(Members) - 2;",
     ),
-    mistake(
-        "votes that were told in promises are not kept",
+    mutant(
+        "votes reported in promises are discarded",
         0,
         "got_promise(_, _, Votes), [Slot, Vote] in Votes;",
         "got_promise(_, _, Votes), [Slot, Vote] in Votes, Slot < 0;",
     ),
-    mistake(
-        "a promise tells no votes",
+    mutant(
+        "a promise omits earlier votes",
         0,
         "{ accepted(Slot, Vote), Slot > From };",
         "{ accepted(Slot, Vote), Slot > From + 1000000 };",
     ),
-    mistake(
-        "what others know to be chosen is not waited for",
+    mutant(
+        "a new leader does not catch up on chosen slots",
         6,
         "notin lacks(Ballot), notin misses(Ballot), upto(Upto)",
         "notin lacks(Ballot), upto(Upto)",
     ),
-    mistake(
+    mutant(
         "chosen as soon as it is proposed",
         0,
         "knows_agreed: knows(Slot) :- agrees(Slot);",
         "knows_agreed: knows(Slot) :- agrees(Slot);\nknows_proposed: knows(Slot) :- open(Slot), beat(_);",
     ),
-    mistake(
-        "a follower takes any vote of its own for what was chosen",
+    mutant(
+        "a follower treats any of its votes as chosen",
         2,
         "accepted(Slot, [Ballot, _]);\nknows_fetched",
         "accepted(Slot, [Any, _]), Any <= Ballot;\nknows_fetched",
     ),
-    mistake(
-        "a leader governs before its own batch is applied",
+    mutant(
+        "a leader serves before its own batch is applied",
         17,
         "recovering(_, Slot);\nbegins_to_govern",
         "recovering(_, To), Slot <= To;\nbegins_to_govern",
     ),
-    mistake(
+    mutant(
         "votes are dropped before a checkpoint has them",
         2,
         "accepted(Slot), Slot <= Upto;\nnotes_kept",
         "accepted(Slot), Slot <= Upto + 3;\nnotes_kept",
     ),
-    mistake(
+    mutant(
         "gaps are not filled",
         4,
         "to_recover(Ballot, Slot), notin recovered(Slot);",
         "to_recover(Ballot, Slot), notin recovered(Slot), recovers(_, _, Slot);",
     ),
-    mistake(
-        "a new leader starts above what is open",
+    mutant(
+        "a new leader skips open slots",
         0,
         "starts_behind: next_slot(Top + 2) :- top_slot(Top);",
         "starts_behind: next_slot(Top + 1) :- top_slot(Top);",
     ),
-    mistake(
-        "a promise is told before it is stored",
+    mutant(
+        "a promise is sent before it is stored",
         0,
         "event promise(@To: addr, From: int, Ballot: ballot, Upto: int, Votes: list);",
         "event promise(@To: addr, From: int, Ballot: ballot, Upto: int, Votes: list) eager;",
     ),
-    mistake(
+    mutant(
         "a vote below the promise",
         2,
         "accept(_, Leader, Ballot, Slot), bound(Ballot), me(Me)",
         "accept(_, Leader, Ballot, Slot), me(Me)",
     ),
-    mistake(
+    mutant(
         "promises of another ballot count",
         4,
         "promise(_, Node, Ballot, Upto, Votes), campaign(Ballot), notin stands(_);",
         "promise(_, Node, _, Upto, Votes), campaign(_), notin stands(_);",
     ),
-    mistake(
+    mutant(
         "votes of another ballot count",
         97,
         "vote(_, Node, Ballot, Slot), leading(Ballot), open(Slot);",
         "vote(_, Node, _, Slot), leading(_), open(Slot);",
     ),
-    mistake(
-        "a follower waits for nobody",
+    mutant(
+        "a follower does not wait for the lease",
         29,
         "Mono >= Until || Ballot.Node == Leader.Node || Yields == Leader;",
         "Mono >= Until || true;",
     ),
-    mistake(
-        "a node that starts waits for nobody",
+    mutant(
+        "a restarted node does not wait for the lease",
         0,
         "grants_nobody: granted([0, 0], Mono + WAITS)",
         "grants_nobody: granted([0, 0], Mono)",
     ),
-    mistake(
+    mutant(
         "a lease is counted from the answer",
         4,
         "notes_answer: acked(Node, Sent) :- got_ack(Node, Sent);",
         "notes_answer: acked(Node, Mono) :- got_ack(Node), sys_tick(_, _, Mono);",
     ),
-    mistake(
+    mutant(
         "a lease is longer than others wait",
         0,
         "[0] + COUNTS_ON",

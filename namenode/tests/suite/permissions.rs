@@ -1,15 +1,15 @@
-//! Who may do what: each check of POSIX that an operation makes, by owner, group, others and root.
+//! The POSIX permission checks of each operation, for owner, group, others and root.
 
 use crate::driver::*;
 use overlog::Value;
 
 const OWNER: i64 = 10;
 const MEMBER: i64 = 20;
-const STRANGER: i64 = 30;
+const OUTSIDER: i64 = 30;
 const GROUP: i64 = 100;
 
-fn cluster() -> (Real, Client) {
-    let mut c = Real::new(3);
+fn cluster() -> (Driver, Client) {
+    let mut c = Driver::new(3);
     let client = c.client("a");
     (c, client)
 }
@@ -23,12 +23,12 @@ fn member(command: Command) -> Command {
     command.by(MEMBER, 200, &[300, GROUP])
 }
 
-fn stranger(command: Command) -> Command {
-    command.by(STRANGER, 300, &[])
+fn outsider(command: Command) -> Command {
+    command.by(OUTSIDER, 300, &[])
 }
 
 /// A directory of the owner and the group.
-fn dir(c: &mut Real, a: &mut Client, name: &str, mode: i64) -> i64 {
+fn dir(c: &mut Driver, a: &mut Client, name: &str, mode: i64) -> i64 {
     let ino = c.attr(a, mkdir_mode(1, name, mode)).ino;
     let set = Set {
         uid: Some(OWNER),
@@ -40,7 +40,7 @@ fn dir(c: &mut Real, a: &mut Client, name: &str, mode: i64) -> i64 {
 }
 
 /// A file of the owner and the group.
-fn file(c: &mut Real, a: &mut Client, name: &str, mode: i64) -> i64 {
+fn file(c: &mut Driver, a: &mut Client, name: &str, mode: i64) -> i64 {
     let ino = c.attr(a, create(1, name)).ino;
     let set = Set {
         mode: Some(mode),
@@ -64,7 +64,7 @@ fn file(c: &mut Real, a: &mut Client, name: &str, mode: i64) -> i64 {
 }
 
 /// The error, or nothing.
-fn tried(c: &mut Real, a: &mut Client, command: Command) -> String {
+fn tried(c: &mut Driver, a: &mut Client, command: Command) -> String {
     c.run_one(a, command).err().unwrap_or_default()
 }
 
@@ -130,7 +130,7 @@ fn utimes(ino: i64, atime: Option<Option<i64>>, mtime: Option<Option<i64>>) -> C
 fn changing_a_directory_needs_write_and_search_permission() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "target", 0o666);
-    // Mode, and whether owner, member of the group, and stranger may.
+    // The mode, and whether the owner, a group member and others are allowed.
     for (mode, may) in [
         (0o700, [true, false, false]),
         (0o070, [false, true, false]),
@@ -140,7 +140,7 @@ fn changing_a_directory_needs_write_and_search_permission() {
         (0o333, [true, true, true]),
     ] {
         let d = dir(&mut c, &mut a, &format!("{mode:o}"), mode);
-        for (who, may) in [owner, member, stranger].into_iter().zip(may) {
+        for (who, may) in [owner, member, outsider].into_iter().zip(may) {
             let expected = if may { "" } else { "EACCES" };
             let steps = [
                 create(d, "f"),
@@ -164,7 +164,7 @@ fn changing_a_directory_needs_write_and_search_permission() {
     }
 }
 
-/// As with fs.protected_hardlinks of Linux: others link only what they could copy, and nothing that runs as somebody else.
+/// As with Linux's fs.protected_hardlinks, others link only files that they could copy, and no set-ID programs.
 #[test]
 fn link_by_non_owner_needs_read_and_write_permission() {
     let (mut c, mut a) = cluster();
@@ -179,7 +179,7 @@ fn link_by_non_owner_needs_read_and_write_permission() {
         (0o2767, [true, true, true]),
     ] {
         let f = file(&mut c, &mut a, &format!("{mode:o}"), mode);
-        for (who, may) in [owner, member, stranger].into_iter().zip(may) {
+        for (who, may) in [owner, member, outsider].into_iter().zip(may) {
             let expected = if may { "" } else { "EPERM" };
             let command = who(link(f, d, "l"));
             let text = format!("{mode:o} {command:?}");
@@ -191,11 +191,11 @@ fn link_by_non_owner_needs_read_and_write_permission() {
     }
     let pipe = c.attr(&mut a, node_of("fifo", 1, "p")).ino;
     c.attr(&mut a, chmod(pipe, 0o666));
-    let other = stranger(link(pipe, d, "l"));
+    let other = outsider(link(pipe, d, "l"));
     assert_eq!(tried(&mut c, &mut a, other.clone()), "EPERM");
     // What a mount has answered by itself its kernel has allowed.
     let now = c.wall;
-    c.ok(&mut a, dated(now, other));
+    c.ok(&mut a, applied_at(now, other));
 }
 
 #[test]
@@ -206,15 +206,15 @@ fn a_rename_needs_both_directories() {
     c.attr(&mut a, create(from, "f"));
     c.attr(&mut a, create(to, "g"));
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(from, "f", to, "f"))),
+        tried(&mut c, &mut a, outsider(rename(from, "f", to, "f"))),
         "EACCES"
     );
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(to, "g", from, "g"))),
+        tried(&mut c, &mut a, outsider(rename(to, "g", from, "g"))),
         "EACCES"
     );
     assert_eq!(
-        tried(&mut c, &mut a, stranger(exchange(from, "f", to, "g"))),
+        tried(&mut c, &mut a, outsider(exchange(from, "f", to, "g"))),
         "EACCES"
     );
     assert_eq!(tried(&mut c, &mut a, owner(rename(from, "f", to, "f"))), "");
@@ -229,29 +229,29 @@ fn a_directory_that_changes_its_parent_must_be_writable_itself() {
     c.attr(&mut a, mkdir_mode(from, "all's", 0o777));
     c.attr(&mut a, create(to, "f"));
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(from, "root's", to, "x"))),
+        tried(&mut c, &mut a, outsider(rename(from, "root's", to, "x"))),
         "EACCES"
     );
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(from, "root's", from, "x"))),
+        tried(&mut c, &mut a, outsider(rename(from, "root's", from, "x"))),
         "",
         "here it does not"
     );
     // Nor does an exchange move one, from either side.
     assert_eq!(
-        tried(&mut c, &mut a, stranger(exchange(from, "x", to, "f"))),
+        tried(&mut c, &mut a, outsider(exchange(from, "x", to, "f"))),
         "EACCES"
     );
     assert_eq!(
-        tried(&mut c, &mut a, stranger(exchange(to, "f", from, "x"))),
+        tried(&mut c, &mut a, outsider(exchange(to, "f", from, "x"))),
         "EACCES"
     );
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(from, "all's", to, "y"))),
+        tried(&mut c, &mut a, outsider(rename(from, "all's", to, "y"))),
         ""
     );
     assert_eq!(
-        tried(&mut c, &mut a, stranger(exchange(to, "f", to, "y"))),
+        tried(&mut c, &mut a, outsider(exchange(to, "f", to, "y"))),
         ""
     );
 }
@@ -271,7 +271,7 @@ fn every_directory_on_the_way_must_be_searchable() {
         "d/e/f/new",
     ] {
         assert_eq!(
-            tried(&mut c, &mut a, stranger(create(1, path))),
+            tried(&mut c, &mut a, outsider(create(1, path))),
             "EACCES",
             "{path}"
         );
@@ -284,7 +284,7 @@ fn every_directory_on_the_way_must_be_searchable() {
     let names = ["d/e/f", "d/e", "link/f", "d/..", "d/nothing"];
     for path in names {
         let asked = c
-            .ask_as(STRANGER, "lookup", 1, path, vec![b(false)])
+            .read_as(OUTSIDER, "lookup", 1, path, vec![b(false)])
             .unwrap();
         assert_eq!(asked.unwrap_err(), "EACCES", "{path}");
         let set = setattr(
@@ -295,28 +295,28 @@ fn every_directory_on_the_way_must_be_searchable() {
                 ..Set::default()
             },
         );
-        assert_eq!(tried(&mut c, &mut a, stranger(set)), "EACCES", "{path}");
+        assert_eq!(tried(&mut c, &mut a, outsider(set)), "EACCES", "{path}");
     }
     assert!(
-        c.ask_as(STRANGER, "lookup", 1, "d", vec![b(false)])
+        c.read_as(OUTSIDER, "lookup", 1, "d", vec![b(false)])
             .unwrap()
             .is_ok()
     );
     assert!(
-        c.ask_as(STRANGER, "lookup", d, "", vec![b(false)])
+        c.read_as(OUTSIDER, "lookup", d, "", vec![b(false)])
             .unwrap()
             .is_ok(),
         "no way, no search"
     );
     for path in &names[..4] {
         assert!(
-            c.ask_as(OWNER, "lookup", 1, path, vec![b(false)])
+            c.read_as(OWNER, "lookup", 1, path, vec![b(false)])
                 .unwrap()
                 .is_ok(),
             "{path}"
         );
         assert!(
-            c.ask_as(0, "lookup", 1, path, vec![b(false)])
+            c.read_as(0, "lookup", 1, path, vec![b(false)])
                 .unwrap()
                 .is_ok(),
             "{path}"
@@ -326,7 +326,7 @@ fn every_directory_on_the_way_must_be_searchable() {
     c.attr(&mut a, create(1, "g"));
     c.attr(&mut a, chmod(1, 0o777));
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(1, "g", 1, "d/e/g"))),
+        tried(&mut c, &mut a, outsider(rename(1, "g", 1, "d/e/g"))),
         "EACCES"
     );
     assert_eq!(tried(&mut c, &mut a, owner(rename(1, "g", 1, "d/e/g"))), "");
@@ -340,11 +340,11 @@ fn only_the_first_matching_permission_class_applies() {
     assert_eq!(tried(&mut c, &mut a, owner(create(d, "f"))), "EACCES");
     assert_eq!(tried(&mut c, &mut a, member(create(d, "f"))), "EACCES");
     assert_eq!(
-        tried(&mut c, &mut a, create(d, "f").by(STRANGER, GROUP, &[])),
+        tried(&mut c, &mut a, create(d, "f").by(OUTSIDER, GROUP, &[])),
         "EACCES",
         "by its own group"
     );
-    assert_eq!(tried(&mut c, &mut a, stranger(create(d, "f"))), "");
+    assert_eq!(tried(&mut c, &mut a, outsider(create(d, "f"))), "");
 }
 
 #[test]
@@ -355,8 +355,8 @@ fn sticky_directory_restricts_removal_to_owners() {
         c.attr(&mut a, member(create(d, name)));
     }
     c.attr(&mut a, member(mkdir(d, "dir")));
-    c.attr(&mut a, stranger(create(d, "mine")));
-    c.attr(&mut a, stranger(mkdir(d, "my_dir")));
+    c.attr(&mut a, outsider(create(d, "mine")));
+    c.attr(&mut a, outsider(mkdir(d, "my_dir")));
     for step in [
         unlink(d, "f"),
         rmdir(d, "dir"),
@@ -367,13 +367,13 @@ fn sticky_directory_restricts_removal_to_owners() {
         exchange(d, "f", d, "mine"),
     ] {
         let text = format!("{step:?}");
-        assert_eq!(tried(&mut c, &mut a, stranger(step)), "EPERM", "{text}");
+        assert_eq!(tried(&mut c, &mut a, outsider(step)), "EPERM", "{text}");
     }
     assert_eq!(
-        tried(&mut c, &mut a, stranger(rename(d, "mine", d, "new"))),
+        tried(&mut c, &mut a, outsider(rename(d, "mine", d, "new"))),
         ""
     );
-    assert_eq!(tried(&mut c, &mut a, stranger(unlink(d, "new"))), "");
+    assert_eq!(tried(&mut c, &mut a, outsider(unlink(d, "new"))), "");
     assert_eq!(
         tried(&mut c, &mut a, member(unlink(d, "f"))),
         "",
@@ -393,18 +393,18 @@ fn new_names_in_a_set_gid_directory_have_its_group() {
     let (mut c, mut a) = cluster();
     let plain = dir(&mut c, &mut a, "plain", 0o777);
     let d = dir(&mut c, &mut a, "d", 0o2777);
-    let made = c.attr(&mut a, stranger(create(plain, "f")));
-    assert_eq!((made.uid, made.gid), (STRANGER, 300));
-    let made = c.attr(&mut a, stranger(create(d, "f")));
-    assert_eq!((made.uid, made.gid, made.mode), (STRANGER, GROUP, 0o644));
-    assert_eq!(c.attr(&mut a, stranger(symlink(d, "s", "x"))).gid, GROUP);
-    let made = c.attr(&mut a, stranger(mkdir(d, "e")));
+    let made = c.attr(&mut a, outsider(create(plain, "f")));
+    assert_eq!((made.uid, made.gid), (OUTSIDER, 300));
+    let made = c.attr(&mut a, outsider(create(d, "f")));
+    assert_eq!((made.uid, made.gid, made.mode), (OUTSIDER, GROUP, 0o644));
+    assert_eq!(c.attr(&mut a, outsider(symlink(d, "s", "x"))).gid, GROUP);
+    let made = c.attr(&mut a, outsider(mkdir(d, "e")));
     assert_eq!(
         (made.gid, made.mode),
         (GROUP, 0o2755),
         "and directories hand it on"
     );
-    assert_eq!(c.attr(&mut a, stranger(create(made.ino, "f"))).gid, GROUP);
+    assert_eq!(c.attr(&mut a, outsider(create(made.ino, "f"))).gid, GROUP);
 }
 
 #[test]
@@ -416,7 +416,7 @@ fn non_member_cannot_create_a_setgid_executable() {
         command.args[1] = i(0o2755);
         command
     };
-    assert_eq!(c.attr(&mut a, stranger(program("f"))).mode, 0o755);
+    assert_eq!(c.attr(&mut a, outsider(program("f"))).mode, 0o755);
     assert_eq!(c.attr(&mut a, member(program("g"))).mode, 0o2755);
     assert_eq!(c.attr(&mut a, program("h")).mode, 0o2755);
 }
@@ -431,7 +431,7 @@ fn the_owner_changes_the_mode() {
         dir(&mut c, &mut a, "d", 0o777),
     ] {
         assert_eq!(tried(&mut c, &mut a, member(chmod(ino, 0o700))), "EPERM");
-        assert_eq!(tried(&mut c, &mut a, stranger(chmod(ino, 0o700))), "EPERM");
+        assert_eq!(tried(&mut c, &mut a, outsider(chmod(ino, 0o700))), "EPERM");
         assert_eq!(c.attr(&mut a, owner(chmod(ino, 0o4711))).mode, 0o4711);
         assert_eq!(c.attr(&mut a, chmod(ino, 0o1600)).mode, 0o1600);
     }
@@ -461,15 +461,15 @@ fn set_gid_is_for_members_of_the_group() {
 fn only_root_changes_the_owner() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "f", 0o644);
-    for who in [owner, member, stranger] {
-        assert_eq!(tried(&mut c, &mut a, who(chown(f, STRANGER))), "EPERM");
+    for who in [owner, member, outsider] {
+        assert_eq!(tried(&mut c, &mut a, who(chown(f, OUTSIDER))), "EPERM");
     }
     assert_eq!(
         tried(&mut c, &mut a, owner(chown(f, OWNER))),
         "",
         "to whom it belongs"
     );
-    assert_eq!(c.attr(&mut a, chown(f, STRANGER)).uid, STRANGER);
+    assert_eq!(c.attr(&mut a, chown(f, OUTSIDER)).uid, OUTSIDER);
     assert_eq!(
         tried(&mut c, &mut a, owner(chown(f, OWNER))),
         "EPERM",
@@ -520,10 +520,10 @@ fn a_new_owner_or_group_takes_set_id_bits_off() {
         c.attr(&mut a, chgrp(f, 200).by(OWNER, 200, &[])).mode,
         0o1755
     );
-    // Whoever says which mode he wants, gets it if he may.
+    // An explicit mode is applied if the caller may set it.
     let both = Set {
         mode: Some(0o4711),
-        uid: Some(STRANGER),
+        uid: Some(OUTSIDER),
         ..Set::default()
     };
     assert_eq!(c.attr(&mut a, setattr(f, "", both)).mode, 0o4711);
@@ -549,14 +549,14 @@ fn explicit_times_need_ownership_and_now_needs_write_permission() {
             "{atime:?} {mtime:?}"
         );
         assert_eq!(
-            tried(&mut c, &mut a, stranger(utimes(f, atime, mtime))),
+            tried(&mut c, &mut a, outsider(utimes(f, atime, mtime))),
             "EPERM"
         );
         assert_eq!(tried(&mut c, &mut a, owner(utimes(f, atime, mtime))), "");
     }
     assert_eq!(tried(&mut c, &mut a, member(utimes(f, now, now))), "");
     assert_eq!(
-        tried(&mut c, &mut a, stranger(utimes(f, now, now))),
+        tried(&mut c, &mut a, outsider(utimes(f, now, now))),
         "EACCES"
     );
     let set = c.attr(&mut a, owner(utimes(f, Some(Some(-7)), Some(Some(8)))));
@@ -569,7 +569,7 @@ fn explicit_times_need_ownership_and_now_needs_write_permission() {
 fn truncate_needs_write_permission() {
     let (mut c, mut a) = cluster();
     let f = file(&mut c, &mut a, "f", 0o464);
-    assert_eq!(tried(&mut c, &mut a, stranger(resize(f))), "EACCES");
+    assert_eq!(tried(&mut c, &mut a, outsider(resize(f))), "EACCES");
     assert_eq!(tried(&mut c, &mut a, member(resize(f))), "");
     // The owner may have it open since before it was made read-only.
     assert_eq!(tried(&mut c, &mut a, owner(resize(f))), "");
@@ -600,17 +600,17 @@ fn create_of_an_existing_file_checks_the_file_not_the_directory() {
     let d = dir(&mut c, &mut a, "d", 0o755);
     let f = c.attr(&mut a, owner(create(d, "f"))).ino;
     let open = |lease: bool| create_with(d, "f", false, lease, 0);
-    assert_eq!(c.attr(&mut a, stranger(open(false))).ino, f);
+    assert_eq!(c.attr(&mut a, outsider(open(false))).ino, f);
     assert_eq!(
-        tried(&mut c, &mut a, stranger(open(true))),
+        tried(&mut c, &mut a, outsider(open(true))),
         "EACCES",
         "it is opened for writing"
     );
     c.attr(&mut a, chmod(f, 0o602));
-    assert_eq!(tried(&mut c, &mut a, stranger(open(false))), "EACCES");
+    assert_eq!(tried(&mut c, &mut a, outsider(open(false))), "EACCES");
     assert_eq!(tried(&mut c, &mut a, member(open(true))), "EACCES");
     assert_eq!(c.rows("lease").len(), 0);
-    assert_eq!(c.attr(&mut a, stranger(open(true))).ino, f);
+    assert_eq!(c.attr(&mut a, outsider(open(true))).ino, f);
     assert_eq!(c.column("lease", 0), [f]);
     c.attr(&mut a, chmod(f, 0));
     assert_eq!(c.attr(&mut a, open(true)).ino, f, "root may");
@@ -618,13 +618,13 @@ fn create_of_an_existing_file_checks_the_file_not_the_directory() {
         tried(
             &mut c,
             &mut a,
-            stranger(create_with(d, "new", false, false, 0))
+            outsider(create_with(d, "new", false, false, 0))
         ),
         "EACCES"
     );
 }
 
-/// An access list. Whoever is named comes with his bits.
+/// An ACL with permission bits for each named user and group.
 fn access(mode: i64, group: i64, users: &[(i64, i64)], groups: &[(i64, i64)]) -> Value {
     let named = |all: &[(i64, i64)]| {
         let each = all.iter().map(|(id, bits)| list([i(*id), i(*bits)]));
@@ -636,15 +636,15 @@ fn access(mode: i64, group: i64, users: &[(i64, i64)], groups: &[(i64, i64)]) ->
 /// A mount whose kernel has checked the rights counts as any of its users, and so may what one of these may.
 #[test]
 fn mount_has_the_permissions_of_any_of_its_users() {
-    const SOMEBODY: i64 = 4_294_967_295;
+    const ANY_USER: i64 = 4_294_967_295;
     const NOBODY: i64 = 65_534;
     let (mut c, mut a) = cluster();
     let lists = [
         none(),
-        access(0o600, 0, &[(STRANGER, 2)], &[]),
+        access(0o600, 0, &[(OUTSIDER, 2)], &[]),
         access(0o660, 4, &[(MEMBER, 0)], &[(300, 6)]),
         access(0o606, 2, &[(OWNER, 0)], &[(GROUP, 0)]),
-        access(0o620, 2, &[(STRANGER, 2)], &[]),
+        access(0o620, 2, &[(OUTSIDER, 2)], &[]),
     ];
     let mut allowed = 0;
     for (number, names) in lists.into_iter().enumerate() {
@@ -657,7 +657,7 @@ fn mount_has_the_permissions_of_any_of_its_users() {
             for (first, last) in [(1, 9), (10, 10), (10, 29), (20, 100), (30, 300), (100, 100)] {
                 let is_in = |id: &i64| (first..=last).contains(id);
                 let mut users = vec![NOBODY];
-                users.extend([OWNER, MEMBER, STRANGER].into_iter().filter(is_in));
+                users.extend([OWNER, MEMBER, OUTSIDER].into_iter().filter(is_in));
                 let groups: Vec<i64> = [GROUP, 300].into_iter().filter(is_in).collect();
                 let one = users.iter().any(|user| {
                     [vec![], groups.clone()].iter().any(|groups| {
@@ -665,7 +665,7 @@ fn mount_has_the_permissions_of_any_of_its_users() {
                         tried(&mut c, &mut a, cut).is_empty()
                     })
                 });
-                let any = resize(ino).by(SOMEBODY, SOMEBODY, &[first, last]);
+                let any = resize(ino).by(ANY_USER, ANY_USER, &[first, last]);
                 let any = tried(&mut c, &mut a, any).is_empty();
                 assert_eq!(any, one, "{number} {mode:o} {first}-{last}");
                 allowed += usize::from(any);
@@ -675,7 +675,7 @@ fn mount_has_the_permissions_of_any_of_its_users() {
     assert!(allowed > 20, "{allowed}");
     // Only root gives a file away.
     let ino = file(&mut c, &mut a, "kept", 0o600);
-    let given = chown(ino, STRANGER).by(SOMEBODY, SOMEBODY, &[1, 1000]);
+    let given = chown(ino, OUTSIDER).by(ANY_USER, ANY_USER, &[1, 1000]);
     assert_eq!(tried(&mut c, &mut a, given), "EPERM");
 }
 
@@ -684,7 +684,7 @@ fn readdir_needs_read_and_search_permission() {
     let (mut c, mut a) = cluster();
     for (mode, errno) in [(0o744, "EACCES"), (0o711, "EACCES"), (0o755, "")] {
         let d = dir(&mut c, &mut a, &format!("d{mode:o}"), mode);
-        let asked = c.ask_as(STRANGER, "readdir", d, "", vec![i(0), i(10)]);
+        let asked = c.read_as(OUTSIDER, "readdir", d, "", vec![i(0), i(10)]);
         assert_eq!(asked.unwrap().err().unwrap_or_default(), errno, "{mode:o}");
     }
 }
@@ -699,13 +699,13 @@ fn only_root_makes_device_nodes() {
         ("fifo", ""),
         ("file", ""),
     ] {
-        let made = tried(&mut c, &mut a, stranger(node_of(kind, d, kind)));
+        let made = tried(&mut c, &mut a, outsider(node_of(kind, d, kind)));
         assert_eq!(made, errno, "{kind}");
     }
     let mut empty = node_of("char", d, "whiteout");
     empty.args[2] = i(0);
     assert_eq!(
-        tried(&mut c, &mut a, stranger(empty)),
+        tried(&mut c, &mut a, outsider(empty)),
         "",
         "it is no device"
     );

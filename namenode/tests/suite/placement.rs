@@ -1,4 +1,4 @@
-//! Where replicas are: on several hosts, in several racks, and moved there once.
+//! Replica placement across hosts and racks, and moves that restore it.
 
 use crate::datanodes::{Nodes, file, pass};
 use crate::driver::*;
@@ -12,12 +12,12 @@ type Sites = BTreeMap<i64, (&'static str, &'static str)>;
 fn cluster(
     replication: i64,
     sites: &[(&'static str, &'static str)],
-) -> (Real, Client, Nodes, Sites) {
-    let mut c = Real::new(replication);
+) -> (Driver, Client, Nodes, Sites) {
+    let mut c = Driver::new(replication);
     let (mut nodes, mut all) = (Nodes::new(), Sites::new());
     for (at, site) in sites.iter().enumerate() {
         let conn = format!("d{}", at + 1);
-        let node = come(&mut c, *site, &conn, 0, at as i64 + 1);
+        let node = join_at(&mut c, *site, &conn, 0, at as i64 + 1);
         nodes.push((conn, node));
         all.insert(node, *site);
     }
@@ -26,14 +26,14 @@ fn cluster(
     (c, client, nodes, all)
 }
 
-fn come(c: &mut Real, site: (&str, &str), conn: &str, node: i64, nonce: i64) -> i64 {
-    let node = c.greet_from(site, conn, node, nonce, &format!("{conn}:1"));
+fn join_at(c: &mut Driver, site: (&str, &str), conn: &str, node: i64, nonce: i64) -> i64 {
+    let node = c.register_from(site, conn, node, nonce, &format!("{conn}:1"));
     c.report(conn, node, (true, true), &[]);
     node
 }
 
 /// The nodes that get each of some new blocks.
-fn placed(c: &mut Real, a: &mut Client, count: i64) -> Vec<Vec<i64>> {
+fn placed(c: &mut Driver, a: &mut Client, count: i64) -> Vec<Vec<i64>> {
     let ino = c.attr(a, create_with(1, "placed", true, true, 0)).ino;
     let add = |n: i64| {
         let added = c.ok(a, cmd("add_block", ino, "", [i(n * 65_536), none()]));
@@ -49,7 +49,7 @@ fn distinct(sites: &Sites, nodes: &[i64]) -> (usize, usize) {
 }
 
 /// Nodes that have a block whole.
-fn having(c: &mut Real, block: i64) -> Vec<i64> {
+fn holders_of(c: &mut Driver, block: i64) -> Vec<i64> {
     let rows = c.rows("valid");
     let mut all: Vec<i64> = rows
         .iter()
@@ -61,7 +61,7 @@ fn having(c: &mut Real, block: i64) -> Vec<i64> {
 }
 
 /// Lets nodes obey for so many seconds; how many orders they got.
-fn obey(c: &mut Real, a: &Client, nodes: &Nodes, seconds: i64) -> usize {
+fn execute_orders(c: &mut Driver, a: &Client, nodes: &Nodes, seconds: i64) -> usize {
     let mut orders = 0;
     for _ in 0..seconds {
         c.sent.clear();
@@ -129,8 +129,8 @@ fn a_sample_of_a_large_cluster_places_as_well_as_all_of_it() {
         assert!(used.len() > 60, "only {} got blocks", used.len());
 
         let block = file(&mut c, &mut a, "short", &nodes[..1]);
-        obey(&mut c, &a, &nodes, 3);
-        assert_eq!(distinct(&sites, &having(&mut c, block)), (3, racks));
+        execute_orders(&mut c, &a, &nodes, 3);
+        assert_eq!(distinct(&sites, &holders_of(&mut c, block)), (3, racks));
     }
 }
 
@@ -153,7 +153,7 @@ fn host_is_reused_when_no_other_has_free_space() {
 fn single_host_cluster_moves_no_replicas() {
     let (mut c, mut a, nodes, _) = cluster(3, &[("h", "r"); 4]);
     let block = file(&mut c, &mut a, "f", &nodes[..3]);
-    assert_eq!(obey(&mut c, &a, &nodes, 5), 0);
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 5), 0);
     assert_eq!(c.rows("spread").len(), 1);
     assert_eq!(c.rows("spread")[0], [block, 3, 1, 1].map(i));
 }
@@ -171,9 +171,9 @@ fn replicas_that_share_a_host_are_moved_apart_once() {
     );
     assert_eq!(c.deletions(), [], "not before the copy is there");
     c.received("d3", nodes[2].1, &[(block, 1, 100)], &[]);
-    assert_eq!(obey(&mut c, &a, &nodes, 2), 1);
-    assert_eq!(having(&mut c, block), [nodes[0].1, nodes[2].1]);
-    assert_eq!(obey(&mut c, &a, &nodes, 60), 0, "it rests");
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 2), 1);
+    assert_eq!(holders_of(&mut c, block), [nodes[0].1, nodes[2].1]);
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 60), 0, "it rests");
 }
 
 #[test]
@@ -181,10 +181,14 @@ fn replicas_that_are_all_in_one_rack_are_moved_apart_once() {
     let sites = [("h1", "r1"), ("h2", "r1"), ("h3", "r1"), ("h4", "r2")];
     let (mut c, mut a, nodes, sites) = cluster(3, &sites);
     let block = file(&mut c, &mut a, "f", &nodes[..3]);
-    assert_eq!(obey(&mut c, &a, &nodes, 4), 2, "a copy and a removal");
-    let now = having(&mut c, block);
+    assert_eq!(
+        execute_orders(&mut c, &a, &nodes, 4),
+        2,
+        "a copy and a removal"
+    );
+    let now = holders_of(&mut c, block);
     assert_eq!((now.len(), distinct(&sites, &now)), (3, (3, 2)));
-    assert_eq!(obey(&mut c, &a, &nodes, 60), 0, "it rests");
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 60), 0, "it rests");
 }
 
 #[test]
@@ -194,9 +198,9 @@ fn a_file_that_is_being_written_is_not_moved() {
     file(&mut c, &mut a, "f", &nodes[..2]);
     let ino = c.rows("block")[0][1].as_int().unwrap();
     c.ok(&mut a, cmd("acquire", ino, "", []));
-    assert_eq!(obey(&mut c, &a, &nodes, 5), 0);
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 5), 0);
     c.ok(&mut a, cmd("release", ino, "", []));
-    assert_eq!(obey(&mut c, &a, &nodes, 5), 2);
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 5), 2);
 }
 
 #[test]
@@ -204,7 +208,7 @@ fn placement_scan_visits_all_blocks() {
     let sites = [("h1", "r"), ("h1", "r"), ("h2", "r")];
     let (mut c, mut a, nodes, sites) = cluster(2, &sites);
     let ino = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-    let mut told: Vec<Told> = vec![];
+    let mut told: Vec<ReportedReplica> = vec![];
     for first in 0..3 {
         let add = |n: i64| {
             cmd(
@@ -223,12 +227,12 @@ fn placement_scan_visits_all_blocks() {
         c.received(conn, *node, &told, &[]);
     }
     c.ok(&mut a, cmd("release", ino, "", []));
-    obey(&mut c, &a, &nodes, 6);
+    execute_orders(&mut c, &a, &nodes, 6);
     for (block, _, _) in told {
-        let now = having(&mut c, block);
+        let now = holders_of(&mut c, block);
         assert_eq!((now.len(), distinct(&sites, &now).0), (2, 2));
     }
-    assert_eq!(obey(&mut c, &a, &nodes, 4), 0, "it rests");
+    assert_eq!(execute_orders(&mut c, &a, &nodes, 4), 0, "it rests");
 }
 
 /// Nodes come and go on hosts of several racks, one of them with nodes that name different racks. Whenever they stay as
@@ -259,9 +263,9 @@ fn placement_converges_as_datanodes_join_and_leave() {
         if alive.len() > 3 && alive.remove(&at) {
             // What it had is still on its disk when it comes back.
         } else if alive.insert(at) {
-            let had: Vec<Told> = blocks.iter().map(|block| (*block, 1, 100)).collect();
+            let had: Vec<ReportedReplica> = blocks.iter().map(|block| (*block, 1, 100)).collect();
             let nonce = at as i64 + 1;
-            c.greet_from(sites[node], conn, *node, nonce, &format!("{conn}:1"));
+            c.register_from(sites[node], conn, *node, nonce, &format!("{conn}:1"));
             c.report(
                 conn,
                 *node,
@@ -270,12 +274,16 @@ fn placement_converges_as_datanodes_join_and_leave() {
             );
         }
         let now: Nodes = alive.iter().map(|at| nodes[*at].clone()).collect();
-        obey(&mut c, &a, &now, 18);
-        assert_eq!(obey(&mut c, &a, &now, 4), 0, "it rests with {now:?}");
+        execute_orders(&mut c, &a, &now, 18);
+        assert_eq!(
+            execute_orders(&mut c, &a, &now, 4),
+            0,
+            "it rests with {now:?}"
+        );
         let living: Vec<i64> = now.iter().map(|(_, node)| *node).collect();
         let (hosts, racks) = distinct(&sites, &living);
         for block in &blocks {
-            let having = having(&mut c, *block);
+            let having = holders_of(&mut c, *block);
             let (on, within) = distinct(&sites, &having);
             assert_eq!((having.len(), on), (3, hosts.min(3)), "{having:?}");
             assert!(

@@ -5,7 +5,7 @@ use crate::driver::*;
 use overlog::Value;
 
 /// Installs a policy and returns its version.
-fn install(c: &mut Real, a: &mut Client, name: &str, minimum: i64) -> i64 {
+fn install(c: &mut Driver, a: &mut Client, name: &str, minimum: i64) -> i64 {
     c.ok(
         a,
         cmd(
@@ -18,14 +18,14 @@ fn install(c: &mut Real, a: &mut Client, name: &str, minimum: i64) -> i64 {
     version(c, name)
 }
 
-fn version(c: &mut Real, name: &str) -> i64 {
+fn version(c: &mut Driver, name: &str) -> i64 {
     let rows = c.rows("policy");
     rows.iter().find(|row| row[0] == s(name)).unwrap()[1]
         .as_int()
         .unwrap()
 }
 
-fn step(c: &mut Real, name: &str, version: i64, ino: i64, replicas: i64) {
+fn step(c: &mut Driver, name: &str, version: i64, ino: i64, replicas: i64) {
     c.feed(
         "policy_step",
         vec![s(name), i(version), list([list([i(ino), i(replicas)])])],
@@ -54,7 +54,7 @@ fn the_highest_override_applies_and_the_file_keeps_its_own_replication() {
         step(&mut c, name, version, ino, asked);
         assert_eq!(c.column("block", 5), [want], "{name} asked for {asked}");
     }
-    assert_eq!(c.look(ino).unwrap(), before);
+    assert_eq!(c.attr_of(ino).unwrap(), before);
 
     c.ok(&mut a, cmd("set_replication", ino, "", [i(4)]));
     c.ok(&mut a, cmd("acquire", ino, "", []));
@@ -106,7 +106,7 @@ fn a_policy_recalls_neither_a_delegation_nor_a_write_lease() {
         (c.column("block", 5), c.column("loan", 0)),
         (vec![3], vec![dir])
     );
-    assert_eq!(c.got("a", "recall"), 0);
+    assert_eq!(c.count_sent("a", "recall"), 0);
 }
 
 #[test]

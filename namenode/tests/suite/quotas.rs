@@ -1,4 +1,4 @@
-//! Quotas of directories: what counts, what is refused, and that the counts stay right whatever is done (invariants.olg).
+//! Directory quotas: accounting and refusals. invariants.olg checks the usage after every step.
 
 use crate::driver::*;
 use overlog::Value;
@@ -8,7 +8,7 @@ fn quota(dir: i64, files: i64, bytes: i64) -> Command {
 }
 
 /// Runs a command as a client does, with a retry after the NameNode has counted a subtree.
-fn retrying(c: &mut Real, a: &mut Client, command: Command) -> Answer {
+fn retrying(c: &mut Driver, a: &mut Client, command: Command) -> Answer {
     match c.run_one(a, command.clone()) {
         Err(errno) if errno == "EAGAIN" => c.run_one(a, command),
         answer => answer,
@@ -16,14 +16,14 @@ fn retrying(c: &mut Real, a: &mut Client, command: Command) -> Answer {
 }
 
 /// Inodes and bytes that count for a quota.
-fn has(c: &mut Real, dir: i64) -> (i64, i64) {
+fn has(c: &mut Driver, dir: i64) -> (i64, i64) {
     let rows = c.rows("quota");
     let row = rows.iter().find(|row| row[0] == i(dir)).unwrap();
     (row[3].as_int().unwrap(), row[4].as_int().unwrap())
 }
 
 /// Writes a block of a file.
-fn write(c: &mut Real, a: &mut Client, ino: i64, offset: i64, length: i64) -> Answer {
+fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, length: i64) -> Answer {
     let block = c.run_one(a, cmd("add_block", ino, "", [i(offset), none()]))?;
     let (block, size) = (block[1].as_int().unwrap(), offset + length);
     c.run_one(a, commit(ino, size, &[(block, 1, length)]))
@@ -31,7 +31,7 @@ fn write(c: &mut Real, a: &mut Client, ino: i64, offset: i64, length: i64) -> An
 
 #[test]
 fn a_directory_holds_no_more_than_its_quota() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     c.datanode("d", 1);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
@@ -58,7 +58,7 @@ fn a_directory_holds_no_more_than_its_quota() {
     c.ok(&mut a, link(file, d, "again"));
     c.ok(&mut a, rename(below, "f", d, "f"));
     // Bytes: the last block may go over it.
-    let size = c.look(file).unwrap().block_size;
+    let size = c.attr_of(file).unwrap().block_size;
     write(&mut c, &mut a, file, size, 1500).unwrap();
     assert_eq!(has(&mut c, d), (5, 2500));
     let more = write(&mut c, &mut a, file, 2 * size, 1);
@@ -89,7 +89,7 @@ fn a_directory_holds_no_more_than_its_quota() {
 
 #[test]
 fn nearly_full_quota_prevents_delegation() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     let lend = |base: i64, name: &str| cmd("mkdir", base, name, [i(0o755), i(0), b(true)]);
     let ino = |answer: &[Value]| Attr::from(&answer[1]).ino;
@@ -98,13 +98,13 @@ fn nearly_full_quota_prevents_delegation() {
     let d = ino(&d);
     let e = c.ok(&mut a, lend(1, "e"));
     let e = ino(&e);
-    // What is lent anywhere comes back first: its holder would go on as if there were no quota.
+    // All delegations are recalled first, because their holders would ignore the quota.
     let mut other = c.client("bb");
     let wrong = quota(d, 3, 0).by(7, 7, &[]);
     assert_eq!(c.err(&mut other, wrong), "EPERM");
-    assert_eq!(c.got("a", "recall"), 0, "by who may not");
+    assert_eq!(c.count_sent("a", "recall"), 0, "by who may not");
     assert_eq!(c.err(&mut other, quota(d, 3, 0)), "EAGAIN");
-    assert_eq!(c.got("a", "recall"), 1);
+    assert_eq!(c.count_sent("a", "recall"), 1);
     assert_eq!(c.err(&mut a, quota(d, 3, 0)), "EAGAIN");
     c.ok(&mut a, cmd("return_loans", 0, "", []));
     c.ok(&mut other, quota(d, 3, 0));
@@ -124,11 +124,11 @@ fn nearly_full_quota_prevents_delegation() {
     let f = c.ok(&mut a, lend(d, "f"));
     let f = ino(&f);
     let mut count = 0;
-    let mut make = |c: &mut Real, a: &mut Client, most: i64| {
+    let mut make = |c: &mut Driver, a: &mut Client, most: i64| {
         while count < most {
             let now = c.wall;
             let made: Vec<_> = (0..200)
-                .map(|n| dated(now, create(f, &format!("{}", count + n))))
+                .map(|n| applied_at(now, create(f, &format!("{}", count + n))))
                 .collect();
             assert!(c.batch(a, &made).iter().all(Result::is_ok));
             count += 200;
@@ -136,8 +136,8 @@ fn nearly_full_quota_prevents_delegation() {
     };
     c.sent.clear();
     make(&mut c, &mut a, 400);
-    assert_eq!(c.got("a", "recall"), 1);
-    let within = dated(c.wall, lend(f, "within"));
+    assert_eq!(c.count_sent("a", "recall"), 1);
+    let within = applied_at(c.wall, lend(f, "within"));
     let within = c.ok(&mut a, within);
     assert_eq!(within.len(), 2, "its holder knows it as lent");
     make(&mut c, &mut a, 4_400);
@@ -146,9 +146,9 @@ fn nearly_full_quota_prevents_delegation() {
 }
 
 /// Numbers that look like chance.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, most: usize) -> usize {
         self.0 = self
             .0
@@ -159,7 +159,7 @@ impl Chance {
 }
 
 /// The tree as one looks at it from outside.
-struct Seen {
+struct Listing {
     /// Directory, name, inode.
     names: Vec<(i64, String, i64)>,
     dirs: Vec<i64>,
@@ -167,8 +167,8 @@ struct Seen {
     quotas: Vec<(i64, i64, i64)>,
 }
 
-impl Seen {
-    fn new(c: &mut Real) -> Seen {
+impl Listing {
+    fn new(c: &mut Driver) -> Listing {
         let int = |value: &Value| value.as_int().unwrap();
         let text = |value: &Value| String::from_utf8(value.as_bytes().unwrap().to_vec()).unwrap();
         let names = c.rows("dentry");
@@ -179,14 +179,14 @@ impl Seen {
         let quotas = quotas
             .iter()
             .map(|row| (int(&row[0]), int(&row[1]), int(&row[3])));
-        Seen {
+        Listing {
             names: names.collect(),
             quotas: quotas.collect(),
             dirs: c.column("dirstat", 0),
         }
     }
 
-    /// The quota that counts in a directory, as whoever climbs to the root finds it.
+    /// The quota that applies to a directory, found by walking up to the root.
     fn quota(&self, mut dir: i64) -> Option<&(i64, i64, i64)> {
         loop {
             if let Some(quota) = self.quotas.iter().find(|quota| quota.0 == dir) {
@@ -200,13 +200,13 @@ impl Seen {
 #[test]
 fn quota_usage_stays_correct_under_random_commands() {
     let seed = std::env::var("BOOMFS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut chance = Chance(seed);
-    let (mut c, mut made) = (Real::new(1), 0);
+    let mut chance = Rng(seed);
+    let (mut c, mut made) = (Driver::new(1), 0);
     let mut a = c.client("a");
     c.datanode("d", 1);
     let (mut refused, mut nameless) = ([0, 0], 99);
     for step in 0..500 {
-        let seen = Seen::new(&mut c);
+        let seen = Listing::new(&mut c);
         let dir = seen.dirs[chance.below(seen.dirs.len())];
         let other = seen.dirs[chance.below(seen.dirs.len())];
         let name = format!("{}", chance.below(6));
@@ -273,7 +273,7 @@ fn quota_usage_stays_correct_under_random_commands() {
 
 #[test]
 fn failed_block_is_replaced_regardless_of_the_quota() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     let nodes = [c.datanode("d1", 1), c.datanode("d2", 2)];
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
@@ -288,12 +288,12 @@ fn failed_block_is_replaced_regardless_of_the_quota() {
         .find(|node| format!("{:?}", given[5]).contains(&format!("[{node:?},")));
     let other = c.ok(&mut a, add(0, list([failed.unwrap()])));
     assert_ne!(given[1], other[1]);
-    let size = c.look(f).unwrap().block_size;
+    let size = c.attr_of(f).unwrap().block_size;
     assert_eq!(c.err(&mut a, add(size, none())), "EDQUOT");
 }
 
 /// Commits one batch in which a step of the count follows every third command.
-fn interleave(c: &mut Real, a: &mut Client, commands: &[Command]) {
+fn interleave(c: &mut Driver, a: &mut Client, commands: &[Command]) {
     let ack = a.seq;
     let requests = commands.iter().map(|command| {
         a.seq += 1;
@@ -315,8 +315,8 @@ fn interleave(c: &mut Real, a: &mut Client, commands: &[Command]) {
 #[test]
 fn a_count_in_steps_follows_concurrent_changes() {
     for seed in 0..u64::from(cases().div_ceil(8)) {
-        let mut chance = Chance(seed);
-        let mut c = Real::new(1);
+        let mut chance = Rng(seed);
+        let mut c = Driver::new(1);
         let a = &mut c.client("a");
         let mut dirs = vec![1];
         for n in 0..40 {
@@ -331,7 +331,7 @@ fn a_count_in_steps_follows_concurrent_changes() {
             }
         }
         for round in 0..6 {
-            let seen = Seen::new(&mut c);
+            let seen = Listing::new(&mut c);
             let dir = match seen.quotas.first() {
                 Some(quota) if round % 3 == 2 => quota.0,
                 _ => seen.dirs[chance.below(10)],
@@ -351,7 +351,7 @@ fn a_count_in_steps_follows_concurrent_changes() {
             }
             interleave(&mut c, a, &commands);
             assert!(c.rows("quota_recount").is_empty());
-            let seen = Seen::new(&mut c);
+            let seen = Listing::new(&mut c);
             for (dir, _, has) in &seen.quotas {
                 let inodes = seen.names.iter().map(|name| name.2).chain([1]);
                 let counted =
@@ -368,7 +368,7 @@ fn a_count_in_steps_follows_concurrent_changes() {
 
 #[test]
 fn a_new_leader_continues_a_count_and_delegates_nothing_meanwhile() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     let dir = c.attr(a, mkdir(1, "d")).ino;
     c.ok(a, create(dir, "f"));
@@ -381,7 +381,7 @@ fn a_new_leader_continues_a_count_and_delegates_nothing_meanwhile() {
         (c.rows("quota_recount").len(), has(&mut c, dir)),
         (1, (1, 0))
     );
-    c.govern();
+    c.activate_leader();
     c.hello("a", a.session, 0);
     c.ok(a, cmd("mkdir", 1, "e", [i(0o755), i(0), b(true)]));
     assert!(c.rows("loan").is_empty());

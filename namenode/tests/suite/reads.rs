@@ -1,20 +1,20 @@
-//! Questions: lookup, readdir, readlink, locate, statfs, status.
+//! Read requests: lookup, readdir, readlink, locate, statfs, status.
 
 use crate::driver::*;
 use crate::helpers::*;
 
-fn cluster() -> (Real, Client) {
-    let mut c = Real::new(3);
+fn cluster() -> (Driver, Client) {
+    let mut c = Driver::new(3);
     let client = c.client("a");
     (c, client)
 }
 
-fn asked(c: &mut Real, op: &str, ino: i64, args: Vec<overlog::Value>) -> Answer {
-    c.ask(op, ino, "", args).unwrap()
+fn asked(c: &mut Driver, op: &str, ino: i64, args: Vec<overlog::Value>) -> Answer {
+    c.read_request(op, ino, "", args).unwrap()
 }
 
 /// A page of a directory: its parent, the cookies and names, and whether it is the last.
-fn page(c: &mut Real, dir: i64, after: i64, limit: i64) -> (i64, Vec<(i64, String)>, bool) {
+fn page(c: &mut Driver, dir: i64, after: i64, limit: i64) -> (i64, Vec<(i64, String)>, bool) {
     let payload = asked(c, "readdir", dir, vec![i(after), i(limit)]).unwrap();
     assert_eq!(payload[0], s("entries"));
     let mut entries = vec![];
@@ -23,7 +23,7 @@ fn page(c: &mut Real, dir: i64, after: i64, limit: i64) -> (i64, Vec<(i64, Strin
         let shown = Attr::from(&entry[2]);
         assert_eq!(
             shown,
-            c.look(shown.ino).unwrap(),
+            c.attr_of(shown.ino).unwrap(),
             "an entry shows what a lookup shows"
         );
         let name = String::from_utf8(entry[1].as_bytes().unwrap().to_vec()).unwrap();
@@ -37,7 +37,7 @@ fn page(c: &mut Real, dir: i64, after: i64, limit: i64) -> (i64, Vec<(i64, Strin
 }
 
 /// All names, by pages of this size.
-fn listing(c: &mut Real, dir: i64, limit: i64) -> Vec<String> {
+fn listing(c: &mut Driver, dir: i64, limit: i64) -> Vec<String> {
     let (mut names, mut after) = (vec![], 0);
     loop {
         let (_, entries, end) = page(c, dir, after, limit);
@@ -140,7 +140,7 @@ fn lookup_in_a_non_directory_fails() {
 }
 
 /// Symlinks `l1` to `last`, each to the one before; `l0` is the directory `d`.
-fn chain(c: &mut Real, a: &mut Client, last: usize) -> i64 {
+fn chain(c: &mut Driver, a: &mut Client, last: usize) -> i64 {
     let d = c.attr(a, mkdir(1, "l0")).ino;
     for n in 1..=last {
         c.ok(a, symlink(1, &format!("l{n}"), &format!("l{}", n - 1)));
@@ -408,7 +408,7 @@ fn locate_gives_the_blocks_of_a_range() {
         blocks.push((block, 1, if n == 3 { 10 } else { size }));
     }
     c.ok(&mut a, commit(f, 3 * size + 10, &blocks));
-    let located = |c: &mut Real, offset: i64, length: i64| {
+    let located = |c: &mut Driver, offset: i64, length: i64| {
         let payload = asked(c, "locate", f, vec![i(offset), i(length)]).unwrap();
         assert_eq!(payload[..3], [s("blocks"), i(3 * size + 10), i(size)]);
         let mut found: Vec<(i64, i64, i64, Vec<i64>)> = vec![];
@@ -466,7 +466,7 @@ fn locate_gives_the_blocks_of_a_range() {
 #[test]
 fn statfs_adds_up_the_live_nodes_and_each_disk_once() {
     let (mut c, mut a) = cluster();
-    let statfs = |c: &mut Real| ints(&list(asked(c, "statfs", 0, vec![]).unwrap()[1..].to_vec()));
+    let statfs = |c: &mut Driver| ints(&list(asked(c, "statfs", 0, vec![]).unwrap()[1..].to_vec()));
     let room: i64 = 1 << 40;
     assert_eq!(statfs(&mut c), [0, 0, 1, 0, 3, 65_536, 0]);
     let one = c.datanode("d1", 1);
@@ -512,7 +512,7 @@ fn statfs_adds_up_the_live_nodes_and_each_disk_once() {
 #[test]
 fn status_reports_datanodes_and_replicas() {
     let (mut c, mut a) = cluster();
-    let status = |c: &mut Real| asked(c, "status", 0, vec![]).unwrap();
+    let status = |c: &mut Driver| asked(c, "status", 0, vec![]).unwrap();
     assert_eq!(
         status(&mut c),
         [

@@ -1,10 +1,10 @@
-//! What one session has and another needs is called back, and a session that does not give it back ends.
+//! Recall of write leases, and expiry of sessions that ignore a recall.
 
 use crate::driver::*;
 
 /// Two clients and a file that the first one writes.
-fn leased() -> (Real, Client, Client, i64) {
-    let mut c = Real::new(3);
+fn leased() -> (Driver, Client, Client, i64) {
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let b = c.client("bb");
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
@@ -16,7 +16,7 @@ fn acquire(ino: i64) -> Command {
 }
 
 /// Time passes, in which both clients renew their sessions.
-fn pass(c: &mut Real, clients: [&Client; 2], seconds: i64) {
+fn pass(c: &mut Driver, clients: [&Client; 2], seconds: i64) {
     for _ in 0..seconds {
         c.pass(1);
         clients.iter().for_each(|client| c.renew(client, &[]));
@@ -36,16 +36,19 @@ fn conflicting_request_recalls_the_lease() {
         setattr(f, "", cut),
     ] {
         assert_eq!(c.err(&mut b, command), "EAGAIN");
-        assert_eq!((c.got("a", "recall"), c.got("bb", "recall")), (1, 0));
+        assert_eq!(
+            (c.count_sent("a", "recall"), c.count_sent("bb", "recall")),
+            (1, 0)
+        );
     }
     // Until it has been given back, and no longer.
     c.taken();
     pass(&mut c, [&a, &b], 3);
-    assert_eq!(c.got("a", "recall"), 3);
+    assert_eq!(c.count_sent("a", "recall"), 3);
     c.ok(&mut a, cmd("release", f, "", []));
     c.taken();
     pass(&mut c, [&a, &b], 20);
-    assert_eq!(c.got("a", "recall"), 0);
+    assert_eq!(c.count_sent("a", "recall"), 0);
     assert_eq!(c.attr(&mut b, acquire(f)).ino, f);
     assert_eq!(c.sessions(), [a.session, b.session]);
 }
@@ -63,7 +66,7 @@ fn caller_without_write_permission_recalls_no_lease() {
         cmd("release", f, "", []),
     ] {
         let _ = c.run_one(&mut b, command.by(7, 7, &[]));
-        assert_eq!(c.got("a", "recall"), 0);
+        assert_eq!(c.count_sent("a", "recall"), 0);
     }
 }
 
@@ -84,7 +87,7 @@ fn session_that_reports_recall_progress_gets_a_minute() {
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     for _ in 0..12 {
         pass(&mut c, [&a, &b], 5);
-        c.bringing(&a, &[f]);
+        c.report_progress(&a, &[f]);
     }
     assert_eq!(c.sessions(), [a.session, b.session]);
     pass(&mut c, [&a, &b], 1);
@@ -106,10 +109,10 @@ fn new_leader_restarts_recall_timeouts() {
     assert_eq!(c.sessions(), [b.session]);
 }
 
-/// T4. A DataNode takes bytes from whoever was told of a block under a lease.
+/// T4. A DataNode accepts data from a client that received the block under a lease.
 #[test]
 fn retried_block_allocation_is_answered_while_the_file_is_written() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     c.datanode("d", 1);
     let a = c.client("a");
     let mut create = create_with(1, "f", true, true, 0);

@@ -1,4 +1,4 @@
-//! How much is copied at a time, and in which order.
+//! The rate and order of re-replication.
 
 use crate::datanodes::{Nodes, cluster, pass};
 use crate::driver::*;
@@ -8,9 +8,9 @@ use overlog::Value;
 const MIB: i64 = 1 << 20;
 
 /// Closed files of one block of this length, which these nodes have.
-fn files(c: &mut Real, a: &mut Client, count: i64, length: i64, nodes: &Nodes) -> Vec<i64> {
+fn files(c: &mut Driver, a: &mut Client, count: i64, length: i64, nodes: &Nodes) -> Vec<i64> {
     fn all(
-        c: &mut Real,
+        c: &mut Driver,
         a: &mut Client,
         commands: impl Iterator<Item = Command>,
     ) -> Vec<Vec<Value>> {
@@ -44,12 +44,12 @@ fn files(c: &mut Real, a: &mut Client, count: i64, length: i64, nodes: &Nodes) -
     for (conn, node) in nodes {
         c.received(conn, *node, &told, &[]);
     }
-    let close = |(ino, told): (&i64, &Told)| last_commit(*ino, length, &[*told]);
+    let close = |(ino, told): (&i64, &ReportedReplica)| last_commit(*ino, length, &[*told]);
     all(c, a, inodes.iter().zip(&told).map(close));
     blocks
 }
 
-fn copied(c: &mut Real) -> Vec<i64> {
+fn copied(c: &mut Driver) -> Vec<i64> {
     let blocks = c.copies().iter().map(|copy| copy.1).collect();
     c.sent.clear();
     blocks

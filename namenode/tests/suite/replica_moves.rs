@@ -11,7 +11,7 @@ const LENGTH: i64 = 61_440;
 const BYTES: i64 = LENGTH + 4_096;
 
 struct Model {
-    c: Real,
+    c: Driver,
     a: Client,
     nodes: Nodes,
     hosts: Vec<&'static str>,
@@ -24,11 +24,11 @@ struct Model {
 
 impl Model {
     fn new(replication: usize, hosts: &[&'static str]) -> Model {
-        let mut c = Real::new(replication as i64);
+        let mut c = Driver::new(replication as i64);
         let mut nodes = Nodes::new();
         for (nonce, host) in (1..).zip(hosts) {
             let conn = format!("d{nonce}");
-            let node = c.greet_from((host, "r"), &conn, 0, nonce, &format!("{conn}:1"));
+            let node = c.register_from((host, "r"), &conn, 0, nonce, &format!("{conn}:1"));
             c.report(&conn, node, (true, true), &[]);
             nodes.push((conn, node));
         }
@@ -55,7 +55,7 @@ impl Model {
         let told = added
             .into_iter()
             .map(|reply| (Block::from(reply.unwrap().as_slice()).block, 1, LENGTH));
-        let told: Vec<Told> = told.collect();
+        let told: Vec<ReportedReplica> = told.collect();
         c.attr(a, commit(ino, blocks * 65_536, &told));
         for at in on {
             c.received(&self.nodes[*at].0, self.nodes[*at].1, &told, &[]);
@@ -98,7 +98,8 @@ impl Model {
             for at in live {
                 let (conn, node) = self.nodes[at].clone();
                 let came = copies.iter().filter(|copy| copy.4 == node);
-                let came: Vec<Told> = came.map(|copy| (copy.1, copy.2, copy.3)).collect();
+                let came: Vec<ReportedReplica> =
+                    came.map(|copy| (copy.1, copy.2, copy.3)).collect();
                 let gone = deletions.iter().filter(|deletion| deletion.0 == conn);
                 let gone: Vec<i64> = gone.map(|deletion| deletion.1).collect();
                 for block in &gone {
@@ -139,14 +140,14 @@ impl Model {
 
     fn rejoin(&mut self, at: usize) {
         let (conn, node) = self.nodes[at].clone();
-        self.c.greet_from(
+        self.c.register_from(
             (self.hosts[at], "r"),
             &conn,
             node,
             at as i64 + 1,
             &format!("{conn}:1"),
         );
-        let told: Vec<Told> = self.stored[at]
+        let told: Vec<ReportedReplica> = self.stored[at]
             .iter()
             .map(|block| (*block, 1, LENGTH))
             .collect();
@@ -255,11 +256,11 @@ fn a_drain_recalls_the_lease_of_a_file_that_stays_open() {
     m.admin("drain_datanode", &[m.id(0)]);
     m.run(9);
     assert_eq!(
-        (m.progress_of(0).as_str(), m.c.got("a", "recall")),
+        (m.progress_of(0).as_str(), m.c.count_sent("a", "recall")),
         (r#"["copying", 2, 0, 2]"#, 0)
     );
     m.run(3);
-    assert!(m.c.got("a", "recall") > 0);
+    assert!(m.c.count_sent("a", "recall") > 0);
     m.c.ok(&mut m.a, cmd("release", ino, "", []));
     assert_eq!(m.c.err(&mut m.a, cmd("acquire", ino, "", [])), "EAGAIN");
     m.run(4);
@@ -334,7 +335,7 @@ fn maintenance_changes_many_replicas_in_steps_and_waits_for_the_whole_report() {
     m.down.clear();
     m.stored[0].pop_last();
     let told = Vec::from_iter(m.stored[0].iter().map(|block| (*block, 1, LENGTH)));
-    let node = m.c.greet_from(("a", "r"), "d1", m.id(0), 1, "d1:1");
+    let node = m.c.register_from(("a", "r"), "d1", m.id(0), 1, "d1:1");
     m.c.report("d1", node, (true, false), &told[..100]);
     m.admin("resume_datanode", &[node]);
     m.run(3);

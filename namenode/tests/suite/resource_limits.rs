@@ -8,15 +8,15 @@ use overlog::{Row, Value};
 const BLOCK: i64 = 65_536;
 
 /// A file with a lease, under a name of its client's.
-fn leased(c: &mut Real, a: &mut Client, name: &str) -> i64 {
+fn leased(c: &mut Driver, a: &mut Client, name: &str) -> i64 {
     let name = format!("{}.{name}", a.conn);
     c.attr(a, create_with(1, &name, true, true, 0)).ino
 }
 
 // Sessions.
 
-/// Whoever asks for the ends of two sessions that have so many files each; ticks that these take.
-fn ends_of_two(c: &mut Real, files: usize) -> u64 {
+/// Ends two sessions with this many files each, and returns the number of ticks.
+fn ticks_to_end_two(c: &mut Driver, files: usize) -> u64 {
     let mut inputs = vec![];
     for name in ["a", "bb"] {
         let mut client = c.client(name);
@@ -35,8 +35,8 @@ fn ends_of_two(c: &mut Real, files: usize) -> u64 {
 #[test]
 fn one_large_session_expires_per_tick() {
     let mut c = with_limits(1, &[("MUCH", 2)]);
-    assert_eq!(ends_of_two(&mut c, 2), 1);
-    assert_eq!(ends_of_two(&mut c, 3), 2);
+    assert_eq!(ticks_to_end_two(&mut c, 2), 1);
+    assert_eq!(ticks_to_end_two(&mut c, 3), 2);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn write_leases_are_limited_per_session() {
 
 #[test]
 fn session_without_renewals_expires_despite_handshakes() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = c.client("a");
     for _ in 0..4 {
         c.pass(3);
@@ -103,7 +103,7 @@ fn session_without_renewals_expires_despite_handshakes() {
 }
 
 /// Opens a session with this certificate.
-fn bearer(c: &mut Real, conn: &str, badge: i64) -> Client {
+fn session_with(c: &mut Driver, conn: &str, badge: i64) -> Client {
     c.arrival += 1;
     let row = vec![
         i(c.arrival),
@@ -126,7 +126,7 @@ fn bearer(c: &mut Real, conn: &str, badge: i64) -> Client {
 
 #[test]
 fn session_cannot_hold_an_unlinked_file_it_could_not_have_open() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     // A user, and a guest that speaks for several.
     let limits = |of| list([of, i(0), b(false), b(false)]);
     let user = limits(list([i(7), i(7), none()]));
@@ -140,7 +140,7 @@ fn session_cannot_hold_an_unlinked_file_it_could_not_have_open() {
         }
     });
     let mut a = c.client("a");
-    let (user, guest) = (bearer(&mut c, "u", 70), bearer(&mut c, "g", 80));
+    let (user, guest) = (session_with(&mut c, "u", 70), session_with(&mut c, "g", 80));
     let files = [(0, 0o600), (0, 0o604), (7, 0o600), (8, 0o600)].map(|(uid, mode)| {
         let ino = c.attr(&mut a, create(1, "f")).ino;
         let set = Set {
@@ -218,7 +218,7 @@ fn commit_reads_a_bounded_number_of_blocks() {
 
 #[test]
 fn command_without_a_block_reads_no_blocks() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     c.datanode("d", 1);
     let mut a = c.client("a");
     let f = leased(&mut c, &mut a, "f");
@@ -272,7 +272,7 @@ fn large_files_are_truncated_one_at_a_time() {
 
 #[test]
 fn sessions_with_locks_of_the_same_files_end_one_after_the_other() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut first = c.client("first");
     let files: Vec<i64> = (0..100)
         .map(|name| c.attr(&mut first, create(1, &name.to_string())).ino)
@@ -309,7 +309,7 @@ fn xattrs_are_limited_per_inode() {
 
 #[test]
 fn xattrs_are_read_only_when_their_command_runs() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     let f = c.attr(&mut a, create(1, "f")).ino;
     let set = |n: usize| setxattr(f, &format!("user.{n}"), Some(s("1")), None);
@@ -356,7 +356,7 @@ fn garbage_replicas_are_scanned_in_steps() {
     c.hello("a", a.session, 0);
     for part in 0..120 {
         let first = 1_000 + 500 * part;
-        let some: Vec<Told> = (first..first + 500).map(|block| (block, 1, 9)).collect();
+        let some: Vec<ReportedReplica> = (first..first + 500).map(|block| (block, 1, 9)).collect();
         c.received("d1", nodes[0].1, &some, &[]);
     }
     pass(&mut c, &a, &nodes, 1);
@@ -365,8 +365,8 @@ fn garbage_replicas_are_scanned_in_steps() {
     let ordered = c.deletions();
     assert_eq!(ordered.len(), 4_096);
     assert_eq!(ordered[0], ("d1".to_owned(), 1_000, 1));
-    // Nor are they counted when somebody asks how the cluster is.
-    let status = c.ask("status", 0, "", vec![]).unwrap().unwrap();
+    // A status request does not count them either.
+    let status = c.read_request("status", 0, "", vec![]).unwrap().unwrap();
     let node = status[1].as_list().unwrap()[0].as_list().unwrap();
     assert_eq!(node[5], i(60_000));
 }

@@ -10,13 +10,13 @@ const AGE: i64 = 31_000_000_000_000;
 /// The certificate that the restore issues.
 const ADMIN: i64 = 4242;
 
-pub fn by_leader(c: &mut Real, op: &str, base: i64, args: Value) {
+pub fn by_leader(c: &mut Driver, op: &str, base: i64, args: Value) {
     let entry = [vec![i(0); 6], vec![none(), s(op), i(base), none(), args]].concat();
     c.decide(list([i(c.wall), list([list(entry)])]));
 }
 
 /// Takes the present state for a backup and restores it. Returns the first ID that a lost history would assign.
-fn restore(c: &mut Real, age: i64) -> i64 {
+fn restore(c: &mut Driver, age: i64) -> i64 {
     let next = c.column("counter", 0)[0];
     by_leader(
         c,
@@ -32,7 +32,7 @@ fn restore(c: &mut Real, age: i64) -> i64 {
 }
 
 /// A closed file with one block of 100 bytes; its inode and block.
-fn file(c: &mut Real, a: &mut Client, name: &str) -> (i64, i64) {
+fn file(c: &mut Driver, a: &mut Client, name: &str) -> (i64, i64) {
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
     let added = c.ok(a, cmd("add_block", ino, "", [i(0), none()]));
     let block = Block::from(added.as_slice()).block;
@@ -40,8 +40,8 @@ fn file(c: &mut Real, a: &mut Client, name: &str) -> (i64, i64) {
     (ino, block)
 }
 
-fn returns(c: &mut Real, (conn, node): &(String, i64), has: &[Told]) {
-    c.greet(
+fn returns(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]) {
+    c.register(
         conn,
         *node,
         conn[1..].parse().unwrap(),
@@ -50,13 +50,13 @@ fn returns(c: &mut Real, (conn, node): &(String, i64), has: &[Told]) {
     c.report(conn, *node, (true, true), has);
 }
 
-fn lists(c: &mut Real, (conn, node): &(String, i64), revoked: &[i64]) {
+fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
     let revoked = list(revoked.iter().copied().map(i));
     c.feed("lists_revoked", vec![Value::addr(conn), i(*node), revoked]);
 }
 
 /// The errno with which a certificate is refused, for a session and for an observer alike.
-fn refusal(c: &mut Real, badge: i64) -> Option<String> {
+fn refusal(c: &mut Driver, badge: i64) -> Option<String> {
     c.sent.clear();
     c.feed("observes", vec![Value::addr("o"), i(badge)]);
     c.feed(
@@ -65,7 +65,7 @@ fn refusal(c: &mut Real, badge: i64) -> Option<String> {
     );
     let refusal = c.refusals("o");
     assert_eq!(refusal, c.refusals("s"));
-    let welcomes = c.got("o", "welcome_client") + c.got("s", "welcome_client");
+    let welcomes = c.count_sent("o", "welcome_client") + c.count_sent("s", "welcome_client");
     assert_eq!(welcomes, if refusal.is_empty() { 2 } else { 0 });
     refusal.into_iter().next()
 }
@@ -206,7 +206,7 @@ fn revocations_come_back_from_the_datanodes() {
         returns(&mut c, node, &[]);
     }
     c.pass(1);
-    assert_eq!(c.got("d1", "tell_revoked"), 1);
+    assert_eq!(c.count_sent("d1", "tell_revoked"), 1);
     // The first DataNode was down during the revocations.
     lists(&mut c, &nodes[0], &[]);
     assert_eq!(refusal(&mut c, 700).as_deref(), Some("EAGAIN"));
@@ -228,10 +228,10 @@ fn a_datanode_that_joined_after_the_backup_returns_unless_it_was_removed() {
         ("d80", next + 5, 80, "EAGAIN"),
         ("d90", next + 6, 90, "ENODEV"),
     ] {
-        c.says_hello(conn, node, nonce);
+        c.send_hello(conn, node, nonce);
         assert_eq!(c.refusals(conn), [errno]);
     }
-    assert_eq!(c.greet("d80", next + 5, 80, "d80:1"), next + 5);
+    assert_eq!(c.register("d80", next + 5, 80, "d80:1"), next + 5);
     assert_eq!(c.column("datanode", 1), [1, 80]);
 }
 

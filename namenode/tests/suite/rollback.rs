@@ -4,11 +4,11 @@ use crate::datanodes::{cluster, pass};
 use crate::driver::*;
 use crate::helpers::*;
 use crate::holes::commit_sparse;
-use crate::salvage::{BLOCK, comes_back, file, judge, lost};
+use crate::salvage::{BLOCK, file, lost, rejoin_with, run_salvage};
 use overlog::Value;
 
 /// Reports the journal position of process `run`.
-fn position(c: &mut Real, (conn, node): &(String, i64), run: i64, opened: i64, durable: i64) {
+fn position(c: &mut Driver, (conn, node): &(String, i64), run: i64, opened: i64, durable: i64) {
     let report = list([run, opened, durable].map(i));
     c.feed(
         "reports_position",
@@ -16,7 +16,7 @@ fn position(c: &mut Real, (conn, node): &(String, i64), run: i64, opened: i64, d
     );
 }
 
-fn restart(c: &mut Real, a: &Client) {
+fn restart(c: &mut Driver, a: &Client) {
     c.restart();
     c.hello("a", a.session, 0);
 }
@@ -29,20 +29,20 @@ fn an_outdated_directory_truncates_nothing_across_namenode_restarts() {
     pass(&mut c, &a, &nodes, 1);
     for run in [2, 3] {
         restart(&mut c, &a);
-        comes_back(&mut c, &nodes[0], &[]);
+        rejoin_with(&mut c, &nodes[0], &[]);
         position(&mut c, &nodes[0], run, 20 * run, 20 * run + 9);
-        judge(&mut c, &a, &nodes, 40);
-        assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+        run_salvage(&mut c, &a, &nodes, 40);
+        assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
         assert_eq!(c.column("rolled_back", 0), [nodes[0].1]);
     }
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 100)]);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 100)]);
     position(&mut c, &nodes[0], 4, 51, 80);
     pass(&mut c, &a, &nodes, 7);
     assert_eq!((c.rows("rolled_back"), c.deletions()), (vec![], vec![]));
 }
 
 /// A file in the new directory `d` with one block of 100 bytes, some of them holes. Its lease is still held.
-fn open_file(c: &mut Real, a: &mut Client, node: &(String, i64), holes: i64) -> (i64, i64, i64) {
+fn open_file(c: &mut Driver, a: &mut Client, node: &(String, i64), holes: i64) -> (i64, i64, i64) {
     let dir = c.attr(a, mkdir(1, "d")).ino;
     c.ok(a, cmd("set_quota", dir, "", [i(0), i(1 << 40)]));
     let ino = c.attr(a, create_with(dir, "f", true, true, 0)).ino;
@@ -59,12 +59,12 @@ fn an_outdated_directory_does_not_truncate_a_file_that_was_open() {
     let (_, ino, block) = open_file(&mut c, &mut a, &nodes[0], 0);
     position(&mut c, &nodes[0], 1, 10, 50);
     pass(&mut c, &a, &nodes, 1);
-    comes_back(&mut c, &nodes[0], &[(block, 1, 10)]);
+    rejoin_with(&mut c, &nodes[0], &[(block, 1, 10)]);
     position(&mut c, &nodes[0], 2, 20, 29);
     pass(&mut c, &a, &nodes, 7);
     c.ok(&mut a, cmd("release", ino, "", []));
-    judge(&mut c, &a, &nodes, 40);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    run_salvage(&mut c, &a, &nodes, 40);
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
 }
 
 #[test]
@@ -73,20 +73,20 @@ fn an_undone_salvage_restores_the_usage_and_recalls_the_delegation() {
         let (mut c, mut a, nodes) = cluster(1, 1);
         let (dir, ino, block) = open_file(&mut c, &mut a, &nodes[0], holes);
         c.ok(&mut a, cmd("release", ino, "", []));
-        let usage = |c: &mut Real| ["quota", "realm", "block_holes"].map(|table| c.rows(table));
+        let usage = |c: &mut Driver| ["quota", "realm", "block_holes"].map(|table| c.rows(table));
         let before = usage(&mut c);
-        comes_back(&mut c, &nodes[0], &[(block, 1, kept)]);
-        judge(&mut c, &a, &nodes, 35);
+        rejoin_with(&mut c, &nodes[0], &[(block, 1, kept)]);
+        run_salvage(&mut c, &a, &nodes, 35);
         assert_eq!(lost(&mut c), [(ino, kept, 100 - kept, false)]);
         let request = cmd("delegate_existing", 0, "", [list([i(ino)]), i(0)]);
         assert_eq!(ints(&c.ok(&mut a, request)[1]), [dir]);
         c.sent.clear();
         c.received("d1", nodes[0].1, &[(block, 1, 100)], &[]);
         pass(&mut c, &a, &nodes, 2);
-        assert!(c.got("a", "recall") > 0);
+        assert!(c.count_sent("a", "recall") > 0);
         assert_eq!(usage(&mut c), before);
         c.ok(&mut a, cmd("return_loans", 0, "", []));
-        assert_eq!(c.look(ino).unwrap().allocated, 100 - holes);
+        assert_eq!(c.attr_of(ino).unwrap().allocated, 100 - holes);
     }
 }
 
@@ -97,10 +97,10 @@ fn a_crash_or_a_reconnection_is_no_rollback() {
     position(&mut c, &nodes[0], 1, 10, 50);
     pass(&mut c, &a, &nodes, 1);
     for durable in [70, 90] {
-        comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
+        rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
         position(&mut c, &nodes[0], 2, 51, durable);
     }
-    judge(&mut c, &a, &nodes, 35);
+    run_salvage(&mut c, &a, &nodes, 35);
     assert_eq!(lost(&mut c), [(ino, 40, 60, false)]);
 }
 
@@ -108,18 +108,18 @@ fn a_crash_or_a_reconnection_is_no_rollback() {
 fn returning_replicas_undo_a_salvage_in_any_order() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[BLOCK, BLOCK, 100]);
-    let layout = |c: &mut Real| {
-        let attr = c.look(ino).unwrap();
+    let layout = |c: &mut Driver| {
+        let attr = c.attr_of(ino).unwrap();
         let tables = ["block", "fileblock", "usage"].map(|table| c.rows(table));
         (attr.size, attr.allocated, tables)
     };
     let before = layout(&mut c);
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 10)]);
-    judge(&mut c, &a, &nodes, 35);
-    assert_eq!(c.look(ino).unwrap().size, 10);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 10)]);
+    run_salvage(&mut c, &a, &nodes, 35);
+    assert_eq!(c.attr_of(ino).unwrap().size, 10);
     restart(&mut c, &a);
 
-    comes_back(
+    rejoin_with(
         &mut c,
         &nodes[0],
         &[(blocks[0], 1, 10), (blocks[2], 1, 100)],
@@ -142,14 +142,14 @@ fn returning_replicas_undo_a_salvage_in_any_order() {
 fn lost_data_of_a_changed_file_is_kept_until_the_loss_is_acknowledged() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
-    comes_back(&mut c, &nodes[0], &[]);
-    judge(&mut c, &a, &nodes, 35);
+    rejoin_with(&mut c, &nodes[0], &[]);
+    run_salvage(&mut c, &a, &nodes, 35);
     let set = Set {
         size: Some(500),
         ..Set::default()
     };
     c.attr(&mut a, setattr(ino, "", set));
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 100)]);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 100)]);
     pass(&mut c, &a, &nodes, 3);
     assert_eq!((c.rows("block"), c.deletions()), (vec![], vec![]));
     let loss = c.column("lost", 0)[0];

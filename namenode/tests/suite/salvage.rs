@@ -1,4 +1,4 @@
-//! Blocks of which a crash of everything left no whole replica.
+//! Blocks without a complete replica after a crash of the whole cluster.
 
 use crate::datanode_removal::refused;
 use crate::datanodes::{Nodes, cluster, pass};
@@ -10,14 +10,14 @@ pub const BLOCK: i64 = 65_536;
 
 /// A closed file whose blocks have these lengths; its number and theirs.
 pub fn file(
-    c: &mut Real,
+    c: &mut Driver,
     a: &mut Client,
     name: &str,
     nodes: &Nodes,
     lengths: &[i64],
 ) -> (i64, Vec<i64>) {
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
-    let mut told: Vec<Told> = vec![];
+    let mut told: Vec<ReportedReplica> = vec![];
     for at in 0..lengths.len() as i64 {
         let added = c.ok(a, cmd("add_block", ino, "", [i(at * BLOCK), none()]));
         let block = Block::from(added.as_slice()).block;
@@ -33,23 +33,23 @@ pub fn file(
 }
 
 /// A node comes back after a power cut, with this.
-pub fn comes_back(c: &mut Real, (conn, node): &(String, i64), has: &[Told]) {
+pub fn rejoin_with(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]) {
     let nonce = conn[1..].parse().expect("the nonce in its name");
-    c.greet(conn, *node, nonce, &format!("{conn}:1"));
+    c.register(conn, *node, nonce, &format!("{conn}:1"));
     c.report(conn, *node, (true, true), has);
 }
 
 /// Seconds pass; nodes that are asked what they have say it.
-pub fn judge(c: &mut Real, a: &Client, nodes: &[(String, i64)], seconds: i64) {
+pub fn run_salvage(c: &mut Driver, a: &Client, nodes: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
         c.sent.retain(|(event, _)| event != "lead");
         pass(c, a, nodes, 1);
         for (conn, node) in nodes {
-            if c.got(conn, "lead") > 0 {
+            if c.count_sent(conn, "lead") > 0 {
                 let rows = c.rows("replica");
                 let here = rows.iter().filter(|row| row[1] == i(*node));
                 let has = here.map(|row| [0, 2, 3].map(|at| row[at].as_int().unwrap()));
-                let has: Vec<Told> = has.map(|[b, g, l]| (b, g, l)).collect();
+                let has: Vec<ReportedReplica> = has.map(|[b, g, l]| (b, g, l)).collect();
                 c.report(conn, *node, (true, true), &has);
             }
         }
@@ -57,7 +57,7 @@ pub fn judge(c: &mut Real, a: &Client, nodes: &[(String, i64)], seconds: i64) {
 }
 
 /// Number, inode, offset, length, and whether they are held.
-pub fn lost(c: &mut Real) -> Vec<(i64, i64, i64, bool)> {
+pub fn lost(c: &mut Driver) -> Vec<(i64, i64, i64, bool)> {
     let rows = c.rows("lost");
     let int = |value: &Value| value.as_int().unwrap();
     let one = |row: &Vec<Value>| {
@@ -75,16 +75,16 @@ pub fn lost(c: &mut Real) -> Vec<(i64, i64, i64, bool)> {
 fn longest_remaining_replica_becomes_the_block() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
-    comes_back(&mut c, &nodes[1], &[(blocks[0], 1, 70)]);
-    judge(&mut c, &a, &nodes, 30);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
+    rejoin_with(&mut c, &nodes[1], &[(blocks[0], 1, 70)]);
+    run_salvage(&mut c, &a, &nodes, 30);
     assert_eq!(
         (lost(&mut c), c.column("missing", 0)),
         (vec![], blocks.clone())
     );
     c.sent.clear();
-    judge(&mut c, &a, &nodes, 4);
-    let now = c.look(ino).unwrap();
+    run_salvage(&mut c, &a, &nodes, 4);
+    let now = c.attr_of(ino).unwrap();
     assert_eq!((now.size, now.allocated), (70, 70));
     assert_eq!(
         (lost(&mut c), c.column("missing", 0)),
@@ -92,7 +92,7 @@ fn longest_remaining_replica_becomes_the_block() {
     );
     assert_eq!(c.rows("lost_bytes")[0][..3], [s("/f"), i(70), i(30)]);
     assert_eq!(c.copies(), [("d2".into(), blocks[0], 1, 70, nodes[0].1)]);
-    // It is on record for whoever comes next, until somebody has seen it.
+    // The loss stays on record across leaders until it is acknowledged.
     c.restart();
     let loss = c.column("lost", 0)[0];
     let mut b = c.client("bb");
@@ -105,23 +105,23 @@ fn longest_remaining_replica_becomes_the_block() {
         "ENOENT"
     );
     c.ok(&mut b, cmd("forget_loss", 0, "", [i(loss)]));
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 70));
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 70));
 }
 
 #[test]
 fn salvage_waits_for_an_absent_datanode() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
-    comes_back(&mut c, &nodes[1], &[]);
-    judge(&mut c, &a, &nodes[..2], 100);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
+    rejoin_with(&mut c, &nodes[1], &[]);
+    run_salvage(&mut c, &a, &nodes[..2], 100);
     assert_eq!(
         (lost(&mut c), c.column("missing", 0)),
         (vec![], blocks.clone())
     );
-    comes_back(&mut c, &nodes[2], &[(blocks[0], 1, 100)]);
-    judge(&mut c, &a, &nodes, 40);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    rejoin_with(&mut c, &nodes[2], &[(blocks[0], 1, 100)]);
+    run_salvage(&mut c, &a, &nodes, 40);
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
     assert_eq!(c.column("missing", 0), [0; 0]);
 }
 
@@ -129,10 +129,13 @@ fn salvage_waits_for_an_absent_datanode() {
 fn salvage_waits_for_every_datanode_to_answer() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
-    comes_back(&mut c, &nodes[1], &[]);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
+    rejoin_with(&mut c, &nodes[1], &[]);
     pass(&mut c, &a, &nodes, 1);
-    assert_eq!((c.got("d1", "lead"), c.got("d2", "lead")), (1, 1));
+    assert_eq!(
+        (c.count_sent("d1", "lead"), c.count_sent("d2", "lead")),
+        (1, 1)
+    );
     c.report("d1", nodes[0].1, (true, true), &[(blocks[0], 1, 40)]);
     pass(&mut c, &a, &nodes, 40);
     // What it had said last was not all.
@@ -141,7 +144,7 @@ fn salvage_waits_for_every_datanode_to_answer() {
     assert_eq!(lost(&mut c), []);
     c.report("d2", nodes[1].1, (false, true), &[(blocks[0], 1, 100)]);
     pass(&mut c, &a, &nodes, 40);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
 }
 
 #[test]
@@ -150,17 +153,17 @@ fn older_copy_of_the_log_truncates_nothing() {
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     assert_eq!(refused(&mut c, "dx", 1_000_000, 7, "dx:1"), ["ENODEV"]);
     for node in &nodes {
-        comes_back(&mut c, node, &[(blocks[0], 1, 40)]);
+        rejoin_with(&mut c, node, &[(blocks[0], 1, 40)]);
     }
-    judge(&mut c, &a, &nodes, 70);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    run_salvage(&mut c, &a, &nodes, 70);
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
     // One that has been away for long does not come back.
     (c.wall, c.mono) = (c.wall + 600 * SECOND, c.mono + 600 * SECOND);
     for (conn, node) in &nodes {
         c.beat(conn, *node);
     }
     c.renew(&a, &[]);
-    judge(&mut c, &a, &nodes, 40);
+    run_salvage(&mut c, &a, &nodes, 40);
     assert_eq!(lost(&mut c), [(ino, 40, 60, false)]);
 }
 
@@ -174,14 +177,14 @@ fn salvage_waits_for_a_datanode_once_the_log_reaches_its_id() {
         c.ok(&mut a, create(1, &name.to_string()));
     }
     for node in &nodes {
-        comes_back(&mut c, node, &[(blocks[0], 1, 40)]);
+        rejoin_with(&mut c, node, &[(blocks[0], 1, 40)]);
     }
     for again in 0..7 {
-        judge(&mut c, &a, &nodes, 100);
+        run_salvage(&mut c, &a, &nodes, 100);
         let conn = format!("dx{again}");
         assert_eq!(refused(&mut c, &conn, node, 7, "dx:1"), ["ENODEV"]);
     }
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
 }
 
 #[test]
@@ -191,9 +194,9 @@ fn datanode_with_an_invented_id_does_not_block_salvage() {
     // It has the nonce of the first one.
     assert_eq!(refused(&mut c, "dx", 1_000_000, 1, "dx:1"), ["ENODEV"]);
     for node in &nodes {
-        comes_back(&mut c, node, &[(blocks[0], 1, 40)]);
+        rejoin_with(&mut c, node, &[(blocks[0], 1, 40)]);
     }
-    judge(&mut c, &a, &nodes, 40);
+    run_salvage(&mut c, &a, &nodes, 40);
     assert_eq!(lost(&mut c), [(ino, 40, 60, false)]);
 }
 
@@ -202,9 +205,9 @@ fn file_without_remaining_data_becomes_empty() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, _) = file(&mut c, &mut a, "f", &nodes, &[BLOCK, BLOCK, 100]);
     let used = c.rows("usage")[0][1].as_int().unwrap();
-    nodes.iter().for_each(|node| comes_back(&mut c, node, &[]));
-    judge(&mut c, &a, &nodes, 35);
-    let now = c.look(ino).unwrap();
+    nodes.iter().for_each(|node| rejoin_with(&mut c, node, &[]));
+    run_salvage(&mut c, &a, &nodes, 35);
+    let now = c.attr_of(ino).unwrap();
     assert_eq!((now.size, now.allocated), (0, 0));
     let expected = [(0, BLOCK), (BLOCK, BLOCK), (2 * BLOCK, 100)];
     let mut lost = lost(&mut c);
@@ -219,19 +222,19 @@ fn loss_in_the_middle_of_a_file_is_held_until_acknowledged() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[BLOCK, BLOCK, 100]);
     for node in &nodes {
-        comes_back(&mut c, node, &[(blocks[0], 1, 10), (blocks[2], 1, 100)]);
+        rejoin_with(&mut c, node, &[(blocks[0], 1, 10), (blocks[2], 1, 100)]);
     }
-    judge(&mut c, &a, &nodes, 35);
-    let now = c.look(ino).unwrap();
+    run_salvage(&mut c, &a, &nodes, 35);
+    let now = c.attr_of(ino).unwrap();
     assert_eq!((now.size, now.allocated), (2 * BLOCK + 100, 110));
     let both = [(ino, 10, BLOCK - 10, true), (ino, BLOCK, BLOCK, true)];
     let mut found = lost(&mut c);
     found.sort_unstable();
     assert_eq!(found, both);
     assert_eq!(c.column("missing", 0), [0; 0]);
-    // Readers hear of it, and nobody writes where it was. Elsewhere writing goes on.
+    // Readers learn of the loss, and writes to its range are refused. Other writes continue.
     let located = c
-        .ask("locate", ino, "", vec![i(0), i(10)])
+        .read_request("locate", ino, "", vec![i(0), i(10)])
         .unwrap()
         .unwrap();
     let held = both.map(|(_, at, len, _)| list([i(at), i(len)]));
@@ -243,7 +246,7 @@ fn loss_in_the_middle_of_a_file_is_held_until_acknowledged() {
     assert_eq!(c.err(&mut a, reserve(blocks[0])), "EIO");
     c.ok(&mut a, add(3 * BLOCK));
     c.ok(&mut a, reserve(blocks[2]));
-    // Cut before it, or seen, it is in nobody's way.
+    // Truncating before the loss, or acknowledging it, unblocks the file.
     let set = Set {
         size: Some(BLOCK),
         ..Set::default()
@@ -251,13 +254,13 @@ fn loss_in_the_middle_of_a_file_is_held_until_acknowledged() {
     c.attr(&mut a, setattr(ino, "", set));
     c.ok(&mut a, add(BLOCK));
     assert_eq!(c.err(&mut a, reserve(blocks[0])), "EIO");
-    let before = c.look(ino).unwrap().mtime;
+    let before = c.attr_of(ino).unwrap().mtime;
     for loss in c.column("lost", 0) {
         c.ok(&mut a, cmd("forget_loss", 0, "", [i(loss)]));
     }
     c.ok(&mut a, reserve(blocks[0]));
     assert_eq!(lost(&mut c), []);
-    assert!(c.look(ino).unwrap().mtime > before, "caches are dropped");
+    assert!(c.attr_of(ino).unwrap().mtime > before, "caches are dropped");
 }
 
 #[test]
@@ -266,12 +269,12 @@ fn file_under_write_is_not_salvaged() {
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     c.ok(&mut a, cmd("acquire", ino, "", []));
     for node in &nodes {
-        comes_back(&mut c, node, &[(blocks[0], 1, 40)]);
+        rejoin_with(&mut c, node, &[(blocks[0], 1, 40)]);
     }
-    judge(&mut c, &a, &nodes, 70);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    run_salvage(&mut c, &a, &nodes, 70);
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
     c.ok(&mut a, cmd("release", ino, "", []));
-    judge(&mut c, &a, &nodes, 70);
+    run_salvage(&mut c, &a, &nodes, 70);
     assert_eq!(lost(&mut c), [(ino, 40, 60, false)]);
 }
 
@@ -279,11 +282,11 @@ fn file_under_write_is_not_salvaged() {
 fn corrupt_replica_is_left_to_the_operator() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
-    comes_back(&mut c, &nodes[1], &[(blocks[0], 0, 0)]);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 40)]);
+    rejoin_with(&mut c, &nodes[1], &[(blocks[0], 0, 0)]);
     c.sent.clear();
-    judge(&mut c, &a, &nodes, 100);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    run_salvage(&mut c, &a, &nodes, 100);
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
     assert_eq!((c.column("missing", 0), c.deletions()), (blocks, vec![]));
 }
 
@@ -299,24 +302,24 @@ fn an_older_replica_is_kept_where_there_is_no_other() {
     c.ok(&mut a, cmd("commit_generation", ino, "", adopted));
     c.attr(&mut a, commit(ino, 100, &[(blocks[0], generation, 100)]));
     c.ok(&mut a, cmd("release", ino, "", []));
-    comes_back(&mut c, &nodes[0], &[(blocks[0], 1, 90)]);
-    comes_back(&mut c, &nodes[1], &[]);
-    comes_back(&mut c, &nodes[2], &[]);
+    rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 90)]);
+    rejoin_with(&mut c, &nodes[1], &[]);
+    rejoin_with(&mut c, &nodes[2], &[]);
     c.sent.clear();
-    judge(&mut c, &a, &nodes, 100);
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    run_salvage(&mut c, &a, &nodes, 100);
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
     assert_eq!(
         (c.column("missing", 0), c.deletions()),
         (blocks.clone(), vec![])
     );
     // Of the generation that was written last, a short one is better.
-    comes_back(&mut c, &nodes[1], &[(blocks[0], generation, 40)]);
-    judge(&mut c, &a, &nodes, 70);
+    rejoin_with(&mut c, &nodes[1], &[(blocks[0], generation, 40)]);
+    run_salvage(&mut c, &a, &nodes, 70);
     assert_eq!(lost(&mut c), [(ino, 40, 60, false)]);
-    // Who removes the file has nothing more to be told.
+    // Removing the file also removes its loss record.
     c.ok(&mut a, cmd("unlink", 1, "f", []));
-    judge(&mut c, &a, &nodes, 15);
-    assert_eq!((lost(&mut c), c.look(ino).is_err()), (vec![], true));
+    run_salvage(&mut c, &a, &nodes, 15);
+    assert_eq!((lost(&mut c), c.attr_of(ino).is_err()), (vec![], true));
 }
 
 #[test]
@@ -334,7 +337,7 @@ fn block_changed_since_the_salvage_proposal_is_not_truncated() {
     }
     c.ok(&mut a, cmd("acquire", ino, "", []));
     c.decide(list([i(c.wall), salvage(1, 100)]));
-    assert_eq!((lost(&mut c), c.look(ino).unwrap().size), (vec![], 100));
+    assert_eq!((lost(&mut c), c.attr_of(ino).unwrap().size), (vec![], 100));
     c.ok(&mut a, cmd("release", ino, "", []));
     c.decide(list([i(c.wall), salvage(1, 100)]));
     assert_eq!(lost(&mut c), [(ino, 40, 60, false)]);

@@ -1,16 +1,16 @@
-//! Sessions: commands once and in order, answers that are kept, renewals, the end of a session and of what it had.
+//! Sessions: exactly-once ordered commands, the retry cache, renewals and expiry.
 
 use crate::driver::*;
 use overlog::Value;
 
-fn cluster() -> (Real, Client) {
-    let mut c = Real::new(3);
+fn cluster() -> (Driver, Client) {
+    let mut c = Driver::new(3);
     let client = c.client("a");
     (c, client)
 }
 
 /// Names in the root.
-fn names(c: &mut Real) -> Vec<String> {
+fn names(c: &mut Driver) -> Vec<String> {
     let mut names: Vec<String> = c
         .rows("dentry")
         .iter()
@@ -21,7 +21,7 @@ fn names(c: &mut Real) -> Vec<String> {
 }
 
 /// Numbers of the answers that are kept for a session.
-fn kept(c: &mut Real, session: i64) -> Vec<i64> {
+fn kept(c: &mut Driver, session: i64) -> Vec<i64> {
     let rows = c.rows("answer");
     let mut kept: Vec<i64> = rows
         .iter()
@@ -214,7 +214,7 @@ fn answers_survive_a_restart() {
     let made = c.send(&a, 1, 0, &create(1, "f")).unwrap().unwrap();
     c.restart();
     c.hello("a2", a.session, 0);
-    assert_eq!(c.got("a2", "welcome_client"), 1);
+    assert_eq!(c.count_sent("a2", "welcome_client"), 1);
     let back = Client {
         conn: "a2".into(),
         ..a
@@ -223,15 +223,18 @@ fn answers_survive_a_restart() {
     assert_eq!(names(&mut c), ["\"f\""]);
 }
 
-// Opening, and who speaks for a session.
+// Opening sessions, and their connections.
 
 #[test]
 fn known_nonce_resumes_its_session() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     c.hello("x", 0, 7);
     c.hello("y", 0, 7);
     assert_eq!(
-        (c.got("x", "welcome_client"), c.got("y", "welcome_client")),
+        (
+            c.count_sent("x", "welcome_client"),
+            c.count_sent("y", "welcome_client")
+        ),
         (1, 1)
     );
     assert_eq!(c.sessions().len(), 1);
@@ -241,7 +244,7 @@ fn known_nonce_resumes_its_session() {
 
 #[test]
 fn duplicate_handshakes_in_one_run_open_one_session() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let hello =
         |conn: &str, arrival| vec![i(arrival), Value::addr(conn), i(0), i(7), s("client"), i(0)];
     let rows = vec![
@@ -250,7 +253,10 @@ fn duplicate_handshakes_in_one_run_open_one_session() {
     ];
     c.run(rows);
     assert_eq!(
-        (c.got("x", "welcome_client"), c.got("y", "welcome_client")),
+        (
+            c.count_sent("x", "welcome_client"),
+            c.count_sent("y", "welcome_client")
+        ),
         (1, 1)
     );
     let session = c.sessions();
@@ -295,7 +301,7 @@ fn late_handshake_on_a_replaced_connection_does_not_divert_replies() {
 
 #[test]
 fn unknown_sessions_are_refused() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let ghost = Client {
         conn: "ghost".into(),
         session: 999,
@@ -309,7 +315,10 @@ fn unknown_sessions_are_refused() {
     c.sent.clear();
     c.renew(&ghost, &[1]);
     assert_eq!(c.refusals("ghost"), ["ESTALE"]);
-    assert_eq!((c.got("ghost", "renewed"), c.rows("holds").len()), (0, 0));
+    assert_eq!(
+        (c.count_sent("ghost", "renewed"), c.rows("holds").len()),
+        (0, 0)
+    );
     assert_eq!(c.slot, slot, "nothing of it is even proposed");
     assert!(names(&mut c).is_empty());
 }
@@ -342,7 +351,7 @@ fn a_session_ends_after_10_s_of_silence() {
     c.pass(10);
     assert_eq!(c.sessions(), [a.session]);
     c.renew(&a, &[]);
-    assert_eq!(c.got("a", "renewed"), 1);
+    assert_eq!(c.count_sent("a", "renewed"), 1);
     let slot = c.slot;
     c.pass(10);
     assert_eq!(
@@ -355,7 +364,7 @@ fn a_session_ends_after_10_s_of_silence() {
     c.sent.clear();
     c.renew(&a, &[]);
     assert_eq!(
-        (c.refusals("a"), c.got("a", "renewed")),
+        (c.refusals("a"), c.count_sent("a", "renewed")),
         (vec!["ESTALE".to_owned()], 0)
     );
 }
@@ -467,7 +476,7 @@ fn commands_behind_a_close_do_not_run() {
 }
 
 /// The batch of an `expire` and then commands, as a leader decides them.
-fn expiry_then(c: &mut Real, a: &Client, commands: &[Command]) -> Value {
+fn expiry_then(c: &mut Driver, a: &Client, commands: &[Command]) -> Value {
     let rows = (1..)
         .zip(commands)
         .map(|(seq, command)| c.request(a, seq, 0, command))
@@ -527,15 +536,15 @@ fn orphan_is_reaped_after_two_renewals_of_every_session_omit_it() {
     c.renew(&b, &[]);
     c.pass(3);
     assert_eq!(
-        c.look(f).unwrap().nlink,
+        c.attr_of(f).unwrap().nlink,
         0,
         "this may have been said before"
     );
-    // Who comes later has nothing open.
+    // A later session has no file open.
     let e = c.client("eee");
     c.renew(&b, &[]);
     c.pass(1);
-    assert_eq!(c.look(f).unwrap_err(), "ENOENT");
+    assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
     assert!(e.session > 0);
     assert_eq!((c.rows("orphan").len(), c.column("usage", 0)), (0, vec![1]));
     a.session = 0;
@@ -554,9 +563,13 @@ fn delegated_unlink_orphans_the_file_at_commit_time() {
         c.ok(&mut b, create(1, &format!("{}", c.wall)));
         c.pass(3);
     }
-    c.ok(&mut b, dated(then, unlink(1, "f")));
+    c.ok(&mut b, applied_at(then, unlink(1, "f")));
     c.pass(1);
-    assert_eq!(c.look(f).unwrap().nlink, 0, "all had said what they hold");
+    assert_eq!(
+        c.attr_of(f).unwrap().nlink,
+        0,
+        "all had said what they hold"
+    );
 }
 
 #[test]
@@ -570,11 +583,11 @@ fn an_open_orphan_stays_while_a_session_renews_it() {
         c.renew(&b, &[]);
         c.pass(3);
     }
-    assert_eq!(c.look(f).unwrap().nlink, 0, "after 30 s");
+    assert_eq!(c.attr_of(f).unwrap().nlink, 0, "after 30 s");
     // Others that it no longer names are not held.
     c.renew(&a, &[]);
     c.pass(1);
-    assert_eq!(c.look(f).unwrap_err(), "ENOENT");
+    assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
 }
 
 #[test]
@@ -588,13 +601,13 @@ fn an_open_orphan_goes_when_its_session_ends() {
     }
     c.pass(7);
     assert_eq!(
-        (c.sessions(), c.look(f).unwrap().nlink),
+        (c.sessions(), c.attr_of(f).unwrap().nlink),
         (vec![a.session], 0)
     );
     c.pass(2);
     assert!(c.sessions().is_empty());
     c.pass(1);
-    assert_eq!(c.look(f).unwrap_err(), "ENOENT");
+    assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
     assert!(c.rows("holds").is_empty());
 }
 
@@ -614,12 +627,12 @@ fn a_node_that_starts_waits_15_s_before_it_reaps() {
         c.renew(&a, &[]);
     }
     assert_eq!(
-        c.look(f).unwrap().nlink,
+        c.attr_of(f).unwrap().nlink,
         0,
         "who holds it had time to say so"
     );
     c.pass(1);
-    assert_eq!(c.look(f).unwrap_err(), "ENOENT");
+    assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
 }
 
 #[test]
@@ -631,15 +644,15 @@ fn an_orphan_that_is_being_written_stays() {
         c.renew(&a, &[]);
         c.pass(3);
     }
-    assert_eq!(c.look(f).unwrap().nlink, 0);
+    assert_eq!(c.attr_of(f).unwrap().nlink, 0);
     // A leader that had not heard of the lease asks for its end: that is for the log to say.
     let reap = [0, 0, 0, 0, 0, 0].map(i).into_iter();
     let reap = list(reap.chain([none(), s("reap"), i(f), none(), none()]));
     c.decide(list([i(c.wall), list([reap])]));
-    assert_eq!(c.look(f).unwrap().nlink, 0);
+    assert_eq!(c.attr_of(f).unwrap().nlink, 0);
     c.ok(&mut a, cmd("release", f, "", []));
     c.pass(1);
-    assert_eq!(c.look(f).unwrap_err(), "ENOENT");
+    assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
 }
 
 #[test]
@@ -649,9 +662,9 @@ fn tmpfile_is_reaped_unless_linked() {
     let made = [0, 1].map(|_| c.attr(&mut a, tmpfile(dir, 0o640)));
     for file in &made {
         assert_eq!((file.nlink, file.mode), (0, 0o640));
-        assert_eq!(*file, c.look(file.ino).unwrap());
+        assert_eq!(*file, c.attr_of(file.ino).unwrap());
     }
-    assert_eq!(c.look(dir).unwrap().size, 0, "it has no entry");
+    assert_eq!(c.attr_of(dir).unwrap().size, 0, "it has no entry");
     let [named, nameless] = made.map(|file| file.ino);
     assert_eq!(c.column("lease", 0), [named, nameless]);
     assert_eq!(c.attr(&mut a, link(named, dir, "f")).nlink, 1);
@@ -662,7 +675,7 @@ fn tmpfile_is_reaped_unless_linked() {
         c.renew(&a, &[]);
         c.pass(3);
     }
-    assert_eq!(c.look(nameless).unwrap_err(), "ENOENT");
+    assert_eq!(c.attr_of(nameless).unwrap_err(), "ENOENT");
     assert_eq!(c.lookup(dir, "f", false).unwrap().ino, named);
     assert_eq!(c.rows("orphan").len(), 0);
     // Where none can be made.
@@ -712,15 +725,15 @@ fn a_session_keeps_no_more_numbers_than_it_uses() {
     // Nor does it hold files that it makes up, or any number of them.
     c.renew(&a, &[77]);
     assert!(c.rows("holds").is_empty());
-    c.renew_part(&a, list((0..65_537).map(i)), 1, true);
+    c.renew_fragment(&a, list((0..65_537).map(i)), 1, true);
     assert!(c.rows("holds").is_empty());
     assert_eq!(c.refusals("a"), ["EMFILE"]);
 }
 
-/// T9. Who has locked the same file ends one after the other, each in a tick of its own.
+/// T9. Sessions with locks on the same file end one at a time, each in its own tick.
 #[test]
 fn many_dead_sessions_expire_in_steps() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut first = c.client("0");
     let file = c.attr(&mut first, create(1, "f")).ino;
     for letter in 'A'..='Z' {
@@ -757,10 +770,10 @@ fn fragmented_renewal_holds_the_files_of_all_fragments() {
     c.renew(&a, &files);
     for _ in 0..6 {
         let number = c.mono;
-        c.renew_part(&a, list([i(files[0])]), number, false);
-        c.renew_part(&a, list([i(files[2])]), number, true);
+        c.renew_fragment(&a, list([i(files[0])]), number, false);
+        c.renew_fragment(&a, list([i(files[2])]), number, true);
         c.pass(3);
     }
-    assert!(c.look(files[0]).is_ok() && c.look(files[2]).is_ok());
-    assert_eq!(c.look(files[1]).unwrap_err(), "ENOENT");
+    assert!(c.attr_of(files[0]).is_ok() && c.attr_of(files[2]).is_ok());
+    assert_eq!(c.attr_of(files[1]).unwrap_err(), "ENOENT");
 }

@@ -5,8 +5,8 @@ use crate::helpers::*;
 use overlog::Value;
 
 /// A cluster with one DataNode, and the sessions of two gateways.
-fn cluster() -> (Real, Client, Client) {
-    let mut c = Real::new(1);
+fn cluster() -> (Driver, Client, Client) {
+    let mut c = Driver::new(1);
     c.datanode("dn", 1);
     let (g1, g2) = (c.client("g1"), c.client("g2"));
     (c, g1, g2)
@@ -17,7 +17,7 @@ fn epoch(answer: &[Value]) -> i64 {
 }
 
 /// Advances the clocks without firing timers, so that sessions do not expire.
-fn skip(c: &mut Real, seconds: i64) {
+fn skip(c: &mut Driver, seconds: i64) {
     c.wall += seconds * SECOND;
     c.mono += seconds * SECOND;
 }
@@ -113,7 +113,7 @@ fn an_overwrite_replaces_the_inode_and_stops_its_writer() {
     let new = c.attr(&mut g2, create_stream(1, "f", "second", true)).ino;
     assert_eq!(c.lookup(1, "f", false).unwrap().ino, new);
     assert_eq!(c.column("orphan", 0), [old]);
-    let next_block = c.ask("stream", old, "", vec![list([s("first")])]);
+    let next_block = c.read_request("stream", old, "", vec![list([s("first")])]);
     assert_eq!(next_block, Some(Err("ENOENT".to_owned())));
     assert_eq!(c.err(&mut g1, close_stream(old, "first", None)), "ENOENT");
     c.ok(&mut g1, mkdir(1, "d"));
@@ -132,7 +132,7 @@ fn a_call_that_is_retried_through_another_gateway_runs_once() {
         [Err("ENOENT".to_owned())]
     );
     assert_eq!(
-        c.ask("outcome", 0, "", vec![s("call")]),
+        c.read_request("outcome", 0, "", vec![s("call")]),
         Some(Err("ENOENT".to_owned()))
     );
     c.ok(&mut g1, create(1, "x"));
@@ -146,9 +146,12 @@ fn a_call_that_is_retried_through_another_gateway_runs_once() {
         [first.clone(), first.clone()]
     );
     assert_eq!(c.lookup(1, "x", false).unwrap().ino, again);
-    assert_eq!(c.ask("outcome", 0, "", vec![s("call")]), Some(first));
     assert_eq!(
-        c.ask_as(7, "outcome", 0, "", vec![s("call")]),
+        c.read_request("outcome", 0, "", vec![s("call")]),
+        Some(first)
+    );
+    assert_eq!(
+        c.read_as(7, "outcome", 0, "", vec![s("call")]),
         Some(Err("ENOENT".to_owned()))
     );
     assert_eq!(
@@ -177,7 +180,7 @@ fn names_are_listed_in_byte_order_at_every_page_size() {
         let mut listed = vec![s("")];
         loop {
             let args = vec![listed[listed.len() - 1].clone(), i(limit), b(false)];
-            let page = c.ask("list_names", 1, "", args).unwrap().unwrap();
+            let page = c.read_request("list_names", 1, "", args).unwrap().unwrap();
             listed.extend(
                 page[1]
                     .as_list()
@@ -213,7 +216,7 @@ fn a_new_replication_factor_applies_to_existing_blocks() {
 
 #[test]
 fn a_gateways_blocks_have_a_replica_on_its_host() {
-    let mut c = Real::new(2);
+    let mut c = Driver::new(2);
     let nodes: Vec<_> = (1..=6)
         .map(|n| c.datanode(&format!("host{n}"), n))
         .collect();
@@ -235,7 +238,8 @@ fn a_gateways_blocks_have_a_replica_on_its_host() {
         );
         assert!(Block::from(added.as_slice()).nodes.contains(&nodes[3]));
     }
-    let listed = |c: &mut Real| c.ask("gateways", 0, "", vec![]).unwrap().unwrap()[1].clone();
+    let listed =
+        |c: &mut Driver| c.read_request("gateways", 0, "", vec![]).unwrap().unwrap()[1].clone();
     assert_eq!(
         listed(&mut c),
         list([list([s("g:9000"), s("host4"), b(false)])])

@@ -15,7 +15,7 @@ fn chmod(ino: i64, mode: i64) -> Command {
 
 #[test]
 fn a_tree_vanishes_at_once_and_is_deleted_in_steps() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     let top = c.attr(a, mkdir(1, "top")).ino;
     c.ok(a, cmd("set_quota", top, "", [i(100_000), i(0)]));
@@ -40,13 +40,13 @@ fn a_tree_vanishes_at_once_and_is_deleted_in_steps() {
     assert_eq!(c.rows("detached").len(), 0);
     assert_eq!(c.column("dirstat", 0), [1, top]);
     assert_eq!(c.rows("orphan").len(), 5001);
-    assert_eq!(c.look(kept).unwrap().nlink, 1);
+    assert_eq!(c.attr_of(kept).unwrap().nlink, 1);
     assert_eq!(c.column("quota", 3), [2]);
 }
 
 #[test]
 fn a_directory_that_the_remover_may_not_empty_is_rescued() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     c.ok(a, chmod(1, 0o777));
     let tree = c.attr(a, mkdir(1, "tree").by(7, 7, &[])).ino;
@@ -55,8 +55,8 @@ fn a_directory_that_the_remover_may_not_empty_is_rescued() {
         c.ok(a, create(dir, "secret"));
         dir
     });
-    let check = |c: &mut Real, dir| {
-        c.ask_as(7, "list_names", dir, "", vec![s(""), i(10), b(true)])
+    let check = |c: &mut Driver, dir| {
+        c.read_as(7, "list_names", dir, "", vec![s(""), i(10), b(true)])
             .unwrap()
             .err()
     };
@@ -79,7 +79,7 @@ fn a_directory_that_the_remover_may_not_empty_is_rescued() {
 
 #[test]
 fn a_delegated_directory_is_recalled_before_it_is_swept() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let (mut mount, mut other) = (c.client("mount"), c.client("other"));
     let tree = c.attr(&mut other, mkdir(1, "tree")).ino;
     let made = c.ok(
@@ -94,7 +94,7 @@ fn a_delegated_directory_is_recalled_before_it_is_swept() {
             .iter()
             .any(|(event, row)| event == "recall" && row[1] == i(delegated))
     );
-    c.ok(&mut mount, dated(c.wall, create(delegated, "late")));
+    c.ok(&mut mount, applied_at(c.wall, create(delegated, "late")));
     c.ok(&mut mount, cmd("return_loans", 0, "", []));
     c.pass(1);
     assert_eq!(

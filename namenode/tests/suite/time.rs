@@ -1,4 +1,4 @@
-//! The time that files get, when the clock that it is read from jumps.
+//! File timestamps when the leader's clock jumps.
 
 use crate::datanodes::pass;
 use crate::driver::*;
@@ -6,7 +6,7 @@ use crate::driver::*;
 const YEAR: i64 = 365 * 24 * 3600 * SECOND;
 
 /// How far the time of a new directory is from true time, and that stamps grow.
-fn off(c: &mut Real, a: &mut Client, last: &mut i64, name: &str, jumped: i64) -> i64 {
+fn off(c: &mut Driver, a: &mut Client, last: &mut i64, name: &str, jumped: i64) -> i64 {
     let made = c.attr(a, mkdir(1, name)).ctime;
     assert!(made > *last, "{made} after {last}");
     *last = made;
@@ -15,7 +15,7 @@ fn off(c: &mut Real, a: &mut Client, last: &mut i64, name: &str, jumped: i64) ->
 
 #[test]
 fn clock_jump_is_accepted_after_a_minute() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     let mut last = 0;
     pass(&mut c, &a, &[], 5);
@@ -38,7 +38,7 @@ fn clock_jump_is_accepted_after_a_minute() {
 
 #[test]
 fn small_clock_step_is_followed_and_timestamps_stay_monotonic() {
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     let mut last = 0;
     pass(&mut c, &a, &[], 5);

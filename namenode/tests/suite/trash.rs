@@ -1,4 +1,4 @@
-//! The trash: what it records, who may restore it, and when entries go.
+//! The trash: recorded removals, permission to restore, and expiry.
 
 use crate::driver::*;
 use boomfs_namenode::queries;
@@ -11,14 +11,14 @@ fn enable(keep: i64) -> Command {
     cmd("set_trash", 0, "", [b(true), i(keep), i(5)])
 }
 
-fn cluster() -> (Real, Client) {
-    let mut c = Real::new(1);
+fn cluster() -> (Driver, Client) {
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     c.ok(&mut a, enable(HOUR));
     (c, a)
 }
 
-fn names(c: &mut Real) -> Vec<Value> {
+fn names(c: &mut Driver) -> Vec<Value> {
     let mut names: Vec<_> = c
         .rows("trashed")
         .into_iter()
@@ -29,14 +29,14 @@ fn names(c: &mut Real) -> Vec<Value> {
 }
 
 /// Restores the entry that was called `name`.
-fn undelete(c: &mut Real, name: &str, base: i64, to: &str) -> Command {
+fn undelete(c: &mut Driver, name: &str, base: i64, to: &str) -> Command {
     let rows = c.rows("trashed");
     let row = rows.iter().find(|row| row[4] == s(name)).unwrap();
     cmd("undelete", base, to, [row[0].clone(), row[1].clone()])
 }
 
 /// Creates a file of one block.
-fn written(c: &mut Real, a: &mut Client, dir: i64, name: &str, length: i64) -> i64 {
+fn written(c: &mut Driver, a: &mut Client, dir: i64, name: &str, length: i64) -> i64 {
     let ino = c.attr(a, create_with(dir, name, true, true, 0)).ino;
     let block = c.ok(a, cmd("add_block", ino, "", [i(0), none()]))[1]
         .as_int()
@@ -46,7 +46,7 @@ fn written(c: &mut Real, a: &mut Client, dir: i64, name: &str, length: i64) -> i
 }
 
 /// Lets time pass with a live session.
-fn wait(c: &mut Real, a: &Client, seconds: i64) {
+fn wait(c: &mut Driver, a: &Client, seconds: i64) {
     for _ in 0..seconds {
         c.renew(a, &[]);
         c.pass(1);
@@ -88,7 +88,7 @@ fn every_kind_of_removal_is_recorded_and_expires() {
     assert_eq!(c.rows("orphan").len(), 4);
     wait(&mut c, a, 10);
     assert_eq!((names(&mut c).len(), c.rows("orphan").len()), (0, 0));
-    assert_eq!(c.look(files[3]).unwrap().nlink, 1);
+    assert_eq!(c.attr_of(files[3]).unwrap().nlink, 1);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_restored_directory_has_its_attributes_and_quota() {
     c.ok(a, unlink(dir, "f"));
     written(&mut c, a, dir, "g", 1000);
     c.ok(a, unlink(dir, "g"));
-    let before = c.look(dir).unwrap();
+    let before = c.attr_of(dir).unwrap();
     c.ok(a, rmdir(1, "d"));
 
     let restore = undelete(&mut c, "d", 1, "e");
@@ -173,7 +173,7 @@ fn the_oldest_entries_go_first_when_space_is_short() {
 }
 
 /// The paths that `boomfs trash ls` shows.
-fn listed(c: &mut Real) -> Vec<Value> {
+fn listed(c: &mut Driver) -> Vec<Value> {
     let text = "? paths(Path) :- trash_entry(Path);";
     let query = queries::prepare(&mut c.node, text, 0, &|_| None).unwrap();
     let limits = Limits {
@@ -240,7 +240,7 @@ fn entries_outlive_directories_that_are_removed_without_the_trash() {
 
 #[test]
 fn at_level_1_an_entry_without_its_directory_is_listed_in_lost_and_found() {
-    let mut c = Real::blank();
+    let mut c = Driver::blank();
     let settings = list([1, 65_536, 1].map(i));
     let configure =
         [0; 6]
@@ -248,7 +248,7 @@ fn at_level_1_an_entry_without_its_directory_is_listed_in_lost_and_found() {
             .into_iter()
             .chain([none(), s("configure"), i(0), none(), settings]);
     c.decide(list([i(c.wall), list([list(configure)])]));
-    c.govern();
+    c.activate_leader();
     let a = &mut c.client("a");
     c.ok(a, enable(HOUR));
     let dir = c.attr(a, mkdir(1, "d")).ino;
@@ -286,7 +286,7 @@ fn a_directory_is_purged_after_the_entries_of_the_same_batch() {
 }
 
 /// A cluster whose trash has five files of 1,000 bytes, and two DataNodes of 100,000 bytes.
-fn with_two_datanodes() -> (Real, Client, [i64; 2]) {
+fn with_two_datanodes() -> (Driver, Client, [i64; 2]) {
     let (mut c, mut a) = cluster();
     let nodes = [c.datanode("d0", 1), c.datanode("d1", 2)];
     wait(&mut c, &a, 1);
@@ -298,7 +298,7 @@ fn with_two_datanodes() -> (Real, Client, [i64; 2]) {
 }
 
 /// Lets time pass while the first DataNodes report this free space. Returns the number of entries.
-fn with_free(c: &mut Real, a: &Client, nodes: &[i64], free: &[i64], seconds: i64) -> usize {
+fn with_free(c: &mut Driver, a: &Client, nodes: &[i64], free: &[i64], seconds: i64) -> usize {
     for _ in 0..seconds {
         for (n, (node, free)) in nodes.iter().zip(free).enumerate() {
             let conn = Value::addr(format!("d{n}"));
@@ -316,12 +316,14 @@ fn an_absent_datanode_causes_no_eviction_until_a_writer_needs_space() {
     assert_eq!(with_free(&mut c, &a, &nodes, &[0], 15), 5);
     assert_eq!(c.rows("up").len(), 1);
     // Safe mode ends without the report of the second DataNode.
-    c.govern();
+    c.activate_leader();
     c.datanode_at("d0", nodes[0], 1, "d0:1");
     c.hello("a", a.session, 0);
     assert_eq!(with_free(&mut c, &a, &nodes, &[0], 35), 5);
     assert_eq!(c.rows("settled").len(), 1);
-    c.ask("reclaim_space", 0, "", vec![]).unwrap().unwrap();
+    c.read_request("reclaim_space", 0, "", vec![])
+        .unwrap()
+        .unwrap();
     assert_eq!(with_free(&mut c, &a, &nodes, &[0], 1), 0);
 }
 
@@ -339,10 +341,14 @@ fn a_writer_on_a_full_datanode_gets_space_although_others_have_some() {
     let (mut c, a, nodes) = with_two_datanodes();
     let roomy = [2 << 20; 2];
     assert_eq!(with_free(&mut c, &a, &nodes, &roomy, 1), 5);
-    c.ask("reclaim_space", 0, "", vec![]).unwrap().unwrap();
+    c.read_request("reclaim_space", 0, "", vec![])
+        .unwrap()
+        .unwrap();
     assert_eq!(with_free(&mut c, &a, &nodes, &roomy, 3), 5);
     assert_eq!(with_free(&mut c, &a, &nodes, &[0, 50_000], 2), 5);
-    c.ask("reclaim_space", 0, "", vec![]).unwrap().unwrap();
+    c.read_request("reclaim_space", 0, "", vec![])
+        .unwrap()
+        .unwrap();
     assert_eq!(with_free(&mut c, &a, &nodes, &[0, 50_000], 1), 0);
 }
 
@@ -356,20 +362,20 @@ fn a_clock_that_jumps_forward_does_not_shorten_the_retention() {
     c.ok(a, unlink(1, "f"));
     // A new leader accepts the clock at once.
     c.wall += 24 * HOUR;
-    c.govern();
+    c.activate_leader();
     wait(&mut c, a, 15);
     assert_eq!(names(&mut c), [s("f")]);
     wait(&mut c, a, 8);
     assert_eq!(names(&mut c), []);
 
     // So does a NameNode that starts with such a clock.
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let a = &mut c.client("a");
     for command in [enable(20 * SECOND), create(1, "f"), unlink(1, "f")] {
         c.ok(a, command);
     }
     c.wall += 24 * HOUR;
-    c.govern();
+    c.activate_leader();
     wait(&mut c, a, 15);
     assert_eq!(names(&mut c), [s("f")]);
     wait(&mut c, a, 8);

@@ -1,4 +1,4 @@
-//! A POSIX tree in memory, written for clarity: what `model.rs` holds the rules against.
+//! An in-memory POSIX tree, written for clarity: the oracle of `model.rs`.
 //!
 //! Where POSIX leaves open which of several errors comes, this is the order: a path that leads nowhere; a path that
 //! names no entry; permissions (EACCES before EPERM); names that are or are not there; kinds; emptiness. Only where two
@@ -16,7 +16,7 @@ const READ_NAMES: u32 = 0o1;
 const WRITE: u32 = 0o2;
 const READ: u32 = 0o4;
 
-/// Who asks.
+/// The caller.
 #[derive(Clone, Debug)]
 pub struct User {
     pub uid: i64,

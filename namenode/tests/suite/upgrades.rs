@@ -5,7 +5,7 @@ use boomfs_namenode::rules::FILES;
 use overlog::{CompileOptions, Sources, Value, compile};
 use std::sync::Arc;
 
-fn lead(c: &mut Real, round: i64) {
+fn lead(c: &mut Driver, round: i64) {
     let settings = vec![i(1), i(65_536), i(1), s("nn:1"), Value::addr("nn")];
     c.feed("configure", settings);
     c.feed("begins", vec![list([i(round), i(1)])]);
@@ -13,8 +13,8 @@ fn lead(c: &mut Real, round: i64) {
 
 /// The leader of two NameNodes. It runs the next release, on a cluster that this release created. Also returns the
 /// active level.
-fn upgraded_leader() -> (Real, Client, i64) {
-    let mut old = Real::blank();
+fn upgraded_leader() -> (Driver, Client, i64) {
+    let mut old = Driver::blank();
     lead(&mut old, 1);
     let level = old.column("rule_level", 0)[0];
     let declaration = |level| format!("fn supported_level() = {level};");
@@ -26,7 +26,7 @@ fn upgraded_leader() -> (Real, Client, i64) {
         );
     }
     let (program, _) = compile("main.olg", &sources, &[], CompileOptions::default()).unwrap();
-    let mut c = Real::running(Arc::new(program));
+    let mut c = Driver::running(Arc::new(program));
     old.log.into_iter().for_each(|batch| c.decide(batch));
     lead(&mut c, 2);
     c.feed("runs_release", vec![s("1"), s("new")]);
@@ -39,7 +39,7 @@ fn upgraded_leader() -> (Real, Client, i64) {
 }
 
 /// A report from the second NameNode.
-fn report(c: &mut Real, rules: &str, supported: i64, confirmed: i64) {
+fn report(c: &mut Driver, rules: &str, supported: i64, confirmed: i64) {
     let to = Value::addr("nn");
     let row = vec![to, i(2), s("1"), s(rules), i(supported), i(confirmed)];
     c.feed("tells_release", row);
@@ -50,7 +50,7 @@ fn finish() -> Command {
 }
 
 #[track_caller]
-fn assert_state(c: &mut Real, state: &str, level: i64, next: i64) {
+fn assert_state(c: &mut Driver, state: &str, level: i64, next: i64) {
     assert_eq!(c.rows("upgrade_state"), [[s(state), i(level), i(next)]]);
 }
 

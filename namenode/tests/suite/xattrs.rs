@@ -1,4 +1,4 @@
-//! Extended attributes: whose they are, what fits, and when they go. Rights by access lists are in `model.rs`.
+//! Extended attributes: permissions, limits and removal. ACL permissions are tested in `model.rs`.
 
 use crate::driver::*;
 use overlog::Value;
@@ -7,9 +7,9 @@ fn bytes(length: usize) -> Option<Value> {
     Some(s(&"x".repeat(length)))
 }
 
-/// Names and values of an inode, as a question tells them.
-fn told(c: &mut Real, ino: i64) -> Vec<(String, Value)> {
-    let answer = c.ask("xattrs", ino, "", vec![]).unwrap().unwrap();
+/// The names and values that a read request returns for an inode.
+fn xattrs_of(c: &mut Driver, ino: i64) -> Vec<(String, Value)> {
+    let answer = c.read_request("xattrs", ino, "", vec![]).unwrap().unwrap();
     assert_eq!(answer[0], s("xattrs"));
     let pair = |row: &Value| {
         let row = row.as_list().unwrap();
@@ -27,7 +27,7 @@ fn acl(mode: i64) -> Value {
 
 #[test]
 fn xattrs_are_set_replaced_and_removed() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let file = c.attr(&mut a, create(1, "f"));
     assert!(!file.extended);
@@ -40,17 +40,17 @@ fn xattrs_are_set_replaced_and_removed() {
         ("trusted.b".to_owned(), s("")),
         ("user.a".to_owned(), s("2")),
     ];
-    assert_eq!(told(&mut c, ino), both);
-    assert!(c.look(ino).unwrap().extended);
+    assert_eq!(xattrs_of(&mut c, ino), both);
+    assert!(c.attr_of(ino).unwrap().extended);
     c.ok(&mut a, setxattr(ino, "user.a", None, Some(true)));
     c.ok(&mut a, setxattr(ino, "trusted.b", None, None));
-    assert_eq!(told(&mut c, ino), []);
-    assert!(!c.look(ino).unwrap().extended);
+    assert_eq!(xattrs_of(&mut c, ino), []);
+    assert!(!c.attr_of(ino).unwrap().extended);
 }
 
 #[test]
 fn invalid_xattr_requests_are_refused_and_change_nothing() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let file = c.attr(&mut a, create(1, "f")).ino;
     let link = c.attr(&mut a, symlink(1, "l", "f")).ino;
@@ -86,7 +86,7 @@ fn invalid_xattr_requests_are_refused_and_change_nothing() {
 
 #[test]
 fn each_xattr_namespace_has_its_own_permissions() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let made = create(1, "f").by(5, 50, &[]);
     let root = Set {
@@ -114,7 +114,7 @@ fn each_xattr_namespace_has_its_own_permissions() {
 
 #[test]
 fn acl_reflects_the_file_mode() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let ino = c.attr(&mut a, create(1, "f")).ino;
     let name = "system.posix_acl_access";
@@ -125,17 +125,17 @@ fn acl_reflects_the_file_mode() {
         ..Set::default()
     };
     c.ok(&mut a, setattr(ino, "", set));
-    assert_eq!(told(&mut c, ino), [(name.to_owned(), acl(0o600))]);
+    assert_eq!(xattrs_of(&mut c, ino), [(name.to_owned(), acl(0o600))]);
     // A list that says no more than the mode is none.
     let plain = list([i(0o644), i(4), b(false), list([]), list([])]);
     let attr = c.attr(&mut a, setxattr(ino, name, Some(plain), None));
     assert_eq!(attr.mode, 0o4644);
-    assert_eq!(told(&mut c, ino), []);
+    assert_eq!(xattrs_of(&mut c, ino), []);
 }
 
 #[test]
 fn xattrs_are_freed_with_the_inode_and_chown_clears_capabilities() {
-    let mut c = Real::new(3);
+    let mut c = Driver::new(3);
     let mut a = c.client("a");
     let file = c.attr(&mut a, create(1, "f")).ino;
     let dir = c.attr(&mut a, mkdir(1, "d")).ino;
@@ -148,7 +148,7 @@ fn xattrs_are_freed_with_the_inode_and_chown_clears_capabilities() {
         ..Set::default()
     };
     c.ok(&mut a, setattr(file, "", owner));
-    assert_eq!(told(&mut c, file), [("user.a".to_owned(), s("x"))]);
+    assert_eq!(xattrs_of(&mut c, file), [("user.a".to_owned(), s("x"))]);
     c.ok(&mut a, rmdir(1, "d"));
     c.ok(&mut a, unlink(1, "f"));
     assert_eq!(c.column("xattr", 0), [file]);
@@ -160,7 +160,7 @@ fn xattrs_are_freed_with_the_inode_and_chown_clears_capabilities() {
 #[test]
 fn write_clears_setuid_and_file_capabilities() {
     const SOMEBODY: i64 = 4_294_967_295;
-    let mut c = Real::new(1);
+    let mut c = Driver::new(1);
     let mut a = c.client("a");
     c.datanode("d", 1);
     for (mode, owner, who, groups, left, keeps) in [
@@ -185,7 +185,7 @@ fn write_clears_setuid_and_file_capabilities() {
         let block = cmd("add_block", file, "", [i(0), none()]).by(who, who, &groups);
         let block = c.ok(&mut a, block);
         assert_eq!(
-            c.look(file).unwrap().mode,
+            c.attr_of(file).unwrap().mode,
             left,
             "before it is written: {who}"
         );
@@ -194,13 +194,13 @@ fn write_clears_setuid_and_file_capabilities() {
         let attr = c.attr(&mut a, written);
         assert_eq!(
             (attr.mode, attr.mode),
-            (left, c.look(file).unwrap().mode),
+            (left, c.attr_of(file).unwrap().mode),
             "{who}"
         );
-        assert_eq!(!told(&mut c, file).is_empty(), keeps, "{who}");
+        assert_eq!(!xattrs_of(&mut c, file).is_empty(), keeps, "{who}");
         c.ok(&mut a, unlink(1, "f"));
     }
-    // Nor does who takes a part of it away.
+    // Truncation clears the bits too.
     for (mode, gid, left) in [(0o6777, 0, 0o777), (0o6767, 0, 0o2767), (0o6767, 6, 0o767)] {
         let shorter = Set {
             size: Some(0),
@@ -218,8 +218,8 @@ fn write_clears_setuid_and_file_capabilities() {
             let value = Some(s("all"));
             c.ok(&mut a, setxattr(file, "security.capability", value, None));
             let attr = c.attr(&mut a, harm(file).by(6, gid, &[]));
-            assert_eq!((attr.mode, c.look(file).unwrap().mode), (left, left));
-            assert!(told(&mut c, file).is_empty());
+            assert_eq!((attr.mode, c.attr_of(file).unwrap().mode), (left, left));
+            assert!(xattrs_of(&mut c, file).is_empty());
             c.ok(&mut a, unlink(1, "f"));
         }
     }

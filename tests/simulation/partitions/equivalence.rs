@@ -1,7 +1,7 @@
 //! Random operations give the same results in a partitioned tree as in the same tree without a partition, except where
 //! docs/PARTITIONS.md says otherwise.
 
-use super::{ROOT, Two, USER, at, errno_of};
+use super::{ROOT, TwoGroups, USER, at, errno_of};
 use crate::group::Group;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
@@ -103,7 +103,7 @@ impl Step {
 
 /// The steps that the partitioned cluster did not refuse for being partitioned, with their results.
 async fn partitioned(world: &World) -> Result<Vec<(Step, Result<String, Error>)>> {
-    let two = Two::start(world, 1, 0).await?;
+    let two = TwoGroups::start(world, 1, 0).await?;
     two.admin
         .setattr(
             &ROOT,

@@ -1,7 +1,7 @@
 //! Removing partitions, attaching them again, and restoring them or the root partition from older backups.
 
 use super::{ROOT, SECOND, at, check_contents, errno_of, put};
-use crate::cluster::found_at_first;
+use crate::cluster::bootstrap_once;
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{BackupStream, Client, Config, CreateFile, Ino, Partition, errno};
 use boomfs_datanode::DataNode;
@@ -23,18 +23,18 @@ fn addr(host: &str) -> String {
 }
 
 /// Groups of one NameNode, by host, and one DataNode. The host `root` serves the root partition.
-struct Lab {
+struct Setup {
     world: World,
     io: Io,
     namenodes: BTreeMap<&'static str, Server>,
     datanode: Option<DataNode>,
 }
 
-impl Lab {
+impl Setup {
     async fn start(&mut self, host: &'static str) -> Result<()> {
         let (io, data, root) = (self.world.node(host), Path::new(DATA), [addr("root")]);
         match (host, Folder::is_made(&io, data).await) {
-            ("root", _) => found_at_first(&io, data, 64 << 10).await?,
+            ("root", _) => bootstrap_once(&io, data, 64 << 10).await?,
             (_, true) => partition::set_root_addresses(&io, data, &root).await?,
             (_, false) => drop(partition::found(&io, data, &root).await?),
         }
@@ -180,53 +180,53 @@ impl Lab {
     }
 }
 
-fn with_lab(test: impl AsyncFnOnce(&mut Lab) -> Result<()>) -> Result<()> {
+fn with_setup(test: impl AsyncFnOnce(&mut Setup) -> Result<()>) -> Result<()> {
     let world = World::new(1);
     world.run(async {
-        let mut lab = Lab {
+        let mut setup = Setup {
             world: world.clone(),
             io: world.node("user"),
             namenodes: BTreeMap::new(),
             datanode: None,
         };
-        lab.start("root").await?;
-        lab.start_datanode().await?;
-        test(&mut lab).await
+        setup.start("root").await?;
+        setup.start_datanode().await?;
+        test(&mut setup).await
     })
 }
 
 #[test]
 fn partition_number_is_not_reused_while_its_nodes_are_down() -> Result<()> {
-    with_lab(async |lab| {
-        let backup = lab.backup("root").await?;
-        let old = lab.add("/old", "a").await?;
-        lab.put("/old/f").await?;
-        lab.stop("a");
-        lab.stop("dn");
-        lab.restore(&backup, "root", "root").await?;
-        let new = lab.add("/new", "b").await?;
+    with_setup(async |setup| {
+        let backup = setup.backup("root").await?;
+        let old = setup.add("/old", "a").await?;
+        setup.put("/old/f").await?;
+        setup.stop("a");
+        setup.stop("dn");
+        setup.restore(&backup, "root", "root").await?;
+        let new = setup.add("/new", "b").await?;
         assert_ne!(new.number, old.number);
-        lab.start_datanode().await?;
-        lab.put("/new/f").await?;
-        assert_eq!(lab.detached().await?, [r#"[1,"","unknown",1]"#]);
+        setup.start_datanode().await?;
+        setup.put("/new/f").await?;
+        assert_eq!(setup.detached().await?, [r#"[1,"","unknown",1]"#]);
 
-        lab.start("a").await?;
-        assert_eq!(lab.reattach("/old", &old, "a").await?, 0);
-        lab.check(&["/new/f", "/old/f"]).await
+        setup.start("a").await?;
+        assert_eq!(setup.reattach("/old", &old, "a").await?, 0);
+        setup.check(&["/new/f", "/old/f"]).await
     })
 }
 
 #[test]
 fn an_older_copy_of_the_root_partition_skips_the_numbers_that_datanodes_report() -> Result<()> {
-    with_lab(async |lab| {
-        lab.stop("root");
-        let files = lab.world.seen("root");
-        lab.start("root").await?;
-        let old = lab.add("/old", "a").await?;
-        lab.stop("a");
-        lab.stop("root");
-        lab.world.crash_and_lose_disk("root");
-        let io = lab.world.node("root");
+    with_setup(async |setup| {
+        setup.stop("root");
+        let files = setup.world.seen("root");
+        setup.start("root").await?;
+        let old = setup.add("/old", "a").await?;
+        setup.stop("a");
+        setup.stop("root");
+        setup.world.crash_and_lose_disk("root");
+        let io = setup.world.node("root");
         for empty in ["checkpoints", "local"] {
             io.create_dir_all(&Path::new(DATA).join(empty)).await?;
         }
@@ -235,25 +235,25 @@ fn an_older_copy_of_the_root_partition_skips_the_numbers_that_datanodes_report()
                 .await?;
             io.write_atomic(&path, &bytes).await?;
         }
-        lab.start("root").await?;
-        lab.io.sleep(5 * SECOND).await;
-        assert_eq!((old.number, lab.add("/new", "b").await?.number), (1, 2));
+        setup.start("root").await?;
+        setup.io.sleep(5 * SECOND).await;
+        assert_eq!((old.number, setup.add("/new", "b").await?.number), (1, 2));
         Ok(())
     })
 }
 
 #[test]
 fn a_partition_that_the_restored_root_does_not_know_keeps_its_blocks_and_returns() -> Result<()> {
-    with_lab(async |lab| {
-        let backup = lab.backup("root").await?;
-        let partition = lab.add("/up/p", "a").await?;
-        lab.put("/up/p/f").await?;
-        lab.restore(&backup, "root", "root").await?;
-        lab.finish_restore(0).await?;
-        lab.io.sleep(10 * SECOND).await;
-        assert_eq!(lab.replicas(1), 1);
+    with_setup(async |setup| {
+        let backup = setup.backup("root").await?;
+        let partition = setup.add("/up/p", "a").await?;
+        setup.put("/up/p/f").await?;
+        setup.restore(&backup, "root", "root").await?;
+        setup.finish_restore(0).await?;
+        setup.io.sleep(10 * SECOND).await;
+        assert_eq!(setup.replicas(1), 1);
 
-        let (client, dir) = lab.directory("/up/p").await?;
+        let (client, dir) = setup.directory("/up/p").await?;
         let as_new = client
             .add_partition(&ROOT, dir, partition.cluster, "a:9000")
             .await;
@@ -262,45 +262,51 @@ fn a_partition_that_the_restored_root_does_not_know_keeps_its_blocks_and_returns
         let refusal = client.remove_datanode(&ROOT, node.node, false).await;
         assert_eq!(errno_of(refusal), errno::ENOTEMPTY);
 
-        assert_eq!(lab.reattach("/up/p", &partition, "a").await?, 0);
-        lab.put("/up/p/../g").await?;
-        lab.put("/up/p/h").await?;
-        assert_eq!(lab.detached().await?, [""; 0]);
-        lab.check(&["/up/g", "/up/p/f", "/up/p/h"]).await
+        assert_eq!(setup.reattach("/up/p", &partition, "a").await?, 0);
+        setup.put("/up/p/../g").await?;
+        setup.put("/up/p/h").await?;
+        assert_eq!(setup.detached().await?, [""; 0]);
+        setup.check(&["/up/g", "/up/p/f", "/up/p/h"]).await
     })
 }
 
 #[test]
 fn a_restored_partition_returns_at_another_address_and_path() -> Result<()> {
-    with_lab(async |lab| {
-        lab.directory("/p").await?;
-        lab.put("/p/early").await?;
-        let of_root = lab.backup("root").await?;
-        lab.client().await?.unlink(&ROOT, &at("/p/early")).await?;
-        let partition = lab.add("/p", "a").await?;
-        lab.put("/p/f").await?;
-        let of_partition = lab.backup("a").await?;
-        lab.restore(&of_root, "root", "root").await?;
-        lab.restore(&of_partition, "a", "b").await?;
+    with_setup(async |setup| {
+        setup.directory("/p").await?;
+        setup.put("/p/early").await?;
+        let of_root = setup.backup("root").await?;
+        setup.client().await?.unlink(&ROOT, &at("/p/early")).await?;
+        let partition = setup.add("/p", "a").await?;
+        setup.put("/p/f").await?;
+        let of_partition = setup.backup("a").await?;
+        setup.restore(&of_root, "root", "root").await?;
+        setup.restore(&of_partition, "a", "b").await?;
 
         // The restored root partition has the top directory as an ordinary one.
-        assert_eq!(lab.reattach("/p", &partition, "b").await?, errno::ENOTEMPTY);
-        assert_eq!(lab.reattach("/x/y", &partition, "b").await?, errno::EEXIST);
-        let client = lab.client().await?;
+        assert_eq!(
+            setup.reattach("/p", &partition, "b").await?,
+            errno::ENOTEMPTY
+        );
+        assert_eq!(
+            setup.reattach("/x/y", &partition, "b").await?,
+            errno::EEXIST
+        );
+        let client = setup.client().await?;
         client.unlink(&ROOT, &at("/p/early")).await?;
         client.rmdir(&ROOT, &at("/p")).await?;
-        assert_eq!(lab.reattach("/x/y", &partition, "b").await?, 0);
-        lab.finish_restore(1).await?;
-        lab.check(&["/x/y/f"]).await
+        assert_eq!(setup.reattach("/x/y", &partition, "b").await?, 0);
+        setup.finish_restore(1).await?;
+        setup.check(&["/x/y/f"]).await
     })
 }
 
 #[test]
 fn a_running_client_follows_a_removal_and_an_attachment_elsewhere() -> Result<()> {
-    with_lab(async |lab| {
-        let partition = lab.add("/up/p", "a").await?;
-        lab.add("/up/q", "b").await?;
-        let client = lab.client().await?;
+    with_setup(async |setup| {
+        let partition = setup.add("/up/p", "a").await?;
+        setup.add("/up/q", "b").await?;
+        let client = setup.client().await?;
         put(&client, &ROOT, &at("/up/p/f"), 1).await?;
         let open = client
             .create(&ROOT, &at("/up/p/open"), CreateFile::file(0o644))
@@ -308,8 +314,8 @@ fn a_running_client_follows_a_removal_and_an_attachment_elsewhere() -> Result<()
         let open = client.open_write(&ROOT, open.ino).await?;
         client.unlink(&ROOT, &at("/up/p/open")).await?;
 
-        lab.remove(&partition, false).await?;
-        lab.io.sleep(2 * SECOND).await;
+        setup.remove(&partition, false).await?;
+        setup.io.sleep(2 * SECOND).await;
         let written = async {
             open.write_at(0, super::pattern(1, 10)).await?;
             open.fsync().await
@@ -322,72 +328,72 @@ fn a_running_client_follows_a_removal_and_an_attachment_elsewhere() -> Result<()
             async |from, to| errno_of(client.rename(&ROOT, &at(from), &at(to), false, false).await);
         assert_eq!(rename("/up", "/down").await, errno::EBUSY);
         assert_eq!(rename("/up/p", "/up/r").await, 0);
-        lab.io.sleep(15 * SECOND).await;
-        assert_eq!(lab.detached().await?, [r#"[1,"/up/p","removed",1]"#]);
+        setup.io.sleep(15 * SECOND).await;
+        assert_eq!(setup.detached().await?, [r#"[1,"/up/p","removed",1]"#]);
 
-        assert_eq!(lab.reattach("/moved", &partition, "a").await?, 0);
+        assert_eq!(setup.reattach("/moved", &partition, "a").await?, 0);
         let file = client.lookup(&ROOT, &at("/moved/f"), false).await?;
         check_contents(&client, file.ino).await?;
         client.close().await?;
-        lab.check(&["/moved/f", "/up/r/g"]).await
+        setup.check(&["/moved/f", "/up/r/g"]).await
     })
 }
 
 #[test]
 fn a_lost_partition_stops_blocking_once_it_is_removed() -> Result<()> {
-    with_lab(async |lab| {
-        let partition = lab.add("/up/p", "a").await?;
-        let client = lab.client().await?;
+    with_setup(async |setup| {
+        let partition = setup.add("/up/p", "a").await?;
+        let client = setup.client().await?;
         put(&client, &ROOT, &at("/up/p/f"), 1).await?;
         put(&client, &ROOT, &at("/f"), 1).await?;
-        lab.stop("a");
+        setup.stop("a");
         let lookup = async { client.lookup(&ROOT, &at("/up/p/f"), false).await };
         let (waiting, removed) = tokio::join!(lookup, async {
-            lab.io.sleep(SECOND).await;
-            lab.remove(&partition, false).await
+            setup.io.sleep(SECOND).await;
+            setup.remove(&partition, false).await
         });
         removed?;
         assert_eq!(errno_of(waiting), errno::ENOENT);
         client.rmdir(&ROOT, &at("/up/p")).await?;
         client.rmdir(&ROOT, &at("/up")).await?;
-        lab.remove(&partition, false).await?;
-        assert_eq!(lab.add("/new", "b").await?.number, 2);
-        assert_eq!(lab.replicas(1), 1);
+        setup.remove(&partition, false).await?;
+        assert_eq!(setup.add("/new", "b").await?.number, 2);
+        assert_eq!(setup.replicas(1), 1);
 
         // A DataNode that is down discards the replicas when it returns.
-        lab.io.sleep(5 * SECOND).await;
-        lab.stop("dn");
+        setup.io.sleep(5 * SECOND).await;
+        setup.stop("dn");
         let node = client.status().await?.nodes.remove(0).node;
         let refusal = client.remove_datanode(&ROOT, node, false).await.err();
         assert!(refusal.is_some_and(|why| why.to_string().contains("removed partition 1")));
-        lab.remove(&partition, true).await?;
-        lab.start_datanode().await?;
-        lab.io.sleep(3 * SECOND).await;
-        assert_eq!(lab.replicas(1), 0);
-        assert_eq!(lab.detached().await?, [r#"[1,"/up/p","discarded",0]"#]);
-        assert_eq!(lab.reattach("/p", &partition, "a").await?, errno::ENODATA);
-        lab.check(&["/f"]).await
+        setup.remove(&partition, true).await?;
+        setup.start_datanode().await?;
+        setup.io.sleep(3 * SECOND).await;
+        assert_eq!(setup.replicas(1), 0);
+        assert_eq!(setup.detached().await?, [r#"[1,"/up/p","discarded",0]"#]);
+        assert_eq!(setup.reattach("/p", &partition, "a").await?, errno::ENODATA);
+        setup.check(&["/f"]).await
     })
 }
 
 #[test]
 fn a_client_closes_although_its_partition_has_just_been_removed() -> Result<()> {
-    with_lab(async |lab| {
-        let partition = lab.add("/p", "a").await?;
-        let client = lab.client().await?;
+    with_setup(async |setup| {
+        let partition = setup.add("/p", "a").await?;
+        let client = setup.client().await?;
         put(&client, &ROOT, &at("/p/f"), 1).await?;
-        lab.stop("a");
-        lab.remove(&partition, false).await?;
+        setup.stop("a");
+        setup.remove(&partition, false).await?;
         Ok(client.close().await?)
     })
 }
 
 #[test]
 fn only_an_empty_partition_is_sealed_and_the_seal_expires() -> Result<()> {
-    with_lab(async |lab| {
-        let client = lab.client().await?;
+    with_setup(async |setup| {
+        let client = setup.client().await?;
         client.set_trash(&ROOT, true, DAY, 1).await?;
-        lab.add("/p", "a").await?;
+        setup.add("/p", "a").await?;
         let own = client.select(1).await?;
         let mkdir = async || errno_of(client.mkdir(&ROOT, &at("/p/d"), 0o755).await);
         assert_eq!(errno_of(client.seal_partition(&ROOT).await), errno::EINVAL);
@@ -398,7 +404,7 @@ fn only_an_empty_partition_is_sealed_and_the_seal_expires() -> Result<()> {
         own.empty_trash(&ROOT).await?;
         own.seal_partition(&ROOT).await?;
         assert_eq!(mkdir().await, errno::EBUSY);
-        lab.io.sleep(21 * SECOND).await;
+        setup.io.sleep(21 * SECOND).await;
         assert_eq!(mkdir().await, 0);
         Ok(())
     })
@@ -406,21 +412,21 @@ fn only_an_empty_partition_is_sealed_and_the_seal_expires() -> Result<()> {
 
 #[test]
 fn the_trash_policy_of_an_older_backup_does_not_reach_a_partition() -> Result<()> {
-    with_lab(async |lab| {
-        let client = lab.client().await?;
+    with_setup(async |setup| {
+        let client = setup.client().await?;
         client.set_trash(&ROOT, true, SECOND, 1).await?;
-        lab.add("/p", "a").await?;
-        let backup = lab.backup("root").await?;
+        setup.add("/p", "a").await?;
+        let backup = setup.backup("root").await?;
         client.set_trash(&ROOT, true, DAY, 1).await?;
-        lab.io.sleep(3 * SECOND).await;
+        setup.io.sleep(3 * SECOND).await;
         put(&client, &ROOT, &at("/p/f"), 1).await?;
         client.unlink(&ROOT, &at("/p/f")).await?;
-        lab.restore(&backup, "root", "root").await?;
-        lab.finish_restore(0).await?;
+        setup.restore(&backup, "root", "root").await?;
+        setup.finish_restore(0).await?;
 
-        let client = lab.client().await?;
+        let client = setup.client().await?;
         let entries = async || {
-            lab.io.sleep(5 * SECOND).await;
+            setup.io.sleep(5 * SECOND).await;
             let own = client.select(1).await?;
             anyhow::Ok(own.query("? r(Ino) :- trashed(Ino);", 9).await?.rows.len())
         };
@@ -433,21 +439,21 @@ fn the_trash_policy_of_an_older_backup_does_not_reach_a_partition() -> Result<()
 
 #[test]
 fn a_restored_partition_is_not_finished_before_it_has_reached_the_root_partition() -> Result<()> {
-    with_lab(async |lab| {
-        lab.add("/p", "a").await?;
-        let backup = lab.backup("a").await?;
-        lab.stop("root");
-        lab.restore(&backup, "a", "a").await?;
+    with_setup(async |setup| {
+        setup.add("/p", "a").await?;
+        let backup = setup.backup("a").await?;
+        setup.stop("root");
+        setup.restore(&backup, "a", "a").await?;
         let config = Config {
             deadline: 5 * SECOND,
             ..Config::new(vec![addr("a")], "direct")
         };
-        let direct = Client::connect(lab.io.clone(), config).await?;
+        let direct = Client::connect(setup.io.clone(), config).await?;
         let refusal = direct.finish_restore(&ROOT, false).await.err();
         let refusal = refusal.context("the restore was finished")?.to_string();
         ensure!(refusal.contains("has not reached the root"), "{refusal}");
-        lab.start("root").await?;
-        lab.io.sleep(3 * SECOND).await;
+        setup.start("root").await?;
+        setup.io.sleep(3 * SECOND).await;
         Ok(direct.finish_restore(&ROOT, false).await?)
     })
 }

@@ -88,7 +88,7 @@ fn the_lease_ends_with_its_session_and_the_next_writer_goes_on() {
     // The first writer has a new session and knows nothing of it.
     let mut again = c.client("ccc");
     assert_eq!(c.err(&mut again, commit(f, 120, &[(block, 1, 120)])), "EIO");
-    assert_eq!(c.look(f).unwrap().size, 150);
+    assert_eq!(c.attr_of(f).unwrap().size, 150);
 }
 
 #[test]

@@ -123,7 +123,7 @@ pub fn unlink(base: i64, names: &str) -> Command {
 }
 
 /// A command that its client answered at this time.
-pub fn dated(at: i64, c: Command) -> Command {
+pub fn applied_at(at: i64, c: Command) -> Command {
     let args = [i(at), s(c.op), list(c.args.clone())];
     Command {
         op: "dated",
