@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
 
 /// The file in a data directory that holds the server's credentials.
+#[doc(hidden)]
 pub const CERTIFICATE: &str = "certificate.pem";
 /// The file in a NameNode's data directory that holds the CA's key and certificate.
+#[doc(hidden)]
 pub const AUTHORITY: &str = "authority.pem";
 
 /// The user's credential directory, with one file per cluster: `$XDG_CONFIG_HOME/boomfs` or `~/.config/boomfs`.
@@ -43,6 +45,7 @@ pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
 ///
 /// # Errors
 /// It cannot be read.
+#[doc(hidden)]
 pub fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let items = match fs::read_dir(folder) {
         Ok(items) => items,
@@ -73,6 +76,7 @@ pub fn read_all(folder: &Path) -> io::Result<Vec<Credentials>> {
 ///
 /// # Errors
 /// Any I/O error.
+#[doc(hidden)]
 pub fn prepare(path: &Path) -> io::Result<()> {
     temporary(path).map(drop).map_err(named(path))
 }
@@ -88,6 +92,7 @@ fn temporary(path: &Path) -> io::Result<NamedTempFile> {
 ///
 /// # Errors
 /// Any I/O error.
+#[doc(hidden)]
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
     let written = || {
         let mut file = temporary(path)?;

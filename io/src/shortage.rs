@@ -1,14 +1,11 @@
 //! Resource shortages: errors that say nothing about the data and end when the resource is freed.
 
-use crate::Io;
 use rustix::io::Errno;
 use std::io;
 use std::time::Duration;
 
 /// Pause between attempts while a shortage lasts.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// A lasting shortage is logged once in this many attempts.
-const ATTEMPTS_PER_WARNING: u64 = 500;
 
 /// Whether the filesystem is out of blocks or inodes (ENOSPC), or the user out of quota (EDQUOT).
 #[must_use]
@@ -49,33 +46,4 @@ struct Described {
 /// Prefixes an error's message in a way that [`is_shortage`] sees through.
 pub(crate) fn describe(what: String, cause: io::Error) -> io::Error {
     io::Error::new(cause.kind(), Described { what, cause })
-}
-
-impl Io {
-    /// Repeats an idempotent operation for as long as it fails with a shortage. This is for steps that can be neither
-    /// skipped nor undone. `what` completes "cannot ..." in the log.
-    ///
-    /// An operation that syncs a file must also repeat the writes: a failed sync may discard them.
-    ///
-    /// # Errors
-    /// The first error that is not a shortage.
-    pub async fn retry_shortage<T, F: Future<Output = io::Result<T>>>(
-        &self,
-        what: &str,
-        mut operation: impl FnMut() -> F,
-    ) -> io::Result<T> {
-        let mut attempts = 0u64;
-        loop {
-            match operation().await {
-                Err(e) if is_shortage(&e) => {
-                    if attempts.is_multiple_of(ATTEMPTS_PER_WARNING) {
-                        tracing::warn!("cannot {what}: {e}; retrying until the shortage ends");
-                    }
-                }
-                outcome => return outcome,
-            }
-            attempts += 1;
-            self.sleep(RETRY_PAUSE).await;
-        }
-    }
 }

@@ -1,21 +1,17 @@
 //! Certificates and TLS configuration.
 //!
-//! Each cluster has its own CA ([`Authority`]). It issues certificates that name a principal ([`Badge`]): a role, such
-//! as "datanode", and an ID. An [`Io`] with [`Keys`] uses TLS 1.3 on all connections. The connecting side specifies the
-//! role it expects, and [`Stream::met`](crate::Stream::met) identifies the peer. Simulated nodes exchange the same
-//! information in plaintext.
+//! Each cluster has its own CA. It issues certificates that name a [`Badge`]: a role, such as "datanode", and an ID.
+//! An [`Io`](crate::Io) with [`Keys`] uses TLS 1.3 on all connections, and the connecting side specifies the role that
+//! it expects. Simulated nodes exchange the same information in plaintext.
 
+mod authority;
 mod validity;
 
-pub use validity::issue_time_ns;
+#[doc(hidden)]
+pub use authority::{Authority, LIFE, issue_time_ns};
 
-use crate::Io;
-use crate::seal::SealingKey;
 use pem::Pem;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ED25519, PublicKeyData, SerialNumber, SignatureAlgorithm,
-};
+use rcgen::{KeyPair, PKCS_ED25519};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -34,15 +30,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use validity::AnyStartDate;
 
-/// The PKCS#8 prefix of a 32-byte Ed25519 key (RFC 8410).
-const PKCS8: [u8; 16] = [
-    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
-];
 const KEY: &str = "PRIVATE KEY";
 const CERTIFICATE: &str = "CERTIFICATE";
-const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Certificate lifetime: two years.
-pub const LIFE: Duration = DAY.saturating_mul(730);
 /// The suffix of all certificate names, which makes them useless outside boomfs.
 const DOMAIN: &str = "boomfs";
 
@@ -90,18 +79,10 @@ fn domain(part: &str) -> String {
 }
 
 /// A private key for a certificate request.
+#[doc(hidden)]
 pub struct Secret(KeyPair);
 
 impl Secret {
-    /// Generates a key.
-    ///
-    /// # Errors
-    /// The system's random number generator failed.
-    pub fn new(io: &Io) -> io::Result<Secret> {
-        let document = [&PKCS8[..], &io.random_secret()?].concat();
-        Secret::read(&document)
-    }
-
     fn read(document: &[u8]) -> io::Result<Secret> {
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&document.into(), &PKCS_ED25519);
         Ok(Secret(key.map_err(|e| wrong("invalid private key", &e))?))
@@ -118,156 +99,13 @@ impl Secret {
     }
 }
 
-/// A raw Ed25519 public key.
-struct Public<'a>(&'a [u8]);
-
-impl PublicKeyData for Public<'_> {
-    fn der_bytes(&self) -> &[u8] {
-        self.0
-    }
-
-    fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &PKCS_ED25519
-    }
-}
-
-/// A cluster's certificate authority. Its holder can issue certificates for any role.
-pub struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    certificate: CertificateDer<'static>,
-}
-
-impl fmt::Debug for Authority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Authority")
-    }
-}
-
-/// Parameters of a CA certificate. `number` distinguishes the CAs of different clusters.
-fn authority_params(number: u64) -> io::Result<CertificateParams> {
-    let badge = Badge {
-        part: "authority".to_owned(),
-        number,
-    };
-    let params = CertificateParams::new(vec![badge.name()]);
-    let mut params = params.map_err(|e| wrong("invalid CA name", &e))?;
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params
-        .distinguished_name
-        .push(DnType::CommonName, badge.name());
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    params.serial_number = Some(SerialNumber::from(1));
-    Ok(params)
-}
-
-impl Authority {
-    /// Creates the CA of a new cluster.
-    ///
-    /// # Errors
-    /// The system's random number generator failed.
-    pub fn found(io: &Io) -> io::Result<Authority> {
-        let (params, key) = (authority_params(io.random_u64())?, Secret::new(io)?.0);
-        let certificate = params.self_signed(&key);
-        let certificate = certificate.map_err(|e| wrong("cannot create the CA certificate", &e))?;
-        Ok(Authority {
-            certificate: certificate.der().clone(),
-            issuer: Issuer::new(params, key),
-        })
-    }
-
-    /// Parses the output of [`Authority::to_pem`].
-    ///
-    /// # Errors
-    /// The key or certificate is missing or malformed.
-    pub fn from_pem(text: &[u8]) -> io::Result<Authority> {
-        let no = |e: &dyn fmt::Display| wrong("invalid CA", e);
-        let blocks = pem_blocks(text).map_err(|e| no(&e))?;
-        let (key, certificates) = take_apart(&blocks)?;
-        let certificate = certificates.into_iter().next();
-        let certificate = certificate.ok_or_else(|| no(&"no certificate found"))?;
-        let badge = Badge::of(&certificate)
-            .ok_or_else(|| no(&"the certificate has no boomfs role and ID"))?;
-        Ok(Authority {
-            issuer: Issuer::new(authority_params(badge.number)?, key.0),
-            certificate,
-        })
-    }
-
-    /// The private key and certificate. The result must be kept secret.
-    #[must_use]
-    pub fn to_pem(&self) -> String {
-        let key = Pem::new(KEY, self.issuer.key().serialized_der());
-        pem::encode_many(&[key, Pem::new(CERTIFICATE, &*self.certificate)])
-    }
-
-    /// Issues a certificate for a public key, valid for [`LIFE`]. Returns the PEM chain for [`Credentials::new`].
-    ///
-    /// # Errors
-    /// The key or role is invalid.
-    pub fn certify(&self, public: &[u8], badge: &Badge, now_ns: i64) -> io::Result<String> {
-        let no = |e: &dyn fmt::Display| wrong("cannot issue a certificate", e);
-        if public.len() != 32 {
-            return Err(no(&format!(
-                "the public key must have 32 bytes, not {}",
-                public.len()
-            )));
-        }
-        let names = vec![domain(&badge.part), badge.name()];
-        let mut params = CertificateParams::new(names).map_err(|e| no(&e))?;
-        params.distinguished_name = rcgen::DistinguishedName::new();
-        params
-            .distinguished_name
-            .push(DnType::CommonName, badge.name());
-        let epoch = rcgen::date_time_ymd(1970, 1, 1);
-        let now = Duration::from_nanos(u64::try_from(now_ns).unwrap_or(0));
-        // Allow for clock skew.
-        params.not_before = epoch + now.saturating_sub(DAY);
-        params.not_after = epoch + now + LIFE;
-        params.serial_number = Some(SerialNumber::from(badge.number));
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
-        let certificate = params
-            .signed_by(&Public(public), &self.issuer)
-            .map_err(|e| no(&e))?;
-        let chain =
-            [&**certificate.der(), &*self.certificate].map(|der| Pem::new(CERTIFICATE, der));
-        Ok(pem::encode_many(&chain))
-    }
-
-    /// Generates a key and issues its certificate.
-    ///
-    /// # Errors
-    /// As [`Authority::certify`] and [`Secret::new`].
-    pub fn credentials(&self, io: &Io, badge: &Badge) -> io::Result<Credentials> {
-        let secret = Secret::new(io)?;
-        let certificate = self.certify(&secret.public(), badge, issue_time_ns(io))?;
-        Credentials::new(&secret, &certificate)
-    }
-
-    /// Derives a key for one purpose from the CA's private key.
-    #[must_use]
-    pub fn secret_for(&self, purpose: &str) -> SealingKey {
-        let own = SealingKey::new(self.issuer.key().serialized_der());
-        SealingKey::new(&own.derive(purpose.as_bytes()))
-    }
-
-    /// The fingerprint of the CA certificate.
-    #[must_use]
-    pub fn fingerprint(&self) -> Fingerprint {
-        fingerprint(&self.certificate)
-    }
-}
-
 fn sha256(bytes: &[u8]) -> impl AsRef<[u8]> {
     aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes)
 }
 
 /// The SHA-256 of `bytes`, in hexadecimal.
 #[must_use]
+#[doc(hidden)]
 pub fn digest(bytes: &[u8]) -> String {
     let digest = sha256(bytes);
     digest
@@ -279,6 +117,7 @@ pub fn digest(bytes: &[u8]) -> String {
 
 /// The first 63 bits of the SHA-256 of `bytes`.
 #[must_use]
+#[doc(hidden)]
 pub fn digest_number(bytes: &[u8]) -> u64 {
     let number = |number, byte: &u8| number << 8 | u64::from(*byte);
     sha256(bytes).as_ref().iter().take(8).fold(0, number) >> 1
@@ -326,6 +165,7 @@ impl Credentials {
     ///
     /// # Errors
     /// The certificate is malformed or does not match the key.
+    #[doc(hidden)]
     pub fn new(secret: &Secret, certificate: &str) -> io::Result<Credentials> {
         Credentials::from_pem((pem::encode(&secret.pem()) + certificate).as_bytes())
     }
@@ -372,15 +212,6 @@ impl Credentials {
     #[must_use]
     pub fn authority(&self) -> Fingerprint {
         fingerprint(&self.authority)
-    }
-
-    /// Whether the certificate remains valid for at least `long`.
-    ///
-    /// # Errors
-    /// As [`Credentials::expiry`].
-    pub fn are_good_for(&self, io: &Io, long: Duration) -> io::Result<bool> {
-        let now = Duration::from_nanos(u64::try_from(io.now_ns()).unwrap_or(0));
-        Ok(now.saturating_add(long) <= self.expiry()?)
     }
 
     /// When the certificate expires, as time since 1970.
@@ -534,6 +365,7 @@ impl Keys {
     ///
     /// # Errors
     /// The crypto provider does not support TLS 1.3.
+    #[doc(hidden)]
     pub fn newcomer(authority: Fingerprint) -> io::Result<Keys> {
         Held::newcomer(authority).map(Keys::of)
     }

@@ -1,9 +1,6 @@
 //! Injection of resource shortages into the file and socket calls of a simulated node.
 
-use super::{Node, State, World};
-use rand::Rng;
 use rustix::io::Errno;
-use std::io;
 use std::ops::Range;
 
 /// The resource that a node lacks.
@@ -31,7 +28,7 @@ impl Shortage {
         Shortage::Quota,
     ];
 
-    fn errno(self) -> Errno {
+    pub(super) fn errno(self) -> Errno {
         match self {
             Shortage::Descriptors => Errno::MFILE,
             Shortage::SystemDescriptors => Errno::NFILE,
@@ -48,12 +45,12 @@ impl Shortage {
 /// stay readable, but a power cut takes them unless they are written again.
 #[derive(Clone, Debug)]
 pub struct Injection {
-    shortage: Shortage,
-    calls: Range<u64>,
-    percent: u32,
-    sockets: bool,
-    seen: u64,
-    failed: u64,
+    pub(super) shortage: Shortage,
+    pub(super) calls: Range<u64>,
+    pub(super) percent: u32,
+    pub(super) sockets: bool,
+    pub(super) seen: u64,
+    pub(super) failed: u64,
 }
 
 impl Injection {
@@ -70,7 +67,7 @@ impl Injection {
         }
     }
 
-    /// Restricts it to these calls, counted from 0 at [`World::inject`].
+    /// Restricts it to these calls, counted from 0 at [`World::inject`](super::World::inject).
     #[must_use]
     pub fn calls(self, calls: Range<u64>) -> Injection {
         Injection { calls, ..self }
@@ -89,56 +86,5 @@ impl Injection {
             sockets: false,
             ..self
         }
-    }
-}
-
-impl World {
-    /// Makes calls of a node fail, across restarts, until [`World::end_injection`].
-    pub fn inject(&self, name: &str, injection: Injection) {
-        self.0.lock().node(name).injection = Some(injection);
-    }
-
-    /// Ends the injection on a node and returns how many calls it failed.
-    pub fn end_injection(&self, name: &str) -> u64 {
-        let injection = self.0.lock().node(name).injection.take();
-        injection.map_or(0, |injection| injection.failed)
-    }
-
-    /// Limits the number of files and directories on a node's disk; `None` removes the limit.
-    pub fn set_inode_limit(&self, name: &str, limit: Option<u64>) {
-        self.0.lock().node(name).disk.inode_limit = limit;
-    }
-
-    /// Limits the number of files that a node has open; `None` removes the limit. Sockets are not counted.
-    pub fn set_descriptor_limit(&self, name: &str, limit: Option<u64>) {
-        self.0.lock().node(name).disk.descriptor_limit = limit;
-    }
-}
-
-impl Node {
-    fn draw(&self, state: &mut State, call: &str, socket: bool) -> io::Result<()> {
-        let node = state.node(&self.name);
-        let Some(injection) = node.injection.as_mut().filter(|i| i.sockets || !socket) else {
-            return Ok(());
-        };
-        let selected = injection.calls.contains(&injection.seen);
-        injection.seen += 1;
-        if !selected || node.chance.random_range(0..100) >= injection.percent {
-            return Ok(());
-        }
-        injection.failed += 1;
-        let shortage = injection.shortage;
-        state.note(&self.name, format_args!("inject {call}: {shortage:?}"));
-        Err(shortage.errno().into())
-    }
-
-    /// The injection point of a file call.
-    pub(super) async fn file_call(&self, call: &str) -> io::Result<()> {
-        self.act(|state| self.draw(state, call, false)).await
-    }
-
-    /// The injection point of a socket call.
-    pub(super) fn socket_call(&self, state: &mut State, call: &str) -> io::Result<()> {
-        self.draw(state, call, true)
     }
 }

@@ -3,22 +3,11 @@
 //! The authority never postdates a certificate on purpose. A start date in the future therefore means that the issuer's
 //! clock was ahead or that the verifier's is behind, and neither is a reason to refuse the peer. Expiry is enforced.
 
-use crate::Io;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use std::sync::Arc;
-
-/// 2026-12-01, a date known to have passed. Advance it with each release.
-const EARLIEST_NS: i64 = 1_796_083_200_000_000_000;
-
-/// The time from which the lifetime of a new certificate counts, in ns. A machine that booted with its clock unset must
-/// not issue certificates that expire as soon as the clock is corrected.
-#[must_use]
-pub fn issue_time_ns(io: &Io) -> i64 {
-    io.now_ns().max(EARLIEST_NS)
-}
 
 /// Runs all checks of the inner verifier at the current time or at the certificate's start date, whichever is later.
 #[derive(Debug)]
