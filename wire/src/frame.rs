@@ -21,7 +21,6 @@ mod unknown;
 
 pub use unknown::{UnknownRequest, read_known_message, read_request_after};
 
-use crate::messages::{FromDataNode, FromNameNode, ToDataNode, ToNameNode};
 use bincode::Options;
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
@@ -155,22 +154,6 @@ impl From<FrameError> for io::Error {
 pub trait Message {
     /// The frame's kind. Messages are below 0x100, stored records from there on.
     const KIND: u16;
-}
-
-impl Message for ToNameNode {
-    const KIND: u16 = 1;
-}
-
-impl Message for FromNameNode {
-    const KIND: u16 = 2;
-}
-
-impl Message for ToDataNode {
-    const KIND: u16 = 3;
-}
-
-impl Message for FromDataNode {
-    const KIND: u16 = 4;
 }
 
 /// A received frame, verified but not decoded.

@@ -1,9 +1,11 @@
 //! The commands that clients send to a NameNode.
 
 #[cfg(doc)]
-use super::{Answer, CHUNK, FromNameNode, GatewayInfo, ReadOp, ToDataNode, part};
+use super::{Answer, CHUNK, GatewayInfo, ToDataNode, role};
 use super::{At, Caller, FileLock, Kind, Limits, Mode, Name, SetTime, Xattr};
+use crate::frame::{FrameError, codec};
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId};
+use bincode::Options;
 use serde::{Deserialize, Serialize};
 
 /// A command: a logged request that changes replicated state and executes exactly once.
@@ -182,7 +184,7 @@ pub enum Op {
     AddNameNode {
         /// Where it listens, `host:port`.
         addr: String,
-        /// The nonce of its data directory; see [`ReadOp::Identify`].
+        /// The nonce of its data directory; see [`ReadOp::Identify`](super::ReadOp::Identify).
         nonce: u64,
         /// The NameNode that it replaces, or 0.
         replaces: NodeId,
@@ -219,7 +221,7 @@ pub enum Op {
     MakeToken {
         /// The token's SHA-256 in hexadecimal. NameNodes never store the token itself.
         digest: String,
-        /// The role of the certificate; see [`part`].
+        /// The role of the certificate; see [`role`].
         part: String,
         /// The token's lifetime in ns.
         life_ns: u64,
@@ -237,7 +239,7 @@ pub enum Op {
         locks: Vec<FileLock>,
         /// Requests the lock delegation, which is granted if no other session locks the file.
         keep: bool,
-        /// On a conflict, requests [`FromNameNode::Unlocked`] when it is worth retrying.
+        /// On a conflict, requests [`FromNameNode::Unlocked`](super::FromNameNode::Unlocked) when it is worth retrying.
         waits: bool,
     },
     /// Creates an unnamed file and acquires its write lease. The file is deleted after its last close unless
@@ -408,7 +410,8 @@ pub enum Op {
         /// Its ID.
         id: u64,
     },
-    /// Requests delegations of existing directories. From then until [`Op::ReturnLoans`], all delegations of the session
+    /// Requests delegations of existing directories. From then until [`Op::ReturnLoans`], all delegations of the
+    /// session
     /// also cover the files in their directories. Answer: [`Answer::Delegated`].
     DelegateExisting {
         /// At most 256 inodes. A file stands for the directory that contains it.
@@ -541,4 +544,23 @@ pub enum Op {
         /// The block.
         block: BlockId,
     },
+}
+
+impl Op {
+    /// Wraps this command in [`Op::Once`]. It is nested as bytes, so that decoding a message never recurses.
+    ///
+    /// # Errors
+    /// The command is too large for a message.
+    pub fn once(&self, key: Vec<u8>) -> Result<Op, FrameError> {
+        let command = codec().serialize(self).map_err(|e| FrameError::Encode {
+            kind: 0,
+            why: e.to_string(),
+        })?;
+        Ok(Op::Once { key, command })
+    }
+
+    /// Decodes the command in [`Op::Once`]; `None` if it is malformed.
+    pub fn from_bytes(command: &[u8]) -> Option<Op> {
+        codec().deserialize(command).ok()
+    }
 }

@@ -1,6 +1,7 @@
 //! The DataNode protocol.
 
 use super::{Failure, Grant, NodeAddr, ReplicaInfo};
+use crate::frame::Message;
 use crate::ids::{BlockId, ClusterId, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -246,4 +247,12 @@ pub enum FromDataNode {
         /// The blocks whose replicas stay in the trash, and why.
         failed: Vec<(BlockId, Failure)>,
     },
+}
+
+impl Message for ToDataNode {
+    const KIND: u16 = 3;
+}
+
+impl Message for FromDataNode {
+    const KIND: u16 = 4;
 }

@@ -1,8 +1,6 @@
 //! Types for HDFS gateways: their addresses, and the accounts and credentials of their clients.
 
-use super::{Caller, Op};
-use crate::frame::{FrameError, codec};
-use bincode::Options;
+use super::Caller;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -60,24 +58,5 @@ pub struct CredentialSecrets {
 impl fmt::Debug for CredentialSecrets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("CredentialSecrets")
-    }
-}
-
-impl Op {
-    /// Wraps this command in [`Op::Once`]. It is nested as bytes, so that decoding a message never recurses.
-    ///
-    /// # Errors
-    /// The command is too large for a message.
-    pub fn once(&self, key: Vec<u8>) -> Result<Op, FrameError> {
-        let command = codec().serialize(self).map_err(|e| FrameError::Encode {
-            kind: 0,
-            why: e.to_string(),
-        })?;
-        Ok(Op::Once { key, command })
-    }
-
-    /// Decodes the command in [`Op::Once`]; `None` if it is malformed.
-    pub fn from_bytes(command: &[u8]) -> Option<Op> {
-        codec().deserialize(command).ok()
     }
 }

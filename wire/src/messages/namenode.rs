@@ -2,9 +2,10 @@
 
 use super::{
     Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, PartitionAddresses, QueryPage,
-    QueryRequest, ReadOp, Site,
+    QueryRequest, ReadOp, ReplicaInfo, Site,
 };
 use crate::blob::Blob;
+use crate::frame::Message;
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -88,26 +89,6 @@ pub struct PeerEvent {
     pub name: String,
     /// Its number of columns.
     pub columns: u32,
-}
-
-/// The roles that certificates name.
-pub mod part {
-    /// Manages metadata.
-    pub const NAMENODE: &str = "namenode";
-    /// Stores blocks.
-    pub const DATANODE: &str = "datanode";
-    /// Administers the cluster, issues join tokens and may act as any user.
-    pub const ADMIN: &str = "admin";
-    /// Acts for all users of a machine.
-    pub const MOUNT: &str = "mount";
-    /// Serves HDFS clients, and acts for all of their users.
-    pub const GATEWAY: &str = "gateway";
-    /// A restricted mount, for example limited to a subtree or read-only.
-    pub const GUEST: &str = "guest";
-    /// Acts as one user.
-    pub const USER: &str = "user";
-    /// The roles of restricted certificates.
-    pub const LIMITED: [&str; 2] = [GUEST, USER];
 }
 
 /// To a NameNode. The first message of a connection is `Hello`.
@@ -300,17 +281,6 @@ pub struct DiskState {
     pub scrub_percent: u32,
     /// Corrupt replicas found since the data directory was created.
     pub bad: u64,
-}
-
-/// A replica, as its DataNode reports it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaInfo {
-    /// The block.
-    pub block: BlockId,
-    /// The replica's generation, or 0 if it is corrupt. A corrupt replica is not served, but is kept for manual repair.
-    pub generation: Generation,
-    /// Its length on this node, bytes.
-    pub length: u64,
 }
 
 /// EXDEV: the peer belongs to another cluster.
@@ -508,4 +478,12 @@ pub enum Order {
         /// Blocks and generations.
         blocks: Vec<(BlockId, Generation)>,
     },
+}
+
+impl Message for ToNameNode {
+    const KIND: u16 = 1;
+}
+
+impl Message for FromNameNode {
+    const KIND: u16 = 2;
 }

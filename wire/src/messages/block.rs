@@ -1,0 +1,45 @@
+//! Blocks and their replicas.
+
+use super::Grant;
+use crate::ids::{BlockId, Generation, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// Bytes of file data per checksum, in transit and on disk.
+pub const CHUNK: usize = 4096;
+
+/// A block and its replica locations.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocatedBlock {
+    /// The block.
+    pub block: BlockId,
+    /// Where it starts in the file, bytes.
+    pub offset: u64,
+    /// The generation that a reader must name and a writer's pipeline gets.
+    pub generation: Generation,
+    /// Its committed length, bytes; up to the block size it is followed by zeros.
+    pub length: u64,
+    /// Its replicas.
+    pub nodes: Vec<NodeAddr>,
+    /// The block access token, or `None` in a cluster without authentication.
+    pub grant: Option<Grant>,
+}
+
+/// A DataNode and where it listens.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeAddr {
+    /// The node.
+    pub node: NodeId,
+    /// `host:port`.
+    pub addr: String,
+}
+
+/// A replica, as its DataNode reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaInfo {
+    /// The block.
+    pub block: BlockId,
+    /// The replica's generation, or 0 if it is corrupt. A corrupt replica is not served, but is kept for manual repair.
+    pub generation: Generation,
+    /// Its length on this node, bytes.
+    pub length: u64,
+}
