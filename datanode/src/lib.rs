@@ -7,7 +7,7 @@
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `namenodes` learns the NameNodes of the root partition, and `root_links` keeps links to them.
-//! * `partitions` keeps links to the NameNodes of the other partitions.
+//! * `partitions` learns the other partitions, and `partition_links` keeps links to their NameNodes.
 //! * `reporter` queues incremental block reports for the links.
 //! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
 //! * `read_rates` measures which blocks clients read most.
@@ -26,6 +26,7 @@ mod link;
 mod metrics;
 mod namenodes;
 mod node;
+mod partition_links;
 mod partitions;
 mod quarantine;
 mod read_rates;
@@ -41,4 +42,4 @@ pub use error::Error;
 pub use metrics::Metrics;
 pub use node::{Config, DEFAULT_RACK, DataNode};
 pub use scrub::Scrub;
-pub use store::cluster_of;
+pub use store::{FORMAT, cluster_of};

@@ -1,6 +1,7 @@
 //! The connection to one NameNode: registration, block reports, heartbeats and commands.
 
 mod copy;
+mod ended;
 mod fence;
 
 use crate::context::Context;
@@ -15,8 +16,8 @@ use boomfs_wire::{
     BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode,
 };
 use copy::Copier;
+use ended::Ended;
 use fence::Fence;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::BufReader;
@@ -59,46 +60,6 @@ pub(crate) struct About {
     pub addr: String,
     /// Host and rack.
     pub site: Site,
-}
-
-/// Why a link ended.
-enum Ended {
-    /// A retryable error.
-    Lost(String),
-    /// A partition has not heard of this DataNode yet, which is normal for a second or two.
-    Early(String),
-    /// Another link has reached this NameNode at another address.
-    Duplicate,
-    /// The disk failed.
-    Fatal(Error),
-}
-
-impl From<Error> for Ended {
-    fn from(e: Error) -> Ended {
-        if e.is_shortage() {
-            Ended::Lost(e.to_string())
-        } else {
-            Ended::Fatal(e)
-        }
-    }
-}
-
-impl From<FrameError> for Ended {
-    fn from(e: FrameError) -> Ended {
-        Ended::Lost(e.to_string())
-    }
-}
-
-impl From<io::Error> for Ended {
-    fn from(e: io::Error) -> Ended {
-        Ended::Lost(e.to_string())
-    }
-}
-
-impl From<boomfs_io::Elapsed> for Ended {
-    fn from(e: boomfs_io::Elapsed) -> Ended {
-        Ended::Lost(e.to_string())
-    }
 }
 
 impl Link {

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::link;
 use crate::metrics::Metrics;
-use crate::partitions;
+use crate::partition_links::PartitionLinks;
 use crate::quarantine;
 use crate::reporter::Reporter;
 use crate::revocations;
@@ -121,8 +121,7 @@ impl DataNode {
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
         let revocations = revocations::File::load(context.clone(), &config.data).await?;
-        let partitions =
-            partitions::Links::load(context.clone(), &config.data, about.clone()).await?;
+        let partitions = PartitionLinks::load(context.clone(), &config.data, about.clone()).await?;
         let root = RootLinks::load(context.clone(), &config.data, config.namenodes, about).await;
         tasks.spawn(boomfs_io::boxed(revocations.keep(stop.subscribe())));
         tasks.spawn(boomfs_io::boxed(server::serve(

@@ -16,7 +16,7 @@ use boomfs_wire::{
     ToDataNode,
 };
 use bytes::Bytes;
-use intake::Budgets;
+use intake::{Budgets, TRANSFER};
 use pipeline::Pipeline;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +35,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(60);
 /// Idle timeout with an open pipeline.
 const PIPELINE_IDLE: Duration = Duration::from_secs(600);
-/// Timeout for receiving a large message or sending a reply.
-const TRANSFER: Duration = Duration::from_secs(30);
 /// Timeout for a disk read.
 const READ: Duration = Duration::from_secs(10);
 

@@ -3,10 +3,12 @@
 //! **Architecture invariant:** disk updates always run to completion. Callers that can be cancelled by a timeout or
 //! disconnect use [`detached`]. Cancellation would release a lock while a write is still in flight.
 
+mod checkpoint;
 mod flush;
 mod identity;
 mod journal;
 mod layout;
+mod mutex;
 mod new_blocks;
 mod recheck;
 mod recover;
@@ -20,7 +22,7 @@ mod tests;
 mod undelete;
 
 pub(crate) use identity::Identity;
-pub use identity::cluster_of;
+pub use identity::{FORMAT, cluster_of};
 pub(crate) use new_blocks::Filled;
 use replica::bad_replica_info;
 pub(crate) use replica::{Replica, packet_matches};
@@ -28,14 +30,12 @@ pub(crate) use shared::Shared;
 
 use crate::errno::{EINVAL, EIO, ENOENT, Res, disk, fail};
 use crate::error::Error;
-use crate::metrics::{Metrics, count};
-use crate::reporter::Reporter;
-use boomfs_io::{Io, watch};
+use crate::metrics::count;
 use boomfs_wire::{BlockId, ClusterId, Generation, NodeId, ReplicaInfo, ToNameNode};
 use journal::Record;
 use layout::{CHUNK64, Header, Layout};
+use mutex::lock;
 use replica::Place;
-use shared::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
@@ -65,7 +65,7 @@ pub(crate) struct Store {
     /// The highest ballot accepted from each partition. Those of other partitions than the root are read on first use.
     ballots: tokio::sync::Mutex<BTreeMap<u32, u64>>,
     copies: AtomicU64,
-    flushing: tokio::sync::Mutex<flush::Pending>,
+    flushing: tokio::sync::Mutex<checkpoint::Pending>,
     /// Replicas whose headers were corrupt at startup.
     unreadable: Vec<BlockId>,
     /// Distinguishes this process from others that have used the directory or a copy of it.
@@ -105,23 +105,12 @@ impl Store {
             .unwrap_or(EIO)
     }
 
-    /// Locks and recovers a data directory. A rejected directory is left unchanged.
-    pub async fn open(
-        io: &Io,
-        options: Options,
-        metrics: &Arc<Metrics>,
-        reporter: &Arc<Reporter>,
-        failure: watch::Sender<Option<Arc<Error>>>,
-    ) -> Result<Arc<Store>, Error> {
-        recover::open(io, options, metrics, reporter, failure).await
-    }
-
     fn assemble(
         shared: Arc<Shared>,
         replicas: Vec<Replica>,
         identity: Identity,
         ballot: u64,
-        old: Option<flush::Old>,
+        old: Option<checkpoint::Old>,
         unreadable: Vec<BlockId>,
         opened_lsn: u64,
     ) -> Arc<Store> {
@@ -141,7 +130,7 @@ impl Store {
             identity: tokio::sync::Mutex::new(identity),
             ballots: tokio::sync::Mutex::new(BTreeMap::from([(0, ballot)])),
             copies: AtomicU64::new(0),
-            flushing: tokio::sync::Mutex::new(flush::Pending::new(old)),
+            flushing: tokio::sync::Mutex::new(checkpoint::Pending::new(old)),
             unreadable,
         })
     }

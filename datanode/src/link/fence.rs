@@ -3,7 +3,7 @@
 //! Ballots already fence that NameNode's orders. But while it has block reports, its clients can still overwrite the
 //! blocks. It is recognized by its revoked certificate, or else by a ballot from before the restore.
 
-use super::Ended;
+use super::ended::Ended;
 use crate::context::Context;
 use boomfs_io::Met;
 use boomfs_wire::{FromNameNode, ToNameNode};

@@ -1,12 +1,12 @@
 //! Receives messages under per-certificate memory budgets, so that a slow or busy sender delays only itself.
 
-use super::TRANSFER;
 use boomfs_io::Io;
 use boomfs_wire::ToDataNode;
 use boomfs_wire::frame::{FrameError, read_message_after, read_prefix};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::sync::Semaphore;
 
@@ -16,6 +16,8 @@ const LONGEST: usize = 2 << 20;
 const LARGE: usize = 64 << 10;
 /// The budget per certificate, in bytes.
 const MOST: usize = 128 << 20;
+/// Timeout for receiving a large message or sending a reply.
+pub(super) const TRANSFER: Duration = Duration::from_secs(30);
 
 /// Memory budgets for large messages.
 #[derive(Clone)]

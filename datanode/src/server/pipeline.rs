@@ -297,7 +297,7 @@ impl Pipeline {
         });
         // A copy syncs up to a whole block.
         let deadline = if copy {
-            super::TRANSFER
+            super::intake::TRANSFER
         } else {
             within(PACKET, Duration::from_secs(2), self.behind)
         };

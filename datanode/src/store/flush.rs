@@ -1,9 +1,11 @@
-//! Background flushing and journal checkpoints.
+//! Background work: flushes, journal checkpoints and rechecks of bad replicas.
 
 use super::Store;
+use super::checkpoint::{Old, ns};
+use super::recheck::Recheck;
 use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
+use crate::store::mutex::lock;
 use crate::store::replica::Replica;
-use crate::store::shared::lock;
 use boomfs_wire::{BlockId, Failure, ReplicaInfo};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +15,6 @@ use tokio::task::JoinSet;
 
 /// The age at which writes are flushed. With the 1 s tick and the sync itself, they are durable within 5 s.
 const MAX_UNSYNCED: Duration = Duration::from_secs(2);
-/// A checkpoint starts when the journal exceeds this size or age.
-const MAX_JOURNAL: u64 = 64 << 20;
-const MAX_JOURNAL_AGE: Duration = Duration::from_secs(60);
-/// An idle journal is also checkpointed, so that a restart has nothing to replay.
-const QUIET: Duration = Duration::from_secs(5);
 /// Idle timeout for cached file handles.
 const MAX_IDLE: Duration = Duration::from_secs(10);
 /// Maximum concurrent replica syncs. Small replicas share one sync of the journal, which needs no thread for each.
@@ -25,55 +22,43 @@ const PARALLEL: usize = 32;
 /// Maximum replica files that a checkpoint writes at once. Each needs a thread, and competes with clients for the CPU.
 const PARALLEL_CHECKPOINTS: usize = 8;
 
-/// Journal files that no longer receive records.
-pub(crate) struct Old {
-    /// Their numbers, ascending.
-    pub numbers: Vec<u64>,
-    /// The blocks that they refer to.
-    pub blocks: BTreeSet<BlockId>,
-}
-
-/// Checkpoint progress.
-#[derive(Default)]
-pub(crate) struct Pending {
-    /// The journals to remove.
-    old: Option<Old>,
-    /// The last attempt did not finish.
-    unfinished: bool,
-    /// The end of the last checkpoint, in monotonic ns.
-    cut_at: u64,
-    /// The last observed journal size, and when it changed in monotonic ns.
-    grown: (u64, u64),
-}
-
-impl Pending {
-    /// `old` lists the journals that recovery kept.
-    pub fn new(old: Option<Old>) -> Pending {
-        Pending {
-            old,
-            ..Pending::default()
-        }
-    }
-
-    /// Whether a checkpoint is due, given the journal's current size.
-    fn is_due(&mut self, bytes: u64, now: u64) -> bool {
-        if self.grown.0 != bytes {
-            self.grown = (bytes, now);
-        }
-        let quiet = now.saturating_sub(self.grown.1) > ns(QUIET);
-        let old = now.saturating_sub(self.cut_at) > ns(MAX_JOURNAL_AGE);
-        self.unfinished
-            || self.old.is_some()
-            || bytes > MAX_JOURNAL
-            || (bytes > 0 && (quiet || old))
-    }
-}
-
-fn ns(d: Duration) -> u64 {
-    u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)
-}
-
 impl Store {
+    /// Makes all bad replicas due.
+    pub fn recheck_soon(&self) {
+        lock(&self.shared.rechecks)
+            .values_mut()
+            .for_each(|recheck| *recheck = Recheck::default());
+    }
+
+    /// Tries to reinstate the bad replicas that are due. Starts none after a second, so that a shutdown need not wait.
+    pub async fn recheck(&self) {
+        const ROUND_NS: u64 = 1_000_000_000;
+        let (io, rechecks) = (&self.shared.io, &self.shared.rechecks);
+        let started_ns = io.mono_ns();
+        let due: Vec<BlockId> = lock(rechecks)
+            .iter()
+            .filter(|(_, recheck)| recheck.due_ns <= started_ns)
+            .map(|(block, _)| *block)
+            .collect();
+        for block in due {
+            if io.mono_ns() - started_ns > ROUND_NS {
+                return;
+            }
+            let mut recheck = lock(rechecks).remove(&block).unwrap_or_default();
+            if let Ok(replica) = self.get(block)
+                && let Err(failure) = replica.reinstate().await
+            {
+                tracing::info!("{failure}");
+                if failure.errno != EIO {
+                    // A shortage is no evidence against the replica.
+                    recheck = Recheck::default();
+                }
+                recheck.postpone(io.mono_ns());
+                lock(rechecks).insert(block, recheck);
+            }
+        }
+    }
+
     /// Runs every second. Checkpoints run in the background, so that they do not delay flushes.
     pub async fn tick(self: &Arc<Store>) {
         self.shared.room.refresh().await;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The latest supported data directory format.
-pub(crate) const FORMAT: u64 = 1;
+pub const FORMAT: u64 = 1;
 
 const IDENTITY_KIND: u16 = 0x200;
 const BALLOT_KIND: u16 = 0x201;

@@ -5,8 +5,8 @@
 
 use super::journal::Record;
 use super::layout::chunks_of;
+use super::mutex::lock;
 use super::replica::{MAX_JOURNALED, MAX_PENDING, Replica, images_of};
-use super::shared::lock;
 use super::sparse::{Piece, footprint_of};
 use super::{Retired, Store, new_header};
 use crate::errno::{EEXIST, Res, fail};

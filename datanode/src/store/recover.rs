@@ -7,98 +7,35 @@
 //! journaled chunks without a sync, and the journals are kept until the first checkpoint.
 
 mod deferred;
+mod plan;
 pub(super) mod tail;
 
-use super::flush::Old;
+use super::checkpoint::Old;
 use super::identity::{self, FORMAT, Identity};
 use super::journal::{Contents, Journal, ParsedJournal, Record, Tail, parse};
-use super::layout::{
-    HEADER_LEN, Header, Layout, Names, Parsed, REPLICA_VERSION, chunk_len, chunks_of,
-};
+use super::layout::{HEADER_LEN, Header, Layout, Names, Parsed, REPLICA_VERSION};
 use super::replica::{Place, Replica};
 use super::room::Room;
 use super::shared::Shared;
-use super::sparse::{Holes, Piece, write_chunks};
+use super::sparse::{Holes, write_chunks};
 use super::{Options, Store};
 use crate::error::Error;
 use crate::metrics::{Metrics, count};
 use crate::reporter::Reporter;
-use boomfs_io::{File, Io, Open, is_full, watch};
+use boomfs_io::{Io, Open, is_full, watch};
 use boomfs_wire::{BlockId, ClusterId, NodeId};
 use bytes::Bytes;
+use plan::Plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tail::{Verified, check_tail, rewrite, shorten};
+use tail::{Repair, check_tail, open_replica, rewrite, shorten};
 use tokio::task::JoinSet;
 
 /// Maximum replicas processed concurrently.
 const PARALLEL: usize = 16;
-
-/// The combined journal records of one block.
-#[derive(Clone, Default)]
-struct Plan {
-    /// The final state.
-    state: Record,
-    /// The lowest truncation point. File contents beyond it are obsolete.
-    cut: Option<u64>,
-    /// The latest image of each chunk.
-    images: BTreeMap<u32, Bytes>,
-}
-
-impl Plan {
-    fn add(&mut self, record: Record) {
-        if record.applied || record.deleted {
-            self.cut = None;
-            self.images.clear();
-        }
-        if let Some(cut) = record.cut {
-            self.cut = Some(self.cut.map_or(cut, |c| c.min(cut)));
-            self.images.split_off(&chunks_of(cut));
-        }
-        for image in &record.images {
-            self.images.insert(image.chunk, image.data.clone());
-        }
-        // The mark stays until the replica is replaced or reinstated.
-        let bad = record.bad || (self.state.bad && !self.state.deleted && !record.applied);
-        self.state = Record {
-            images: Vec::new(),
-            bad,
-            ..record
-        };
-    }
-
-    /// Whether the images cover the whole synced length.
-    fn is_whole(&self) -> bool {
-        let synced = self.state.synced;
-        synced > 0
-            && (0..chunks_of(synced)).all(|c| {
-                self.images
-                    .get(&c)
-                    .is_some_and(|i| i.len() >= chunk_len(c, synced))
-            })
-    }
-
-    fn pieces(&self) -> Vec<Piece> {
-        self.images
-            .iter()
-            .map(|(chunk, data)| Piece::new(*chunk, data.clone()))
-            .collect()
-    }
-
-    fn header(&self) -> Header {
-        Header {
-            block: self.state.block,
-            generation: self.state.generation,
-            block_size: self.state.block_size,
-            synced: self.state.synced,
-            bad: self.state.bad,
-            lost_writes: self.state.lost_writes,
-        }
-    }
-}
 
 /// A replica file found on disk.
 struct Found {
@@ -150,82 +87,84 @@ impl Journals {
     }
 }
 
-/// Opens and recovers a data directory.
-pub(super) async fn open(
-    io: &Io,
-    options: Options,
-    metrics: &Arc<Metrics>,
-    reporter: &Arc<Reporter>,
-    failure: watch::Sender<Option<Arc<Error>>>,
-) -> Result<Arc<Store>, Error> {
-    let names = Names::new(&options.data);
-    let made = io.create_dir_all(names.root()).await;
-    made.map_err(Error::io("cannot create the data directory", names.root()))?;
-    let guard = io.lock(&names.lock()).await.map_err(|e| match e.kind() {
-        io::ErrorKind::WouldBlock => Error::InUse {
-            path: options.data.clone(),
-        },
-        _ => Error::io("cannot lock the data directory", names.root())(e),
-    })?;
-    let known = identity::load(io, &names).await?;
-    let ballot = identity::load_ballot(io, &names, 0).await?;
-    let mut journals = read_journals(io, &names).await?;
-    let found = scan(io, &names).await?;
-    // Modifications start here. The records must be durable before anything depends on them.
-    if let Some(tail) = &journals.tail {
-        let secured = tail.secure(io, &names).await;
-        secured.map_err(Error::io(
-            "cannot sync the journal",
-            &names.journal(tail.number),
-        ))?;
-    }
-    let room = Room::open(io, &names, options.capacity, options.reserve).await?;
-    // Empty the trash if needed, so that a full disk does not prevent startup.
-    room.tidy().await;
-    let identity = start_identity(io, &names, known).await?;
-    let journal = journals.start(io, &names, metrics).await?;
-    let (metrics, reporter) = (metrics.clone(), reporter.clone());
-    let shared = Shared::new(
-        io.clone(),
-        names,
-        journal,
-        metrics,
-        reporter,
-        room,
-        failure,
-        guard,
-    );
-    let shared = Arc::new(shared);
-    make_folders(&shared).await?;
-    let blocks: BTreeSet<BlockId> = journals.plans.keys().copied().collect();
-    let recovered = recover(&shared, found, journals.plans).await?;
-    let mut old = None;
-    if recovered.carried {
-        old = Some(Old {
-            numbers: journals.numbers,
-            blocks,
-        });
-    } else {
-        for number in journals.numbers {
-            let path = shared.names.journal(number);
-            let removed = shared.journal.remove(number).await;
-            removed.map_err(Error::io("cannot remove an old journal", &path))?;
+impl Store {
+    /// Locks and recovers a data directory. A rejected directory is left unchanged.
+    pub async fn open(
+        io: &Io,
+        options: Options,
+        metrics: &Arc<Metrics>,
+        reporter: &Arc<Reporter>,
+        failure: watch::Sender<Option<Arc<Error>>>,
+    ) -> Result<Arc<Store>, Error> {
+        let names = Names::new(&options.data);
+        let made = io.create_dir_all(names.root()).await;
+        made.map_err(Error::io("cannot create the data directory", names.root()))?;
+        let guard = io.lock(&names.lock()).await.map_err(|e| match e.kind() {
+            io::ErrorKind::WouldBlock => Error::InUse {
+                path: options.data.clone(),
+            },
+            _ => Error::io("cannot lock the data directory", names.root())(e),
+        })?;
+        let known = identity::load(io, &names).await?;
+        let ballot = identity::load_ballot(io, &names, 0).await?;
+        let mut journals = read_journals(io, &names).await?;
+        let found = scan(io, &names).await?;
+        // Modifications start here. The records must be durable before anything depends on them.
+        if let Some(tail) = &journals.tail {
+            let secured = tail.secure(io, &names).await;
+            secured.map_err(Error::io(
+                "cannot sync the journal",
+                &names.journal(tail.number),
+            ))?;
         }
+        let room = Room::open(io, &names, options.capacity, options.reserve).await?;
+        // Empty the trash if needed, so that a full disk does not prevent startup.
+        room.tidy().await;
+        let identity = start_identity(io, &names, known).await?;
+        let journal = journals.start(io, &names, metrics).await?;
+        let (metrics, reporter) = (metrics.clone(), reporter.clone());
+        let shared = Shared::new(
+            io.clone(),
+            names,
+            journal,
+            metrics,
+            reporter,
+            room,
+            failure,
+            guard,
+        );
+        let shared = Arc::new(shared);
+        make_folders(&shared).await?;
+        let blocks: BTreeSet<BlockId> = journals.plans.keys().copied().collect();
+        let recovered = recover(&shared, found, journals.plans).await?;
+        let mut old = None;
+        if recovered.carried {
+            old = Some(Old {
+                numbers: journals.numbers,
+                blocks,
+            });
+        } else {
+            for number in journals.numbers {
+                let path = shared.names.journal(number);
+                let removed = shared.journal.remove(number).await;
+                removed.map_err(Error::io("cannot remove an old journal", &path))?;
+            }
+        }
+        let replicas = recovered.replicas;
+        shared
+            .room
+            .count(replicas.iter().map(Replica::footprint).sum());
+        let unreadable = recovered.unreadable;
+        Ok(Store::assemble(
+            shared,
+            replicas,
+            identity,
+            ballot,
+            old,
+            unreadable,
+            journals.next_lsn,
+        ))
     }
-    let replicas = recovered.replicas;
-    shared
-        .room
-        .count(replicas.iter().map(Replica::footprint).sum());
-    let unreadable = recovered.unreadable;
-    Ok(Store::assemble(
-        shared,
-        replicas,
-        identity,
-        ballot,
-        old,
-        unreadable,
-        journals.next_lsn,
-    ))
 }
 
 async fn start_identity(
@@ -453,35 +392,6 @@ where
         }
     }
     failed.map_or(Ok(out), Err)
-}
-
-/// A replica that has to be written to before it can be used.
-struct Repair {
-    holes: Holes,
-    header: Header,
-    verified: Verified,
-}
-
-impl Repair {
-    fn state(&self, synced: u64) -> Record {
-        Record {
-            block: self.header.block,
-            generation: self.header.generation,
-            block_size: self.header.block_size,
-            synced,
-            bad: self.header.bad,
-            lost_writes: self.header.lost_writes,
-            ..Record::default()
-        }
-    }
-}
-
-async fn open_replica(shared: &Shared, block: BlockId) -> io::Result<File> {
-    let how = Open {
-        write: true,
-        ..Open::read()
-    };
-    shared.io.open(&shared.names.replica(block), how).await
 }
 
 /// The result of replaying one block's records.

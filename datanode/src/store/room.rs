@@ -8,7 +8,7 @@
 
 use super::journal::Record;
 use super::layout::{CHUNK64, Names};
-use super::shared::lock;
+use super::mutex::lock;
 use crate::errno::{ENOSPC, Res, fail};
 use crate::error::Error;
 use boomfs_io::{Io, Space, is_full, is_shortage};

@@ -2,6 +2,7 @@
 
 use super::journal::{Journal, Record, STEP};
 use super::layout::Names;
+use super::mutex::lock;
 use super::recheck::Recheck;
 use super::room::Room;
 use crate::errno::{self, Res, fail};
@@ -14,16 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The handle cache holds at most `MAX_HANDLES` files, and one per `DESCRIPTORS_EACH` of the descriptor limit.
 const MAX_HANDLES: u64 = 512;
 const DESCRIPTORS_EACH: u64 = 16;
-
-/// Locks a mutex, ignoring poisoning: the guarded state is consistent after every statement.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 pub(crate) struct Shared {
     pub io: Io,
@@ -44,7 +40,7 @@ pub(crate) struct Shared {
     pub failure: watch::Sender<Option<Arc<Error>>>,
     tokens: AtomicU64,
     // The data directory lock, held until the store is closed or its last operation ends.
-    folder: std::sync::Mutex<Option<LockGuard>>,
+    folder: Mutex<Option<LockGuard>>,
 }
 
 impl Shared {
@@ -72,17 +68,13 @@ impl Shared {
             rechecks: Mutex::default(),
             failure,
             tokens: AtomicU64::new(1),
-            folder: std::sync::Mutex::new(Some(guard)),
+            folder: Mutex::new(Some(guard)),
         }
     }
 
     /// Unlocks the data directory.
     pub fn release(&self) {
-        let mut folder = self
-            .folder
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
-        drop(folder.take());
+        drop(lock(&self.folder).take());
     }
 
     /// How many replica files may stay open between operations.

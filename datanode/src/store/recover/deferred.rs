@@ -3,8 +3,8 @@
 //! The journaled chunks stay in memory and the journals stay on disk. The replica is served as usual, and the first
 //! checkpoint that finds space completes its file.
 
-use super::tail::{note_verdict, rewrite, shorten, verify_tail};
-use super::{Plan, open_replica};
+use super::plan::Plan;
+use super::tail::{note_verdict, open_replica, rewrite, shorten, verify_tail};
 use crate::store::layout::{Layout, chunks_of};
 use crate::store::replica::Replica;
 use crate::store::shared::Shared;

@@ -1,14 +1,14 @@
 //! Determines a replica's length after a crash.
 
-use super::Repair;
 use crate::metrics::count;
+use crate::store::journal::Record;
 use crate::store::layout::{
     CHUNK64, Header, Layout, chunk_len, chunk_start, chunks_of, decode_slots,
 };
 use crate::store::shared::Shared;
 use crate::store::sparse::{Holes, is_zero};
-use boomfs_io::File;
-use boomfs_wire::CHUNK;
+use boomfs_io::{File, Open};
+use boomfs_wire::{BlockId, CHUNK};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
@@ -201,4 +201,33 @@ pub(in crate::store) async fn shorten(
         changed = true;
     }
     Ok(changed)
+}
+
+/// A replica that has to be written to before it can be used.
+pub(super) struct Repair {
+    pub(super) holes: Holes,
+    pub(super) header: Header,
+    pub(super) verified: Verified,
+}
+
+impl Repair {
+    pub(super) fn state(&self, synced: u64) -> Record {
+        Record {
+            block: self.header.block,
+            generation: self.header.generation,
+            block_size: self.header.block_size,
+            synced,
+            bad: self.header.bad,
+            lost_writes: self.header.lost_writes,
+            ..Record::default()
+        }
+    }
+}
+
+pub(super) async fn open_replica(shared: &Shared, block: BlockId) -> io::Result<File> {
+    let how = Open {
+        write: true,
+        ..Open::read()
+    };
+    shared.io.open(&shared.names.replica(block), how).await
 }

@@ -6,7 +6,7 @@ use crate::metrics::{add, count};
 use crate::store::layout::{
     CHUNK64, HEADER_LEN, Header, chunk_len, chunk_start, chunks_of, encode_slots,
 };
-use crate::store::shared::lock;
+use crate::store::mutex::lock;
 use crate::store::sparse::{Piece, is_zero};
 use boomfs_io::File;
 use boomfs_wire::{CHUNK, Generation};

@@ -6,7 +6,7 @@
 use super::{Replica, image};
 use crate::errno::Res;
 use crate::store::layout::{chunk_len, chunks_of};
-use crate::store::shared::lock;
+use crate::store::mutex::lock;
 use crate::store::sparse::Piece;
 use boomfs_wire::{CHUNK, Generation};
 use std::io;

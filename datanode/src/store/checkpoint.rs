@@ -1,0 +1,59 @@
+//! When a journal checkpoint is due, and which journals it removes.
+
+use boomfs_wire::BlockId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A checkpoint starts when the journal exceeds this size or age.
+const MAX_JOURNAL: u64 = 64 << 20;
+const MAX_JOURNAL_AGE: Duration = Duration::from_secs(60);
+/// An idle journal is also checkpointed, so that a restart has nothing to replay.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// Journal files that no longer receive records.
+pub(crate) struct Old {
+    /// Their numbers, ascending.
+    pub numbers: Vec<u64>,
+    /// The blocks that they refer to.
+    pub blocks: BTreeSet<BlockId>,
+}
+
+/// Checkpoint progress.
+#[derive(Default)]
+pub(crate) struct Pending {
+    /// The journals to remove.
+    pub old: Option<Old>,
+    /// The last attempt did not finish.
+    pub unfinished: bool,
+    /// The end of the last checkpoint, in monotonic ns.
+    pub cut_at: u64,
+    /// The last observed journal size, and when it changed in monotonic ns.
+    grown: (u64, u64),
+}
+
+impl Pending {
+    /// `old` lists the journals that recovery kept.
+    pub fn new(old: Option<Old>) -> Pending {
+        Pending {
+            old,
+            ..Pending::default()
+        }
+    }
+
+    /// Whether a checkpoint is due, given the journal's current size.
+    pub fn is_due(&mut self, bytes: u64, now: u64) -> bool {
+        if self.grown.0 != bytes {
+            self.grown = (bytes, now);
+        }
+        let quiet = now.saturating_sub(self.grown.1) > ns(QUIET);
+        let old = now.saturating_sub(self.cut_at) > ns(MAX_JOURNAL_AGE);
+        self.unfinished
+            || self.old.is_some()
+            || bytes > MAX_JOURNAL
+            || (bytes > 0 && (quiet || old))
+    }
+}
+
+pub(super) fn ns(d: Duration) -> u64 {
+    u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)
+}
