@@ -1,7 +1,7 @@
 //! Fault injection on an existing cluster, using the commands in a cluster file.
 
 use crate::Process;
-use crate::target::Deed;
+use crate::action::Deed;
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 use std::collections::BTreeMap;

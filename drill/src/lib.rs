@@ -7,6 +7,7 @@
 //! through the commands in its cluster file.
 #![allow(clippy::disallowed_methods)] // Drills are about real processes, with real clocks and files.
 
+mod action;
 pub mod cluster;
 #[cfg(test)]
 mod cross;
@@ -30,6 +31,7 @@ mod process;
 pub mod report;
 pub mod scenario;
 pub mod schedule;
+mod settings;
 pub mod target;
 mod wait;
 pub mod workload;

@@ -1,8 +1,7 @@
 //! A workload that writes and verifies small directory trees through a FUSE mount.
 
 use crate::Process;
-use crate::drill::OPERATION;
-use crate::workload::{Shared, pattern};
+use crate::workload::{OPERATION, Shared, pattern};
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use std::fs;

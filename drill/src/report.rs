@@ -1,13 +1,16 @@
 //! Drill reports as text, JSON and self-contained HTML.
 
-use crate::drill::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Settings, UPGRADE, failovers};
 use crate::history::Operation;
 use crate::model::{Answer, Op};
-use crate::scenario::Scenario;
+use crate::scenario::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Scenario, UPGRADE};
+use crate::settings::Settings;
 use crate::workload::Shared;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
+
+/// Acknowledgments this soon after a fault may come from the old leader.
+const ECHO_NS: u64 = 10_000_000;
 
 /// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,6 +129,23 @@ struct Dot {
 #[expect(clippy::cast_precision_loss, reason = "drill durations fit in an f64")]
 fn ms(ns: u64) -> f64 {
     (ns / 1_000) as f64 / 1_000.0
+}
+
+/// For each leader fault: its start and the time to the next acknowledged write, in ns.
+pub fn failovers(history: &[Operation<Op, Answer>], faults: &[Fault]) -> Vec<(u64, Option<u64>)> {
+    let mut acked: Vec<u64> = history
+        .iter()
+        .filter(|o| o.op.writes())
+        .filter_map(|o| o.ended.as_ref().map(|(ns, _)| *ns))
+        .collect();
+    acked.sort_unstable();
+    let hits = faults.iter().filter(|f| f.scenario.hits_leader());
+    hits.map(|fault| {
+        let after = acked.partition_point(|ns| *ns <= fault.done_ns + ECHO_NS);
+        let next = acked.get(after).map(|ns| ns - fault.from_ns);
+        (fault.from_ns, next)
+    })
+    .collect()
 }
 
 impl Report {

@@ -1,6 +1,6 @@
 //! Fault scenarios.
 
-use crate::target::Deed;
+use crate::action::Deed;
 use serde::{Deserialize, Serialize};
 
 /// A type of fault.
@@ -211,3 +211,17 @@ impl Scenario {
         self.deeds().contains(&Deed::Fill)
     }
 }
+
+/// The name of the lineage drill.
+pub const LINEAGE: &str = "lineage";
+/// Its description.
+pub const ABOUT_LINEAGE: &str = "Trace an acknowledged write to its votes or replicas, kill all of them, and read it back from one";
+/// The name of the upgrade drill.
+pub const UPGRADE: &str = "upgrade";
+/// Its description.
+pub const ABOUT_UPGRADE: &str =
+    "Upgrade one node at a time to another binary (--to), roll back, upgrade again and finish";
+/// The name of the kill-partition drill.
+pub const KILL_PARTITION: &str = "kill-partition";
+/// Its description.
+pub const ABOUT_KILL_PARTITION: &str = "Add a partition, and kill a majority of its NameNodes for 5 s while clients work inside and outside it";

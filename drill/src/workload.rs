@@ -1,6 +1,5 @@
 //! Clients that run random operations and record their history.
 
-use crate::drill::OPERATION;
 use crate::history::{Operation, Recorder};
 use crate::log::{Appender, Log};
 use crate::model::{Answer, Op};
@@ -13,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+/// Timeout for one client operation. It exceeds the recovery timeout.
+pub const OPERATION: Duration = Duration::from_secs(90);
 /// Clients switch to new directories at this interval, which keeps each history short enough to check.
 const EPOCH: Duration = Duration::from_secs(5);
 /// Directories of one epoch.

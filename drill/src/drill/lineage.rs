@@ -4,11 +4,11 @@
 //! smallest fault sets that could undo it are therefore its voters, and the holders of each block. A round kills such
 //! a set and restarts one member, whose disk alone must then preserve the write.
 
-use super::{Chaos, OPERATION};
+use super::chaos::Chaos;
 use crate::report::{Fault, Loss};
 use crate::scenario::Scenario;
 use crate::target::{Deed, Target};
-use crate::workload::pattern;
+use crate::workload::{OPERATION, pattern};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, Ino};
 use std::collections::{BTreeMap, BTreeSet};

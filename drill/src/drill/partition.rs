@@ -1,10 +1,11 @@
 //! A partition loses its majority under load. The drill's usual clients work in the root partition and must not notice.
 //! Further clients work in the partition, and must lose nothing.
 
+use super::chaos::Chaos;
 use super::checks::{broken, gather};
-use super::{Boxed, Chaos, Script, Settings, run_told};
-use crate::report::{Fault, Loss, Report};
+use crate::report::{Fault, Loss};
 use crate::scenario::Scenario;
+use crate::settings::Settings;
 use crate::workload::{Habit, Shared, work};
 use anyhow::{Context, Result};
 use boomfs_client::{At, Caller, Client, Config, Ino};
@@ -13,11 +14,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// The name of the drill that [`run_kill_partition`] runs.
-pub const KILL_PARTITION: &str = "kill-partition";
-/// Its description.
-pub const ABOUT_KILL_PARTITION: &str = "Add a partition, and kill a majority of its NameNodes for 5 s while clients work inside and outside it";
-
 /// The top directory of the partition, under the root directory.
 const NAME: &str = "partition";
 const OUTAGE: Duration = Duration::from_secs(5);
@@ -25,24 +21,6 @@ const OUTAGE: Duration = Duration::from_secs(5);
 const CALM: Duration = Duration::from_secs(2);
 /// The deadline of the client that uses both partitions. It is shorter than an outage.
 const PROBE: Duration = Duration::from_secs(4);
-
-/// Like [`run`](super::run), but instead of following `settings.course`, takes a partition down `rounds` times.
-///
-/// # Errors
-/// As for [`run`](super::run). The drill must start its own cluster.
-pub fn run_kill_partition<'a>(
-    settings: &'a Settings,
-    rounds: u32,
-    tell: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_told(
-        settings,
-        Script::KillPartition(rounds),
-        Box::new(tell),
-        Box::pin(stop),
-    )
-}
 
 /// Stops the partition's clients if the drill ends early.
 struct Clients(Vec<JoinHandle<Result<()>>>);

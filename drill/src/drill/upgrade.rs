@@ -1,19 +1,14 @@
 //! A rolling upgrade under load: to a new binary, back, forward again, and `boomfs upgrade finish`.
 
-use super::{Boxed, Chaos, Script, Settings, run_told};
+use super::chaos::Chaos;
 use crate::cluster::Cluster;
-use crate::report::{Fault, Report};
+use crate::report::Fault;
 use crate::scenario::Scenario;
+use crate::settings::Settings;
 use crate::target::{Deed, Target};
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
-
-/// The name of the drill that [`run_upgrade`] runs.
-pub const UPGRADE: &str = "upgrade";
-/// Its description.
-pub const ABOUT_UPGRADE: &str =
-    "Upgrade one node at a time to another binary (--to), roll back, upgrade again and finish";
 
 /// The release to upgrade to.
 #[derive(Clone, Debug)]
@@ -22,24 +17,6 @@ pub struct Upgrade {
     pub binary: PathBuf,
     /// A shell command whose output must change when the upgrade is finished, and not before.
     pub probe: Option<String>,
-}
-
-/// Like [`run`](super::run), but instead of following `settings.course`, upgrades the cluster.
-///
-/// # Errors
-/// As for [`run`](super::run), or the cluster does not behave as `docs/UPGRADES.md` says.
-pub fn run_upgrade<'a>(
-    settings: &'a Settings,
-    upgrade: &'a Upgrade,
-    tell: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_told(
-        settings,
-        Script::Upgrade(upgrade),
-        Box::new(tell),
-        Box::pin(stop),
-    )
 }
 
 impl Upgrade {
