@@ -1,5 +1,8 @@
 //! Credential files on the real filesystem.
 
+#[doc(hidden)]
+pub use default_dir as folder;
+
 use crate::trust::Credentials;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,7 +18,7 @@ pub const AUTHORITY: &str = "authority.pem";
 
 /// The user's credential directory, with one file per cluster: `$XDG_CONFIG_HOME/boomfs` or `~/.config/boomfs`.
 #[must_use]
-pub fn folder() -> PathBuf {
+pub fn default_dir() -> PathBuf {
     let named = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let config = named("XDG_CONFIG_HOME").map(PathBuf::from);
     // HOME may be unset during boot; assume root.
@@ -46,11 +49,11 @@ pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
 /// # Errors
 /// It cannot be read.
 #[doc(hidden)]
-pub fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let items = match fs::read_dir(folder) {
+pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let items = match fs::read_dir(dir) {
         Ok(items) => items,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(e) => return Err(named(folder)(e)),
+        Err(e) => return Err(named(dir)(e)),
     };
     let mut paths = Vec::new();
     for item in items {
@@ -67,8 +70,8 @@ pub fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_all(folder: &Path) -> io::Result<Vec<Credentials>> {
-    let all: io::Result<Vec<_>> = files(folder)?.iter().map(|path| read(path)).collect();
+pub fn read_all(dir: &Path) -> io::Result<Vec<Credentials>> {
+    let all: io::Result<Vec<_>> = files(dir)?.iter().map(|path| read(path)).collect();
     Ok(all?.into_iter().flatten().collect())
 }
 
@@ -83,9 +86,9 @@ pub fn prepare(path: &Path) -> io::Result<()> {
 
 /// A temporary file next to `path`, readable only by its owner.
 fn temporary(path: &Path) -> io::Result<NamedTempFile> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    fs::create_dir_all(folder)?;
-    Builder::new().suffix(".pem.tmp").tempfile_in(folder)
+    let dir = path.parent().unwrap_or(Path::new("."));
+    fs::create_dir_all(dir)?;
+    Builder::new().suffix(".pem.tmp").tempfile_in(dir)
 }
 
 /// Atomically writes a file that only its owner can read, creating its directory if necessary.

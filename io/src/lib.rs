@@ -10,22 +10,22 @@
 #[doc(hidden)]
 pub mod address;
 mod file;
+mod handshake;
 pub mod keyring;
-mod meet;
+#[doc(hidden)]
+pub mod mac;
 mod net;
 mod node;
 mod real;
-#[doc(hidden)]
-pub mod seal;
 mod shares;
 mod shortage;
 #[doc(hidden)]
 pub mod sim;
-mod strangers;
 mod task;
 #[doc(hidden)]
 pub mod text;
 pub mod trust;
+mod unauthenticated;
 #[doc(hidden)]
 pub mod watch;
 
@@ -33,10 +33,13 @@ pub use node::Io;
 #[doc(hidden)]
 pub use {
     file::{DirItem, File, LockGuard, Open, Space},
-    net::{Listener, Met, ReadHalf, Stream, WriteHalf},
+    mac as seal,
+    net::PeerAuth as Met,
+    net::{Listener, PeerAuth, ReadHalf, Stream, WriteHalf},
     node::Elapsed,
     shares::{Share, Shares},
     shortage::{is_full, is_shortage, shortage_errno},
-    strangers::{Place, Strangers},
     task::{Boxed, boxed, spawn},
+    unauthenticated::{ConnectionSlot as Place, UnauthenticatedSlots as Strangers},
+    unauthenticated::{ConnectionSlot, UnauthenticatedSlots},
 };

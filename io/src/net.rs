@@ -1,6 +1,6 @@
 //! The socket interface of the real and simulated backends.
 
-use crate::trust::{Badge, Fingerprint, fingerprint};
+use crate::trust::{Fingerprint, Principal, fingerprint};
 use crate::{real, sim};
 use std::io;
 use std::pin::Pin;
@@ -62,7 +62,7 @@ impl Listener {
 
 /// The authentication state of a connection's peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Met {
+pub enum PeerAuth {
     /// Authentication is disabled on this side.
     Anybody,
     /// The peer uses plaintext although this side requires TLS.
@@ -70,15 +70,15 @@ pub enum Met {
     /// The peer uses TLS but presented no certificate.
     Stranger,
     /// The peer authenticated as this principal.
-    Known(Badge),
+    Known(Principal),
 }
 
-impl Met {
+impl PeerAuth {
     /// The peer's principal, if it authenticated.
     #[must_use]
-    pub fn badge(&self) -> Option<&Badge> {
+    pub fn badge(&self) -> Option<&Principal> {
         match self {
-            Met::Known(badge) => Some(badge),
+            PeerAuth::Known(badge) => Some(badge),
             _ => None,
         }
     }
@@ -88,26 +88,26 @@ impl Met {
 #[derive(Debug)]
 pub struct Stream {
     inner: StreamInner,
-    met: Met,
+    met: PeerAuth,
 }
 
 #[derive(Debug)]
 pub(crate) enum StreamInner {
     Real(TcpStream),
-    Secret(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<TcpStream>>),
     Sim(sim::SimStream),
 }
 
 impl Stream {
     pub(crate) fn real(stream: TcpStream) -> Stream {
-        Stream::new(StreamInner::Real(stream), Met::Anybody)
+        Stream::new(StreamInner::Real(stream), PeerAuth::Anybody)
     }
 
     pub(crate) fn sim(stream: sim::SimStream) -> Stream {
-        Stream::new(StreamInner::Sim(stream), Met::Anybody)
+        Stream::new(StreamInner::Sim(stream), PeerAuth::Anybody)
     }
 
-    pub(crate) fn new(inner: StreamInner, met: Met) -> Stream {
+    pub(crate) fn new(inner: StreamInner, met: PeerAuth) -> Stream {
         Stream { inner, met }
     }
 
@@ -118,7 +118,7 @@ impl Stream {
     /// The fingerprint of the CA that issued the peer's certificate.
     #[must_use]
     pub fn authority(&self) -> Option<Fingerprint> {
-        let StreamInner::Secret(stream) = &self.inner else {
+        let StreamInner::Tls(stream) = &self.inner else {
             return None;
         };
         let (_, session) = stream.get_ref();
@@ -127,7 +127,7 @@ impl Stream {
 
     /// The peer's authentication state.
     #[must_use]
-    pub fn met(&self) -> &Met {
+    pub fn met(&self) -> &PeerAuth {
         &self.met
     }
 
@@ -139,12 +139,9 @@ impl Stream {
                 let (r, w) = s.into_split();
                 (ReadHalf(ReadInner::Real(r)), WriteHalf(WriteInner::Real(w)))
             }
-            StreamInner::Secret(s) => {
+            StreamInner::Tls(s) => {
                 let (r, w) = tokio::io::split(s);
-                (
-                    ReadHalf(ReadInner::Secret(r)),
-                    WriteHalf(WriteInner::Secret(w)),
-                )
+                (ReadHalf(ReadInner::Tls(r)), WriteHalf(WriteInner::Tls(w)))
             }
             StreamInner::Sim(s) => {
                 let (r, w) = s.into_split();
@@ -163,7 +160,7 @@ impl Stream {
         let ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         let tcp = match &self.inner {
             StreamInner::Real(s) => s,
-            StreamInner::Secret(s) => s.get_ref().0,
+            StreamInner::Tls(s) => s.get_ref().0,
             StreamInner::Sim(_) => return Ok(()),
         };
         Ok(rustix::net::sockopt::set_tcp_user_timeout(tcp, ms)?)
@@ -187,7 +184,7 @@ impl Stream {
     pub fn peer_addr(&self) -> String {
         let tcp = match &self.inner {
             StreamInner::Real(s) => s,
-            StreamInner::Secret(s) => s.get_ref().0,
+            StreamInner::Tls(s) => s.get_ref().0,
             StreamInner::Sim(s) => return s.peer_addr(),
         };
         tcp.peer_addr().map(|a| a.to_string()).unwrap_or_default()
@@ -201,7 +198,7 @@ pub struct ReadHalf(ReadInner);
 #[derive(Debug)]
 enum ReadInner {
     Real(OwnedReadHalf),
-    Secret(tokio::io::ReadHalf<Box<TlsStream<TcpStream>>>),
+    Tls(tokio::io::ReadHalf<Box<TlsStream<TcpStream>>>),
     Sim(sim::SimRead),
 }
 
@@ -212,7 +209,7 @@ pub struct WriteHalf(WriteInner);
 #[derive(Debug)]
 enum WriteInner {
     Real(OwnedWriteHalf),
-    Secret(tokio::io::WriteHalf<Box<TlsStream<TcpStream>>>),
+    Tls(tokio::io::WriteHalf<Box<TlsStream<TcpStream>>>),
     Sim(sim::SimWrite),
 }
 
@@ -233,7 +230,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().inner {
             StreamInner::Real(s) => Pin::new(s).poll_read(cx, buf),
-            StreamInner::Secret(s) => ended(Pin::new(s).poll_read(cx, buf)),
+            StreamInner::Tls(s) => ended(Pin::new(s).poll_read(cx, buf)),
             StreamInner::Sim(s) => Pin::new(s.read_half()).poll_read(cx, buf),
         }
     }
@@ -247,7 +244,7 @@ impl AsyncRead for ReadHalf {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             ReadInner::Real(s) => Pin::new(s).poll_read(cx, buf),
-            ReadInner::Secret(s) => ended(Pin::new(s).poll_read(cx, buf)),
+            ReadInner::Tls(s) => ended(Pin::new(s).poll_read(cx, buf)),
             ReadInner::Sim(s) => Pin::new(s).poll_read(cx, buf),
         }
     }
@@ -261,7 +258,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().inner {
             StreamInner::Real(s) => Pin::new(s).poll_write(cx, buf),
-            StreamInner::Secret(s) => Pin::new(s).poll_write(cx, buf),
+            StreamInner::Tls(s) => Pin::new(s).poll_write(cx, buf),
             StreamInner::Sim(s) => Pin::new(s.write_half()).poll_write(cx, buf),
         }
     }
@@ -269,7 +266,7 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().inner {
             StreamInner::Real(s) => Pin::new(s).poll_flush(cx),
-            StreamInner::Secret(s) => Pin::new(s).poll_flush(cx),
+            StreamInner::Tls(s) => Pin::new(s).poll_flush(cx),
             StreamInner::Sim(s) => Pin::new(s.write_half()).poll_flush(cx),
         }
     }
@@ -277,7 +274,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().inner {
             StreamInner::Real(s) => Pin::new(s).poll_shutdown(cx),
-            StreamInner::Secret(s) => Pin::new(s).poll_shutdown(cx),
+            StreamInner::Tls(s) => Pin::new(s).poll_shutdown(cx),
             StreamInner::Sim(s) => Pin::new(s.write_half()).poll_shutdown(cx),
         }
     }
@@ -291,7 +288,7 @@ impl AsyncWrite for WriteHalf {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             WriteInner::Real(s) => Pin::new(s).poll_write(cx, buf),
-            WriteInner::Secret(s) => Pin::new(s).poll_write(cx, buf),
+            WriteInner::Tls(s) => Pin::new(s).poll_write(cx, buf),
             WriteInner::Sim(s) => Pin::new(s).poll_write(cx, buf),
         }
     }
@@ -315,7 +312,7 @@ impl AsyncWrite for WriteHalf {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             WriteInner::Real(s) => Pin::new(s).poll_flush(cx),
-            WriteInner::Secret(s) => Pin::new(s).poll_flush(cx),
+            WriteInner::Tls(s) => Pin::new(s).poll_flush(cx),
             WriteInner::Sim(s) => Pin::new(s).poll_flush(cx),
         }
     }
@@ -323,7 +320,7 @@ impl AsyncWrite for WriteHalf {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             WriteInner::Real(s) => Pin::new(s).poll_shutdown(cx),
-            WriteInner::Secret(s) => Pin::new(s).poll_shutdown(cx),
+            WriteInner::Tls(s) => Pin::new(s).poll_shutdown(cx),
             WriteInner::Sim(s) => Pin::new(s).poll_shutdown(cx),
         }
     }

@@ -5,7 +5,7 @@ use crate::net::{Listener, Stream};
 use crate::shortage::{self, RETRY_PAUSE, is_full, is_shortage};
 use crate::task::boxed;
 use crate::trust::{self, Keys};
-use crate::{meet, real, sim};
+use crate::{handshake, real, sim};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Io {
 
     /// This process's principals, one per cluster.
     #[must_use]
-    pub fn badges(&self) -> Vec<trust::Badge> {
+    pub fn badges(&self) -> Vec<trust::Principal> {
         let held = self.keys.as_ref().map(|keys| keys.held());
         let badges = held.iter().flat_map(|held| &held.badges);
         badges.filter_map(|(_, badge)| badge.clone()).collect()
@@ -195,19 +195,19 @@ impl Io {
         }
     }
 
-    /// Connects to `host:port` with `TCP_NODELAY`. The peer must have the role `part`, such as "namenode".
+    /// Connects to `host:port` with `TCP_NODELAY`. The peer must have the role `role`, such as "namenode".
     ///
     /// # Errors
     /// `ConnectionRefused`, `TimedOut`, `PermissionDenied` if authentication fails on either side, or another network
     /// error. The message includes the address.
-    pub async fn connect(&self, addr: &str, part: &str, deadline: Duration) -> io::Result<Stream> {
+    pub async fn connect(&self, addr: &str, role: &str, deadline: Duration) -> io::Result<Stream> {
         let connecting = async {
             let stream = match &self.inner {
                 Inner::Real(_) => real::connect(addr).await.map(Stream::real),
                 Inner::Sim(node) => node.connect(addr).await.map(Stream::sim),
             }?;
             match &self.keys {
-                Some(keys) => meet::ask(stream, keys, part).await,
+                Some(keys) => handshake::connect(stream, keys, role).await,
                 None => Ok(stream),
             }
         };
@@ -222,7 +222,10 @@ impl Io {
     /// `TimedOut`, or `PermissionDenied` for an untrusted certificate.
     pub async fn greet(&self, stream: Stream, deadline: Duration) -> io::Result<Stream> {
         match &self.keys {
-            Some(keys) => self.timeout(deadline, meet::answer(stream, keys)).await?,
+            Some(keys) => {
+                self.timeout(deadline, handshake::accept(stream, keys))
+                    .await?
+            }
             None => Ok(stream),
         }
     }

@@ -8,47 +8,47 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Clone, Debug)]
 pub struct Shares<K> {
     taken: Arc<Mutex<HashMap<K, usize>>>,
-    most: usize,
+    max: usize,
 }
 
 /// One unit, released on drop.
 #[derive(Debug)]
 pub struct Share<K: Eq + Hash> {
     of: Shares<K>,
-    who: K,
+    owner: K,
 }
 
 impl<K: Clone + Eq + Hash> Shares<K> {
-    /// Allows `most` units per owner, and at least one.
+    /// Allows `max` units per owner, and at least one.
     #[must_use]
-    pub fn new(most: usize) -> Shares<K> {
+    pub fn new(max: usize) -> Shares<K> {
         Shares {
             taken: Arc::default(),
-            most: most.max(1),
+            max: max.max(1),
         }
     }
 
     /// Takes a unit, or returns `None` if the owner is at its limit.
     #[must_use]
-    pub fn take(&self, who: K) -> Option<Share<K>> {
+    pub fn take(&self, owner: K) -> Option<Share<K>> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        let has = taken.entry(who.clone()).or_default();
-        if *has >= self.most {
+        let has = taken.entry(owner.clone()).or_default();
+        if *has >= self.max {
             return None;
         }
         *has += 1;
         let of = self.clone();
-        Some(Share { of, who })
+        Some(Share { of, owner })
     }
 }
 
 impl<K: Eq + Hash> Drop for Share<K> {
     fn drop(&mut self) {
         let mut taken = self.of.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(has) = taken.get_mut(&self.who) {
+        if let Some(has) = taken.get_mut(&self.owner) {
             *has -= 1;
             if *has == 0 {
-                taken.remove(&self.who);
+                taken.remove(&self.owner);
             }
         }
     }
@@ -60,7 +60,7 @@ mod tests {
 
     /// T9.
     #[test]
-    fn nobody_takes_the_share_of_others() {
+    fn each_owner_has_its_own_limit() {
         let shares = Shares::new(2);
         let (one, two) = (shares.take("a"), shares.take("a"));
         assert!(one.is_some() && two.is_some() && shares.take("a").is_none());

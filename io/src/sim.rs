@@ -81,7 +81,7 @@ struct State {
 }
 
 struct NodeState {
-    life: u64,
+    incarnation: u64,
     /// Randomness for the node's programs.
     random: StdRng,
     /// Randomness for the node's disk.
@@ -129,7 +129,7 @@ impl NodeState {
         let of_name = u64::from(crc32c::crc32c(name.as_bytes()));
         let stream = |n: u64| StdRng::seed_from_u64(seed ^ (of_name << 8 | n).rotate_left(20));
         NodeState {
-            life: 1,
+            incarnation: 1,
             random: stream(1),
             chance: stream(2),
             disk: Disk::new(CAPACITY),
@@ -155,12 +155,12 @@ impl Shared {
 pub(crate) struct Node {
     shared: Arc<Shared>,
     name: Arc<str>,
-    life: u64,
+    incarnation: u64,
 }
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Node({}, life {})", self.name, self.life)
+        write!(f, "Node({}, life {})", self.name, self.incarnation)
     }
 }
 
@@ -168,7 +168,7 @@ impl Node {
     /// Accesses the world unless this incarnation has crashed.
     fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut state = self.shared.lock();
-        if state.node(&self.name).life == self.life {
+        if state.node(&self.name).incarnation == self.incarnation {
             Some(act(&mut state))
         } else {
             None
@@ -179,7 +179,7 @@ impl Node {
     fn poll_with<T>(&self, cx: &Context<'_>, act: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut state = self.shared.lock();
         let node = state.node(&self.name);
-        if node.life != self.life {
+        if node.incarnation != self.incarnation {
             return None;
         }
         if node.paused {

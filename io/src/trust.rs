@@ -1,6 +1,6 @@
 //! Certificates and TLS configuration.
 //!
-//! Each cluster has its own CA. It issues certificates that name a [`Badge`]: a role, such as "datanode", and an ID.
+//! Each cluster has its own CA. It issues certificates that name a [`Principal`]: a role, such as "datanode", and an ID.
 //! An [`Io`](crate::Io) with [`Keys`] uses TLS 1.3 on all connections, and the connecting side specifies the role that
 //! it expects. Simulated nodes exchange the same information in plaintext.
 
@@ -8,7 +8,9 @@ mod authority;
 mod validity;
 
 #[doc(hidden)]
-pub use authority::{Authority, LIFE, issue_time_ns};
+pub use authority::{Authority, CERTIFICATE_LIFETIME, CERTIFICATE_LIFETIME as LIFE, issue_time_ns};
+#[doc(hidden)]
+pub use {Principal as Badge, PrivateKey as Secret};
 
 use pem::Pem;
 use rcgen::{KeyPair, PKCS_ED25519};
@@ -38,38 +40,38 @@ const DOMAIN: &str = "boomfs";
 /// The truncated SHA-256 of a CA certificate, by which a joining peer recognizes the cluster.
 pub type Fingerprint = [u8; 16];
 
-fn wrong(what: &str, why: &dyn fmt::Display) -> io::Error {
+fn invalid_data(what: &str, why: &dyn fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {why}"))
 }
 
 /// The principal that a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Badge {
+pub struct Principal {
     /// The role, such as "namenode" or "datanode".
     pub part: String,
     /// The certificate ID.
     pub number: u64,
 }
 
-impl Badge {
+impl Principal {
     /// The name in the certificate.
     fn name(&self) -> String {
         format!("{:016x}.{}", self.number, domain(&self.part))
     }
 
-    fn parse(name: &str) -> Option<Badge> {
+    fn parse(name: &str) -> Option<Principal> {
         let (number, rest) = name.split_once('.')?;
         let (part, domain) = rest.split_once('.')?;
         let number = u64::from_str_radix(number, 16).ok()?;
-        (domain == DOMAIN).then(|| Badge {
+        (domain == DOMAIN).then(|| Principal {
             part: part.to_owned(),
             number,
         })
     }
 
-    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Badge> {
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Principal> {
         let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-        certificate.valid_dns_names().find_map(Badge::parse)
+        certificate.valid_dns_names().find_map(Principal::parse)
     }
 }
 
@@ -80,12 +82,14 @@ fn domain(part: &str) -> String {
 
 /// A private key for a certificate request.
 #[doc(hidden)]
-pub struct Secret(KeyPair);
+pub struct PrivateKey(KeyPair);
 
-impl Secret {
-    fn read(document: &[u8]) -> io::Result<Secret> {
+impl PrivateKey {
+    fn read(document: &[u8]) -> io::Result<PrivateKey> {
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&document.into(), &PKCS_ED25519);
-        Ok(Secret(key.map_err(|e| wrong("invalid private key", &e))?))
+        Ok(PrivateKey(
+            key.map_err(|e| invalid_data("invalid private key", &e))?,
+        ))
     }
 
     /// The public key.
@@ -137,12 +141,12 @@ fn pem_blocks(bytes: &[u8]) -> Result<Vec<Pem>, pem::PemError> {
     crate::text::decode(bytes).map_or_else(|_| pem::parse_many(bytes), pem::parse_many)
 }
 
-fn take_apart(blocks: &[Pem]) -> io::Result<(Secret, Vec<CertificateDer<'static>>)> {
+fn split_key_and_chain(blocks: &[Pem]) -> io::Result<(PrivateKey, Vec<CertificateDer<'static>>)> {
     let key = blocks.iter().find(|block| block.tag() == KEY);
-    let key = key.ok_or_else(|| wrong("invalid credentials", &"no private key found"))?;
+    let key = key.ok_or_else(|| invalid_data("invalid credentials", &"no private key found"))?;
     let certificates = blocks.iter().filter(|block| block.tag() == CERTIFICATE);
     let certificates = certificates.map(|block| CertificateDer::from(block.contents().to_vec()));
-    Ok((Secret::read(key.contents())?, certificates.collect()))
+    Ok((PrivateKey::read(key.contents())?, certificates.collect()))
 }
 
 /// A certificate, its private key and the CA certificate.
@@ -150,7 +154,7 @@ fn take_apart(blocks: &[Pem]) -> io::Result<(Secret, Vec<CertificateDer<'static>
 pub struct Credentials {
     key: Arc<CertifiedKey>,
     authority: CertificateDer<'static>,
-    badge: Badge,
+    badge: Principal,
     text: String,
 }
 
@@ -166,7 +170,7 @@ impl Credentials {
     /// # Errors
     /// The certificate is malformed or does not match the key.
     #[doc(hidden)]
-    pub fn new(secret: &Secret, certificate: &str) -> io::Result<Credentials> {
+    pub fn new(secret: &PrivateKey, certificate: &str) -> io::Result<Credentials> {
         Credentials::from_pem((pem::encode(&secret.pem()) + certificate).as_bytes())
     }
 
@@ -175,16 +179,16 @@ impl Credentials {
     /// # Errors
     /// The key or a certificate is missing or malformed.
     pub fn from_pem(text: &[u8]) -> io::Result<Credentials> {
-        let no = |e: &dyn fmt::Display| wrong("invalid credentials", e);
+        let no = |e: &dyn fmt::Display| invalid_data("invalid credentials", e);
         let blocks = pem_blocks(text).map_err(|e| no(&e))?;
-        let (secret, chain) = take_apart(&blocks)?;
+        let (secret, chain) = split_key_and_chain(&blocks)?;
         let [own, authority] = chain.as_slice() else {
             return Err(no(
                 &"expected one certificate followed by the CA certificate",
             ));
         };
         let badge =
-            Badge::of(own).ok_or_else(|| no(&"the certificate has no boomfs role and ID"))?;
+            Principal::of(own).ok_or_else(|| no(&"the certificate has no boomfs role and ID"))?;
         let authority = authority.clone();
         let document = PrivatePkcs8KeyDer::from(secret.0.serialized_der().to_vec());
         let key = CertifiedKey::from_der(chain, document.into(), &default_provider());
@@ -204,7 +208,7 @@ impl Credentials {
 
     /// The certificate's principal.
     #[must_use]
-    pub fn badge(&self) -> &Badge {
+    pub fn badge(&self) -> &Principal {
         &self.badge
     }
 
@@ -219,9 +223,9 @@ impl Credentials {
     /// # Errors
     /// The certificate is malformed, or was not signed by its authority.
     pub fn expiry(&self) -> io::Result<Duration> {
-        let no = |e: webpki::Error| wrong("invalid credentials", &e);
+        let no = |e: webpki::Error| invalid_data("invalid credentials", &e);
         let own = self.key.end_entity_cert();
-        let own = own.map_err(|e| wrong("invalid credentials", &e))?;
+        let own = own.map_err(|e| invalid_data("invalid credentials", &e))?;
         let certificate = webpki::EndEntityCert::try_from(own).map_err(no)?;
         let authority = webpki::anchor_from_trusted_cert(&self.authority).map_err(no)?;
         let authorities = [authority];
@@ -244,16 +248,16 @@ impl Credentials {
     fn roots(&self) -> io::Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         let added = roots.add(self.authority.clone());
-        added.map_err(|e| wrong("invalid CA certificate", &e))?;
+        added.map_err(|e| invalid_data("invalid CA certificate", &e))?;
         Ok(roots)
     }
 }
 
 /// Selects the client certificate whose CA the server requests.
 #[derive(Debug)]
-struct Choice(Vec<(Vec<u8>, Arc<CertifiedKey>)>);
+struct ClientCertResolver(Vec<(Vec<u8>, Arc<CertifiedKey>)>);
 
-impl ResolvesClientCert for Choice {
+impl ResolvesClientCert for ClientCertResolver {
     fn resolve(&self, asked: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let fits = |(authority, _): &&(Vec<u8>, _)| asked.contains(&authority.as_slice());
         self.0.iter().find(fits).map(|(_, key)| Arc::clone(key))
@@ -266,12 +270,12 @@ impl ResolvesClientCert for Choice {
 
 /// Trusts a CA by its fingerprint, which is all that a joining peer knows.
 #[derive(Debug)]
-struct Known {
+struct PinnedCaVerifier {
     authority: Fingerprint,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Known {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -322,24 +326,24 @@ impl ServerCertVerifier for Known {
 
 /// A process's credentials and trust roots. They can be replaced while in use.
 #[derive(Debug)]
-pub struct Keys(Mutex<Arc<Held>>);
+pub struct Keys(Mutex<Arc<KeySnapshot>>);
 
 /// A snapshot of [`Keys`].
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct KeySnapshot {
     pub(crate) client: Arc<ClientConfig>,
     /// Uses the first credentials.
     pub(crate) server: Option<Arc<ServerConfig>>,
     /// Principals by CA fingerprint.
-    pub(crate) badges: Vec<(Fingerprint, Option<Badge>)>,
+    pub(crate) badges: Vec<(Fingerprint, Option<Principal>)>,
 }
 
 impl Keys {
-    fn of(held: Held) -> Keys {
+    fn of(held: KeySnapshot) -> Keys {
         Keys(Mutex::new(Arc::new(held)))
     }
 
-    pub(crate) fn held(&self) -> Arc<Held> {
+    pub(crate) fn held(&self) -> Arc<KeySnapshot> {
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -348,7 +352,7 @@ impl Keys {
     /// # Errors
     /// A CA certificate is invalid.
     pub fn new(all: &[Credentials]) -> io::Result<Keys> {
-        Held::new(all).map(Keys::of)
+        KeySnapshot::new(all).map(Keys::of)
     }
 
     /// Replaces the credentials for future connections.
@@ -356,7 +360,7 @@ impl Keys {
     /// # Errors
     /// A CA certificate is invalid.
     pub fn replace(&self, all: &[Credentials]) -> io::Result<()> {
-        let held = Arc::new(Held::new(all)?);
+        let held = Arc::new(KeySnapshot::new(all)?);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = held;
         Ok(())
     }
@@ -367,14 +371,14 @@ impl Keys {
     /// The crypto provider does not support TLS 1.3.
     #[doc(hidden)]
     pub fn newcomer(authority: Fingerprint) -> io::Result<Keys> {
-        Held::newcomer(authority).map(Keys::of)
+        KeySnapshot::newcomer(authority).map(Keys::of)
     }
 }
 
-impl Held {
-    fn new(all: &[Credentials]) -> io::Result<Held> {
+impl KeySnapshot {
+    fn new(all: &[Credentials]) -> io::Result<KeySnapshot> {
         let provider = Arc::new(default_provider());
-        let versions = |e| wrong("cannot enable TLS 1.3", &e);
+        let versions = |e| invalid_data("cannot enable TLS 1.3", &e);
         let (mut believed, mut choice) = (RootCertStore::empty(), Vec::new());
         for credentials in all {
             let roots = credentials.roots()?;
@@ -388,13 +392,13 @@ impl Held {
             .with_protocol_versions(&[&TLS13])
             .map_err(versions)?
             .with_root_certificates(Arc::clone(&believed))
-            .with_client_cert_resolver(Arc::new(Choice(choice)));
+            .with_client_cert_resolver(Arc::new(ClientCertResolver(choice)));
         if !believed.is_empty() {
             let servers =
                 WebPkiServerVerifier::builder_with_provider(believed, Arc::clone(&provider));
             let servers = servers
                 .build()
-                .map_err(|e| wrong("invalid CA certificate", &e))?;
+                .map_err(|e| invalid_data("invalid CA certificate", &e))?;
             client
                 .dangerous()
                 .set_certificate_verifier(Arc::new(AnyStartDate(servers)));
@@ -407,7 +411,7 @@ impl Held {
                     WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
                         .allow_unauthenticated()
                         .build()
-                        .map_err(|e| wrong("invalid CA certificate", &e))?;
+                        .map_err(|e| invalid_data("invalid CA certificate", &e))?;
                 let config = ServerConfig::builder_with_provider(provider)
                     .with_protocol_versions(&[&TLS13])
                     .map_err(versions)?
@@ -421,26 +425,26 @@ impl Held {
         let badges = all
             .iter()
             .map(|one| (fingerprint(&one.authority), Some(one.badge.clone())));
-        Ok(Held {
+        Ok(KeySnapshot {
             client: Arc::new(client),
             server,
             badges: badges.collect(),
         })
     }
 
-    fn newcomer(authority: Fingerprint) -> io::Result<Held> {
+    fn newcomer(authority: Fingerprint) -> io::Result<KeySnapshot> {
         let provider = Arc::new(default_provider());
-        let known = Known {
+        let known = PinnedCaVerifier {
             authority,
             provider: Arc::clone(&provider),
         };
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(|e| wrong("cannot enable TLS 1.3", &e))?
+            .map_err(|e| invalid_data("cannot enable TLS 1.3", &e))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyStartDate(Arc::new(known))))
             .with_no_client_auth();
-        Ok(Held {
+        Ok(KeySnapshot {
             client: Arc::new(client),
             server: None,
             badges: vec![(authority, None)],
@@ -450,5 +454,5 @@ impl Held {
 
 pub(crate) fn server_name(part: &str) -> io::Result<ServerName<'static>> {
     let name = ServerName::try_from(domain(part));
-    name.map_err(|e| wrong(&format!("invalid role {part:?}"), &e))
+    name.map_err(|e| invalid_data(&format!("invalid role {part:?}"), &e))
 }

@@ -187,7 +187,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn those_who_wait_wake_in_their_order() {
+    fn waiters_wake_in_arrival_order() {
         let world = World::new(1);
         world.run(async {
             let io = world.node("a");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_seen_once_and_the_end_is_said() {
+    fn change_is_seen_once_and_close_is_reported() {
         let world = World::new(1);
         world.run(async {
             let (sender, mut receiver) = channel(1);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_began_before_the_change_ends_with_it() {
+    fn change_wakes_a_pending_wait() {
         let world = World::new(1);
         world.run(async {
             let io = world.node("a");

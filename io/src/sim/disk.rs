@@ -47,7 +47,7 @@ struct Image {
 
 impl Image {
     /// Sets the length and returns the changed pages.
-    fn cut(&mut self, len: u64) -> Vec<u64> {
+    fn truncate(&mut self, len: u64) -> Vec<u64> {
         let gone: Vec<u64> = self.pages.range(pages_of(len)..).map(|(&p, _)| p).collect();
         for page in &gone {
             self.pages.remove(page);
@@ -429,12 +429,12 @@ impl Disk {
                 }
             };
             if let Some(ino) = replaced {
-                self.let_go(ino);
+                self.release(ino);
             }
         }
     }
 
-    fn let_go(&mut self, ino: u64) {
+    fn release(&mut self, ino: u64) {
         if let Some(inode) = self.inodes.get_mut(&ino) {
             inode.held = inode.held.saturating_sub(1);
         }
@@ -546,7 +546,7 @@ impl Disk {
             return fail(Errno::BADF);
         };
         let before = inode.now.pages.len();
-        let changed = inode.now.cut(len);
+        let changed = inode.now.truncate(len);
         inode.dirty.extend(changed);
         let freed = (before - inode.now.pages.len()) as u64;
         self.used = self.used.saturating_sub(freed * PAGE as u64);
@@ -672,7 +672,7 @@ impl Disk {
         self.apply_pending(reached);
         for change in std::mem::take(&mut self.pending) {
             if let Change::Link(_, ino) = change {
-                self.let_go(ino);
+                self.release(ino);
             }
         }
         self.names = self.synced_names.clone();
@@ -685,7 +685,7 @@ impl Disk {
             inode.named = true;
             inode.handles = 0;
             let left = if reachable && unsynced == Unsynced::Random {
-                left_of(inode, rng)
+                after_crash(inode, rng)
             } else {
                 inode.synced.clone()
             };
@@ -708,7 +708,7 @@ impl Disk {
 }
 
 /// A random outcome for a file after a power failure.
-fn left_of(inode: &Inode, rng: &mut StdRng) -> Image {
+fn after_crash(inode: &Inode, rng: &mut StdRng) -> Image {
     match rng.random_range(0..3) {
         0 => return inode.synced.clone(),
         1 => return inode.now.clone(),
@@ -738,7 +738,7 @@ fn left_of(inode: &Inode, rng: &mut StdRng) -> Image {
     } else {
         inode.synced.len
     };
-    left.cut(len);
+    left.truncate(len);
     left
 }
 

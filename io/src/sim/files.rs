@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 /// Normalizes a path: `./a` becomes `a`.
-pub(super) fn place(p: &Path) -> PathBuf {
+pub(super) fn normalize(p: &Path) -> PathBuf {
     p.components()
         .filter(|part| *part != Component::CurDir)
         .collect()
@@ -41,7 +41,7 @@ impl Node {
 
     pub(crate) async fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
         self.file_call("open").await?;
-        let path = place(path);
+        let path = normalize(path);
         self.pause().await;
         let opened = self.act(|state| {
             let opened = state.node(&self.name).disk.open(&path, how);
@@ -61,7 +61,7 @@ impl Node {
 
     pub(crate) async fn create_dir_all(&self, p: &Path) -> io::Result<()> {
         self.file_call("create_dir_all").await?;
-        let p = place(p);
+        let p = normalize(p);
         self.on_disk(
             || format!("mkdir {}", p.display()),
             |disk| disk.create_dir_all(&p),
@@ -72,20 +72,20 @@ impl Node {
     pub(crate) async fn read_dir(&self, p: &Path) -> io::Result<Vec<DirItem>> {
         self.file_call("read_dir").await?;
         self.pause().await;
-        self.act(|state| state.node(&self.name).disk.read_dir(&place(p)))
+        self.act(|state| state.node(&self.name).disk.read_dir(&normalize(p)))
             .await
     }
 
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.file_call("rename").await?;
-        let (from, to) = (place(from), place(to));
+        let (from, to) = (normalize(from), normalize(to));
         let what = || format!("rename {} to {}", from.display(), to.display());
         self.on_disk(what, |disk| disk.rename(&from, &to)).await
     }
 
     pub(crate) async fn remove_file(&self, p: &Path) -> io::Result<()> {
         self.file_call("remove_file").await?;
-        let p = place(p);
+        let p = normalize(p);
         self.on_disk(
             || format!("remove {}", p.display()),
             |disk| disk.remove_file(&p),
@@ -95,7 +95,7 @@ impl Node {
 
     pub(crate) async fn sync_dir(&self, p: &Path) -> io::Result<()> {
         self.file_call("sync_dir").await?;
-        let p = place(p);
+        let p = normalize(p);
         let failed = self.sync_delay().await;
         self.act(|state| {
             let done = if failed {
@@ -128,13 +128,13 @@ impl Node {
     pub(crate) async fn exists(&self, p: &Path) -> io::Result<bool> {
         self.file_call("exists").await?;
         self.pause().await;
-        self.act(|state| Ok(state.node(&self.name).disk.exists(&place(p))))
+        self.act(|state| Ok(state.node(&self.name).disk.exists(&normalize(p))))
             .await
     }
 
     pub(crate) async fn lock(&self, p: &Path) -> io::Result<SimLock> {
         self.file_call("lock").await?;
-        let path = place(p);
+        let path = normalize(p);
         self.on_disk(
             || format!("lock {}", path.display()),
             |disk| disk.lock(&path),
@@ -160,7 +160,7 @@ impl Node {
         self.file_call("space").await?;
         self.act(|state| {
             let disk = &state.node(&self.name).disk;
-            if disk.exists(&place(p)) {
+            if disk.exists(&normalize(p)) {
                 let disk = Space {
                     disk: crc32c::crc32c(self.name.as_bytes()).into(),
                     ..disk.space()

@@ -14,7 +14,7 @@ pub(super) struct Net {
     /// Minimum and maximum, in ms.
     pub(super) latency_ms: (u64, u64),
     /// Partitioned (sender, receiver) pairs.
-    pub(super) cuts: BTreeSet<(String, String)>,
+    pub(super) partitions: BTreeSet<(String, String)>,
     pub(super) listeners: BTreeMap<(Arc<str>, u16), Listening>,
     pub(super) conns: BTreeMap<u64, Conn>,
     pub(super) next_id: u64,
@@ -24,7 +24,7 @@ impl Default for Net {
     fn default() -> Net {
         Net {
             latency_ms: (0, 2),
-            cuts: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             listeners: BTreeMap::new(),
             conns: BTreeMap::new(),
             next_id: 1,
@@ -111,12 +111,14 @@ impl Conn {
 
 impl Net {
     pub(super) fn latency(&self, rng: &mut StdRng) -> Duration {
-        let (least, most) = self.latency_ms;
-        Duration::from_millis(rng.random_range(least..=most))
+        let (min, max) = self.latency_ms;
+        Duration::from_millis(rng.random_range(min..=max))
     }
 
     pub(super) fn gets_through(&self, from: &str, to: &str) -> bool {
-        self.cuts.is_empty() || from == to || !self.cuts.contains(&(from.into(), to.into()))
+        self.partitions.is_empty()
+            || from == to
+            || !self.partitions.contains(&(from.into(), to.into()))
     }
 
     /// Both ways.
@@ -135,9 +137,9 @@ impl Net {
     pub(super) fn cut(&mut self, from: &str, to: &str, on: bool) -> Vec<Waker> {
         let mut wakers = Vec::new();
         if on {
-            self.cuts.insert((from.into(), to.into()));
+            self.partitions.insert((from.into(), to.into()));
         } else {
-            self.cuts.remove(&(from.into(), to.into()));
+            self.partitions.remove(&(from.into(), to.into()));
             self.conns
                 .values_mut()
                 .for_each(|conn| conn.wake(&mut wakers));

@@ -47,11 +47,11 @@ impl World {
     /// The current incarnation of the node with this host name, created on first use.
     #[must_use]
     pub fn node(&self, name: &str) -> Io {
-        let life = self.0.lock().node(name).life;
+        let incarnation = self.0.lock().node(name).incarnation;
         Io::new(Inner::Sim(Node {
             shared: self.0.clone(),
             name: name.into(),
-            life,
+            incarnation,
         }))
     }
 
@@ -116,8 +116,8 @@ impl World {
     }
 
     /// Sets the inclusive range of write latencies on streams (default 0 to 2 ms).
-    pub fn set_latency_ms(&self, least: u64, most: u64) {
-        self.0.lock().net.latency_ms = (least, most.max(least));
+    pub fn set_latency_ms(&self, min: u64, max: u64) {
+        self.0.lock().net.latency_ms = (min, max.max(min));
     }
 
     /// Simulates a power failure in which unsynced writes survive at random ([`Unsynced::Random`]).
@@ -130,7 +130,7 @@ impl World {
         let wakers = {
             let mut state = self.0.lock();
             let node = state.node(name);
-            node.life += 1;
+            node.incarnation += 1;
             node.paused = false;
             let sleepers = std::mem::take(&mut node.sleepers);
             node.disk.crash(unsynced, &mut node.chance);
@@ -214,8 +214,8 @@ impl World {
     }
 
     /// Sets a node's maximum sync latency (default 2 ms).
-    pub fn set_sync_delay_ms(&self, name: &str, most: u64) {
-        self.0.lock().node(name).sync_delay_ms = most;
+    pub fn set_sync_delay_ms(&self, name: &str, max: u64) {
+        self.0.lock().node(name).sync_delay_ms = max;
     }
 
     /// How far a node's wall clock is ahead of the others, nanoseconds.
@@ -261,7 +261,7 @@ impl World {
         state
             .node(name)
             .disk
-            .corrupt(&files::place(path), offset, mask)
+            .corrupt(&files::normalize(path), offset, mask)
     }
 
     /// Makes calls of a node fail, across restarts, until [`World::end_injection`].

@@ -1,9 +1,9 @@
 //! Generating keys and issuing certificates.
 
-use super::{Badge, CERTIFICATE, Credentials, Fingerprint, KEY, Secret};
-use super::{domain, fingerprint, pem_blocks, take_apart, wrong};
+use super::{CERTIFICATE, Credentials, Fingerprint, KEY, Principal, PrivateKey};
+use super::{domain, fingerprint, invalid_data, pem_blocks, split_key_and_chain};
 use crate::Io;
-use crate::seal::SealingKey;
+use crate::mac::MacKey;
 use pem::Pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -19,7 +19,7 @@ const PKCS8: [u8; 16] = [
 ];
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificate lifetime: two years.
-pub const LIFE: Duration = DAY.saturating_mul(730);
+pub const CERTIFICATE_LIFETIME: Duration = DAY.saturating_mul(730);
 
 /// 2026-12-01, a date known to have passed. Advance it with each release.
 const EARLIEST_NS: i64 = 1_796_083_200_000_000_000;
@@ -31,14 +31,14 @@ pub fn issue_time_ns(io: &Io) -> i64 {
     io.now_ns().max(EARLIEST_NS)
 }
 
-impl Secret {
+impl PrivateKey {
     /// Generates a key.
     ///
     /// # Errors
     /// The system's random number generator failed.
-    pub fn new(io: &Io) -> io::Result<Secret> {
+    pub fn new(io: &Io) -> io::Result<PrivateKey> {
         let document = [&PKCS8[..], &io.random_secret()?].concat();
-        Secret::read(&document)
+        PrivateKey::read(&document)
     }
 }
 
@@ -55,9 +55,9 @@ impl Credentials {
 }
 
 /// A raw Ed25519 public key.
-struct Public<'a>(&'a [u8]);
+struct PublicKey<'a>(&'a [u8]);
 
-impl PublicKeyData for Public<'_> {
+impl PublicKeyData for PublicKey<'_> {
     fn der_bytes(&self) -> &[u8] {
         self.0
     }
@@ -81,16 +81,16 @@ impl fmt::Debug for Authority {
 
 /// Parameters of a CA certificate. `number` distinguishes the CAs of different clusters.
 fn authority_params(number: u64) -> io::Result<CertificateParams> {
-    let badge = Badge {
+    let principal = Principal {
         part: "authority".to_owned(),
         number,
     };
-    let params = CertificateParams::new(vec![badge.name()]);
-    let mut params = params.map_err(|e| wrong("invalid CA name", &e))?;
+    let params = CertificateParams::new(vec![principal.name()]);
+    let mut params = params.map_err(|e| invalid_data("invalid CA name", &e))?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params
         .distinguished_name
-        .push(DnType::CommonName, badge.name());
+        .push(DnType::CommonName, principal.name());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params.serial_number = Some(SerialNumber::from(1));
@@ -103,9 +103,10 @@ impl Authority {
     /// # Errors
     /// The system's random number generator failed.
     pub fn found(io: &Io) -> io::Result<Authority> {
-        let (params, key) = (authority_params(io.random_u64())?, Secret::new(io)?.0);
+        let (params, key) = (authority_params(io.random_u64())?, PrivateKey::new(io)?.0);
         let certificate = params.self_signed(&key);
-        let certificate = certificate.map_err(|e| wrong("cannot create the CA certificate", &e))?;
+        let certificate =
+            certificate.map_err(|e| invalid_data("cannot create the CA certificate", &e))?;
         Ok(Authority {
             certificate: certificate.der().clone(),
             issuer: Issuer::new(params, key),
@@ -117,15 +118,15 @@ impl Authority {
     /// # Errors
     /// The key or certificate is missing or malformed.
     pub fn from_pem(text: &[u8]) -> io::Result<Authority> {
-        let no = |e: &dyn fmt::Display| wrong("invalid CA", e);
+        let no = |e: &dyn fmt::Display| invalid_data("invalid CA", e);
         let blocks = pem_blocks(text).map_err(|e| no(&e))?;
-        let (key, certificates) = take_apart(&blocks)?;
+        let (key, certificates) = split_key_and_chain(&blocks)?;
         let certificate = certificates.into_iter().next();
         let certificate = certificate.ok_or_else(|| no(&"no certificate found"))?;
-        let badge = Badge::of(&certificate)
+        let principal = Principal::of(&certificate)
             .ok_or_else(|| no(&"the certificate has no boomfs role and ID"))?;
         Ok(Authority {
-            issuer: Issuer::new(authority_params(badge.number)?, key.0),
+            issuer: Issuer::new(authority_params(principal.number)?, key.0),
             certificate,
         })
     }
@@ -137,37 +138,37 @@ impl Authority {
         pem::encode_many(&[key, Pem::new(CERTIFICATE, &*self.certificate)])
     }
 
-    /// Issues a certificate for a public key, valid for [`LIFE`]. Returns the PEM chain for [`Credentials::new`].
+    /// Issues a certificate for a public key, valid for [`CERTIFICATE_LIFETIME`]. Returns the PEM chain for [`Credentials::new`].
     ///
     /// # Errors
     /// The key or role is invalid.
-    pub fn certify(&self, public: &[u8], badge: &Badge, now_ns: i64) -> io::Result<String> {
-        let no = |e: &dyn fmt::Display| wrong("cannot issue a certificate", e);
+    pub fn certify(&self, public: &[u8], principal: &Principal, now_ns: i64) -> io::Result<String> {
+        let no = |e: &dyn fmt::Display| invalid_data("cannot issue a certificate", e);
         if public.len() != 32 {
             return Err(no(&format!(
                 "the public key must have 32 bytes, not {}",
                 public.len()
             )));
         }
-        let names = vec![domain(&badge.part), badge.name()];
+        let names = vec![domain(&principal.part), principal.name()];
         let mut params = CertificateParams::new(names).map_err(|e| no(&e))?;
         params.distinguished_name = rcgen::DistinguishedName::new();
         params
             .distinguished_name
-            .push(DnType::CommonName, badge.name());
+            .push(DnType::CommonName, principal.name());
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
         let now = Duration::from_nanos(u64::try_from(now_ns).unwrap_or(0));
         // Allow for clock skew.
         params.not_before = epoch + now.saturating_sub(DAY);
-        params.not_after = epoch + now + LIFE;
-        params.serial_number = Some(SerialNumber::from(badge.number));
+        params.not_after = epoch + now + CERTIFICATE_LIFETIME;
+        params.serial_number = Some(SerialNumber::from(principal.number));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         let certificate = params
-            .signed_by(&Public(public), &self.issuer)
+            .signed_by(&PublicKey(public), &self.issuer)
             .map_err(|e| no(&e))?;
         let chain =
             [&**certificate.der(), &*self.certificate].map(|der| Pem::new(CERTIFICATE, der));
@@ -177,18 +178,18 @@ impl Authority {
     /// Generates a key and issues its certificate.
     ///
     /// # Errors
-    /// As [`Authority::certify`] and [`Secret::new`].
-    pub fn credentials(&self, io: &Io, badge: &Badge) -> io::Result<Credentials> {
-        let secret = Secret::new(io)?;
-        let certificate = self.certify(&secret.public(), badge, issue_time_ns(io))?;
+    /// As [`Authority::certify`] and [`PrivateKey::new`].
+    pub fn credentials(&self, io: &Io, principal: &Principal) -> io::Result<Credentials> {
+        let secret = PrivateKey::new(io)?;
+        let certificate = self.certify(&secret.public(), principal, issue_time_ns(io))?;
         Credentials::new(&secret, &certificate)
     }
 
     /// Derives a key for one purpose from the CA's private key.
     #[must_use]
-    pub fn secret_for(&self, purpose: &str) -> SealingKey {
-        let own = SealingKey::new(self.issuer.key().serialized_der());
-        SealingKey::new(&own.derive(purpose.as_bytes()))
+    pub fn secret_for(&self, purpose: &str) -> MacKey {
+        let own = MacKey::new(self.issuer.key().serialized_der());
+        MacKey::new(&own.derive(purpose.as_bytes()))
     }
 
     /// The fingerprint of the CA certificate.

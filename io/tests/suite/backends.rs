@@ -32,7 +32,7 @@ fn both<F: Future<Output = ()>>(test: impl Fn(Io, PathBuf) -> F) {
 }
 
 #[test]
-fn a_file_reads_back_what_was_written() {
+fn file_reads_back_written_data() {
     both(async |io, dir| {
         let p = dir.join("f");
         let file = io.open(&p, Open::create_new()).await.unwrap();
@@ -50,7 +50,7 @@ fn a_file_reads_back_what_was_written() {
 }
 
 #[test]
-fn runs_are_written_in_their_order() {
+fn write_runs_applies_ranges_in_order() {
     both(async |io, dir| {
         let file = io.open(&dir.join("f"), Open::create_new()).await.unwrap();
         let runs = vec![(4, b"behind".to_vec()), (0, b"front".to_vec())];
@@ -70,7 +70,7 @@ fn an_empty_write_changes_nothing() {
 }
 
 #[test]
-fn a_file_is_cut_extended_and_allocated() {
+fn file_is_truncated_extended_and_allocated() {
     both(async |io, dir| {
         let file = io.open(&dir.join("f"), Open::write_create()).await.unwrap();
         file.write_at(0, vec![1; 5000]).await.unwrap();
@@ -86,7 +86,7 @@ fn a_file_is_cut_extended_and_allocated() {
 }
 
 #[test]
-fn holes_are_passed_over() {
+fn next_data_skips_holes() {
     both(async |io, dir| {
         let file = io.open(&dir.join("f"), Open::create_new()).await.unwrap();
         file.set_len(1 << 24).await.unwrap();
@@ -143,7 +143,7 @@ fn many_files_are_written_and_read_at_once_on_several_threads() {
 }
 
 #[test]
-fn opening_fails_as_it_should() {
+fn open_errors_have_the_expected_kinds() {
     both(async |io, dir| {
         let p = dir.join("f");
         let kind = async |p: &Path, how| io.open(p, how).await.err().map(|e| e.kind());
@@ -345,7 +345,7 @@ fn a_lock_excludes_until_it_is_dropped() {
 }
 
 #[test]
-fn space_is_known() {
+fn space_reports_capacity_and_free_bytes() {
     both(async |io, dir| {
         let space = io.space(&dir).await.unwrap();
         assert!(space.capacity >= space.free && space.free > 0);
@@ -357,7 +357,7 @@ fn space_is_known() {
 }
 
 #[test]
-fn clocks_go_on_and_numbers_differ() {
+fn clocks_advance_and_random_numbers_differ() {
     both(async |io, _| {
         let (wall, mono) = (io.now_ns(), io.mono_ns());
         io.sleep(Duration::from_millis(5)).await;
@@ -464,7 +464,7 @@ fn dropping_one_side_ends_the_other() {
 }
 
 #[test]
-fn nobody_listens() {
+fn connect_without_listener_is_refused() {
     both(async |io, _| {
         let listener = io.listen("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr();
@@ -483,7 +483,7 @@ fn nobody_listens() {
 
 /// Nothing gets lost on a loopback, so the other side does not read: its system takes nothing then either.
 #[test]
-fn a_connection_that_is_stuck_ends() {
+fn stalled_connection_is_closed() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -512,7 +512,7 @@ fn a_connection_that_is_stuck_ends() {
 }
 
 #[test]
-fn everything_can_be_spawned() {
+fn all_futures_are_send() {
     fn spawnable<T: Send>(_: T) {}
     let io = Io::real();
     let p = Path::new("f");

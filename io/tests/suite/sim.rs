@@ -76,7 +76,7 @@ fn busy(seed: u64) -> String {
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn equal_seeds_give_equal_traces() {
     let (first, second, other) = (busy(42), busy(42), busy(43));
     assert_eq!(first, second);
     assert_ne!(first, other);
@@ -107,7 +107,7 @@ fn time_is_virtual() {
 
 #[test]
 #[should_panic(expected = "seed 9 did not finish within 3600s")]
-fn a_run_that_hangs_is_ended() {
+fn hanging_run_hits_the_time_limit() {
     World::new(9).run(std::future::pending::<()>());
 }
 
@@ -167,7 +167,7 @@ fn a_connection_that_waits_for_accept_breaks_too() {
 }
 
 #[test]
-fn a_dead_life_does_nothing_any_more() {
+fn crashed_incarnation_completes_no_operations() {
     let world = World::new(3);
     world.run(async {
         let old = world.node("n");
@@ -232,7 +232,7 @@ fn an_atomic_write_survives_and_a_plain_one_may_not() {
 }
 
 #[test]
-fn an_atomic_write_that_is_cut_short_leaves_old_or_new() {
+fn interrupted_atomic_write_leaves_old_or_new_contents() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..200 {
         let world = World::new(seed);
@@ -254,7 +254,7 @@ fn an_atomic_write_that_is_cut_short_leaves_old_or_new() {
 }
 
 #[test]
-fn a_failed_sync_is_told_once_and_its_bytes_are_gone() {
+fn failed_sync_is_reported_once_and_loses_its_bytes() {
     let world = World::new(5);
     world.run(async {
         let io = world.node("n");
@@ -374,7 +374,7 @@ fn latency_is_as_set_and_bytes_stay_in_order() {
 }
 
 #[test]
-fn rot_changes_one_byte() {
+fn corruption_changes_one_byte() {
     let world = World::new(11);
     world.run(async {
         let io = world.node("n");
@@ -411,7 +411,7 @@ fn an_address_belongs_to_its_node() {
 }
 
 #[test]
-fn a_way_that_is_cut_holds_what_goes_that_way() {
+fn one_way_partition_delays_only_one_direction() {
     let world = World::new(30);
     world.run(async {
         tokio::spawn(echo(world.node("s"), "s:1"));
@@ -436,7 +436,7 @@ fn a_way_that_is_cut_holds_what_goes_that_way() {
 }
 
 #[test]
-fn connections_that_are_lost_break_on_both_sides() {
+fn reset_breaks_connections_on_both_sides() {
     let world = World::new(31);
     world.run(async {
         tokio::spawn(echo(world.node("s"), "s:1"));
@@ -453,7 +453,7 @@ fn connections_that_are_lost_break_on_both_sides() {
 }
 
 #[test]
-fn a_paused_node_does_nothing_until_it_goes_on() {
+fn paused_node_does_nothing_until_resumed() {
     let world = World::new(32);
     world.run(async {
         tokio::spawn(echo(world.node("s"), "s:1"));
@@ -484,7 +484,7 @@ fn a_paused_node_does_nothing_until_it_goes_on() {
 }
 
 #[test]
-fn a_clock_that_drifts_is_fast_in_all_that_it_measures() {
+fn clock_drift_affects_all_clocks_and_timers() {
     let world = World::new(33);
     world.run(async {
         let (fast, fair) = (world.node("fast"), world.node("fair"));

@@ -1,8 +1,8 @@
 //! Authentication must give the same results over TLS and in the simulator.
 
 use boomfs_io::sim::World;
-use boomfs_io::trust::{Authority, Badge, Credentials, Keys, Secret};
-use boomfs_io::{Io, Met, Stream};
+use boomfs_io::trust::{Authority, Credentials, Keys, Principal, PrivateKey};
+use boomfs_io::{Io, PeerAuth, Stream};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const SOON: Duration = Duration::from_secs(5);
 
-fn badge(part: &str, number: u64) -> Badge {
-    Badge {
+fn badge(part: &str, number: u64) -> Principal {
+    Principal {
         part: part.to_owned(),
         number,
     }
@@ -49,8 +49,8 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     // Both know one another, and what one says the other hears.
     let (there, here) = meet(&server_io, &client_io, addr, "namenode").await;
     let (there, mut here) = (there.unwrap(), here.unwrap());
-    assert_eq!(*there.met(), Met::Known(badge("mount", 8)));
-    assert_eq!(*here.met(), Met::Known(badge("namenode", 7)));
+    assert_eq!(*there.met(), PeerAuth::Known(badge("mount", 8)));
+    assert_eq!(*here.met(), PeerAuth::Known(badge("namenode", 7)));
     here.write_all(b"hello").await.unwrap();
     here.flush().await.unwrap();
     let (mut read, mut write) = there.into_split();
@@ -61,7 +61,7 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     here.read_exact(&mut heard).await.unwrap();
     assert_eq!(heard, *b"hello");
 
-    // Who has another part is nobody to talk to.
+    // A server with another role is rejected.
     let (_, here) = meet(&server_io, &client_io, addr, "datanode").await;
     assert_eq!(here.unwrap_err().kind(), ErrorKind::PermissionDenied);
 
@@ -84,7 +84,7 @@ async fn all(server: &Io, client: &Io, addr: &str) {
         "namenode",
     )
     .await;
-    assert_eq!(*there.unwrap().met(), Met::Stranger);
+    assert_eq!(*there.unwrap().met(), PeerAuth::Stranger);
     here.unwrap();
     let (_, here) = meet(
         &server_io,
@@ -94,13 +94,13 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     )
     .await;
     assert_eq!(here.unwrap_err().kind(), ErrorKind::PermissionDenied);
-    let secret = Secret::new(client).unwrap();
+    let secret = PrivateKey::new(client).unwrap();
     let given = authority
         .certify(&secret.public(), &badge("datanode", 9), server.now_ns())
         .unwrap();
     let own = Credentials::new(&secret, &given).unwrap();
     let (there, _) = meet(&server_io, &with(client, &own), addr, "namenode").await;
-    assert_eq!(*there.unwrap().met(), Met::Known(badge("datanode", 9)));
+    assert_eq!(*there.unwrap().met(), PeerAuth::Known(badge("datanode", 9)));
 
     // Of credentials for several clusters the right ones are shown.
     let both = [
@@ -109,7 +109,7 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     ];
     let both = client.with_keys(Arc::new(Keys::new(&both).unwrap()));
     let (there, _) = meet(&server_io, &both, addr, "namenode").await;
-    assert_eq!(*there.unwrap().met(), Met::Known(badge("mount", 8)));
+    assert_eq!(*there.unwrap().met(), PeerAuth::Known(badge("mount", 8)));
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ fn simulated_connections() {
 }
 
 #[tokio::test]
-async fn who_speaks_in_clear_is_told_so() {
+async fn plaintext_peer_is_detected() {
     let io = Io::real();
     let authority = Authority::found(&io).unwrap();
     let own = authority.credentials(&io, &badge("namenode", 7)).unwrap();
@@ -139,7 +139,7 @@ async fn who_speaks_in_clear_is_told_so() {
     let (stream, _) = listener.accept().await.unwrap();
     assert_eq!(
         *guarded.greet(stream, SOON).await.unwrap().met(),
-        Met::InClear
+        PeerAuth::InClear
     );
     // The other way round: a listener without keys.
     let listener = io.listen("127.0.0.1:0").await.unwrap();
@@ -155,7 +155,7 @@ async fn who_speaks_in_clear_is_told_so() {
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn credentials_round_trip_through_pem() {
     let io = Io::real();
     let authority = Authority::found(&io).unwrap();
     let again = Authority::from_pem(authority.to_pem().as_bytes()).unwrap();

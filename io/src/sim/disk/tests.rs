@@ -27,7 +27,7 @@ fn read(disk: &mut Disk, p: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_name_without_a_synced_directory_is_lost() {
+fn entry_in_unsynced_directory_is_lost() {
     let mut d = disk();
     let ino = make(&mut d, "a");
     d.write(ino, 0, b"x").unwrap();
@@ -104,7 +104,7 @@ fn a_removed_file_comes_back_as_it_was_synced() {
 }
 
 #[test]
-fn a_failed_sync_loses_its_writes_for_good() {
+fn failed_sync_loses_its_writes_permanently() {
     let mut d = disk();
     let ino = make(&mut d, "a");
     d.sync_dir(Path::new("")).unwrap();
@@ -141,13 +141,13 @@ fn a_write_during_a_sync_waits_for_the_next() {
 }
 
 #[test]
-fn a_full_disk_says_so_and_frees_what_is_removed() {
+fn full_disk_fails_until_a_file_is_removed() {
     let mut d = Disk::new(3 * PAGE as u64);
     let ino = make(&mut d, "a");
     let err = d.write(ino, 0, &[7; 4 * PAGE]).unwrap_err();
     assert_eq!(err.kind(), io::ErrorKind::StorageFull);
     assert_eq!(d.len(ino), 3 * PAGE as u64);
-    // In place there is room.
+    // An overwrite needs no space.
     d.write(ino, 10, &[8; PAGE]).unwrap();
     d.set_len(ino, PAGE as u64).unwrap();
     assert_eq!(d.space().free, 2 * PAGE as u64);
@@ -163,7 +163,7 @@ fn a_full_disk_says_so_and_frees_what_is_removed() {
 }
 
 #[test]
-fn bytes_behind_a_cut_do_not_come_back() {
+fn truncated_bytes_do_not_reappear() {
     let mut d = disk();
     let ino = make(&mut d, "a");
     d.write(ino, 0, &[1; 5000]).unwrap();
@@ -195,7 +195,7 @@ fn act() -> impl Strategy<Value = Act> {
 proptest! {
     /// After a power cut each byte is one that was there at the last sync or later.
     #[test]
-    fn a_crash_leaves_only_what_was_written(acts in prop::collection::vec(act(), 1..60)) {
+    fn crash_leaves_only_written_bytes(acts in prop::collection::vec(act(), 1..60)) {
         let mut d = disk();
         let mut ino = make(&mut d, "a");
         d.sync_dir(Path::new("")).unwrap();

@@ -1,17 +1,19 @@
-//! Message authentication codes, called seals here (HMAC-SHA-256, RFC 2104).
+//! Message authentication codes (HMAC-SHA-256, RFC 2104).
+
+pub use {Mac as Seal, MacKey as SealingKey};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key, Tag, sign};
 use std::fmt;
 
 /// A truncated HMAC.
-pub type Seal = [u8; 16];
+pub type Mac = [u8; 16];
 
 /// An HMAC key.
 #[derive(Clone)]
-pub struct SealingKey(Key);
+pub struct MacKey(Key);
 
-impl fmt::Debug for SealingKey {
+impl fmt::Debug for MacKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SealingKey")
     }
@@ -34,11 +36,11 @@ fn join(left: u32, right: u32) -> u64 {
     u64::from(left) | u64::from(right) << 32
 }
 
-impl SealingKey {
+impl MacKey {
     /// Creates a key from secret bytes.
     #[must_use]
-    pub fn new(secret: &[u8]) -> SealingKey {
-        SealingKey(Key::new(HMAC_SHA256, secret))
+    pub fn new(secret: &[u8]) -> MacKey {
+        MacKey(Key::new(HMAC_SHA256, secret))
     }
 
     /// Derives a subkey that reveals nothing about this key.
@@ -49,7 +51,7 @@ impl SealingKey {
 
     /// Computes the MAC of a message.
     #[must_use]
-    pub fn seal(&self, said: &[u8]) -> Seal {
+    pub fn seal(&self, said: &[u8]) -> Mac {
         first(&sign(&self.0, said))
     }
 
@@ -62,7 +64,7 @@ impl SealingKey {
         })
     }
 
-    /// The inverse of [`SealingKey::scramble`].
+    /// The inverse of [`MacKey::scramble`].
     #[must_use]
     pub fn unscramble(&self, number: u64) -> u64 {
         (0..4).rev().fold(number, |number, round| {
@@ -78,7 +80,7 @@ impl SealingKey {
 
     /// Verifies a MAC in constant time.
     #[must_use]
-    pub fn has_sealed(&self, said: &[u8], seal: &Seal) -> bool {
+    pub fn has_sealed(&self, said: &[u8], seal: &Mac) -> bool {
         verify_slices_are_equal(&self.seal(said), seal).is_ok()
     }
 }
@@ -89,8 +91,8 @@ mod tests {
 
     /// Test case 2 of RFC 4231.
     #[test]
-    fn seals_are_those_of_the_standard() {
-        let key = SealingKey::new(b"Jefe");
+    fn macs_match_the_standard_test_vectors() {
+        let key = MacKey::new(b"Jefe");
         let said = b"what do ya want for nothing?";
         let seal = key.seal(said);
         let right = [0x5b, 0xdc, 0xc1, 0x46, 0xbf, 0x60, 0x75, 0x4e];
@@ -98,12 +100,12 @@ mod tests {
         assert_eq!(key.derive(said)[..16], seal);
         assert!(key.has_sealed(said, &seal));
         assert!(!key.has_sealed(b"what do ya want for nothing!", &seal));
-        assert!(!SealingKey::new(b"Jeff").has_sealed(said, &seal));
+        assert!(!MacKey::new(b"Jeff").has_sealed(said, &seal));
     }
 
     #[test]
-    fn scrambled_numbers_are_found_again() {
-        let key = SealingKey::new(b"key");
+    fn unscramble_inverts_scramble() {
+        let key = MacKey::new(b"key");
         let all = (0..1000).chain([u64::MAX, 1 << 32]);
         let scrambled: std::collections::BTreeSet<u64> =
             all.clone().map(|n| key.scramble(n)).collect();

@@ -9,37 +9,37 @@ use tokio::sync::oneshot;
 /// Slots for unauthenticated connections. When all are taken, a new connection evicts the oldest. A handshake takes
 /// milliseconds, so the oldest is most likely idle. Clones share the slots.
 #[derive(Clone, Debug)]
-pub struct Strangers {
+pub struct UnauthenticatedSlots {
     taken: Arc<Mutex<Taken>>,
-    most: usize,
-    each: usize,
+    max: usize,
+    max_per_host: usize,
 }
 
 #[derive(Debug, Default)]
 struct Taken {
     /// Oldest first, each with its network.
-    places: BTreeMap<u64, (String, oneshot::Receiver<()>)>,
+    slots: BTreeMap<u64, (String, oneshot::Receiver<()>)>,
     /// The number of the newest.
     last: u64,
 }
 
 /// A slot, held until it is dropped or evicted.
 #[derive(Debug)]
-pub struct Place {
-    of: Strangers,
+pub struct ConnectionSlot {
+    of: UnauthenticatedSlots,
     number: u64,
     /// Closed on eviction.
     held: oneshot::Sender<()>,
 }
 
-impl Strangers {
-    /// Allows `most` slots in total, and `each` per IPv4 address or IPv6 network.
+impl UnauthenticatedSlots {
+    /// Allows `max` slots in total, and `max_per_host` per IPv4 address or IPv6 network.
     #[must_use]
-    pub fn new(most: usize, each: usize) -> Strangers {
-        Strangers {
+    pub fn new(max: usize, max_per_host: usize) -> UnauthenticatedSlots {
+        UnauthenticatedSlots {
             taken: Arc::default(),
-            most,
-            each,
+            max,
+            max_per_host,
         }
     }
 
@@ -49,27 +49,27 @@ impl Strangers {
 
     /// Takes a slot for a connection from `peer` (`host:port`).
     #[must_use]
-    pub fn take(&self, peer: &str) -> Place {
+    pub fn take(&self, peer: &str) -> ConnectionSlot {
         let network = network(peer);
         let (held, taken_away) = oneshot::channel();
         let mut taken = self.lock();
-        let places = taken.places.iter();
-        let of_network = places.filter(|(_, (other, _))| *other == network);
+        let slots = taken.slots.iter();
+        let of_network = slots.filter(|(_, (other, _))| *other == network);
         let of_network: Vec<u64> = of_network.map(|(number, _)| *number).collect();
-        let oldest = if of_network.len() >= self.each {
+        let oldest = if of_network.len() >= self.max_per_host {
             of_network.first().copied()
-        } else if taken.places.len() >= self.most {
-            taken.places.keys().next().copied()
+        } else if taken.slots.len() >= self.max {
+            taken.slots.keys().next().copied()
         } else {
             None
         };
         if let Some(oldest) = oldest {
-            taken.places.remove(&oldest);
+            taken.slots.remove(&oldest);
         }
         taken.last += 1;
         let number = taken.last;
-        taken.places.insert(number, (network, taken_away));
-        Place {
+        taken.slots.insert(number, (network, taken_away));
+        ConnectionSlot {
             of: self.clone(),
             number,
             held,
@@ -77,7 +77,7 @@ impl Strangers {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// Runs `work` until it completes or the connection is evicted.
     ///
     /// # Errors
@@ -93,9 +93,9 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.of.lock().places.remove(&self.number);
+        self.of.lock().slots.remove(&self.number);
     }
 }
 
@@ -135,19 +135,19 @@ mod tests {
 
     /// T9.
     #[tokio::test]
-    async fn who_was_silent_for_longest_makes_room() {
-        let strangers = Strangers::new(3, 2);
-        let come = |peers: &[&str]| -> Vec<Place> {
-            peers.iter().map(|peer| strangers.take(peer)).collect()
+    async fn oldest_unauthenticated_connection_is_evicted() {
+        let limit = UnauthenticatedSlots::new(3, 2);
+        let come = |peers: &[&str]| -> Vec<ConnectionSlot> {
+            peers.iter().map(|peer| limit.take(peer)).collect()
         };
         let mut all = come(&["b:1", "a:1", "a:2"]);
         // The first has no place left for its host, the second none at all.
         all.extend(come(&["a:3", "c:1"]));
-        let lost: Vec<bool> = all.iter().map(|place| place.held.is_closed()).collect();
+        let lost: Vec<bool> = all.iter().map(|slot| slot.held.is_closed()).collect();
         assert_eq!(lost, [true, true, false, false, false]);
         assert!(all[0].during(std::future::pending::<()>()).await.is_err());
         assert!(all[4].during(async {}).await.is_ok());
         drop(all);
-        assert!(strangers.lock().places.is_empty());
+        assert!(limit.lock().slots.is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! The authentication handshake of a new connection.
 
-use crate::net::{Met, Stream, StreamInner};
-use crate::trust::{Badge, Fingerprint, Keys, server_name};
+use crate::net::{PeerAuth, Stream, StreamInner};
+use crate::trust::{Fingerprint, Keys, Principal, server_name};
 use rustls::{AlertDescription, CertificateError};
 use std::fmt;
 use std::io;
@@ -10,14 +10,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 /// The first byte of a TLS ClientHello. No boomfs frame starts with it.
-const HANDSHAKE: u8 = 0x16;
+const CLIENT_HELLO: u8 = 0x16;
 
 fn denied(why: &dyn fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why.to_string())
 }
 
 /// Explains a TLS handshake failure. Network errors pass through unchanged.
-fn failed(error: io::Error) -> io::Error {
+fn explain_failure(error: io::Error) -> io::Error {
     match error
         .get_ref()
         .and_then(|e| e.downcast_ref::<rustls::Error>())
@@ -46,47 +46,47 @@ fn failed(error: io::Error) -> io::Error {
 }
 
 /// The peer's identity.
-fn met<T>(stream: &TlsStream<T>) -> Met {
+fn peer_auth<T>(stream: &TlsStream<T>) -> PeerAuth {
     let (_, session) = stream.get_ref();
     let certificate = session.peer_certificates().and_then(|chain| chain.first());
-    match certificate.and_then(Badge::of) {
-        Some(badge) => Met::Known(badge),
-        None => Met::Stranger,
+    match certificate.and_then(Principal::of) {
+        Some(principal) => PeerAuth::Known(principal),
+        None => PeerAuth::Stranger,
     }
 }
 
 /// The client side. The server must have the role `part`.
-pub(crate) async fn ask(stream: Stream, keys: &Keys, part: &str) -> io::Result<Stream> {
+pub(crate) async fn connect(stream: Stream, keys: &Keys, part: &str) -> io::Result<Stream> {
     let keys = keys.held();
     match stream.into_inner() {
         StreamInner::Real(tcp) => {
             let connector = TlsConnector::from(Arc::clone(&keys.client));
-            let secret = connector.connect(server_name(part)?, tcp).await;
-            let secret = TlsStream::from(secret.map_err(failed)?);
-            let met = met(&secret);
-            Ok(Stream::new(StreamInner::Secret(Box::new(secret)), met))
+            let tls = connector.connect(server_name(part)?, tcp).await;
+            let tls = TlsStream::from(tls.map_err(explain_failure)?);
+            let peer_auth = peer_auth(&tls);
+            Ok(Stream::new(StreamInner::Tls(Box::new(tls)), peer_auth))
         }
         sim @ StreamInner::Sim(_) => {
-            let mut stream = Stream::new(sim, Met::Anybody);
-            let (authority, theirs) = hear(&mut stream).await?;
+            let mut stream = Stream::new(sim, PeerAuth::Anybody);
+            let (authority, theirs) = receive_identity(&mut stream).await?;
             let mine = keys.badges.iter().find(|(known, _)| *known == authority);
             let (_, mine) = mine.ok_or_else(|| denied(&"the peer's CA is unknown"))?;
-            say(&mut stream, &authority, mine.as_ref()).await?;
+            send_identity(&mut stream, &authority, mine.as_ref()).await?;
             match theirs {
-                Some(badge) if badge.part == part => {
-                    Ok(Stream::new(stream.into_inner(), Met::Known(badge)))
+                Some(principal) if principal.part == part => {
+                    Ok(Stream::new(stream.into_inner(), PeerAuth::Known(principal)))
                 }
                 other => Err(denied(&format!(
                     "the peer must have role {part}, but is {other:?}"
                 ))),
             }
         }
-        other @ StreamInner::Secret(_) => Ok(Stream::new(other, Met::Anybody)),
+        other @ StreamInner::Tls(_) => Ok(Stream::new(other, PeerAuth::Anybody)),
     }
 }
 
 /// The server side.
-pub(crate) async fn answer(stream: Stream, keys: &Keys) -> io::Result<Stream> {
+pub(crate) async fn accept(stream: Stream, keys: &Keys) -> io::Result<Stream> {
     let keys = keys.held();
     let Some(server) = &keys.server else {
         return Err(denied(&"this server has no certificate"));
@@ -94,40 +94,42 @@ pub(crate) async fn answer(stream: Stream, keys: &Keys) -> io::Result<Stream> {
     match stream.into_inner() {
         StreamInner::Real(tcp) => {
             let mut first = [0];
-            if tcp.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
-                return Ok(Stream::new(StreamInner::Real(tcp), Met::InClear));
+            if tcp.peek(&mut first).await? == 1 && first != [CLIENT_HELLO] {
+                return Ok(Stream::new(StreamInner::Real(tcp), PeerAuth::InClear));
             }
-            let secret = TlsAcceptor::from(Arc::clone(server)).accept(tcp).await;
-            let secret = TlsStream::from(secret.map_err(failed)?);
-            let met = met(&secret);
-            Ok(Stream::new(StreamInner::Secret(Box::new(secret)), met))
+            let tls = TlsAcceptor::from(Arc::clone(server)).accept(tcp).await;
+            let tls = TlsStream::from(tls.map_err(explain_failure)?);
+            let peer_auth = peer_auth(&tls);
+            Ok(Stream::new(StreamInner::Tls(Box::new(tls)), peer_auth))
         }
         sim @ StreamInner::Sim(_) => {
             let Some((authority, mine)) = keys.badges.first() else {
                 return Err(denied(&"this server has no certificate"));
             };
-            let mut stream = Stream::new(sim, Met::Anybody);
-            say(&mut stream, authority, mine.as_ref()).await?;
-            let met = match hear(&mut stream).await? {
+            let mut stream = Stream::new(sim, PeerAuth::Anybody);
+            send_identity(&mut stream, authority, mine.as_ref()).await?;
+            let peer_auth = match receive_identity(&mut stream).await? {
                 (theirs, _) if theirs != *authority => {
                     return Err(denied(&"the peer's certificate is from another CA"));
                 }
-                (_, Some(badge)) => Met::Known(badge),
-                (_, None) => Met::Stranger,
+                (_, Some(principal)) => PeerAuth::Known(principal),
+                (_, None) => PeerAuth::Stranger,
             };
-            Ok(Stream::new(stream.into_inner(), met))
+            Ok(Stream::new(stream.into_inner(), peer_auth))
         }
-        other @ StreamInner::Secret(_) => Ok(Stream::new(other, Met::Anybody)),
+        other @ StreamInner::Tls(_) => Ok(Stream::new(other, PeerAuth::Anybody)),
     }
 }
 
 /// The simulated handshake: sends a CA fingerprint and a principal in plaintext.
-async fn say(
+async fn send_identity(
     stream: &mut Stream,
     authority: &Fingerprint,
-    badge: Option<&Badge>,
+    principal: Option<&Principal>,
 ) -> io::Result<()> {
-    let (part, number) = badge.map_or(("", 0), |badge| (badge.part.as_str(), badge.number));
+    let (part, number) = principal.map_or(("", 0), |principal| {
+        (principal.part.as_str(), principal.number)
+    });
     let mut bytes = authority.to_vec();
     bytes.extend(number.to_le_bytes());
     bytes.push(u8::try_from(part.len()).map_err(io::Error::other)?);
@@ -136,13 +138,13 @@ async fn say(
     stream.flush().await
 }
 
-async fn hear(stream: &mut Stream) -> io::Result<(Fingerprint, Option<Badge>)> {
+async fn receive_identity(stream: &mut Stream) -> io::Result<(Fingerprint, Option<Principal>)> {
     let mut authority = Fingerprint::default();
     stream.read_exact(&mut authority).await?;
     let number = stream.read_u64_le().await?;
     let mut part = vec![0; usize::from(stream.read_u8().await?)];
     stream.read_exact(&mut part).await?;
     let part = String::from_utf8(part).map_err(io::Error::other)?;
-    let badge = (!part.is_empty()).then_some(Badge { part, number });
-    Ok((authority, badge))
+    let principal = (!part.is_empty()).then_some(Principal { part, number });
+    Ok((authority, principal))
 }
