@@ -2,11 +2,11 @@
 
 mod answer;
 mod block;
+mod block_token;
 mod caller;
 mod command;
 mod datanode;
 mod gateway;
-mod grant;
 mod inode;
 mod namenode;
 mod partition;
@@ -17,13 +17,14 @@ mod status;
 
 pub use answer::{Answer, DelegatedPage, Failure};
 pub use block::{CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
-pub use caller::{Caller, Limits, Whom};
+pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
+pub use caller::{AllowedUsers, Caller, Limits};
 pub use command::Op;
 pub use datanode::{
-    FromDataNode, MAX_PARTS, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock, Part, Seek, ToDataNode,
+    FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock, PacketRange, Seek,
+    ToDataNode,
 };
 pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId};
-pub use grant::{GRANT_EXPIRED, Grant, GrantKeys};
 pub use inode::{Acl, At, Attr, Entry, FileLock, Kind, Mode, Name, SetTime, Xattr};
 pub use namenode::{
     DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer, PeerEvent, PeerRow,
@@ -33,3 +34,9 @@ pub use partition::{Partition, PartitionAddresses};
 pub use query::{QueryMode, QueryPage, QueryRequest};
 pub use read::ReadOp;
 pub use status::{Identity, NameNodeStatus, NodeStatus, Site, StatFs, Status};
+
+#[doc(hidden)]
+pub use {
+    AllowedUsers as Whom, BLOCK_TOKEN_EXPIRED as GRANT_EXPIRED, BlockToken as Grant,
+    BlockTokenKeys as GrantKeys, MAX_PACKET_RANGES as MAX_PARTS, PacketRange as Part, role as part,
+};

@@ -1,4 +1,4 @@
-//! Frames that come back as they went, and bytes that are none.
+//! Round trips of frames, and the rejection of malformed ones.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -60,7 +60,7 @@ fn small() -> ToNameNode {
 }
 
 #[test]
-fn messages_follow_one_another_until_a_clean_end() {
+fn consecutive_messages_are_read_until_eof() {
     let mut bytes = framed(&small(), b"");
     bytes.extend(framed(&ToNameNode::Cancel { req: 4 }, b"body"));
     let mut reader = &bytes[..];
@@ -99,7 +99,7 @@ fn a_frame_of_any_kind_reads_and_decodes_later() {
 }
 
 #[test]
-fn a_body_of_the_limit_passes_and_one_byte_more_does_not() {
+fn body_length_limit_is_exact() {
     let body = vec![7; MAX_BODY];
     for piece in [1 << 12, usize::MAX] {
         let bytes = framed(&small(), &body);
@@ -119,7 +119,7 @@ fn a_body_of_the_limit_passes_and_one_byte_more_does_not() {
 }
 
 #[test]
-fn a_header_of_the_limit_passes_and_one_byte_more_does_not() {
+fn header_length_limit_is_exact() {
     // A variant, a length and the bytes.
     let text = |n: usize| ToNameNode::Query {
         req: 1,
@@ -145,7 +145,7 @@ fn a_header_of_the_limit_passes_and_one_byte_more_does_not() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn malformed_frames_report_their_defect() {
     let good = framed(&small(), b"");
     let changed = |at: usize, to: &[u8]| {
         let mut bytes = good.clone();
@@ -250,7 +250,7 @@ fn frame_of(kind: u16, header: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_header_that_lies_about_lengths_does_not_decode() {
+fn header_with_false_lengths_does_not_decode() {
     // Query { req, text: 2^63 bytes }.
     let mut header = vec![4, 0, 0, 0];
     header.extend(1u64.to_le_bytes());
@@ -277,7 +277,7 @@ fn a_header_that_lies_about_lengths_does_not_decode() {
 }
 
 #[test]
-fn records_say_what_is_wrong() {
+fn malformed_records_report_their_defect() {
     let record = encode_record(0x101, 1, &7u32).unwrap();
     let decode = |max, bytes: &[u8]| decode_record::<u32>(0x101, max, bytes);
     assert_eq!(decode(1, &record).unwrap(), 7);
@@ -513,7 +513,7 @@ fn from_data_node() -> impl Strategy<Value = FromDataNode> {
 
 proptest! {
     #[test]
-    fn what_goes_comes_back(
+    fn messages_round_trip(
         message in to_name_node(),
         answer in from_data_node(),
         body in prop::collection::vec(any::<u8>(), 0..300),
@@ -530,7 +530,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_frame_is_truncated(
+    fn incomplete_frame_is_reported_as_truncated(
         message in to_name_node(),
         body in prop::collection::vec(any::<u8>(), 0..50),
         at in any::<prop::sample::Index>(),
@@ -557,7 +557,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(bytes.is_empty() || read::<ToNameNode>(&bytes).is_err());
         prop_assert!(decode_record::<ToNameNode>(0x100, 1, &bytes).is_err());
         let _ = record_len(1, &bytes);
@@ -565,7 +565,7 @@ proptest! {
 
     /// Even with a right CRC around them.
     #[test]
-    fn any_header_is_survived(header in prop::collection::vec(any::<u8>(), 0..100), variant in 0u8..10) {
+    fn arbitrary_header_does_not_panic(header in prop::collection::vec(any::<u8>(), 0..100), variant in 0u8..10) {
         let mut header = header;
         if header.len() >= 4 {
             header[..4].copy_from_slice(&[variant, 0, 0, 0]);

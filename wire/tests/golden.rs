@@ -175,8 +175,8 @@ fn failure() -> Failure {
     }
 }
 
-fn grant() -> Grant {
-    Grant {
+fn grant() -> BlockToken {
+    BlockToken {
         holder: 0x1234,
         period: 5,
         generation: Generation(3),
@@ -424,7 +424,7 @@ fn to_name_node(book: &mut Book) {
             cluster: None,
             peer: Peer::Newcomer {
                 token: vec![1, 2],
-                part: part::DATANODE.to_owned(),
+                part: role::DATANODE.to_owned(),
                 number: 79,
                 key: vec![3],
             },
@@ -592,7 +592,7 @@ fn data_node(book: &mut Book) {
     book.add(
         "packet",
         &ToDataNode::Packet {
-            parts: vec![Part {
+            parts: vec![PacketRange {
                 offset: 4096,
                 length: 5000,
                 checksums: vec![1, 0xffff_ffff],

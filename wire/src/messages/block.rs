@@ -1,6 +1,6 @@
 //! Blocks and their replicas.
 
-use super::Grant;
+use super::BlockToken;
 use crate::ids::{BlockId, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ pub struct LocatedBlock {
     /// Its replicas.
     pub nodes: Vec<NodeAddr>,
     /// The block access token, or `None` in a cluster without authentication.
-    pub grant: Option<Grant>,
+    pub grant: Option<BlockToken>,
 }
 
 /// A DataNode and where it listens.

@@ -6,7 +6,7 @@ use std::fmt;
 
 /// A block access token, issued by a NameNode. DataNodes verify it locally, and its holder cannot alter it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
+pub struct BlockToken {
     /// The holder's certificate ID.
     pub holder: u64,
     /// The period of the signing keys. The token expires with them.
@@ -15,11 +15,11 @@ pub struct Grant {
     pub generation: Generation,
     /// Also permits writing under this generation.
     pub writes: bool,
-    /// A MAC over [`Grant::words`] for each DataNode that has or may receive the block.
+    /// A MAC over [`BlockToken::words`] for each DataNode that has or may receive the block.
     pub seals: Vec<(NodeId, [u8; 16])>,
 }
 
-impl Grant {
+impl BlockToken {
     /// The authenticated bytes: the block ID and the token's fields.
     #[must_use]
     pub fn words(&self, block: BlockId) -> Vec<u8> {
@@ -30,18 +30,18 @@ impl Grant {
 }
 
 /// EKEYEXPIRED: the token or the DataNode's keys have expired. Locating the block again yields a new token.
-pub const GRANT_EXPIRED: i32 = 127;
+pub const BLOCK_TOKEN_EXPIRED: i32 = 127;
 
 /// The keys with which one DataNode verifies tokens.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GrantKeys {
+pub struct BlockTokenKeys {
     /// Periods and their keys.
     pub keys: Vec<(u64, [u8; 32])>,
     /// Their lifetime in ns, unless they are replaced.
     pub life_ns: u64,
 }
 
-impl fmt::Debug for GrantKeys {
+impl fmt::Debug for BlockTokenKeys {
     /// Without the keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let periods = self.keys.iter().map(|(period, _)| period);

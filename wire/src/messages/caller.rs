@@ -52,7 +52,7 @@ impl Caller {
 
 /// The users as whom a certificate may act.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Whom {
+pub enum AllowedUsers {
     /// Any user.
     #[default]
     Everybody,
@@ -66,7 +66,7 @@ pub enum Whom {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// The users as whom it may act.
-    pub whom: Whom,
+    pub whom: AllowedUsers,
     /// The root of its exported subtree, or 0.
     pub dir: Ino,
     /// Whether modifications are forbidden.

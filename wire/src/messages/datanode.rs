@@ -1,6 +1,6 @@
 //! The DataNode protocol.
 
-use super::{Failure, Grant, NodeAddr, ReplicaInfo};
+use super::{BlockToken, Failure, NodeAddr, ReplicaInfo};
 use crate::frame::Message;
 use crate::ids::{BlockId, ClusterId, Generation, NodeId};
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub enum ToDataNode {
         /// The sender is another DataNode that copies a finished replica.
         copy: bool,
         /// The access token for writing the block.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Creates complete blocks; forwarded to `rest[0]` with `rest[1..]`. The frame's body is their concatenated data,
     /// at most [`MAX_READ`] bytes. Answered by [`FromDataNode::Stored`] once every member has them.
@@ -49,8 +49,8 @@ pub enum ToDataNode {
     },
     /// Data for the open pipeline, in the frame's body. Answered by [`FromDataNode::Written`] once every member has it.
     Packet {
-        /// The ranges that make up the body: 1 to [`MAX_PARTS`], written in order.
-        parts: Vec<Part>,
+        /// The ranges that make up the body: 1 to [`MAX_PACKET_RANGES`], written in order.
+        parts: Vec<PacketRange>,
         /// Reply only when this and all earlier data is durable on every member. An empty range just syncs.
         sync: bool,
     },
@@ -68,7 +68,7 @@ pub enum ToDataNode {
         /// The previous member's CRC-32C of each chunk, so that all copy the same data. Empty for the first member.
         checksums: Vec<u32>,
         /// The access token for reading the source block.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Closes the pipeline; its replicas are finished and reported. Answered by `Written`.
     ClosePipeline,
@@ -85,14 +85,14 @@ pub enum ToDataNode {
         /// Length, bytes; at most [`MAX_READ`].
         length: u64,
         /// The access token for reading the block.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Reports that a reader found a checksum mismatch.
     Suspect {
         /// The block.
         block: BlockId,
         /// The access token used for the read.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Syncs replicas, which must have at least the given generation and length. Answered by [`FromDataNode::Synced`].
     Sync {
@@ -119,7 +119,7 @@ pub enum ToDataNode {
         /// The offset at which the search starts.
         offset: u64,
         /// The access token for reading the block.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Asks how many bytes of a block are holes. Answered by [`FromDataNode::Holes`].
     CountHoles {
@@ -132,7 +132,7 @@ pub enum ToDataNode {
         /// The length to examine. A replica may be longer than its truncated block.
         length: u64,
         /// The access token for reading the block.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Returns deleted replicas from the DataNode's trash to service. Answered by [`FromDataNode::Recovered`].
     Recover {
@@ -166,12 +166,12 @@ pub struct NewBlock {
     /// CRC-32C of each chunk.
     pub checksums: Vec<u32>,
     /// The access token for writing the block.
-    pub grant: Option<Grant>,
+    pub grant: Option<BlockToken>,
 }
 
 /// A contiguous byte range in a packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct PacketRange {
     /// Byte offset in the block.
     pub offset: u64,
     /// Length in bytes.
@@ -181,7 +181,7 @@ pub struct Part {
 }
 
 /// Maximum ranges per [`ToDataNode::Packet`].
-pub const MAX_PARTS: usize = 256;
+pub const MAX_PACKET_RANGES: usize = 256;
 
 /// Maximum blocks per [`ToDataNode::Store`].
 pub const MAX_STORED: usize = 1024;

@@ -1,8 +1,8 @@
 //! The NameNode protocol.
 
 use super::{
-    Answer, Caller, Failure, Grant, GrantKeys, NodeAddr, Op, PartitionAddresses, QueryPage,
-    QueryRequest, ReadOp, ReplicaInfo, Site,
+    Answer, BlockToken, BlockTokenKeys, Caller, Failure, NodeAddr, Op, PartitionAddresses,
+    QueryPage, QueryRequest, ReadOp, ReplicaInfo, Site,
 };
 use crate::blob::Blob;
 use crate::frame::Message;
@@ -396,7 +396,7 @@ pub enum FromNameNode {
         authority: Option<String>,
     },
     /// The keys for block access tokens, sent to a DataNode before `Welcome` and on each rotation.
-    GrantKeys(GrantKeys),
+    BlockTokenKeys(BlockTokenKeys),
     /// Revoked certificates, sent to a DataNode after `Welcome` and on each revocation. After a restore, an empty
     /// list requests [`ToNameNode::Revoked`].
     Revoked {
@@ -471,7 +471,7 @@ pub enum Order {
         /// The destination.
         target: NodeAddr,
         /// The access token for writing to the destination.
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     },
     /// Move these replicas to the trash, unless they have a newer generation.
     Delete {
