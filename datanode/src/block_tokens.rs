@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Act {
+enum Access {
     Read,
     Write,
 }
@@ -22,24 +22,24 @@ struct SigningKeys {
 }
 
 /// Signing keys and revocations received from the NameNodes.
-pub(crate) struct Grants {
+pub(crate) struct Authorizer {
     /// Keys by NameNode address.
-    told: Mutex<BTreeMap<String, SigningKeys>>,
+    received: Mutex<BTreeMap<String, SigningKeys>>,
     /// IDs of revoked certificates. Revocation is permanent.
     revoked: watch::Sender<Arc<BTreeSet<u64>>>,
 }
 
-impl Default for Grants {
-    fn default() -> Grants {
-        Grants {
-            told: Mutex::default(),
+impl Default for Authorizer {
+    fn default() -> Authorizer {
+        Authorizer {
+            received: Mutex::default(),
             revoked: watch::Sender::new(Arc::default()),
         }
     }
 }
 
 /// The context of a request: peer, recipient and time.
-pub(crate) struct Visit<'a> {
+pub(crate) struct RequestContext<'a> {
     pub met: &'a Met,
     /// This DataNode.
     pub me: NodeId,
@@ -47,7 +47,7 @@ pub(crate) struct Visit<'a> {
     pub now_ns: u64,
 }
 
-impl Visit<'_> {
+impl RequestContext<'_> {
     fn is(&self, part: &str) -> bool {
         self.met.badge().is_some_and(|badge| badge.part == part)
     }
@@ -74,7 +74,7 @@ fn is_among(revoked: &BTreeSet<u64>, numbers: [Option<u64>; 2]) -> bool {
     numbers.any(|number| revoked.contains(number))
 }
 
-impl Grants {
+impl Authorizer {
     /// Records revoked certificate IDs.
     pub fn revoke(&self, numbers: &[u64]) {
         self.revoked.change(|revoked| {
@@ -94,7 +94,7 @@ impl Grants {
         is_among(&self.revoked.get(), numbers_of(met, holder))
     }
 
-    /// Completes when [`Grants::is_revoked`] becomes true.
+    /// Completes when [`Authorizer::is_revoked`] becomes true.
     pub async fn until_revoked(&self, met: &Met, holder: Option<u64>) {
         let numbers = numbers_of(met, holder);
         let mut revoked = self.revoked.subscribe();
@@ -103,27 +103,27 @@ impl Grants {
     }
 
     /// Replaces a NameNode's signing keys.
-    pub fn learn(&self, namenode: &str, told: &GrantKeys, now_ns: u64) {
-        let keys = told.keys.iter();
+    pub fn learn(&self, namenode: &str, received: &GrantKeys, now_ns: u64) {
+        let keys = received.keys.iter();
         let keys = keys.map(|(period, key)| (*period, SealingKey::new(key)));
-        let told = SigningKeys {
+        let received = SigningKeys {
             keys: keys.collect(),
-            until_ns: now_ns.saturating_add(told.life_ns),
+            until_ns: now_ns.saturating_add(received.life_ns),
         };
-        let mut all = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        all.insert(namenode.to_owned(), told);
+        let mut all = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(namenode.to_owned(), received);
     }
 
     /// Authorizes a request. A cluster without certificates allows everything.
     ///
     /// # Errors
     /// The token is missing or invalid, or has expired ([`GRANT_EXPIRED`]).
-    pub fn check(&self, visit: &Visit<'_>, message: &ToDataNode) -> Res<()> {
+    pub fn check(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> Res<()> {
         if *visit.met == Met::Anybody {
             return Ok(());
         }
         let need = |block: &BlockId, generation, act, grant: &Option<Grant>| {
-            self.check_grant(visit, *block, generation, act, grant.as_ref())
+            self.check_token(visit, *block, generation, act, grant.as_ref())
         };
         match message {
             ToDataNode::Read {
@@ -149,14 +149,14 @@ impl Grants {
                 generation,
                 grant,
                 ..
-            } => need(block, *generation, Act::Read, grant),
-            ToDataNode::Suspect { block, grant } => need(block, Generation(0), Act::Read, grant),
+            } => need(block, *generation, Access::Read, grant),
+            ToDataNode::Suspect { block, grant } => need(block, Generation(0), Access::Read, grant),
             ToDataNode::OpenPipeline {
                 block,
                 generation,
                 grant,
                 ..
-            } => need(block, *generation, Act::Write, grant),
+            } => need(block, *generation, Access::Write, grant),
             // An empty request would be forwarded without any token being checked.
             ToDataNode::Store { blocks, .. } if blocks.is_empty() => Err(fail(
                 EINVAL,
@@ -164,7 +164,7 @@ impl Grants {
             )),
             ToDataNode::Store { blocks, .. } => blocks
                 .iter()
-                .try_for_each(|new| need(&new.block, new.generation, Act::Write, &new.grant)),
+                .try_for_each(|new| need(&new.block, new.generation, Access::Write, &new.grant)),
             ToDataNode::Scrub { .. } if !visit.is(part::ADMIN) => Err(fail(
                 EACCES,
                 "starting a scrub requires an admin certificate",
@@ -183,7 +183,7 @@ impl Grants {
     }
 
     /// Whether a request authenticates its sender with a valid token. Always true in a cluster without certificates.
-    pub fn knows(&self, visit: &Visit<'_>, message: &ToDataNode) -> bool {
+    pub fn knows(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> bool {
         let has_grant = match message {
             ToDataNode::Read { grant, .. }
             | ToDataNode::CountHoles { grant, .. }
@@ -201,12 +201,12 @@ impl Grants {
         (has_grant || *visit.met == Met::Anybody) && self.check(visit, message).is_ok()
     }
 
-    fn check_grant(
+    fn check_token(
         &self,
-        visit: &Visit<'_>,
+        visit: &RequestContext<'_>,
         block: BlockId,
         generation: Generation,
-        act: Act,
+        act: Access,
         grant: Option<&Grant>,
     ) -> Res<()> {
         let grant =
@@ -227,8 +227,8 @@ impl Grants {
             ));
         }
         let covers = match act {
-            Act::Read => generation <= grant.generation,
-            Act::Write => grant.writes && generation == grant.generation,
+            Access::Read => generation <= grant.generation,
+            Access::Write => grant.writes && generation == grant.generation,
         };
         if !covers {
             return Err(refused(
@@ -243,10 +243,12 @@ impl Grants {
                 "the block access token is not valid for this DataNode",
             )
         })?;
-        let all = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = all.values().filter(|told| told.until_ns > visit.now_ns);
+        let all = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = all
+            .values()
+            .filter(|received| received.until_ns > visit.now_ns);
         let mut keys = fresh
-            .flat_map(|told| &told.keys)
+            .flat_map(|received| &received.keys)
             .filter(|(period, _)| *period == grant.period)
             .peekable();
         if keys.peek().is_none() {
@@ -320,16 +322,16 @@ mod tests {
 
     /// T4.
     #[test]
-    fn a_grant_is_good_for_what_it_says_and_no_longer() {
-        let grants = Grants::default();
+    fn block_token_allows_only_its_access_until_it_expires() {
+        let authorizer = Authorizer::default();
         let keys = GrantKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
-        grants.learn("one", &keys, 1000);
+        authorizer.learn("one", &keys, 1000);
         let check = |met: &Met, me, now_ns, message| {
             let me = NodeId(me);
-            let checked = grants.check(&Visit { met, me, now_ns }, &message);
+            let checked = authorizer.check(&RequestContext { met, me, now_ns }, &message);
             checked.map_err(|failure| failure.errno)
         };
         let holder = met(part::MOUNT, 11);
@@ -360,8 +362,8 @@ mod tests {
         for change in changes {
             let mut changed = grant(false);
             change(&mut changed);
-            let who = met(part::MOUNT, changed.holder);
-            assert_eq!(check(&who, 2, 1050, read(3, Some(changed))), Err(EACCES));
+            let peer = met(part::MOUNT, changed.holder);
+            assert_eq!(check(&peer, 2, 1050, read(3, Some(changed))), Err(EACCES));
         }
         let good = || read(3, Some(grant(false)));
         assert_eq!(check(&met(part::MOUNT, 12), 2, 1050, good()), Err(EACCES));
@@ -386,48 +388,50 @@ mod tests {
             keys: vec![(6, KEY)],
             life_ns: 100,
         };
-        grants.learn("one", &newer, 1050);
+        authorizer.learn("one", &newer, 1050);
         assert_eq!(check(&holder, 2, 1060, good()), Err(GRANT_EXPIRED));
     }
 
     /// T5.
     #[test]
-    fn what_a_revoked_certificate_was_granted_is_good_for_nobody() {
-        let grants = Grants::default();
+    fn block_tokens_of_a_revoked_certificate_are_rejected() {
+        let authorizer = Authorizer::default();
         let keys = GrantKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
-        grants.learn("one", &keys, 1000);
+        authorizer.learn("one", &keys, 1000);
         let check = |met: &Met| {
             let (me, now_ns) = (NodeId(2), 1050);
             let message = open(3, Some(grant(true)));
-            grants.check(&Visit { met, me, now_ns }, &message).is_ok()
+            authorizer
+                .check(&RequestContext { met, me, now_ns }, &message)
+                .is_ok()
         };
         let (holder, friend) = (met(part::MOUNT, 11), met(part::DATANODE, 13));
         let all = [&holder, &friend, &Met::InClear];
-        grants.revoke(&[13, 5]);
+        authorizer.revoke(&[13, 5]);
         assert_eq!(all.map(check), [true, true, true]);
         // A DataNode's number lacks its last bit.
-        grants.revoke(&[6]);
+        authorizer.revoke(&[6]);
         assert_eq!(all.map(check), [true, false, true]);
         // A revoked holder's token can be neither forwarded nor used over plaintext.
-        grants.revoke(&[11]);
+        authorizer.revoke(&[11]);
         assert_eq!(all.map(check), [false, false, false]);
     }
 
     /// T9.
     #[test]
-    fn who_speaks_in_clear_is_known_by_a_grant_alone() {
-        let grants = Grants::default();
+    fn plaintext_peer_is_authorized_by_its_block_token_alone() {
+        let authorizer = Authorizer::default();
         let keys = GrantKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
-        grants.learn("one", &keys, 1000);
+        authorizer.learn("one", &keys, 1000);
         let knows = |met: &Met, message: ToDataNode| {
             let (me, now_ns) = (NodeId(2), 1050);
-            grants.knows(&Visit { met, me, now_ns }, &message)
+            authorizer.knows(&RequestContext { met, me, now_ns }, &message)
         };
         let nothing = ToDataNode::Store {
             cluster: ClusterId(1),
@@ -437,7 +441,7 @@ mod tests {
             sync: false,
         };
         let (met, me, now_ns) = (&Met::InClear, NodeId(2), 1050);
-        let checked = grants.check(&Visit { met, me, now_ns }, &nothing);
+        let checked = authorizer.check(&RequestContext { met, me, now_ns }, &nothing);
         assert_eq!(checked.map_err(|failure| failure.errno), Err(EINVAL));
         assert!(knows(&Met::InClear, read(3, Some(grant(false)))));
         assert!(!knows(&Met::InClear, read(4, Some(grant(false)))));

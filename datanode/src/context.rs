@@ -1,8 +1,8 @@
 //! State shared by a DataNode's tasks.
 
-use crate::downstream::Idle;
+use crate::block_tokens::Authorizer;
+use crate::downstream::IdlePool;
 use crate::errno::{EAGAIN, EINVAL, Res, fail};
-use crate::grants::Grants;
 use crate::metrics::Metrics;
 use crate::namenodes::NameNodes;
 use crate::partitions::Partitions;
@@ -51,16 +51,16 @@ pub(crate) struct Context {
     pub partitions: Partitions,
     /// Held from the ballot check of a command to its end. A new leader's block report thus reflects every deletion
     /// by a former leader, and it does not delete a different replica of the same block.
-    pub obeying: tokio::sync::Mutex<()>,
+    pub executing: tokio::sync::Mutex<()>,
     /// Verifies block access tokens.
-    pub grants: Grants,
+    pub authorizer: Authorizer,
     /// Use plaintext connections to other DataNodes, and accept them from clients.
     pub clear_data: bool,
     /// Set after the first registration with a NameNode.
-    pub welcomed: watch::Sender<bool>,
+    pub is_registered: watch::Sender<bool>,
     suspects: Mutex<BTreeSet<BlockId>>,
     /// Pooled connections to other DataNodes.
-    pub idle: Idle,
+    pub idle: IdlePool,
 }
 
 impl Context {
@@ -81,20 +81,20 @@ impl Context {
             reads: ReadRates::default(),
             namenodes: NameNodes::default(),
             partitions: Partitions::default(),
-            obeying: tokio::sync::Mutex::new(()),
-            grants: Grants::default(),
+            executing: tokio::sync::Mutex::new(()),
+            authorizer: Authorizer::default(),
             clear_data,
-            welcomed: watch::Sender::new(false),
+            is_registered: watch::Sender::new(false),
             suspects: Mutex::new(BTreeSet::new()),
-            idle: Idle::default(),
+            idle: IdlePool::default(),
         }
     }
 
     /// Whether a peer may connect. Each request is authorized separately.
-    pub fn lets_in(&self, met: &Met) -> bool {
+    pub fn allows_peer(&self, met: &Met) -> bool {
         match met {
             Met::Anybody => true,
-            Met::Known(_) => !self.grants.is_revoked(met, None),
+            Met::Known(_) => !self.authorizer.is_revoked(met, None),
             Met::InClear => self.clear_data,
             Met::Stranger => false,
         }
@@ -169,8 +169,9 @@ impl Context {
 
     /// Disk usage and scrub progress, as reported to the NameNodes.
     pub fn disk(&self) -> DiskState {
-        let mut disk = self.store.shared().room.disk();
-        self.scrubber.tell(scrub::size(&self.store), &mut disk);
+        let mut disk = self.store.shared().disk_space.disk();
+        self.scrubber
+            .fill_disk_state(scrub::size(&self.store), &mut disk);
         disk
     }
 }

@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::BufReader;
 
-pub(crate) use idle::Idle;
+pub(crate) use idle::IdlePool;
 
 /// Connection timeout.
 const CONNECT: Duration = Duration::from_secs(2);

@@ -1,9 +1,9 @@
-//! The DataNode: a store of checksummed block replicas, and its server.
+//! The DataNode: a store of checksummed block replicas, and its server. This crate is internal and has no supported API.
 //!
 //! * `store` keeps replicas in a data directory; `docs/FORMATS.md` specifies the files.
 //! * `server` handles [`boomfs_wire::ToDataNode`]: write pipelines and verified reads.
 //! * `downstream` connects to the next DataNode in a pipeline.
-//! * `grants` verifies block access tokens.
+//! * `block_tokens` verifies block access tokens.
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `namenodes` learns the NameNodes of the root partition, and `root_links` keeps links to them.
@@ -17,11 +17,11 @@
 //! commands only from a block's own partition and with the highest ballot that it has stored for that partition, and
 //! never serves data that fails its checksum.
 
+mod block_tokens;
 mod context;
 mod downstream;
 mod errno;
 mod error;
-mod grants;
 mod link;
 mod metrics;
 mod namenodes;
@@ -37,9 +37,12 @@ mod scrub;
 mod server;
 mod store;
 
-pub use boomfs_wire::Site;
-pub use error::Error;
-pub use metrics::Metrics;
-pub use node::{Config, DEFAULT_RACK, DataNode};
-pub use scrub::Scrub;
-pub use store::{FORMAT, cluster_of};
+#[doc(hidden)]
+pub use {
+    boomfs_wire::Site,
+    error::Error,
+    metrics::Metrics,
+    node::{Config, DEFAULT_RACK, DataNode},
+    scrub::Scrub,
+    store::{FORMAT, cluster_of},
+};

@@ -16,7 +16,7 @@ use boomfs_wire::{
     BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode,
 };
 use copy::Copier;
-use ended::Ended;
+use ended::LinkEnd;
 use fence::Fence;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use tokio::io::BufReader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-const CONNECT: Duration = Duration::from_secs(2);
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for sending a message.
-const SEND: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Interval between full block reports, which correct any drift in the NameNode's view.
 const FULL_REPORT: Duration = Duration::from_secs(3600);
@@ -36,11 +36,11 @@ const BACKOFF_MS: (u64, u64) = (100, 2000);
 /// How often a partition may refuse a new DataNode before that is logged.
 const QUIET_ATTEMPTS: u32 = 6;
 /// Replicas per message of a block report.
-const PART: usize = 10_000;
+const REPORT_BATCH: usize = 10_000;
 /// Maximum queued commands before backpressure applies.
 const MAX_ORDERS: usize = 256;
 /// Minimum interval between log messages about the same connection error.
-const REMIND: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The link to one NameNode.
 pub(crate) struct Link {
@@ -49,13 +49,13 @@ pub(crate) struct Link {
     /// The ID of the NameNode's group, unless that is the root partition.
     group: Option<ClusterId>,
     queue: Arc<Queue>,
-    about: Arc<About>,
+    about: Arc<Registration>,
     copier: Arc<Copier>,
     fence: Arc<Fence>,
 }
 
 /// Registration details that come from the configuration.
-pub(crate) struct About {
+pub(crate) struct Registration {
     /// The advertised `host:port`.
     pub addr: String,
     /// Host and rack.
@@ -68,7 +68,7 @@ impl Link {
         context: Arc<Context>,
         namenode: String,
         partition: Option<&PartitionAddresses>,
-        about: Arc<About>,
+        about: Arc<Registration>,
     ) -> Link {
         let number = partition.map_or(0, |partition| partition.number);
         Link {
@@ -90,40 +90,44 @@ impl Link {
 
     async fn reconnect(&self, mut stop: watch::Receiver<bool>) {
         let mut failures = 0u32;
-        let mut told = (String::new(), 0);
+        let mut last_logged = (String::new(), 0);
         loop {
-            let mut welcomed = false;
+            let mut is_registered = false;
             let ended = tokio::select! {
                 biased;
                 _ = stop.wait_for(|s| *s) => return,
-                ended = self.once(&mut welcomed) => ended,
+                ended = self.once(&mut is_registered) => ended,
             };
-            if !welcomed {
+            if !is_registered {
                 self.context.namenodes.unreachable(&self.namenode);
             }
             match ended {
-                Ended::Fatal(error) => {
+                LinkEnd::Fatal(error) => {
                     self.context.store.shared().fail(error);
                     return;
                 }
-                Ended::Duplicate => failures = failures.saturating_add(1),
-                Ended::Early(_) if failures < QUIET_ATTEMPTS => failures += 1,
-                Ended::Lost(why) | Ended::Early(why) => {
+                LinkEnd::Duplicate => failures = failures.saturating_add(1),
+                LinkEnd::Early(_) if failures < QUIET_ATTEMPTS => failures += 1,
+                LinkEnd::Lost(why) | LinkEnd::Early(why) => {
                     let now_ns = self.context.io.mono_ns();
-                    let since = Duration::from_nanos(now_ns.saturating_sub(told.1));
-                    if welcomed || failures == 0 || told.0 != why || since >= REMIND {
-                        told = (why.clone(), now_ns);
+                    let since = Duration::from_nanos(now_ns.saturating_sub(last_logged.1));
+                    if is_registered
+                        || failures == 0
+                        || last_logged.0 != why
+                        || since >= LOG_INTERVAL
+                    {
+                        last_logged = (why.clone(), now_ns);
                         tracing::warn!("NameNode at {}: {why}; retrying", self.namenode);
                     }
-                    failures = if welcomed {
+                    failures = if is_registered {
                         0
                     } else {
                         failures.saturating_add(1)
                     };
                 }
             }
-            let most = (BACKOFF_MS.0 << failures.min(8)).min(BACKOFF_MS.1);
-            let wait = most / 2 + self.context.io.random_u64() % (most / 2 + 1);
+            let max = (BACKOFF_MS.0 << failures.min(8)).min(BACKOFF_MS.1);
+            let wait = max / 2 + self.context.io.random_u64() % (max / 2 + 1);
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|s| *s) => return,
@@ -132,39 +136,41 @@ impl Link {
         }
     }
 
-    async fn once(&self, welcomed: &mut bool) -> Ended {
-        match self.session(welcomed).await {
-            Ok(()) => Ended::Lost("the connection was closed".into()),
+    async fn once(&self, is_registered: &mut bool) -> LinkEnd {
+        match self.session(is_registered).await {
+            Ok(()) => LinkEnd::Lost("the connection was closed".into()),
             Err(ended) => ended,
         }
     }
 
-    async fn session(&self, welcomed: &mut bool) -> Result<(), Ended> {
+    async fn session(&self, is_registered: &mut bool) -> Result<(), LinkEnd> {
         let io = &self.context.io;
-        let stream = io.connect(&self.namenode, part::NAMENODE, CONNECT).await?;
+        let stream = io
+            .connect(&self.namenode, part::NAMENODE, CONNECT_TIMEOUT)
+            .await?;
         self.fence.connect(&self.context, stream.met())?;
         let _claim = match self.group {
             None => Some(
                 self.context
                     .namenodes
                     .claim(&stream)
-                    .ok_or(Ended::Duplicate)?,
+                    .ok_or(LinkEnd::Duplicate)?,
             ),
             Some(_) => None,
         };
         let (reader, mut writer) = stream.into_split();
         let mut reader = BufReader::new(reader);
         let ballot = io
-            .timeout(HANDSHAKE, self.handshake(&mut reader, &mut writer))
+            .timeout(HANDSHAKE_TIMEOUT, self.handshake(&mut reader, &mut writer))
             .await??;
         self.context
             .store
-            .obeys(self.queue.partition, ballot)
+            .accepts_ballot(self.queue.partition, ballot)
             .await?;
         self.fence.welcome(&self.context, ballot).await?;
-        drop(self.context.obeying.lock().await);
-        *welcomed = true;
-        self.context.welcomed.set(true);
+        drop(self.context.executing.lock().await);
+        *is_registered = true;
+        self.context.is_registered.set(true);
         tracing::info!("registered with the NameNode at {}", self.namenode);
         self.queue.set_leads(ballot > 0);
         let (orders, received) = mpsc::channel(MAX_ORDERS);
@@ -175,19 +181,19 @@ impl Link {
         reading.spawn(boomfs_io::boxed(read_orders(
             context, namenode, is_root, fence, reader, orders,
         )));
-        let obeying = boomfs_io::spawn(self.clone_for_orders().obey_all(received));
+        let executing = boomfs_io::spawn(self.clone_for_orders().execute_all(received));
         let ended = tokio::select! {
             biased;
             read = reading.join_next() => match read {
                 Some(Ok(Err(e))) => Err(e.into()),
                 _ => Ok(()),
             },
-            spoken = self.speak(&mut writer) => spoken,
+            spoken = self.report_loop(&mut writer) => spoken,
         };
         drop(reading);
         self.queue.set_leads(false);
         // Detach the task: the NameNode expects delivered commands to be executed.
-        drop(obeying);
+        drop(executing);
         ended
     }
 
@@ -204,9 +210,9 @@ impl Link {
         &self,
         reader: &mut BufReader<ReadHalf>,
         writer: &mut WriteHalf,
-    ) -> Result<u64, Ended> {
+    ) -> Result<u64, LinkEnd> {
         let identity = self.context.store.identity().await;
-        let (capacity, free) = self.context.store.shared().room.report();
+        let (capacity, free) = self.context.store.shared().disk_space.report();
         let hello = ToNameNode::Hello {
             cluster: self
                 .group
@@ -225,7 +231,7 @@ impl Link {
         let mut answer = read_known_message::<FromNameNode, _>(reader).await?;
         while let Some((said, _)) = &answer
             && (learn(&self.context, &self.namenode, said)
-                || self.context.namenodes.hear(&self.namenode, said))
+                || self.context.namenodes.receive(&self.namenode, said))
         {
             answer = read_known_message::<FromNameNode, _>(reader).await?;
         }
@@ -244,33 +250,35 @@ impl Link {
                 match self.context.store.join(cluster, node, &self.namenode).await {
                     Ok(()) => Ok(ballot),
                     // Keep the data and retry, since the correct NameNode may return to this address.
-                    Err(other @ Error::OtherCluster { .. }) => Err(Ended::Lost(other.to_string())),
+                    Err(other @ Error::OtherCluster { .. }) => {
+                        Err(LinkEnd::Lost(other.to_string()))
+                    }
                     Err(failed) => Err(failed.into()),
                 }
             }
             Some((FromNameNode::Refused { failure }, _)) => {
                 let why = format!("registration refused: {failure}");
                 match self.group.is_some() && failure.errno == crate::errno::EAGAIN {
-                    true => Err(Ended::Early(why)),
-                    false => Err(Ended::Lost(why)),
+                    true => Err(LinkEnd::Early(why)),
+                    false => Err(LinkEnd::Lost(why)),
                 }
             }
-            Some(_) => Err(Ended::Lost("unexpected reply to the handshake".into())),
-            None => Err(Ended::Lost(
+            Some(_) => Err(LinkEnd::Lost("unexpected reply to the handshake".into())),
+            None => Err(LinkEnd::Lost(
                 "the connection was closed during the handshake".into(),
             )),
         }
     }
 
     /// Sends block reports and heartbeats until the connection fails.
-    async fn speak(&self, writer: &mut WriteHalf) -> Result<(), Ended> {
+    async fn report_loop(&self, writer: &mut WriteHalf) -> Result<(), LinkEnd> {
         let (io, queue) = (&self.context.io, &self.queue);
         let mut full_at = None;
         let mut beat_at = None;
-        let mut told = None;
-        let mut told_load = [None, None, None];
-        let mut told_partitions = None;
-        self.report_partitions(writer, &mut told_partitions).await?;
+        let mut last_sent = None;
+        let mut sent_load = [None, None, None];
+        let mut sent_partitions = None;
+        self.report_partitions(writer, &mut sent_partitions).await?;
         loop {
             let mut batch = queue.take();
             let now = io.mono_ns();
@@ -294,22 +302,22 @@ impl Link {
                 if let Some(revoked) = self.fence.reply(&self.context) {
                     self.send(writer, &revoked).await?;
                 }
-                let (capacity, free) = self.context.store.shared().room.report();
+                let (capacity, free) = self.context.store.shared().disk_space.report();
                 self.send(writer, &ToNameNode::Heartbeat { capacity, free })
                     .await?;
                 let disk = self.context.disk();
-                if told != Some(disk) {
-                    told = Some(disk);
+                if last_sent != Some(disk) {
+                    last_sent = Some(disk);
                     self.send(writer, &ToNameNode::Disk(disk)).await?;
                 }
-                for (message, told) in self.load(now).into_iter().zip(&mut told_load) {
-                    if told.as_ref() != Some(&message) {
-                        self.send(writer, told.insert(message)).await?;
+                for (message, last_sent) in self.load(now).into_iter().zip(&mut sent_load) {
+                    if last_sent.as_ref() != Some(&message) {
+                        self.send(writer, last_sent.insert(message)).await?;
                     }
                 }
                 // Otherwise the NameNode knows them all: it has named them on this connection.
-                if told_partitions.is_some() || self.context.partitions.has_removed() {
-                    self.report_partitions(writer, &mut told_partitions).await?;
+                if sent_partitions.is_some() || self.context.partitions.has_removed() {
+                    self.report_partitions(writer, &mut sent_partitions).await?;
                 }
                 beat_at = Some(now);
                 wait = HEARTBEAT;
@@ -322,17 +330,17 @@ impl Link {
         }
     }
 
-    /// Tells a NameNode of the root partition which other partitions are known here, unless that is what it was `told`.
+    /// Tells a NameNode of the root partition which other partitions are known here, unless that is what it was `last_sent`.
     async fn report_partitions(
         &self,
         writer: &mut WriteHalf,
-        told: &mut Option<ToNameNode>,
-    ) -> Result<(), Ended> {
+        last_sent: &mut Option<ToNameNode>,
+    ) -> Result<(), LinkEnd> {
         if self.group.is_none()
             && let Some(report) = self.context.partitions.report(&self.context.store)
-            && told.as_ref() != Some(&report)
+            && last_sent.as_ref() != Some(&report)
         {
-            self.send(writer, told.insert(report)).await?;
+            self.send(writer, last_sent.insert(report)).await?;
         }
         Ok(())
     }
@@ -348,11 +356,11 @@ impl Link {
         ]
     }
 
-    async fn send(&self, writer: &mut WriteHalf, message: &ToNameNode) -> Result<(), Ended> {
+    async fn send(&self, writer: &mut WriteHalf, message: &ToNameNode) -> Result<(), LinkEnd> {
         let sent = self
             .context
             .io
-            .timeout(SEND, write_message(writer, message, &[]))
+            .timeout(SEND_TIMEOUT, write_message(writer, message, &[]))
             .await;
         Ok(sent??)
     }
@@ -362,15 +370,15 @@ impl Link {
         &self,
         writer: &mut WriteHalf,
         changes: Vec<(BlockId, Change)>,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), LinkEnd> {
         let mut replicas = self.context.store.report();
         replicas.retain(|replica| replica.block.partition() == self.queue.partition);
-        let parts = replicas.len().div_ceil(PART).max(1);
+        let parts = replicas.len().div_ceil(REPORT_BATCH).max(1);
         for part in 0..parts {
             let some = replicas
                 .iter()
-                .skip(part * PART)
-                .take(PART)
+                .skip(part * REPORT_BATCH)
+                .take(REPORT_BATCH)
                 .copied()
                 .collect();
             let message = ToNameNode::Report {
@@ -385,8 +393,8 @@ impl Link {
         Ok(())
     }
 
-    async fn changes(&self, writer: &mut WriteHalf, batch: &Batch) -> Result<(), Ended> {
-        for some in batch.changes.chunks(PART) {
+    async fn changes(&self, writer: &mut WriteHalf, batch: &Batch) -> Result<(), LinkEnd> {
+        for some in batch.changes.chunks(REPORT_BATCH) {
             let mut replicas = Vec::new();
             let mut gone = Vec::new();
             for (block, change) in some {
@@ -407,9 +415,9 @@ fn learn(context: &Context, namenode: &str, said: &FromNameNode) -> bool {
     match said {
         FromNameNode::GrantKeys(keys) => {
             let now_ns = context.io.mono_ns();
-            context.grants.learn(namenode, keys, now_ns);
+            context.authorizer.learn(namenode, keys, now_ns);
         }
-        FromNameNode::Revoked { numbers } => context.grants.revoke(numbers),
+        FromNameNode::Revoked { numbers } => context.authorizer.revoke(numbers),
         FromNameNode::Partitions {
             version,
             partitions,
@@ -429,7 +437,7 @@ async fn read_orders(
     orders: mpsc::Sender<(u64, LeaderMessage)>,
 ) -> Result<(), FrameError> {
     while let Some((message, _)) = read_known_message::<FromNameNode, _>(&mut reader).await? {
-        fence.hear(&message);
+        fence.receive(&message);
         let word = match message {
             FromNameNode::Order { ballot, order } => (ballot, LeaderMessage::Order(order)),
             FromNameNode::Leads { ballot } => (ballot, LeaderMessage::Leads),
@@ -440,7 +448,7 @@ async fn read_orders(
             } => (ballot, LeaderMessage::Discard(number, cluster)),
             other => {
                 if !learn(&context, &namenode, &other) && is_root {
-                    context.namenodes.hear(&namenode, &other);
+                    context.namenodes.receive(&namenode, &other);
                 }
                 continue;
             }
@@ -470,18 +478,26 @@ struct Orders {
 }
 
 impl Orders {
-    async fn obey_all(self, mut received: mpsc::Receiver<(u64, LeaderMessage)>) {
+    async fn execute_all(self, mut received: mpsc::Receiver<(u64, LeaderMessage)>) {
         while let Some((ballot, word)) = received.recv().await {
-            let _turn = self.context.obeying.lock().await;
-            let mut obeys = self.context.store.obeys(self.queue.partition, ballot).await;
+            let _turn = self.context.executing.lock().await;
+            let mut accepts_ballot = self
+                .context
+                .store
+                .accepts_ballot(self.queue.partition, ballot)
+                .await;
             // A new leader announces itself only once on a connection.
-            while obeys.as_ref().is_err_and(Error::is_shortage) && !received.is_closed() {
+            while accepts_ballot.as_ref().is_err_and(Error::is_shortage) && !received.is_closed() {
                 self.context.io.sleep(HEARTBEAT).await;
-                obeys = self.context.store.obeys(self.queue.partition, ballot).await;
+                accepts_ballot = self
+                    .context
+                    .store
+                    .accepts_ballot(self.queue.partition, ballot)
+                    .await;
             }
-            match obeys {
+            match accepts_ballot {
                 Ok(true) => match word {
-                    LeaderMessage::Order(order) => self.obey(order).await,
+                    LeaderMessage::Order(order) => self.execute(order).await,
                     LeaderMessage::Discard(number, group) if self.queue.partition == 0 => {
                         let (partitions, store) = (&self.context.partitions, &self.context.store);
                         partitions.discard(store, number, group).await;
@@ -508,7 +524,7 @@ impl Orders {
         }
     }
 
-    async fn obey(&self, order: Order) {
+    async fn execute(&self, order: Order) {
         let partition = self.queue.partition;
         let is_foreign = |block: &BlockId| block.partition() != partition;
         let foreign = match &order {

@@ -99,7 +99,7 @@ impl NameNodes {
     }
 
     /// Applies a list from the NameNode at `from`. Returns false for any other message.
-    pub fn hear(&self, from: &str, message: &FromNameNode) -> bool {
+    pub fn receive(&self, from: &str, message: &FromNameNode) -> bool {
         let FromNameNode::NameNodes {
             sender,
             ballot,
@@ -135,14 +135,14 @@ mod tests {
     use super::*;
 
     /// NameNode N has the address `nN`.
-    fn hear(all: &NameNodes, from: &str, sender: u64, ballot: u64, members: &[u64]) -> String {
+    fn receive(all: &NameNodes, from: &str, sender: u64, ballot: u64, members: &[u64]) -> String {
         let members = members.iter().map(|n| (*n, format!("n{n}"))).collect();
         let list = FromNameNode::NameNodes {
             sender,
             ballot,
             members,
         };
-        assert!(all.hear(from, &list));
+        assert!(all.receive(from, &list));
         addresses(all)
     }
 
@@ -154,17 +154,17 @@ mod tests {
     fn only_the_newest_leader_removes_addresses() {
         let all = NameNodes::default();
         all.start(vec!["n1".into()], Members::from([(9, "n9".into())]));
-        assert_eq!(hear(&all, "n1", 1, 0, &[1, 2]), "n1 n2 n9");
-        assert_eq!(hear(&all, "n2", 2, 7, &[2, 3]), "n1 n2 n3");
-        assert_eq!(hear(&all, "n1", 1, 6, &[1, 4]), "n1 n2 n3 n4");
-        assert_eq!(hear(&all, "n3", 3, 8, &[3]), "n1 n3");
+        assert_eq!(receive(&all, "n1", 1, 0, &[1, 2]), "n1 n2 n9");
+        assert_eq!(receive(&all, "n2", 2, 7, &[2, 3]), "n1 n2 n3");
+        assert_eq!(receive(&all, "n1", 1, 6, &[1, 4]), "n1 n2 n3 n4");
+        assert_eq!(receive(&all, "n3", 3, 8, &[3]), "n1 n3");
     }
 
     #[test]
     fn a_namenode_gets_no_second_address_while_the_configured_one_works() {
         let all = NameNodes::default();
         all.start(vec!["alias".into()], Members::new());
-        assert_eq!(hear(&all, "alias", 1, 7, &[1, 2]), "alias n2");
+        assert_eq!(receive(&all, "alias", 1, 7, &[1, 2]), "alias n2");
         all.unreachable("alias");
         assert_eq!(addresses(&all), "alias n1 n2");
     }

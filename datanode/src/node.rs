@@ -105,7 +105,7 @@ impl DataNode {
         let listener = io.listen(&config.listen).await.map_err(Error::Listen)?;
         let (advertise, bound) = (config.advertise.as_deref(), listener.local_addr());
         let addr = boomfs_io::address::advertised(&config.listen, advertise, &bound);
-        let about = Arc::new(link::About {
+        let about = Arc::new(link::Registration {
             addr: addr.clone(),
             site: config.site,
         });
@@ -138,7 +138,7 @@ impl DataNode {
         tasks.spawn(boomfs_io::boxed(every_second(
             context.clone(),
             stop.subscribe(),
-            async |context: &Context| context.store.shared().room.tidy().await,
+            async |context: &Context| context.store.shared().disk_space.tidy().await,
         )));
         tasks.spawn(boomfs_io::boxed(every_second(
             context.clone(),
@@ -189,8 +189,11 @@ impl DataNode {
 
     /// Waits for registration with any NameNode. Returns false on timeout.
     pub async fn registered(&self, deadline: Duration) -> bool {
-        let mut welcomed = self.context.welcomed.subscribe();
-        let come = self.context.io.timeout(deadline, welcomed.wait_for(|w| *w));
+        let mut is_registered = self.context.is_registered.subscribe();
+        let come = self
+            .context
+            .io
+            .timeout(deadline, is_registered.wait_for(|w| *w));
         matches!(come.await, Ok(Ok(_)))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::link::{About, Link};
+use crate::link::{Link, Registration};
 use crate::partitions::List;
 use boomfs_io::watch;
 use boomfs_wire::PartitionAddresses;
@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Keeps one link to each NameNode of the stored partitions.
 pub(crate) struct PartitionLinks {
     context: Arc<Context>,
-    about: Arc<About>,
+    about: Arc<Registration>,
     path: PathBuf,
     stored: List,
     /// The stop signal of each link, by partition and address.
@@ -36,7 +36,7 @@ impl PartitionLinks {
     pub async fn load(
         context: Arc<Context>,
         data: &Path,
-        about: Arc<About>,
+        about: Arc<Registration>,
     ) -> Result<PartitionLinks, Error> {
         let path = data.join(NAME);
         let mut partitions: Vec<PartitionAddresses> = Vec::new();

@@ -38,7 +38,7 @@ impl File {
                 Err(why) => tracing::warn!("ignoring {}: {why}", path.display()),
             }
         }
-        context.grants.revoke(&numbers);
+        context.authorizer.revoke(&numbers);
         Ok(File {
             context,
             path,
@@ -48,7 +48,7 @@ impl File {
 
     /// Rewrites the file after each revocation, until told to stop.
     pub async fn keep(mut self, mut stop: watch::Receiver<bool>) {
-        let mut revoked = self.context.grants.revoked();
+        let mut revoked = self.context.authorizer.revoked();
         loop {
             let all = tokio::select! {
                 biased;

@@ -1,7 +1,7 @@
 //! Keeps a link to each known NameNode of the root partition, and stores their addresses for the next start.
 
 use crate::context::Context;
-use crate::link::{About, Link};
+use crate::link::{Link, Registration};
 use crate::namenodes::{Known, Members};
 use boomfs_io::watch;
 use boomfs_wire::frame::{decode_record, encode_record};
@@ -53,7 +53,7 @@ impl Stored {
 /// The links, and the file in a data directory.
 pub(crate) struct RootLinks {
     context: Arc<Context>,
-    about: Arc<About>,
+    about: Arc<Registration>,
     path: PathBuf,
     stored: Stored,
     /// The stop signal of each link, by address.
@@ -68,7 +68,7 @@ impl RootLinks {
         context: Arc<Context>,
         data: &Path,
         configured: Vec<String>,
-        about: Arc<About>,
+        about: Arc<Registration>,
     ) -> RootLinks {
         let path = data.join(NAME);
         let stored = Stored::read(&context, &path).await;

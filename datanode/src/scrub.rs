@@ -135,7 +135,7 @@ impl Scrubber {
     }
 
     /// Fills in the scrub status. `all` is the size of a pass in bytes.
-    pub fn tell(&self, all: u64, disk: &mut DiskState) {
+    pub fn fill_disk_state(&self, all: u64, disk: &mut DiskState) {
         let progress = self.progress();
         let percent = u128::from(progress.read) * 100 / u128::from(all.max(1));
         disk.scrubbed_ns = progress.before_ns;
@@ -244,11 +244,11 @@ pub(crate) async fn scrub(scrubber: &Scrubber, store: &Store, mut stop: watch::R
     tokio::select! {
         biased;
         _ = stop.wait_for(|s| *s) => {}
-        () = go_on(scrubber, store) => {}
+        () = resume(scrubber, store) => {}
     }
 }
 
-async fn go_on(scrubber: &Scrubber, store: &Store) {
+async fn resume(scrubber: &Scrubber, store: &Store) {
     let mut saved = (scrubber.to_save(), scrubber.io.mono_ns());
     loop {
         let now = scrubber.to_save();
@@ -324,17 +324,17 @@ mod tests {
         written.await.unwrap();
     }
 
-    async fn go_on_for(context: &Context, seconds: u64) -> Progress {
+    async fn run_for(context: &Context, seconds: u64) -> Progress {
         let span = Duration::from_secs(seconds);
         let _ = context
             .io
-            .timeout(span, go_on(&context.scrubber, &context.store))
+            .timeout(span, resume(&context.scrubber, &context.store))
             .await;
         context.scrubber.to_save()
     }
 
     #[test]
-    fn a_round_takes_its_time_goes_on_after_a_restart_and_finds_what_rots() {
+    fn scrub_is_paced_resumes_after_restart_and_finds_corruption() {
         let world = World::new(3);
         let began_ns = world.run(async {
             let context = open(&world.node("dn")).await;
@@ -342,7 +342,7 @@ mod tests {
                 write(&context, block).await;
             }
             let began_ns = context.scrubber.progress().began_ns;
-            let third = go_on_for(&context, 530).await;
+            let third = run_for(&context, 530).await;
             assert!((3..=4).contains(&third.next.0), "{third:?}");
             context.store.close().await;
             began_ns
@@ -354,17 +354,17 @@ mod tests {
             assert!((3..=4).contains(&known.next.0), "{known:?}");
             let bad_replica_info = Path::new("/data/blocks/0/000/0000000000000009");
             world.corrupt("dn", bad_replica_info, 5000, 1).unwrap();
-            let most = go_on_for(&context, 900).await;
+            let most = run_for(&context, 900).await;
             assert!((8..=10).contains(&most.next.0), "{most:?}");
             assert_eq!(most.before_ns, 0);
-            let next = go_on_for(&context, 300).await;
+            let next = run_for(&context, 300).await;
             assert_eq!((next.before_ns, next.bad), (began_ns, 1), "{next:?}");
             let told = context.store.report();
             assert_eq!(told.iter().filter(|r| r.generation.0 > 0).count(), 9);
             // A requested pass runs at the full rate.
             let asked_ns = io.now_ns();
             assert!(context.scrubber.start_now());
-            let soon = go_on_for(&context, 5).await;
+            let soon = run_for(&context, 5).await;
             assert_eq!((soon.before_ns, soon.now), (asked_ns, false), "{soon:?}");
         });
     }

@@ -4,9 +4,9 @@ mod intake;
 mod new_blocks;
 mod pipeline;
 
+use crate::block_tokens::RequestContext;
 use crate::context::Context;
 use crate::errno::{EACCES, EINVAL, EMFILE, ETIMEDOUT, Res, fail};
-use crate::grants::Visit;
 use crate::metrics::count;
 use crate::store::detached;
 use boomfs_io::{Listener, Met, Place, ReadHalf, Shares, Strangers, Stream, WriteHalf, watch};
@@ -16,7 +16,7 @@ use boomfs_wire::{
     ToDataNode,
 };
 use bytes::Bytes;
-use intake::{Budgets, TRANSFER};
+use intake::{Budgets, TRANSFER_TIMEOUT};
 use pipeline::Pipeline;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +44,8 @@ pub(crate) async fn serve(
     listener: Listener,
     mut stop: watch::Receiver<bool>,
 ) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let strangers = Strangers::new(MAX_CONNECTIONS, MAX_UNAUTHENTICATED_PER_HOST);
+    let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let unauthenticated = Strangers::new(MAX_CONNECTIONS, MAX_UNAUTHENTICATED_PER_HOST);
     let known = Shares::new(MAX_PER_CERTIFICATE);
     let budgets = Budgets::new();
     loop {
@@ -62,17 +62,17 @@ pub(crate) async fn serve(
             }
         };
         count(&context.metrics.connections);
-        let mut stranger = strangers.take(&peer);
+        let mut stranger = unauthenticated.take(&peer);
         let (context, mut stop) = (context.clone(), stop.clone());
-        let (places, known, budgets) = (places.clone(), known.clone(), budgets.clone());
+        let (slots, known, budgets) = (slots.clone(), known.clone(), budgets.clone());
         boomfs_io::spawn(async move {
             let greeting = context.io.greet(stream, HANDSHAKE_TIMEOUT);
             let stream = match stranger.during(greeting).await.unwrap_or_else(Err) {
-                Ok(stream) if context.lets_in(stream.met()) => stream,
+                Ok(stream) if context.allows_peer(stream.met()) => stream,
                 Ok(stream) if *stream.met() != Met::Stranger => {
                     count(&context.metrics.connections_refused);
                     let failure = not_admitted(stream.met());
-                    let _ = stranger.during(turn_away(&context, stream, failure)).await;
+                    let _ = stranger.during(reject(&context, stream, failure)).await;
                     return;
                 }
                 other => {
@@ -88,14 +88,14 @@ pub(crate) async fn serve(
             if matches!(share, Some(None)) {
                 count(&context.metrics.connections_refused);
                 let failure = too_many("this certificate", MAX_PER_CERTIFICATE);
-                let _ = stranger.during(turn_away(&context, stream, failure)).await;
+                let _ = stranger.during(reject(&context, stream, failure)).await;
                 return;
             }
             let mut connection = Connection::new(context, stream, &budgets);
             let ended = tokio::select! {
                 biased;
                 _ = stop.wait_for(|s| *s) => Ok(()),
-                ended = connection.run(stranger, places) => ended,
+                ended = connection.run(stranger, slots) => ended,
             };
             if let Err(e) = ended {
                 tracing::debug!("connection from {peer} failed: {e}");
@@ -125,7 +125,7 @@ fn not_admitted(met: &Met) -> Failure {
 }
 
 /// Tells a peer why it is refused, and closes the connection.
-async fn turn_away(context: &Context, stream: Stream, failure: Failure) {
+async fn reject(context: &Context, stream: Stream, failure: Failure) {
     let answer = encode_message(&FromDataNode::Failed(failure), 0);
     // Best effort: the peer may not be reading.
     let said = async { stream.say_last(&answer.unwrap_or_default()).await };
@@ -139,28 +139,28 @@ struct Connection {
     reader: BufReader<ReadHalf>,
     writer: WriteHalf,
     /// The memory budget for receiving large messages.
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     pipeline: Option<Pipeline>,
 }
 
 impl Connection {
     fn new(context: Arc<Context>, stream: Stream, budgets: &Budgets) -> Connection {
         let met = stream.met().clone();
-        let room = budgets.of(met.badge().map(|badge| badge.number));
+        let budget = budgets.of(met.badge().map(|badge| badge.number));
         let (reader, writer) = stream.into_split();
         Connection {
             context,
             met,
             reader: BufReader::with_capacity(64 << 10, reader),
             writer,
-            room,
+            budget,
             pipeline: None,
         }
     }
 
     /// Serves the connection. A peer without a certificate counts as unauthenticated until it presents a valid block
     /// access token.
-    async fn run(&mut self, mut stranger: Place, places: Arc<Semaphore>) -> Result<(), FrameError> {
+    async fn run(&mut self, mut stranger: Place, slots: Arc<Semaphore>) -> Result<(), FrameError> {
         let mut first = None;
         let certificate = self.met.badge().map(|badge| badge.number);
         if certificate.is_none() {
@@ -169,7 +169,7 @@ impl Connection {
                 return Ok(());
             }
         }
-        let Ok(_place) = places.try_acquire_owned() else {
+        let Ok(_place) = slots.try_acquire_owned() else {
             count(&self.context.metrics.connections_refused);
             tracing::warn!(
                 "connection refused: the limit of {MAX_CONNECTIONS} connections has been reached"
@@ -198,7 +198,7 @@ impl Connection {
     async fn introduction(&mut self) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
         while let Some((message, body)) = self.next().await? {
             let visit = self.visit().await;
-            if self.context.grants.knows(&visit, &message) {
+            if self.context.authorizer.knows(&visit, &message) {
                 return Ok(Some((message, body)));
             }
             self.answer(message, body).await?;
@@ -214,11 +214,11 @@ impl Connection {
             IDLE
         };
         // The timeout covers the whole message, so a peer cannot hold a connection by trickling bytes.
-        let read = intake::read(&self.context.io, &mut self.reader, &self.room);
+        let read = intake::read(&self.context.io, &mut self.reader, &self.budget);
         let holder = self.pipeline.as_ref().and_then(|pipeline| pipeline.holder);
         let read = tokio::select! {
             biased;
-            () = self.context.grants.until_revoked(&self.met, holder) => return Ok(None),
+            () = self.context.authorizer.until_revoked(&self.met, holder) => return Ok(None),
             read = self.context.io.timeout(idle, read) => read.unwrap_or(Ok(None)),
         };
         if let Err(e) = &read
@@ -234,7 +234,7 @@ impl Connection {
             return Ok(());
         };
         let sending = write_message(&mut self.writer, &answer, &body);
-        let sent = self.context.io.timeout(TRANSFER, sending).await;
+        let sent = self.context.io.timeout(TRANSFER_TIMEOUT, sending).await;
         sent.map_err(std::io::Error::from)?
     }
 
@@ -302,8 +302,8 @@ impl Connection {
         Some(done.unwrap_or_else(|failure| plain(FromDataNode::Failed(failure))))
     }
 
-    async fn visit(&self) -> Visit<'_> {
-        Visit {
+    async fn visit(&self) -> RequestContext<'_> {
+        RequestContext {
             met: &self.met,
             me: self.context.store.identity().await.node,
             now_ns: self.context.io.mono_ns(),
@@ -312,7 +312,7 @@ impl Connection {
 
     /// Authorizes a request.
     async fn may(&self, message: &ToDataNode) -> Res<()> {
-        self.context.grants.check(&self.visit().await, message)
+        self.context.authorizer.check(&self.visit().await, message)
     }
 
     async fn open(&mut self, open: ToDataNode) -> Res<FromDataNode> {

@@ -13,8 +13,8 @@ mod new_blocks;
 mod recheck;
 mod recover;
 mod replica;
-mod room;
 mod shared;
+mod space;
 mod sparse;
 mod stall;
 #[cfg(test)]
@@ -23,7 +23,7 @@ mod undelete;
 
 pub(crate) use identity::Identity;
 pub use identity::{FORMAT, cluster_of};
-pub(crate) use new_blocks::Filled;
+pub(crate) use new_blocks::BlockWithData;
 use replica::bad_replica_info;
 pub(crate) use replica::{Replica, packet_matches};
 pub(crate) use shared::Shared;
@@ -60,12 +60,12 @@ pub(crate) struct Store {
     /// unfinished deletions.
     stripes: Vec<tokio::sync::Mutex<Retired>>,
     /// Block directories known to exist.
-    folders: tokio::sync::Mutex<BTreeSet<PathBuf>>,
+    block_dirs: tokio::sync::Mutex<BTreeSet<PathBuf>>,
     identity: tokio::sync::Mutex<Identity>,
     /// The highest ballot accepted from each partition. Those of other partitions than the root are read on first use.
     ballots: tokio::sync::Mutex<BTreeMap<u32, u64>>,
     copies: AtomicU64,
-    flushing: tokio::sync::Mutex<checkpoint::Pending>,
+    flushing: tokio::sync::Mutex<checkpoint::Progress>,
     /// Replicas whose headers were corrupt at startup.
     unreadable: Vec<BlockId>,
     /// Distinguishes this process from others that have used the directory or a copy of it.
@@ -110,7 +110,7 @@ impl Store {
         replicas: Vec<Replica>,
         identity: Identity,
         ballot: u64,
-        old: Option<checkpoint::Old>,
+        old: Option<checkpoint::OldJournals>,
         unreadable: Vec<BlockId>,
         opened_lsn: u64,
     ) -> Arc<Store> {
@@ -126,11 +126,11 @@ impl Store {
             stripes: (0..16)
                 .map(|_| tokio::sync::Mutex::new(Retired::new()))
                 .collect(),
-            folders: tokio::sync::Mutex::new(BTreeSet::new()),
+            block_dirs: tokio::sync::Mutex::new(BTreeSet::new()),
             identity: tokio::sync::Mutex::new(identity),
             ballots: tokio::sync::Mutex::new(BTreeMap::from([(0, ballot)])),
             copies: AtomicU64::new(0),
-            flushing: tokio::sync::Mutex::new(checkpoint::Pending::new(old)),
+            flushing: tokio::sync::Mutex::new(checkpoint::Progress::new(old)),
             unreadable,
         })
     }
@@ -191,7 +191,7 @@ impl Store {
     }
 
     /// Whether to accept a partition's command with this ballot. A new highest ballot is persisted first.
-    pub async fn obeys(&self, partition: u32, ballot: u64) -> Result<bool, Error> {
+    pub async fn accepts_ballot(&self, partition: u32, ballot: u64) -> Result<bool, Error> {
         let (io, names) = (&self.shared.io, &self.shared.names);
         let mut ballots = self.ballots.lock().await;
         let highest = match ballots.get(&partition) {
@@ -205,7 +205,7 @@ impl Store {
         Ok(ballot >= highest)
     }
 
-    /// The highest ballot that [`Store::obeys`] has accepted from a partition.
+    /// The highest ballot that [`Store::accepts_ballot`] has accepted from a partition.
     pub async fn ballot(&self, partition: u32) -> u64 {
         self.ballots
             .lock()
@@ -230,7 +230,7 @@ impl Store {
     pub fn report(&self) -> Vec<ReplicaInfo> {
         let index = lock(&self.index);
         let unreadable = self.unreadable.iter().filter(|b| !index.contains_key(b));
-        let known = index.values().filter_map(|r| r.told());
+        let known = index.values().filter_map(|r| r.reported_info());
         known
             .chain(unreadable.map(|b| bad_replica_info(*b)))
             .collect()
@@ -243,18 +243,21 @@ impl Store {
         later.find(|replica| replica.info().is_some()).cloned()
     }
 
-    /// Up to `most` blocks of a partition that have a replica here, good or bad.
-    pub fn blocks_of(&self, partition: u32, most: usize) -> Vec<BlockId> {
+    /// Up to `max` blocks of a partition that have a replica here, good or bad.
+    pub fn blocks_of(&self, partition: u32, max: usize) -> Vec<BlockId> {
         let index = lock(&self.index);
         let later = index.range(BlockId::first_of(partition)..);
         let blocks = later.map(|(block, _)| *block);
         let own = blocks.take_while(|block| block.partition() == partition);
-        own.take(most).collect()
+        own.take(max).collect()
     }
 
     /// The number of replicas and their total bytes.
     pub fn size(&self) -> (u64, u64) {
-        (lock(&self.index).len() as u64, self.shared.room.used())
+        (
+            lock(&self.index).len() as u64,
+            self.shared.disk_space.used(),
+        )
     }
 
     /// The index of a block's stripe lock.
@@ -286,7 +289,7 @@ impl Store {
                 return Ok(Writer { replica, token });
             }
             // Quarantine the bad replica, so that its data is preserved.
-            self.put_away(&replica).await?;
+            self.move_aside(&replica).await?;
         } else if existing.is_some() {
             return Err(fail(
                 ENOENT,
@@ -302,11 +305,11 @@ impl Store {
     /// Creates an empty replica. Its name and header need not be durable until its first sync.
     async fn make(&self, block: BlockId, generation: Generation, block_size: u64) -> Res<Replica> {
         let header = new_header(block, generation, block_size)?;
-        self.shared.room.take(CHUNK64, block).await?;
+        self.shared.disk_space.take(CHUNK64, block).await?;
         let failed = |e: io::Error| disk("cannot create the replica", block, &e);
         let made = self.make_file(block, &header).await;
         if made.is_err() {
-            self.shared.room.give(CHUNK64);
+            self.shared.disk_space.give(CHUNK64);
         }
         let (replica, record) = made.map_err(failed)?;
         if let Err(failure) = self.shared.append(record).await {
@@ -321,8 +324,8 @@ impl Store {
         let replica = Replica::in_journal(&self.shared, *header, 0, 0, &[]);
         let replica = replica.ok_or(io::ErrorKind::InvalidInput)?;
         // Without an inode it starts in the journal, which is enough for a small block.
-        if self.shared.room.has_inode().await {
-            self.folder_of(block).await?;
+        if self.shared.disk_space.has_inode().await {
+            self.ensure_block_dir(block).await?;
             replica.make_file().await?;
         }
         let record = Record {
@@ -335,22 +338,22 @@ impl Store {
     }
 
     /// Creates a block's directory durably.
-    async fn folder_of(&self, block: BlockId) -> io::Result<PathBuf> {
-        let folder = self.shared.names.folder(block);
-        let mut known = self.folders.lock().await;
-        if !known.contains(&folder) {
+    async fn ensure_block_dir(&self, block: BlockId) -> io::Result<PathBuf> {
+        let directory = self.shared.names.block_dir(block);
+        let mut known = self.block_dirs.lock().await;
+        if !known.contains(&directory) {
             let io = &self.shared.io;
-            io.create_dir_all(&folder).await?;
-            for above in folder.ancestors().skip(1).take(2) {
+            io.create_dir_all(&directory).await?;
+            for above in directory.ancestors().skip(1).take(2) {
                 io.sync_dir(above).await?;
             }
-            known.insert(folder.clone());
+            known.insert(directory.clone());
         }
-        Ok(folder)
+        Ok(directory)
     }
 
     /// Quarantines a bad replica. The caller holds the stripe lock.
-    async fn put_away(&self, replica: &Arc<Replica>) -> Res<()> {
+    async fn move_aside(&self, replica: &Arc<Replica>) -> Res<()> {
         let block = replica.block;
         let Some(record) = replica.retire().await else {
             return Ok(());
@@ -358,7 +361,7 @@ impl Store {
         let aside = self.shared.aside(block, record.generation);
         self.shared.commit(&record).await?;
         lock(&self.index).remove(&block);
-        self.shared.room.give(replica.footprint());
+        self.shared.disk_space.give(replica.footprint());
         let quarantine = self.shared.names.quarantine();
         let moved = async {
             self.shared.io.create_dir_all(&quarantine).await?;
@@ -409,11 +412,11 @@ impl Store {
     ) -> Res<Option<u64>> {
         // A block that is in the index again has a new replica.
         retired.retain(|(record, _)| self.get(record.block).is_err());
-        for (block, most) in blocks {
+        for (block, max) in blocks {
             let Ok(replica) = self.get(*block) else {
                 continue;
             };
-            if replica.generation() > *most {
+            if replica.generation() > *max {
                 continue;
             }
             if let Some(record) = replica.retire().await {
@@ -435,7 +438,7 @@ impl Store {
 
     async fn trash(&self, record: &Record, bytes: u64) {
         let from = self.shared.names.replica(record.block);
-        if let Err(e) = self.shared.room.throw(&from, record, bytes).await {
+        if let Err(e) = self.shared.disk_space.throw(&from, record, bytes).await {
             tracing::warn!(
                 "block {}: cannot move the replica to the trash: {e}",
                 record.block
@@ -461,12 +464,12 @@ impl Store {
             return Err(fail(crate::errno::ESTALE, why));
         }
         let header = new_header(block, generation, block_size)?;
-        self.shared.room.take(CHUNK64, block).await?;
+        self.shared.disk_space.take(CHUNK64, block).await?;
         let number = self.copies.fetch_add(1, Ordering::Relaxed);
-        let folder = self.shared.names.copies();
-        let path = folder.join(format!("{:016x}.{}.{number}", block.0, generation.0));
+        let directory = self.shared.names.copies();
+        let path = directory.join(format!("{:016x}.{}.{number}", block.0, generation.0));
         let made = async {
-            self.shared.io.create_dir_all(&folder).await?;
+            self.shared.io.create_dir_all(&directory).await?;
             let replica = Replica::new(&self.shared, Place::Copy(path), header, 0, true);
             let Some(replica) = replica else {
                 return Err(io::ErrorKind::InvalidInput.into());
@@ -476,7 +479,7 @@ impl Store {
         };
         let replica = made
             .await
-            .inspect_err(|_| self.shared.room.give(CHUNK64))
+            .inspect_err(|_| self.shared.disk_space.give(CHUNK64))
             .map_err(|e| disk("cannot create a file for the incoming copy", block, &e))?;
         let token = replica.adopt(generation, None, block_size).await?;
         Ok(Writer {
@@ -496,7 +499,7 @@ impl Store {
 
     /// Removes the file of a replica that never came into service, and releases its space.
     async fn discard(&self, replica: &Replica, path: &Path) {
-        self.shared.room.give(replica.footprint());
+        self.shared.disk_space.give(replica.footprint());
         let remove = || self.shared.io.remove_file(path);
         if let Err(e) = self.shared.persist("remove a replica", remove).await
             && e.kind() != io::ErrorKind::NotFound
@@ -516,10 +519,10 @@ impl Store {
         let (block, header) = (copy.block, copy.finish().await?);
         let _turn = self.turn(block).await;
         let failed = |e: io::Error| disk("cannot move the incoming copy into place", block, &e);
-        let folder = self.folder_of(block).await.map_err(failed)?;
+        let directory = self.ensure_block_dir(block).await.map_err(failed)?;
         if let Ok(there) = self.get(block) {
             if there.bad().is_some() {
-                self.put_away(&there).await?;
+                self.move_aside(&there).await?;
             } else if there.is_as_good(header.generation, header.synced) {
                 // Another copy or a client's pipeline got there first.
                 return Ok(there);
@@ -536,7 +539,7 @@ impl Store {
         }
         let synced = self
             .shared
-            .persist("sync a directory", || io.sync_dir(&folder));
+            .persist("sync a directory", || io.sync_dir(&directory));
         synced.await.map_err(failed)?;
         // This record overrides earlier deletions. It must follow the directory sync: otherwise a power failure could
         // restore the old file, which recovery would mistake for the copy.

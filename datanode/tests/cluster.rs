@@ -27,7 +27,7 @@ use tokio::io::AsyncWriteExt;
 fn three_nodes_write_together_and_report_their_replicas() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), &cluster.addrs[..3]);
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         assert_eq!(client.open(1, None, nodes).await, opened(&[1, 2, 3]));
         let data = pattern(300_000);
         assert_eq!(client.packet(0, &data[..131_072], false).await, fine());
@@ -38,7 +38,7 @@ fn three_nodes_write_together_and_report_their_replicas() {
                 cluster.namenode.replica(node) == Some((1, 300_000))
             })
             .await;
-            let mut reader = Peerage::to(&io, &nodes[node as usize - 1].addr).await;
+            let mut reader = PeerConnection::to(&io, &nodes[node as usize - 1].addr).await;
             let (start, body) = reader.read(1, 5000, 1000).await.unwrap();
             assert_eq!((start, body.as_slice()), (4096, &data[4096..8192]));
             let (start, body) = reader.read(1, 299_999, 1 << 20).await.unwrap();
@@ -51,10 +51,10 @@ fn three_nodes_write_together_and_report_their_replicas() {
 }
 
 #[test]
-fn new_blocks_come_with_all_their_bytes_many_at_a_time() {
+fn complete_new_blocks_are_stored_in_batches() {
     on_both(async |mut cluster| {
         let (io, nodes) = (cluster.io.clone(), cluster.addrs[..3].to_vec());
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         let data = pattern(5000);
         let new = |block: u64, data: &[u8]| NewBlock {
             block: BlockId(block),
@@ -92,7 +92,7 @@ fn new_blocks_come_with_all_their_bytes_many_at_a_time() {
                 cluster.namenode.replica(node) == Some((1, 5000))
             })
             .await;
-            let mut reader = Peerage::to(&io, &nodes[node as usize - 1].addr).await;
+            let mut reader = PeerConnection::to(&io, &nodes[node as usize - 1].addr).await;
             assert_eq!(reader.read(1, 0, SIZE).await.unwrap().1, data);
         }
         // A retry after a lost reply.
@@ -128,7 +128,7 @@ fn new_blocks_come_with_all_their_bytes_many_at_a_time() {
 fn a_message_is_passed_on_to_each_node_once() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), cluster.addrs.clone());
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         let many = (2..66).map(|node| NodeAddr {
             node: NodeId(node),
             addr: nodes[1].addr.clone(),
@@ -177,7 +177,7 @@ fn members_copy_from_their_own_replicas() {
                 sync: false,
             };
             let stored = FromDataNode::Stored { failed: vec![] };
-            let mut client = Peerage::to(&io, &node.addr).await;
+            let mut client = PeerConnection::to(&io, &node.addr).await;
             assert_eq!(client.ask(store, data).await.0, stored);
         }
         let copy = |from: u64, generation, offset, length| ToDataNode::Copy {
@@ -188,7 +188,7 @@ fn members_copy_from_their_own_replicas() {
             checksums: vec![],
             grant: None,
         };
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         assert_eq!(errno(&client.ask(copy(77, 2, 0, 5), &[]).await.0), EINVAL);
         client.open(1, None, &nodes).await;
         for (wrong, why) in [
@@ -212,7 +212,7 @@ fn members_copy_from_their_own_replicas() {
         assert_eq!(failed_nodes(&rest), [(3, EBUSY)]);
         client.ask(ToDataNode::ClosePipeline, &[]).await;
         for node in &nodes[..2] {
-            let mut reader = Peerage::to(&io, &node.addr).await;
+            let mut reader = PeerConnection::to(&io, &node.addr).await;
             assert_eq!(reader.read(1, 0, SIZE).await.unwrap().1, data);
         }
         cluster.stop().await;
@@ -223,7 +223,7 @@ fn members_copy_from_their_own_replicas() {
 fn members_keep_their_connections_for_the_next_pipeline() {
     on_both(async |mut cluster| {
         let (io, nodes) = (cluster.io.clone(), cluster.addrs[..3].to_vec());
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         for generation in 1..=5 {
             let existing = (generation > 1).then_some((generation - 1, 10));
             let answer = client.open(generation, existing, &nodes).await;
@@ -252,10 +252,10 @@ fn members_keep_their_connections_for_the_next_pipeline() {
 fn a_newer_pipeline_fences_the_older_on_every_member() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), &cluster.addrs[..3]);
-        let mut old = Peerage::to(&io, &nodes[0].addr).await;
+        let mut old = PeerConnection::to(&io, &nodes[0].addr).await;
         assert_eq!(old.open(1, None, nodes).await, opened(&[1, 2, 3]));
         assert_eq!(old.packet(0, &pattern(10_000), false).await, fine());
-        let mut new = Peerage::to(&io, &nodes[1].addr).await;
+        let mut new = PeerConnection::to(&io, &nodes[1].addr).await;
         let two = [nodes[1].clone(), nodes[2].clone()];
         assert_eq!(new.open(2, Some((1, 9000)), &two).await, opened(&[2, 3]));
         let late = old.packet(10_000, b"late", false).await;
@@ -265,7 +265,7 @@ fn a_newer_pipeline_fences_the_older_on_every_member() {
         expected.extend_from_slice(b"new");
         assert_eq!(new.ask(ToDataNode::ClosePipeline, &[]).await.0, fine());
         for node in two {
-            let mut reader = Peerage::to(&io, &node.addr).await;
+            let mut reader = PeerConnection::to(&io, &node.addr).await;
             assert_eq!(reader.read(2, 0, SIZE).await.unwrap().1, expected);
         }
         assert_eq!(
@@ -273,7 +273,7 @@ fn a_newer_pipeline_fences_the_older_on_every_member() {
             EINVAL,
             "meant for another node"
         );
-        let mut third = Peerage::to(&io, &nodes[2].addr).await;
+        let mut third = PeerConnection::to(&io, &nodes[2].addr).await;
         assert_eq!(
             errno(&third.open(1, Some((1, 0)), &nodes[2..]).await),
             ESTALE
@@ -283,11 +283,11 @@ fn a_newer_pipeline_fences_the_older_on_every_member() {
 }
 
 #[test]
-fn an_open_that_comes_late_takes_nothing_from_its_pipeline() {
+fn late_duplicate_open_does_not_disturb_its_pipeline() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), &cluster.addrs[..3]);
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
-        let mut unheard = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
+        let mut unheard = PeerConnection::to(&io, &nodes[0].addr).await;
         let data = pattern(10_000);
         for (generation, from, to) in [(1, 0, 9000), (2, 9000, 10_000)] {
             let existing = (from > 0).then_some((generation - 1, from as u64));
@@ -299,12 +299,12 @@ fn an_open_that_comes_late_takes_nothing_from_its_pipeline() {
             let written = client.packet(from as u64, &data[from..to], true).await;
             assert_eq!(written, fine());
         }
-        let mut late = Peerage::to(&io, &nodes[1].addr).await;
+        let mut late = PeerConnection::to(&io, &nodes[1].addr).await;
         let answer = late.open(2, Some((1, 9000)), &nodes[1..]).await;
         assert_eq!(errno(&answer), ESTALE);
         assert_eq!(client.packet(10_000, b"more", false).await, fine());
         for node in nodes {
-            let mut reader = Peerage::to(&io, &node.addr).await;
+            let mut reader = PeerConnection::to(&io, &node.addr).await;
             let there = reader.read(2, 0, SIZE).await.unwrap().1;
             assert_eq!(there, [&data, &b"more"[..]].concat());
         }
@@ -313,12 +313,12 @@ fn an_open_that_comes_late_takes_nothing_from_its_pipeline() {
 }
 
 #[test]
-fn a_member_that_is_gone_is_named_and_the_others_go_on() {
+fn failed_pipeline_member_is_reported_and_the_others_continue() {
     on_both(async |mut cluster| {
         let (io, nodes) = (cluster.io.clone(), cluster.addrs.clone());
         let gone = cluster.nodes.remove(1);
         gone.shutdown().await;
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         let answer = client.open(1, None, &nodes[..3]).await;
         let FromDataNode::Opened { members, .. } = &answer else {
             panic!("{answer:?}")
@@ -346,7 +346,7 @@ fn a_member_that_is_gone_is_named_and_the_others_go_on() {
             client.open(2, Some((1, 5001)), &nodes[..1]).await,
             opened(&[1])
         );
-        let (_, body) = Peerage::to(&io, &nodes[0].addr)
+        let (_, body) = PeerConnection::to(&io, &nodes[0].addr)
             .await
             .read(2, 0, SIZE)
             .await
@@ -360,7 +360,7 @@ fn a_member_that_is_gone_is_named_and_the_others_go_on() {
 fn a_packet_that_was_damaged_on_the_way_is_refused() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), &cluster.addrs[..2]);
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         client.open(1, None, nodes).await;
         let packet = |checksums| ToDataNode::Packet {
             parts: vec![Part {
@@ -393,11 +393,11 @@ fn a_packet_that_was_damaged_on_the_way_is_refused() {
 }
 
 #[test]
-fn a_packet_has_parts_all_over_its_block() {
+fn packet_writes_scattered_ranges_of_its_block() {
     on_both(async |cluster| {
         let (io, nodes) = (cluster.io.clone(), &cluster.addrs[..2]);
         let mut expected = pattern(300_000);
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         client.open(1, None, nodes).await;
         assert_eq!(client.packet(0, &expected, true).await, fine());
         // Whole chunks, parts of one, across two, and behind the end.
@@ -427,7 +427,7 @@ fn a_packet_has_parts_all_over_its_block() {
         assert_eq!(client.ask(packet(&parts), &data).await.0, fine());
         assert_eq!(client.ask(ToDataNode::ClosePipeline, &[]).await.0, fine());
         for node in nodes {
-            let mut reader = Peerage::to(&io, &node.addr).await;
+            let mut reader = PeerConnection::to(&io, &node.addr).await;
             let there = reader.read(1, 0, SIZE).await.unwrap().1;
             assert!(there == expected);
         }
@@ -459,7 +459,7 @@ fn malformed_frames_close_their_connection_and_are_counted() {
         }
         let metrics = cluster.nodes[0].metrics();
         assert_eq!(metrics.malformed_frames.load(Ordering::Relaxed), 3);
-        let mut client = Peerage::to(&io, &nodes[0].addr).await;
+        let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         assert_eq!(
             errno(&client.ask(ToDataNode::ClosePipeline, &[]).await.0),
             EINVAL
@@ -471,14 +471,14 @@ fn malformed_frames_close_their_connection_and_are_counted() {
 
 async fn one_replica(cluster: &Cluster, len: usize) {
     let nodes = &cluster.addrs[..1];
-    let mut client = Peerage::to(&cluster.io, &nodes[0].addr).await;
+    let mut client = PeerConnection::to(&cluster.io, &nodes[0].addr).await;
     client.open(3, None, nodes).await;
     assert_eq!(client.packet(0, &pattern(len), true).await, fine());
     assert_eq!(client.ask(ToDataNode::ClosePipeline, &[]).await.0, fine());
 }
 
 #[test]
-fn orders_copy_and_delete_and_old_leaders_are_not_obeyed() {
+fn copy_and_delete_commands_run_unless_their_ballot_is_stale() {
     on_both(async |cluster| {
         let io = cluster.io.clone();
         one_replica(&cluster, 900_001).await;
@@ -494,7 +494,7 @@ fn orders_copy_and_delete_and_old_leaders_are_not_obeyed() {
             cluster.namenode.replica(4) == Some((3, 900_001))
         })
         .await;
-        let mut reader = Peerage::to(&io, &cluster.addrs[3].addr).await;
+        let mut reader = PeerConnection::to(&io, &cluster.addrs[3].addr).await;
         assert_eq!(reader.read(3, 0, SIZE).await.unwrap().1, pattern(900_001));
         let delete = |generation| Order::Delete {
             blocks: vec![(BLOCK, Generation(generation))],
@@ -521,11 +521,11 @@ fn orders_copy_and_delete_and_old_leaders_are_not_obeyed() {
 }
 
 #[test]
-fn a_replica_with_a_generation_that_nobody_committed_is_copied() {
+fn replica_with_an_uncommitted_generation_is_copied() {
     on_both(async |cluster| {
         let io = cluster.io.clone();
         one_replica(&cluster, 9000).await;
-        let mut writer = Peerage::to(&io, &cluster.addrs[0].addr).await;
+        let mut writer = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
         let answer = writer.open(4, Some((3, 9000)), &cluster.addrs[..1]).await;
         assert_eq!(answer, opened(&[1]));
         drop(writer);
@@ -541,18 +541,18 @@ fn a_replica_with_a_generation_that_nobody_committed_is_copied() {
             cluster.namenode.replica(4) == Some((3, 9000))
         })
         .await;
-        let mut reader = Peerage::to(&io, &cluster.addrs[3].addr).await;
+        let mut reader = PeerConnection::to(&io, &cluster.addrs[3].addr).await;
         assert_eq!(reader.read(3, 0, SIZE).await.unwrap().1, pattern(9000));
         cluster.stop().await;
     });
 }
 
 #[test]
-fn a_copy_that_is_broken_off_is_discarded() {
+fn interrupted_copy_is_discarded() {
     on_both(async |cluster| {
         let io = cluster.io.clone();
         let target = &cluster.addrs[0];
-        let mut sender = Peerage::to(&io, &target.addr).await;
+        let mut sender = PeerConnection::to(&io, &target.addr).await;
         let open = ToDataNode::OpenPipeline {
             cluster: CLUSTER,
             block: BLOCK,
@@ -567,7 +567,7 @@ fn a_copy_that_is_broken_off_is_discarded() {
         assert_eq!(sender.ask(open, &[]).await.0, opened(&[1]));
         assert_eq!(sender.packet(0, &pattern(5000), false).await, fine());
         drop(sender);
-        let mut reader = Peerage::to(&io, &target.addr).await;
+        let mut reader = PeerConnection::to(&io, &target.addr).await;
         assert_eq!(reader.read(1, 0, 10).await, Err(2));
         assert_eq!(cluster.nodes[0].replicas(), []);
         cluster.stop().await;
@@ -590,7 +590,7 @@ fn a_restarted_namenode_gets_a_full_report() {
 }
 
 #[test]
-fn a_suspected_replica_checks_itself_and_only_its_own_finding_counts() {
+fn suspect_replica_is_marked_bad_only_if_verification_fails() {
     let world = World::new(12);
     world.run(async {
         let ios: Vec<Io> = (0..4).map(|i| world.node(&format!("dn{i}"))).collect();
@@ -598,7 +598,7 @@ fn a_suspected_replica_checks_itself_and_only_its_own_finding_counts() {
         let cluster = sim_cluster(&world, &ios, &io).await;
         one_replica(&cluster, 100_000).await;
         let suspect = async || {
-            let mut peer = Peerage::to(&io, &cluster.addrs[0].addr).await;
+            let mut peer = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
             write_message(
                 &mut peer.stream,
                 &ToDataNode::Suspect {
@@ -627,7 +627,7 @@ fn a_suspected_replica_checks_itself_and_only_its_own_finding_counts() {
             cluster.namenode.replica(1) == Some((0, 0))
         })
         .await;
-        let mut reader = Peerage::to(&io, &cluster.addrs[0].addr).await;
+        let mut reader = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
         assert_eq!(reader.read(3, 0, 1).await, Err(EIO));
         assert!(ios[0].exists(&file).await, "the bytes are kept");
         cluster.stop().await;
@@ -636,7 +636,7 @@ fn a_suspected_replica_checks_itself_and_only_its_own_finding_counts() {
 
 /// T9.
 #[test]
-fn one_address_without_certificates_leaves_places_for_others() {
+fn one_unauthenticated_host_cannot_take_all_connection_slots() {
     let world = World::new(15);
     world.run(async {
         let io = world.node("nn");
@@ -646,16 +646,16 @@ fn one_address_without_certificates_leaves_places_for_others() {
         // Peers that have sent a request keep their connections.
         let mut asking = Vec::new();
         for _ in 0..800 {
-            let mut peer = Peerage::to(&busy, addr).await;
+            let mut peer = PeerConnection::to(&busy, addr).await;
             assert_eq!(peer.read(3, 0, 1000).await.unwrap().1, pattern(1000));
             asking.push(peer);
         }
         let mut silent = Vec::new();
         for _ in 0..1100 {
-            silent.push(Peerage::to(&busy, addr).await);
+            silent.push(PeerConnection::to(&busy, addr).await);
         }
-        asking.push(Peerage::to(&busy, addr).await);
-        asking.push(Peerage::to(&world.node("other"), addr).await);
+        asking.push(PeerConnection::to(&busy, addr).await);
+        asking.push(PeerConnection::to(&world.node("other"), addr).await);
         for peer in &mut asking {
             assert_eq!(peer.read(3, 0, 1000).await.unwrap().1, pattern(1000));
         }
@@ -671,10 +671,10 @@ fn synced_bytes_survive_a_crash_of_everything() {
             let ios: Vec<Io> = (0..3).map(|i| world.node(&format!("dn{i}"))).collect();
             let io = world.node("nn");
             let cluster = sim_cluster(&world, &ios, &io).await;
-            let mut client = Peerage::to(&io, &cluster.addrs[0].addr).await;
+            let mut client = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
             if check {
                 for node in &cluster.addrs {
-                    let mut reader = Peerage::to(&io, &node.addr).await;
+                    let mut reader = PeerConnection::to(&io, &node.addr).await;
                     assert_eq!(
                         reader.read(1, 0, SIZE).await.unwrap().1[..70_000],
                         pattern(70_000)
@@ -696,13 +696,13 @@ fn synced_bytes_survive_a_crash_of_everything() {
 }
 
 #[test]
-fn what_was_written_over_and_closed_does_not_come_back_in_a_crash() {
+fn closed_overwrite_survives_a_crash() {
     let world = World::new(14);
     let run = |check: bool| {
         world.run(async {
             let io = world.node("nn");
             let cluster = sim_cluster(&world, &[world.node("dn0")], &io).await;
-            let mut client = Peerage::to(&io, &cluster.addrs[0].addr).await;
+            let mut client = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
             let old = pattern(70_000);
             let new: Vec<u8> = old[..5000].iter().map(|byte| !byte).collect();
             if check {

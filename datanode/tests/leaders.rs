@@ -70,7 +70,7 @@ impl Link {
         self.say(welcome).await;
     }
 
-    async fn hear(&mut self) -> ToNameNode {
+    async fn receive(&mut self) -> ToNameNode {
         let heard = read_message::<ToNameNode, _>(&mut self.stream);
         let heard = self.io.timeout(Duration::from_secs(20), heard).await;
         heard.unwrap().unwrap().expect("a message").0
@@ -79,7 +79,7 @@ impl Link {
     /// Waits for a full report, past heartbeats and changes.
     async fn report(&mut self) -> Vec<BlockId> {
         loop {
-            match self.hear().await {
+            match self.receive().await {
                 ToNameNode::Report {
                     replicas,
                     first: true,
@@ -179,7 +179,7 @@ async fn until(io: &Io, what: &str, holds: impl Fn() -> bool) {
 }
 
 #[test]
-fn a_follower_welcomes_without_a_ballot_and_later_leads() {
+fn follower_accepts_registration_without_a_ballot_and_later_leads() {
     let world = World::new(31);
     world.run(async {
         let ios = [world.node("nn1"), world.node("nn2")];
@@ -197,7 +197,7 @@ fn a_follower_welcomes_without_a_ballot_and_later_leads() {
         // Both are told of changes.
         for link in [&mut leader, &mut follower] {
             loop {
-                if let ToNameNode::Received { replicas, .. } = link.hear().await
+                if let ToNameNode::Received { replicas, .. } = link.receive().await
                     && replicas.iter().any(|r| r.length == 4)
                 {
                     break;
@@ -285,7 +285,7 @@ async fn ask(stream: &mut Stream) -> Option<FromDataNode> {
 
 /// T5.
 #[test]
-fn who_is_revoked_is_cut_off_and_does_not_come_back() {
+fn revoked_peer_is_disconnected_and_cannot_reconnect() {
     let world = World::new(34);
     world.run(async {
         let authority = Authority::found(&world.node("nn1")).unwrap();

@@ -7,17 +7,17 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The pool holds at most `MOST` connections, and one per `DESCRIPTORS_EACH` of the descriptor limit.
-const MOST: u64 = 64;
+/// The pool holds at most `MAX_IDLE` connections, and one per `DESCRIPTORS_EACH` of the descriptor limit.
+const MAX_IDLE: u64 = 64;
 const DESCRIPTORS_EACH: u64 = 64;
 /// Must be shorter than the peer's idle timeout.
 const KEPT: Duration = Duration::from_secs(20);
 
 /// Idle connections, oldest first, with the monotonic time in ns at which each was returned.
 #[derive(Default)]
-pub(crate) struct Idle(Mutex<VecDeque<(u64, Downstream)>>);
+pub(crate) struct IdlePool(Mutex<VecDeque<(u64, Downstream)>>);
 
-impl Idle {
+impl IdlePool {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, Downstream)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -36,7 +36,7 @@ impl Idle {
         let mut waiting = self.lock();
         drop_old(io, &mut waiting);
         let share = io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH;
-        while waiting.len() as u64 >= share.clamp(1, MOST) {
+        while waiting.len() as u64 >= share.clamp(1, MAX_IDLE) {
             waiting.pop_front();
         }
         waiting.push_back((io.mono_ns(), downstream));

@@ -5,7 +5,7 @@ use boomfs_wire::FrameError;
 use std::io;
 
 /// Why a link ended.
-pub(super) enum Ended {
+pub(super) enum LinkEnd {
     /// A retryable error.
     Lost(String),
     /// A partition has not heard of this DataNode yet, which is normal for a second or two.
@@ -16,30 +16,30 @@ pub(super) enum Ended {
     Fatal(Error),
 }
 
-impl From<Error> for Ended {
-    fn from(e: Error) -> Ended {
+impl From<Error> for LinkEnd {
+    fn from(e: Error) -> LinkEnd {
         if e.is_shortage() {
-            Ended::Lost(e.to_string())
+            LinkEnd::Lost(e.to_string())
         } else {
-            Ended::Fatal(e)
+            LinkEnd::Fatal(e)
         }
     }
 }
 
-impl From<FrameError> for Ended {
-    fn from(e: FrameError) -> Ended {
-        Ended::Lost(e.to_string())
+impl From<FrameError> for LinkEnd {
+    fn from(e: FrameError) -> LinkEnd {
+        LinkEnd::Lost(e.to_string())
     }
 }
 
-impl From<io::Error> for Ended {
-    fn from(e: io::Error) -> Ended {
-        Ended::Lost(e.to_string())
+impl From<io::Error> for LinkEnd {
+    fn from(e: io::Error) -> LinkEnd {
+        LinkEnd::Lost(e.to_string())
     }
 }
 
-impl From<boomfs_io::Elapsed> for Ended {
-    fn from(e: boomfs_io::Elapsed) -> Ended {
-        Ended::Lost(e.to_string())
+impl From<boomfs_io::Elapsed> for LinkEnd {
+    fn from(e: boomfs_io::Elapsed) -> LinkEnd {
+        LinkEnd::Lost(e.to_string())
     }
 }

@@ -3,7 +3,7 @@
 //! Ballots already fence that NameNode's orders. But while it has block reports, its clients can still overwrite the
 //! blocks. It is recognized by its revoked certificate, or else by a ballot from before the restore.
 
-use super::ended::Ended;
+use super::ended::LinkEnd;
 use crate::context::Context;
 use boomfs_io::Met;
 use boomfs_wire::{FromNameNode, ToNameNode};
@@ -31,8 +31,8 @@ struct State {
     avoided: Option<(Met, u64)>,
 }
 
-fn replaced() -> Ended {
-    Ended::Lost("a restore has replaced this NameNode; stop it".to_owned())
+fn replaced() -> LinkEnd {
+    LinkEnd::Lost("a restore has replaced this NameNode; stop it".to_owned())
 }
 
 impl Fence {
@@ -48,19 +48,21 @@ impl Fence {
     }
 
     /// Checks a new connection before the handshake.
-    pub fn connect(&self, context: &Context, peer: &Met) -> Result<(), Ended> {
+    pub fn connect(&self, context: &Context, peer: &Met) -> Result<(), LinkEnd> {
         let mut state = self.state();
         (state.peer, state.ballot, state.asked) = (Some(peer.clone()), 0, false);
         let is_avoided =
-            |(who, until_ns): &(Met, u64)| who == peer && context.io.mono_ns() < *until_ns;
-        if state.avoided.as_ref().is_some_and(is_avoided) || context.grants.is_revoked(peer, None) {
+            |(avoided, until_ns): &(Met, u64)| avoided == peer && context.io.mono_ns() < *until_ns;
+        if state.avoided.as_ref().is_some_and(is_avoided)
+            || context.authorizer.is_revoked(peer, None)
+        {
             return Err(replaced());
         }
         Ok(())
     }
 
     /// Checks the ballot in the reply to the handshake.
-    pub async fn welcome(&self, context: &Context, ballot: u64) -> Result<(), Ended> {
+    pub async fn welcome(&self, context: &Context, ballot: u64) -> Result<(), LinkEnd> {
         self.state().ballot = ballot;
         self.check(context).await.inspect_err(|_| {
             let until_ns = context.io.mono_ns().saturating_add(AVOID_NS);
@@ -70,7 +72,7 @@ impl Fence {
     }
 
     /// Notes a message from the NameNode.
-    pub fn hear(&self, message: &FromNameNode) {
+    pub fn receive(&self, message: &FromNameNode) {
         match message {
             FromNameNode::Leads { ballot } => self.state().ballot = *ballot,
             FromNameNode::Revoked { numbers } if numbers.is_empty() => self.state().asked = true,
@@ -79,11 +81,11 @@ impl Fence {
     }
 
     /// Fails if the NameNode has been replaced.
-    pub async fn check(&self, context: &Context) -> Result<(), Ended> {
+    pub async fn check(&self, context: &Context) -> Result<(), LinkEnd> {
         let epoch = context.store.ballot(self.partition).await >> EPOCH_SHIFT;
         let state = self.state();
         let is_earlier = state.ballot != 0 && state.ballot >> EPOCH_SHIFT < epoch;
-        let is_revoked = |peer| context.grants.is_revoked(peer, None);
+        let is_revoked = |peer| context.authorizer.is_revoked(peer, None);
         if is_earlier || state.peer.as_ref().is_some_and(is_revoked) {
             return Err(replaced());
         }
@@ -93,7 +95,7 @@ impl Fence {
     /// The stored revocations, if the NameNode has asked for them.
     pub fn reply(&self, context: &Context) -> Option<ToNameNode> {
         std::mem::take(&mut self.state().asked).then(|| ToNameNode::Revoked {
-            numbers: context.grants.revoked().get().iter().copied().collect(),
+            numbers: context.authorizer.revoked().get().iter().copied().collect(),
         })
     }
 }

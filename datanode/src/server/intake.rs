@@ -11,13 +11,13 @@ use tokio::io::AsyncRead;
 use tokio::sync::Semaphore;
 
 /// Maximum message size in bytes: 1 MiB of data plus its metadata.
-const LONGEST: usize = 2 << 20;
+const MAX_MESSAGE: usize = 2 << 20;
 /// Messages above this size count against the budget.
 const LARGE: usize = 64 << 10;
 /// The budget per certificate, in bytes.
-const MOST: usize = 128 << 20;
+const BUDGET: usize = 128 << 20;
 /// Timeout for receiving a large message or sending a reply.
-pub(super) const TRANSFER: Duration = Duration::from_secs(30);
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Memory budgets for large messages.
 #[derive(Clone)]
@@ -36,16 +36,16 @@ impl Budgets {
     /// The budget for a new connection. Each plaintext connection has its own, so a stalled peer cannot block others.
     pub fn of(&self, certificate: Option<u64>) -> Arc<Semaphore> {
         let Some(certificate) = certificate else {
-            return Arc::new(Semaphore::new(LONGEST));
+            return Arc::new(Semaphore::new(MAX_MESSAGE));
         };
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(room) = known.get(&certificate).and_then(Weak::upgrade) {
-            return room;
+        if let Some(budget) = known.get(&certificate).and_then(Weak::upgrade) {
+            return budget;
         }
-        known.retain(|_, room| room.strong_count() > 0);
-        let room = Arc::new(Semaphore::new(MOST));
-        known.insert(certificate, Arc::downgrade(&room));
-        room
+        known.retain(|_, budget| budget.strong_count() > 0);
+        let budget = Arc::new(Semaphore::new(BUDGET));
+        known.insert(certificate, Arc::downgrade(&budget));
+        budget
     }
 }
 
@@ -53,17 +53,17 @@ impl Budgets {
 pub(super) async fn read<R: AsyncRead + Unpin>(
     io: &Io,
     reader: &mut R,
-    room: &Semaphore,
+    budget: &Semaphore,
 ) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
     let Some(prefix) = read_prefix(reader).await? else {
         return Ok(None);
     };
     let len = prefix.rest();
-    if len > LONGEST {
+    if len > MAX_MESSAGE {
         return Err(FrameError::TooLong {
             part: "message",
             len: len as u64,
-            max: LONGEST,
+            max: MAX_MESSAGE,
         });
     }
     let message = read_message_after::<ToDataNode, _>(reader, &prefix);
@@ -72,10 +72,10 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
     }
     // Hold the budget only while receiving. Handling a message may wait for another DataNode's budget, which could
     // deadlock. Receiving cannot, because the sender already has the whole message.
-    let _room = room
+    let _permit = budget
         .acquire_many(u32::try_from(len).unwrap_or(u32::MAX))
         .await;
-    let read = io.timeout(TRANSFER, message).await;
+    let read = io.timeout(TRANSFER_TIMEOUT, message).await;
     read.map_or(Ok(None), |read| read.map(Some))
 }
 
@@ -95,31 +95,31 @@ mod tests {
 
     /// T9.
     #[test]
-    fn who_sends_slowly_loses_his_room() {
+    fn slow_sender_loses_its_memory_budget() {
         let world = World::new(1);
         world.run(async {
-            let (io, room) = (world.node("dn"), Semaphore::new(LARGE * 3 / 2));
+            let (io, budget) = (world.node("dn"), Semaphore::new(LARGE * 3 / 2));
             let (small, large) = (frame(5), frame(LARGE));
             let (mut sends, mut arrives) = tokio::io::duplex(LARGE);
             sends.write_all(&large[..LARGE]).await.unwrap();
             let others = async {
-                let heard = read(&io, &mut small.as_slice(), &room).await;
+                let heard = read(&io, &mut small.as_slice(), &budget).await;
                 assert!(matches!(heard, Ok(Some(_))));
                 let mut waits = large.as_slice();
-                let heard = io.timeout(Duration::from_secs(1), read(&io, &mut waits, &room));
+                let heard = io.timeout(Duration::from_secs(1), read(&io, &mut waits, &budget));
                 assert!(heard.await.is_err(), "there was room for both");
-                read(&io, &mut large.as_slice(), &room).await
+                read(&io, &mut large.as_slice(), &budget).await
             };
-            let (slow, next) = tokio::join!(biased; read(&io, &mut arrives, &room), others);
+            let (slow, next) = tokio::join!(biased; read(&io, &mut arrives, &budget), others);
             assert!(matches!(slow, Ok(None)) && matches!(next, Ok(Some(_))));
-            let endless = read(&io, &mut frame(LONGEST).as_slice(), &room).await;
+            let endless = read(&io, &mut frame(MAX_MESSAGE).as_slice(), &budget).await;
             assert!(matches!(endless, Err(FrameError::TooLong { .. })));
         });
     }
 
     /// T9.
     #[test]
-    fn each_certificate_has_room_of_its_own() {
+    fn each_certificate_has_its_own_memory_budget() {
         let budgets = Budgets::new();
         let one = budgets.of(Some(1));
         assert!(Arc::ptr_eq(&one, &budgets.of(Some(1))));

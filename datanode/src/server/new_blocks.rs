@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::downstream::Downstream;
 use crate::errno::{EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
 use crate::metrics::add;
-use crate::store::{Filled, detached};
+use crate::store::{BlockWithData, detached};
 use boomfs_wire::{
     BlockId, ClusterId, Failure, FromDataNode, MAX_STORED, NewBlock, NodeAddr, NodeId, ToDataNode,
 };
@@ -26,7 +26,7 @@ struct Request {
 
 impl Request {
     /// Splits the payload into blocks and verifies their checksums.
-    fn filled(&self, context: &Context) -> Res<Vec<Filled>> {
+    fn filled(&self, context: &Context) -> Res<Vec<BlockWithData>> {
         if self.blocks.len() > MAX_STORED {
             let why = format!(
                 "a Store request with {} blocks exceeds the limit of {MAX_STORED}",
@@ -114,7 +114,7 @@ pub(crate) async fn store(
 /// Stores the blocks locally and reports them to the leader before returning.
 async fn make(
     context: Arc<Context>,
-    filled: Vec<Filled>,
+    filled: Vec<BlockWithData>,
     sync: bool,
 ) -> Res<Vec<(BlockId, Failure)>> {
     let blocks: Vec<BlockId> = filled.iter().map(|(new, _)| new.block).collect();

@@ -102,7 +102,7 @@ impl Request {
 
 /// The result of opening the downstream members.
 #[derive(Default)]
-struct Behind {
+struct DownstreamMembers {
     next: Option<Downstream>,
     members: Vec<NodeId>,
     failed: Failed,
@@ -288,16 +288,16 @@ impl Pipeline {
             if copy {
                 let finished = context.store.finish_copy(&writer.replica).await;
                 context.store.drop_copy(&writer.replica).await;
-                tell(&context, &*finished?).await;
+                report_replica(&context, &*finished?).await;
             } else {
                 writer.replica.sync_overwritten().await?;
-                tell(&context, &writer.replica).await;
+                report_replica(&context, &writer.replica).await;
             }
             Ok(())
         });
         // A copy syncs up to a whole block.
         let deadline = if copy {
-            super::intake::TRANSFER
+            super::intake::TRANSFER_TIMEOUT
         } else {
             within(PACKET, Duration::from_secs(2), self.behind)
         };
@@ -383,7 +383,7 @@ pub(super) fn check_packet(
 }
 
 /// Reports a replica to the leader before the writer can continue.
-async fn tell(context: &Context, replica: &Replica) {
+async fn report_replica(context: &Context, replica: &Replica) {
     if let Some(info) = replica.info() {
         let ticket = context.reporter.changed_now(info);
         context.reporter.wait(&context.io, ticket).await;
@@ -418,27 +418,31 @@ async fn continue_downstream(
     request: &Request,
     mut next: Downstream,
     deadline: Duration,
-) -> Behind {
+) -> DownstreamMembers {
     let node = next.node().node;
     let open = request.for_next(node, request.rest.get(1..).unwrap_or_default());
     let answer = next.ask(io, &open, &[], deadline).await;
     match answer.and_then(|answer| opened(next, answer)) {
-        Ok((next, members, failed)) => Behind {
+        Ok((next, members, failed)) => DownstreamMembers {
             next: Some(next),
             members,
             failed,
         },
-        Err(failure) => Behind {
+        Err(failure) => DownstreamMembers {
             failed: vec![(node, failure)],
-            ..Behind::default()
+            ..DownstreamMembers::default()
         },
     }
 }
 
 /// Opens the pipeline at the first reachable downstream node, which opens the rest.
-async fn open_downstream(context: &Context, request: &Request, deadline: Duration) -> Behind {
+async fn open_downstream(
+    context: &Context,
+    request: &Request,
+    deadline: Duration,
+) -> DownstreamMembers {
     let io = &context.io;
-    let mut behind = Behind::default();
+    let mut behind = DownstreamMembers::default();
     let started = io.mono_ns();
     let mut rest = request.rest.as_slice();
     while let Some((next, others)) = rest.split_first() {

@@ -11,7 +11,7 @@ const MAX_JOURNAL_AGE: Duration = Duration::from_secs(60);
 const QUIET: Duration = Duration::from_secs(5);
 
 /// Journal files that no longer receive records.
-pub(crate) struct Old {
+pub(crate) struct OldJournals {
     /// Their numbers, ascending.
     pub numbers: Vec<u64>,
     /// The blocks that they refer to.
@@ -20,23 +20,23 @@ pub(crate) struct Old {
 
 /// Checkpoint progress.
 #[derive(Default)]
-pub(crate) struct Pending {
+pub(crate) struct Progress {
     /// The journals to remove.
-    pub old: Option<Old>,
+    pub old: Option<OldJournals>,
     /// The last attempt did not finish.
     pub unfinished: bool,
     /// The end of the last checkpoint, in monotonic ns.
-    pub cut_at: u64,
+    pub finished_ns: u64,
     /// The last observed journal size, and when it changed in monotonic ns.
     grown: (u64, u64),
 }
 
-impl Pending {
+impl Progress {
     /// `old` lists the journals that recovery kept.
-    pub fn new(old: Option<Old>) -> Pending {
-        Pending {
+    pub fn new(old: Option<OldJournals>) -> Progress {
+        Progress {
             old,
-            ..Pending::default()
+            ..Progress::default()
         }
     }
 
@@ -46,7 +46,7 @@ impl Pending {
             self.grown = (bytes, now);
         }
         let quiet = now.saturating_sub(self.grown.1) > ns(QUIET);
-        let old = now.saturating_sub(self.cut_at) > ns(MAX_JOURNAL_AGE);
+        let old = now.saturating_sub(self.finished_ns) > ns(MAX_JOURNAL_AGE);
         self.unfinished
             || self.old.is_some()
             || bytes > MAX_JOURNAL

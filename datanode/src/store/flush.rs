@@ -1,7 +1,7 @@
 //! Background work: flushes, journal checkpoints and rechecks of bad replicas.
 
 use super::Store;
-use super::checkpoint::{Old, ns};
+use super::checkpoint::{OldJournals, ns};
 use super::recheck::Recheck;
 use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
 use crate::store::mutex::lock;
@@ -61,7 +61,7 @@ impl Store {
 
     /// Runs every second. Checkpoints run in the background, so that they do not delay flushes.
     pub async fn tick(self: &Arc<Store>) {
-        self.shared.room.refresh().await;
+        self.shared.disk_space.refresh().await;
         let now = self.shared.io.mono_ns();
         self.flush_since(now.saturating_sub(ns(MAX_UNSYNCED))).await;
         let bytes = self.shared.journal.bytes();
@@ -150,7 +150,7 @@ impl Store {
     async fn checkpoint_or_warn(&self) {
         let outcome = self.checkpoint().await;
         let full = outcome.as_ref().is_err_and(|e| e.errno == ENOSPC);
-        self.shared.room.set_stalled(full);
+        self.shared.disk_space.set_stalled(full);
         if let Err(e) = outcome {
             tracing::warn!(
                 "{}: cannot checkpoint the journal: {e}",
@@ -166,7 +166,7 @@ impl Store {
         if pending.old.is_none() {
             let rotated = self.shared.journal.rotate().await;
             let rotated = rotated.map_err(|e| self.shared.journal_failed(BlockId(0), &e))?;
-            pending.old = Some(Old {
+            pending.old = Some(OldJournals {
                 numbers: vec![rotated.0],
                 blocks: rotated.1,
             });
@@ -179,15 +179,15 @@ impl Store {
         let (brought, outcome) = self.checkpoint_replicas(&old.blocks).await?;
         // Replicas being deleted were skipped. Their files must move before the directory syncs below.
         self.wait_for_stripes().await;
-        let folders: BTreeSet<_> = old
+        let block_dirs: BTreeSet<_> = old
             .blocks
             .iter()
-            .map(|b| self.shared.names.folder(*b))
+            .map(|b| self.shared.names.block_dir(*b))
             .collect();
-        for folder in folders {
+        for directory in block_dirs {
             // Persist the creation and deletion of replica files.
-            if self.shared.io.exists(&folder).await {
-                let synced = self.shared.io.sync_dir(&folder).await;
+            if self.shared.io.exists(&directory).await {
+                let synced = self.shared.io.sync_dir(&directory).await;
                 synced.map_err(|e| crate::errno::disk("cannot sync a directory", 0, &e))?;
             }
         }
@@ -200,7 +200,7 @@ impl Store {
         }
         pending.old = None;
         pending.unfinished = false;
-        pending.cut_at = self.shared.io.mono_ns();
+        pending.finished_ns = self.shared.io.mono_ns();
         Ok(())
     }
 
@@ -276,7 +276,7 @@ async fn sync_one(replica: Res<Arc<Replica>>, wanted: ReplicaInfo) -> Res<()> {
 async fn flush_replica(replica: Arc<Replica>) -> Res<()> {
     let done = async {
         replica.sync().await?;
-        replica.settle().await
+        replica.write_pending().await
     };
     let outcome = done.await;
     replica.settled();

@@ -1,6 +1,6 @@
 //! The identity and ballot files of a data directory.
 
-use super::layout::Names;
+use super::layout::Paths;
 use crate::error::Error;
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
@@ -49,7 +49,7 @@ fn corrupt(path: &Path, error: &FrameError) -> Error {
 }
 
 /// Reads the identity without modifying anything; `None` for a new directory.
-pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Error> {
+pub(crate) async fn load(io: &Io, names: &Paths) -> Result<Option<Identity>, Error> {
     let path = names.identity();
     if !io.exists(&path).await {
         let items = io.read_dir(names.root()).await;
@@ -84,12 +84,12 @@ pub(crate) async fn load(io: &Io, names: &Names) -> Result<Option<Identity>, Err
 /// # Errors
 /// The directory is not a DataNode's, or its identity cannot be read.
 pub async fn cluster_of(io: &Io, data: &Path) -> Result<Option<ClusterId>, Error> {
-    let identity = load(io, &Names::new(data)).await?;
+    let identity = load(io, &Paths::new(data)).await?;
     Ok(identity.map(|found| found.cluster).filter(|id| id.0 != 0))
 }
 
 /// Writes the identity durably.
-pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<(), Error> {
+pub(crate) async fn save(io: &Io, names: &Paths, identity: &Identity) -> Result<(), Error> {
     let path = names.identity();
     let bytes = encode_record(IDENTITY_KIND, VERSION, identity).map_err(|e| corrupt(&path, &e))?;
     let written = io.replace_small(&path, &bytes).await;
@@ -97,7 +97,7 @@ pub(crate) async fn save(io: &Io, names: &Names, identity: &Identity) -> Result<
 }
 
 /// Reads the highest ballot accepted, or 0 if there is none.
-pub(crate) async fn load_ballot(io: &Io, names: &Names, partition: u32) -> Result<u64, Error> {
+pub(crate) async fn load_ballot(io: &Io, names: &Paths, partition: u32) -> Result<u64, Error> {
     let path = names.ballot(partition);
     if !io.exists(&path).await {
         return Ok(0);
@@ -110,7 +110,7 @@ pub(crate) async fn load_ballot(io: &Io, names: &Names, partition: u32) -> Resul
 /// Persists the highest ballot accepted.
 pub(crate) async fn save_ballot(
     io: &Io,
-    names: &Names,
+    names: &Paths,
     partition: u32,
     ballot: u64,
 ) -> Result<(), Error> {

@@ -8,7 +8,7 @@ mod record;
 
 pub(crate) use record::{Contents, Image, JOURNAL_VERSION, ParsedJournal, Record, parse};
 
-use super::layout::Names;
+use super::layout::Paths;
 use super::stall::Stall;
 use crate::error::Error;
 use crate::metrics::{Metrics, add, count};
@@ -58,7 +58,7 @@ struct Writer {
 /// The journal, open for writing.
 pub(crate) struct Journal {
     io: Io,
-    names: Names,
+    names: Paths,
     metrics: Arc<Metrics>,
     writer: Mutex<Writer>,
     syncing: Mutex<()>,
@@ -73,7 +73,7 @@ pub(crate) struct Journal {
 /// Creates a journal file with [`SPARE`] bytes allocated.
 async fn create(
     io: &Io,
-    names: &Names,
+    names: &Paths,
     number: u64,
     first_lsn: u64,
     last: u64,
@@ -107,7 +107,7 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Writes the unproven records again and syncs them: after a failed sync they may be in the page cache only.
-    pub async fn secure(&self, io: &Io, names: &Names) -> io::Result<File> {
+    pub async fn secure(&self, io: &Io, names: &Paths) -> io::Result<File> {
         let file = io
             .open(&names.journal(self.number), Open::write_create())
             .await?;
@@ -145,7 +145,7 @@ impl Journal {
     /// Creates journal file `number`. Earlier files hold all records before `next_lsn`.
     pub async fn create(
         io: &Io,
-        names: &Names,
+        names: &Paths,
         metrics: &Arc<Metrics>,
         number: u64,
         next_lsn: u64,
@@ -169,7 +169,7 @@ impl Journal {
     /// Reopens the newest file when the disk is too full for a new one. `touched` covers the blocks of its records.
     pub async fn resume(
         io: &Io,
-        names: &Names,
+        names: &Paths,
         metrics: &Arc<Metrics>,
         tail: &Tail,
         next_lsn: u64,
@@ -192,7 +192,7 @@ impl Journal {
         Ok(Journal::new(io, names, metrics, writer))
     }
 
-    fn new(io: &Io, names: &Names, metrics: &Arc<Metrics>, writer: Writer) -> Journal {
+    fn new(io: &Io, names: &Paths, metrics: &Arc<Metrics>, writer: Writer) -> Journal {
         Journal {
             io: io.clone(),
             names: names.clone(),

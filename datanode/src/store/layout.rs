@@ -178,13 +178,13 @@ pub(crate) fn decode_slots(bytes: &[u8], count: u32) -> Vec<u32> {
 
 /// Paths within a data directory.
 #[derive(Clone, Debug)]
-pub(crate) struct Names {
+pub(crate) struct Paths {
     root: PathBuf,
 }
 
-impl Names {
-    pub fn new(root: &Path) -> Names {
-        Names {
+impl Paths {
+    pub fn new(root: &Path) -> Paths {
+        Paths {
             root: root.to_path_buf(),
         }
     }
@@ -238,7 +238,7 @@ impl Names {
     }
 
     /// A replica's directory. Each holds at most 4,096 blocks, and at most 4,096 share a parent.
-    pub fn folder(&self, block: BlockId) -> PathBuf {
+    pub fn block_dir(&self, block: BlockId) -> PathBuf {
         let upper = format!("{:x}", block.0 >> 24);
         let lower = format!("{:03x}", (block.0 >> 12) & 0xfff);
         self.blocks().join(upper).join(lower)
@@ -246,7 +246,7 @@ impl Names {
 
     /// A replica's file.
     pub fn replica(&self, block: BlockId) -> PathBuf {
-        self.folder(block).join(format!("{:016x}", block.0))
+        self.block_dir(block).join(format!("{:016x}", block.0))
     }
 }
 
@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_bytes_are_what_the_document_says() {
+    fn header_encoding_matches_the_specification() {
         let header = Header {
             block: BlockId(0x0102),
             generation: Generation(7),
@@ -315,8 +315,8 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_bounded() {
-        let names = Names::new(Path::new("/d"));
+    fn number_of_block_directories_is_bounded() {
+        let names = Paths::new(Path::new("/d"));
         assert_eq!(
             names.replica(BlockId(0x1_2345_6789)),
             Path::new("/d/blocks/123/456/0000000123456789")

@@ -18,21 +18,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// A block and its bytes, which match their checksums.
-pub(crate) type Filled = (NewBlock, Bytes);
+pub(crate) type BlockWithData = (NewBlock, Bytes);
 
 impl Store {
     /// Creates replicas, durably if `sync` is set. Returns the failures.
-    pub async fn put_new(&self, new: Vec<Filled>, sync: bool) -> Vec<(BlockId, Failure)> {
+    pub async fn put_new(&self, new: Vec<BlockWithData>, sync: bool) -> Vec<(BlockId, Failure)> {
         let pressed = self.shared.pending.load(Ordering::Relaxed) > MAX_PENDING;
         let mut named = BTreeSet::new();
         // A duplicate within the batch is handled as an existing block.
-        let is_small = |(new, _): &Filled| {
+        let is_small = |(new, _): &BlockWithData| {
             !pressed
                 && chunks_of(new.length) <= MAX_JOURNALED
                 && self.get(new.block).is_err()
                 && named.insert(new.block)
         };
-        let (small, others): (Vec<Filled>, Vec<Filled>) = new.into_iter().partition(is_small);
+        let (small, others): (Vec<BlockWithData>, Vec<BlockWithData>) =
+            new.into_iter().partition(is_small);
         let mut failed = self.put_in_journal(small, sync).await;
         for (new, data) in others {
             let block = new.block;
@@ -63,7 +64,7 @@ impl Store {
         if sync { replica.sync().await } else { Ok(()) }
     }
 
-    async fn put_in_journal(&self, new: Vec<Filled>, sync: bool) -> Vec<(BlockId, Failure)> {
+    async fn put_in_journal(&self, new: Vec<BlockWithData>, sync: bool) -> Vec<(BlockId, Failure)> {
         let all: BTreeSet<BlockId> = new.iter().map(|(new, _)| new.block).collect();
         let _turns = self.turns(&all).await;
         let mut failed = Vec::new();
@@ -77,7 +78,7 @@ impl Store {
                     return Err(fail(EEXIST, why));
                 }
                 let header = new_header(new.block, new.generation, new.block_size)?;
-                self.shared.room.take(footprint, new.block).await?;
+                self.shared.disk_space.take(footprint, new.block).await?;
                 Ok(header)
             };
             match begun.await {
@@ -109,7 +110,7 @@ impl Store {
             Ok(last) => last,
             Err(failure) => {
                 for (_, new, footprint) in made {
-                    self.shared.room.give(footprint);
+                    self.shared.disk_space.give(footprint);
                     failed.push((new.block, failure.clone()));
                 }
                 return failed;

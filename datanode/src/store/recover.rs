@@ -10,13 +10,13 @@ mod deferred;
 mod plan;
 pub(super) mod tail;
 
-use super::checkpoint::Old;
+use super::checkpoint::OldJournals;
 use super::identity::{self, FORMAT, Identity};
 use super::journal::{Contents, Journal, ParsedJournal, Record, Tail, parse};
-use super::layout::{HEADER_LEN, Header, Layout, Names, Parsed, REPLICA_VERSION};
+use super::layout::{HEADER_LEN, Header, Layout, Parsed, Paths, REPLICA_VERSION};
 use super::replica::{Place, Replica};
-use super::room::Room;
 use super::shared::Shared;
+use super::space::DiskSpace;
 use super::sparse::{Holes, write_chunks};
 use super::{Options, Store};
 use crate::error::Error;
@@ -38,7 +38,7 @@ use tokio::task::JoinSet;
 const PARALLEL: usize = 16;
 
 /// A replica file found on disk.
-struct Found {
+struct ReplicaFile {
     path: PathBuf,
     len: u64,
     parsed: Parsed,
@@ -57,7 +57,7 @@ impl Journals {
     async fn start(
         &mut self,
         io: &Io,
-        names: &Names,
+        names: &Paths,
         metrics: &Arc<Metrics>,
     ) -> Result<Journal, Error> {
         let number = self.numbers.last().map_or(1, |n| n + 1);
@@ -96,7 +96,7 @@ impl Store {
         reporter: &Arc<Reporter>,
         failure: watch::Sender<Option<Arc<Error>>>,
     ) -> Result<Arc<Store>, Error> {
-        let names = Names::new(&options.data);
+        let names = Paths::new(&options.data);
         let made = io.create_dir_all(names.root()).await;
         made.map_err(Error::io("cannot create the data directory", names.root()))?;
         let guard = io.lock(&names.lock()).await.map_err(|e| match e.kind() {
@@ -117,9 +117,9 @@ impl Store {
                 &names.journal(tail.number),
             ))?;
         }
-        let room = Room::open(io, &names, options.capacity, options.reserve).await?;
+        let disk_space = DiskSpace::open(io, &names, options.capacity, options.reserve).await?;
         // Empty the trash if needed, so that a full disk does not prevent startup.
-        room.tidy().await;
+        disk_space.tidy().await;
         let identity = start_identity(io, &names, known).await?;
         let journal = journals.start(io, &names, metrics).await?;
         let (metrics, reporter) = (metrics.clone(), reporter.clone());
@@ -129,17 +129,17 @@ impl Store {
             journal,
             metrics,
             reporter,
-            room,
+            disk_space,
             failure,
             guard,
         );
         let shared = Arc::new(shared);
-        make_folders(&shared).await?;
+        make_dirs(&shared).await?;
         let blocks: BTreeSet<BlockId> = journals.plans.keys().copied().collect();
         let recovered = recover(&shared, found, journals.plans).await?;
         let mut old = None;
         if recovered.carried {
-            old = Some(Old {
+            old = Some(OldJournals {
                 numbers: journals.numbers,
                 blocks,
             });
@@ -152,7 +152,7 @@ impl Store {
         }
         let replicas = recovered.replicas;
         shared
-            .room
+            .disk_space
             .count(replicas.iter().map(Replica::footprint).sum());
         let unreadable = recovered.unreadable;
         Ok(Store::assemble(
@@ -169,7 +169,7 @@ impl Store {
 
 async fn start_identity(
     io: &Io,
-    names: &Names,
+    names: &Paths,
     known: Option<Identity>,
 ) -> Result<Identity, Error> {
     let mut identity = known.unwrap_or_else(|| Identity {
@@ -188,16 +188,16 @@ async fn start_identity(
     }
 }
 
-async fn make_folders(shared: &Shared) -> Result<(), Error> {
+async fn make_dirs(shared: &Shared) -> Result<(), Error> {
     let names = &shared.names;
-    for folder in [
+    for directory in [
         names.blocks(),
         names.trash(),
         names.copies(),
         names.quarantine(),
     ] {
-        let made = shared.io.create_dir_all(&folder).await;
-        made.map_err(Error::io("cannot create the directory", &folder))?;
+        let made = shared.io.create_dir_all(&directory).await;
+        made.map_err(Error::io("cannot create the directory", &directory))?;
     }
     let copies = names.copies();
     let items = shared.io.read_dir(&copies).await;
@@ -219,7 +219,7 @@ fn corrupt(path: &Path, offset: u64, reason: impl Into<String>) -> Error {
 }
 
 /// Reads all journals and combines their records by block.
-async fn read_journals(io: &Io, names: &Names) -> Result<Journals, Error> {
+async fn read_journals(io: &Io, names: &Paths) -> Result<Journals, Error> {
     let items = io.read_dir(names.root()).await;
     let items = items.map_err(Error::io("cannot list the data directory", names.root()))?;
     let mut numbers: Vec<u64> = items
@@ -300,19 +300,19 @@ fn check(path: &Path, record: &Record) -> Result<(), Error> {
 }
 
 /// Finds all replicas and reads their headers.
-async fn scan(io: &Io, names: &Names) -> Result<BTreeMap<BlockId, Found>, Error> {
+async fn scan(io: &Io, names: &Paths) -> Result<BTreeMap<BlockId, ReplicaFile>, Error> {
     let blocks = names.blocks();
     if !io.exists(&blocks).await {
         return Ok(BTreeMap::new());
     }
     let mut files = Vec::new();
-    let mut folders = vec![(blocks, 2)];
-    while let Some((folder, depth)) = folders.pop() {
-        let items = io.read_dir(&folder).await;
-        for item in items.map_err(Error::io("cannot list replicas", &folder))? {
-            let path = folder.join(&item.name);
+    let mut block_dirs = vec![(blocks, 2)];
+    while let Some((directory, depth)) = block_dirs.pop() {
+        let items = io.read_dir(&directory).await;
+        for item in items.map_err(Error::io("cannot list replicas", &directory))? {
+            let path = directory.join(&item.name);
             if item.is_dir && depth > 0 {
-                folders.push((path, depth - 1));
+                block_dirs.push((path, depth - 1));
                 continue;
             }
             let block = u64::from_str_radix(&item.name, 16).ok().map(BlockId);
@@ -324,13 +324,18 @@ async fn scan(io: &Io, names: &Names) -> Result<BTreeMap<BlockId, Found>, Error>
         }
     }
     let looked = concurrently(files, |(block, path, len)| {
-        look(io.clone(), block, path, len)
+        inspect(io.clone(), block, path, len)
     });
     Ok(looked.await?.into_iter().collect())
 }
 
 /// Reads the header of one file.
-async fn look(io: Io, block: BlockId, path: PathBuf, len: u64) -> Result<(BlockId, Found), Error> {
+async fn inspect(
+    io: Io,
+    block: BlockId,
+    path: PathBuf,
+    len: u64,
+) -> Result<(BlockId, ReplicaFile), Error> {
     let file = io.open(&path, Open::read()).await;
     let file = file.map_err(Error::io("cannot open a replica", &path))?;
     let head = file.read_at(0, HEADER_LEN).await;
@@ -357,7 +362,7 @@ async fn look(io: Io, block: BlockId, path: PathBuf, len: u64) -> Result<(BlockI
     }
     Ok((
         block,
-        Found {
+        ReplicaFile {
             path,
             len,
             parsed,
@@ -399,7 +404,7 @@ enum Replayed {
     /// The replica does not exist.
     Gone,
     /// The file was moved to the trash or to quarantine.
-    PutAway(BlockId),
+    MovedAside(BlockId),
     /// The replica is current, but its durability depends on the journals.
     Carried(Box<Replica>),
     /// The replica must be synced before use.
@@ -417,7 +422,7 @@ struct Recovered {
 /// Recovers every replica.
 async fn recover(
     shared: &Arc<Shared>,
-    mut found: BTreeMap<BlockId, Found>,
+    mut found: BTreeMap<BlockId, ReplicaFile>,
     mut plans: BTreeMap<BlockId, Plan>,
 ) -> Result<Recovered, Error> {
     let mut out = Vec::new();
@@ -447,8 +452,8 @@ async fn recover(
     for one in replayed.await? {
         match one {
             Replayed::Gone => {}
-            Replayed::PutAway(block) => {
-                left.insert(shared.names.folder(block));
+            Replayed::MovedAside(block) => {
+                left.insert(shared.names.block_dir(block));
             }
             Replayed::Carried(replica) => out.push(*replica),
             Replayed::Repair(repair) => repairs.push(repair),
@@ -458,7 +463,7 @@ async fn recover(
     if !left.is_empty() {
         // Persist the moves, so that a crash cannot restore an old file after its block is recreated.
         left.extend([shared.names.trash(), shared.names.quarantine()]);
-        sync_folders(shared, left).await?;
+        sync_dirs(shared, left).await?;
     }
     let (mut tails, mut unreadable) = (Vec::new(), Vec::new());
     for (block, here) in found {
@@ -477,7 +482,7 @@ async fn recover(
                     block,
                     ..Record::default()
                 };
-                let moved = shared.room.throw(&here.path, &record, 0).await;
+                let moved = shared.disk_space.throw(&here.path, &record, 0).await;
                 moved.map_err(Error::io("cannot move the file to the trash", &here.path))?;
             }
             Parsed::Bad(why) => {
@@ -522,7 +527,7 @@ async fn recover(
                 ))?);
             }
         }
-        mended => mended?,
+        repaired => repaired?,
     }
     out.extend(repairs.into_iter().filter_map(|r| {
         let length = r.verified.length;
@@ -553,7 +558,7 @@ fn layout_of(header: &Header) -> Option<Layout> {
 async fn replay(
     shared: &Arc<Shared>,
     path: &Path,
-    here: Option<Found>,
+    here: Option<ReplicaFile>,
     plan: &Plan,
 ) -> io::Result<Replayed> {
     let header = plan.header();
@@ -564,17 +569,17 @@ async fn replay(
         let Some(here) = here else {
             return Ok(Replayed::Gone);
         };
-        put_away(shared, &here, &plan.state).await?;
-        return Ok(Replayed::PutAway(header.block));
+        move_aside(shared, &here, &plan.state).await?;
+        return Ok(Replayed::MovedAside(header.block));
     }
     if here.is_none() {
         if !plan.is_whole() && plan.state.synced > 0 {
             // The file was removed externally: synced data always has a durable file or is in the journal.
             return Ok(Replayed::Gone);
         }
-        shared.room.take_inode().await?;
-        if let Some(folder) = path.parent() {
-            shared.io.create_dir_all(folder).await?;
+        shared.disk_space.take_inode().await?;
+        if let Some(directory) = path.parent() {
+            shared.io.create_dir_all(directory).await?;
         }
     }
     let file = shared.io.open(path, Open::write_create()).await?;
@@ -594,11 +599,11 @@ async fn replay(
     Ok(Replayed::Repair(repair))
 }
 
-async fn put_away(shared: &Shared, found: &Found, state: &Record) -> io::Result<()> {
+async fn move_aside(shared: &Shared, found: &ReplicaFile, state: &Record) -> io::Result<()> {
     let path = &found.path;
     if !state.bad {
         let bytes = found.holes.footprint(state.synced);
-        return shared.room.throw(path, state, bytes).await;
+        return shared.disk_space.throw(path, state, bytes).await;
     }
     let name = format!(
         "{:016x}.{}.{}",
@@ -634,7 +639,7 @@ async fn sync_repairs(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Er
         async move {
             let path = shared.names.replica(header.block);
             count(&shared.metrics.replica_syncs);
-            let mended = async {
+            let repaired = async {
                 // Opened again: there may be more replicas to repair than the process has descriptors.
                 let file = open_replica(&shared, header.block).await?;
                 let layout = Layout {
@@ -644,15 +649,17 @@ async fn sync_repairs(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Er
                 file.write_at(0, header.encode()).await?;
                 file.sync_data().await
             };
-            let mended = mended.await;
-            mended.map_err(Error::io("cannot repair the replica", &path))
+            let repaired = repaired.await;
+            repaired.map_err(Error::io("cannot repair the replica", &path))
         }
     });
     synced.await?;
-    let folders = repairs.iter().map(|r| shared.names.folder(r.header.block));
-    let mut folders: BTreeSet<_> = folders.collect();
-    folders.extend([shared.names.blocks(), shared.names.trash(), root.clone()]);
-    sync_folders(shared, folders).await?;
+    let block_dirs = repairs
+        .iter()
+        .map(|r| shared.names.block_dir(r.header.block));
+    let mut block_dirs: BTreeSet<_> = block_dirs.collect();
+    block_dirs.extend([shared.names.blocks(), shared.names.trash(), root.clone()]);
+    sync_dirs(shared, block_dirs).await?;
     // The old journals may be kept for other replicas. Stop the next startup from replaying them over these.
     let after: Vec<Record> = repairs
         .iter()
@@ -666,10 +673,10 @@ async fn sync_repairs(shared: &Arc<Shared>, repairs: &[Repair]) -> Result<(), Er
         .map_err(Error::io("cannot write to the journal", &root))
 }
 
-async fn sync_folders(shared: &Shared, folders: BTreeSet<PathBuf>) -> Result<(), Error> {
-    for folder in folders {
-        let synced = shared.io.sync_dir(&folder).await;
-        synced.map_err(Error::io("cannot sync the directory", &folder))?;
+async fn sync_dirs(shared: &Shared, block_dirs: BTreeSet<PathBuf>) -> Result<(), Error> {
+    for directory in block_dirs {
+        let synced = shared.io.sync_dir(&directory).await;
+        synced.map_err(Error::io("cannot sync the directory", &directory))?;
     }
     Ok(())
 }

@@ -7,9 +7,9 @@
 //! after the change is durable in the journal. Chunks from `floor` on may be lost in a crash.
 
 mod change;
-mod cut;
 mod reinstate;
 mod sync;
+mod truncate;
 mod writeback;
 
 pub(super) use sync::MAX_JOURNALED;
@@ -313,7 +313,7 @@ impl Replica {
     }
 
     /// The block report entry; `None` if the replica is deleted.
-    pub fn told(&self) -> Option<ReplicaInfo> {
+    pub fn reported_info(&self) -> Option<ReplicaInfo> {
         let deleted = lock(&self.meta).deleted;
         self.info()
             .or_else(|| (!deleted).then(|| bad_replica_info(self.block)))

@@ -1,10 +1,10 @@
 //! State shared by all replicas of a store.
 
 use super::journal::{Journal, Record, STEP};
-use super::layout::Names;
+use super::layout::Paths;
 use super::mutex::lock;
 use super::recheck::Recheck;
-use super::room::Room;
+use super::space::DiskSpace;
 use crate::errno::{self, Res, fail};
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -23,11 +23,11 @@ const DESCRIPTORS_EACH: u64 = 16;
 
 pub(crate) struct Shared {
     pub io: Io,
-    pub names: Names,
+    pub names: Paths,
     pub journal: Journal,
     pub metrics: Arc<Metrics>,
     pub reporter: Arc<Reporter>,
-    pub room: Room,
+    pub disk_space: DiskSpace,
     /// The number of cached file handles.
     pub handles: AtomicU64,
     /// Bytes of chunks that are in the journal and not yet in place.
@@ -40,18 +40,18 @@ pub(crate) struct Shared {
     pub failure: watch::Sender<Option<Arc<Error>>>,
     tokens: AtomicU64,
     // The data directory lock, held until the store is closed or its last operation ends.
-    folder: Mutex<Option<LockGuard>>,
+    directory: Mutex<Option<LockGuard>>,
 }
 
 impl Shared {
     #[expect(clippy::too_many_arguments, reason = "called once")]
     pub fn new(
         io: Io,
-        names: Names,
+        names: Paths,
         journal: Journal,
         metrics: Arc<Metrics>,
         reporter: Arc<Reporter>,
-        room: Room,
+        disk_space: DiskSpace,
         failure: watch::Sender<Option<Arc<Error>>>,
         guard: LockGuard,
     ) -> Shared {
@@ -61,20 +61,20 @@ impl Shared {
             journal,
             metrics,
             reporter,
-            room,
+            disk_space,
             handles: AtomicU64::new(0),
             pending: AtomicU64::new(0),
             dirty: Mutex::new(BTreeSet::new()),
             rechecks: Mutex::default(),
             failure,
             tokens: AtomicU64::new(1),
-            folder: Mutex::new(Some(guard)),
+            directory: Mutex::new(Some(guard)),
         }
     }
 
     /// Unlocks the data directory.
     pub fn release(&self) {
-        drop(lock(&self.folder).take());
+        drop(lock(&self.directory).take());
     }
 
     /// How many replica files may stay open between operations.
@@ -124,7 +124,7 @@ impl Shared {
     /// Appends records, purging the trash if the disk is full.
     pub async fn append_all(&self, records: &[Record]) -> Res<u64> {
         let mut written = self.journal.append(records).await;
-        if written.as_ref().is_err_and(boomfs_io::is_full) && self.room.reclaim(STEP).await {
+        if written.as_ref().is_err_and(boomfs_io::is_full) && self.disk_space.reclaim(STEP).await {
             written = self.journal.append(records).await;
         }
         let block = records.first().map_or(BlockId(0), |r| r.block);
@@ -148,7 +148,7 @@ impl Shared {
         let attempt = || async {
             let outcome = operation().await;
             if outcome.as_ref().is_err_and(boomfs_io::is_full) {
-                self.room.reclaim(STEP).await;
+                self.disk_space.reclaim(STEP).await;
             }
             outcome
         };

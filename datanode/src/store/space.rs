@@ -7,7 +7,7 @@
 //! reports little free space, so that NameNodes place blocks elsewhere.
 
 use super::journal::Record;
-use super::layout::{CHUNK64, Names};
+use super::layout::{CHUNK64, Paths};
 use super::mutex::lock;
 use crate::errno::{ENOSPC, Res, fail};
 use crate::error::Error;
@@ -21,9 +21,9 @@ use std::time::Duration;
 
 /// Trash retention, on the monotonic clock. It starts over when the DataNode restarts.
 const KEPT: Duration = Duration::from_secs(600);
-/// The trash is purged early to keep this fraction of the capacity free, up to [`MOST_READY`].
+/// The trash is purged early to keep this fraction of the capacity free, up to [`MAX_READY`].
 const READY_PART: u64 = 32;
-const MOST_READY: u64 = 1 << 30;
+const MAX_READY: u64 = 1 << 30;
 /// Free space is measured again before this fraction of it is used, so this many DataNodes can share a disk.
 const SHARERS: u64 = 8;
 /// Inodes that replicas leave for journals and for a NameNode on the same disk.
@@ -105,7 +105,7 @@ impl Level {
     }
 }
 
-pub(crate) struct Room {
+pub(crate) struct DiskSpace {
     io: Io,
     root: PathBuf,
     trash: PathBuf,
@@ -118,12 +118,17 @@ pub(crate) struct Room {
     emptying: tokio::sync::Mutex<()>,
 }
 
-impl Room {
+impl DiskSpace {
     /// Scans the trash and measures free space, without modifying anything.
     ///
     /// # Errors
     /// The trash cannot be listed.
-    pub async fn open(io: &Io, names: &Names, limit: u64, reserve: u64) -> Result<Room, Error> {
+    pub async fn open(
+        io: &Io,
+        names: &Paths,
+        limit: u64,
+        reserve: u64,
+    ) -> Result<DiskSpace, Error> {
         let trash = names.trash();
         let items = match io.read_dir(&trash).await {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -134,7 +139,7 @@ impl Room {
             .iter()
             .filter_map(|item| Some((now_ns, TrashEntry::parse(&item.name)?)))
             .collect();
-        let room = Room {
+        let disk_space = DiskSpace {
             io: io.clone(),
             root: names.root().to_path_buf(),
             trash,
@@ -147,9 +152,9 @@ impl Room {
             }),
             emptying: tokio::sync::Mutex::new(()),
         };
-        let measured = room.measure().await;
-        measured.map_err(Error::io("cannot query free space", &room.root))?;
-        Ok(room)
+        let measured = disk_space.measure().await;
+        measured.map_err(Error::io("cannot query free space", &disk_space.root))?;
+        Ok(disk_space)
     }
 
     /// Measures free space again.
@@ -233,7 +238,7 @@ impl Room {
 
     /// The headroom to maintain, so that writers need not wait for a purge.
     fn wanted(&self, level: &Level) -> u64 {
-        (self.capacity(level) / READY_PART).min(MOST_READY)
+        (self.capacity(level) / READY_PART).min(MAX_READY)
     }
 
     fn capacity(&self, level: &Level) -> u64 {
@@ -248,8 +253,8 @@ impl Room {
         let mut level = lock(&self.level);
         let free = self.ready(&level).saturating_add(level.thrown_bytes);
         let capacity = self.capacity(&level);
-        let most = self.allowance(&mut level).unwrap_or(capacity);
-        (capacity, free.min(most))
+        let max = self.allowance(&mut level).unwrap_or(capacity);
+        (capacity, free.min(max))
     }
 
     /// The disk's identity and usage, so that a disk shared by several DataNodes is counted once.
@@ -392,7 +397,8 @@ impl Room {
 
     /// Purges the trash until `bytes` are available. Returns whether anything was removed.
     async fn make(&self, bytes: u64) -> bool {
-        self.empty(|room, level, _| room.ready(level) < bytes).await
+        self.empty(|disk_space, level, _| disk_space.ready(level) < bytes)
+            .await
     }
 
     /// Purges `bytes` after ENOSPC, regardless of the reported free space. Returns whether anything was removed.
@@ -404,9 +410,9 @@ impl Room {
     /// Purges expired entries and restores the headroom. Runs every second.
     pub async fn tidy(&self) {
         let now_ns = self.io.mono_ns();
-        self.empty(|room, level, since_ns| {
+        self.empty(|disk_space, level, since_ns| {
             Duration::from_nanos(now_ns.saturating_sub(since_ns)) >= KEPT
-                || room.ready(level) < room.wanted(level)
+                || disk_space.ready(level) < disk_space.wanted(level)
                 || level.stalled
                 || !level.has_inodes_beyond(2 * RESERVED_INODES)
         })
@@ -414,7 +420,7 @@ impl Room {
     }
 
     /// Purges the oldest entry for as long as `goes` is true.
-    async fn empty(&self, goes: impl Fn(&Room, &Level, u64) -> bool) -> bool {
+    async fn empty(&self, goes: impl Fn(&DiskSpace, &Level, u64) -> bool) -> bool {
         let _turn = self.emptying.lock().await;
         let mut any = false;
         loop {

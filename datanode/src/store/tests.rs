@@ -7,8 +7,10 @@ mod new_blocks;
 mod shortage;
 
 use super::*;
+use crate::metrics::Metrics;
+use crate::reporter::Reporter;
 use boomfs_io::sim::World;
-use boomfs_io::watch;
+use boomfs_io::{Io, watch};
 use boomfs_wire::{CHUNK, NewBlock};
 use bytes::Bytes;
 use std::path::Path;
@@ -74,7 +76,7 @@ async fn new_block(store: &Arc<Store>, block: u64, generation: u64, size: u64) -
         .await
 }
 
-fn filled(block: u64, generation: u64, block_size: u64, data: &[u8]) -> Filled {
+fn filled(block: u64, generation: u64, block_size: u64, data: &[u8]) -> BlockWithData {
     let new = NewBlock {
         block: BlockId(block),
         generation: Generation(generation),

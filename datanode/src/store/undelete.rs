@@ -4,7 +4,7 @@ use super::Store;
 use super::layout::{HEADER_LEN, Header, Layout, Parsed};
 use super::recover::tail::verify_tail;
 use super::replica::{Place, Replica};
-use super::room::Withdrawn;
+use super::space::Withdrawn;
 use super::sparse::Holes;
 use crate::errno::{EIO, Res, disk, fail};
 use boomfs_io::Open;
@@ -21,12 +21,12 @@ impl Store {
     ) -> (Vec<BlockId>, Vec<(BlockId, Failure)>) {
         let wanted: BTreeMap<_, _> = wanted.iter().map(|info| (info.block, *info)).collect();
         let (mut recovered, mut failed) = (BTreeSet::new(), BTreeMap::new());
-        let room = &self.shared.room;
+        let disk_space = &self.shared.disk_space;
         let is_wanted = |block, generation| {
             let least = wanted.get(&block);
             least.is_some_and(|least| generation >= least.generation)
         };
-        for entry in room.withdraw(is_wanted).await {
+        for entry in disk_space.withdraw(is_wanted).await {
             let block = entry.block();
             let least = wanted.get(&block).filter(|_| !recovered.contains(&block));
             let outcome = match least {
@@ -42,7 +42,7 @@ impl Store {
                 Ok(false) => {}
                 Err(failure) => drop(failed.insert(block, failure)),
             }
-            room.put_back(entry);
+            disk_space.put_back(entry);
         }
         (Vec::from_iter(recovered), Vec::from_iter(failed))
     }
@@ -65,10 +65,10 @@ impl Store {
         }
         copy.verify().await?;
         let replica = self.finish_copy(&copy).await?;
-        if copy.told().is_some() {
+        if copy.reported_info().is_some() {
             return Ok(false);
         }
-        self.shared.room.count(replica.footprint());
+        self.shared.disk_space.count(replica.footprint());
         if let Some(info) = replica.info() {
             self.shared.reporter.changed_now(info);
         }

@@ -21,7 +21,7 @@ fn with_fixed_latency(test: impl AsyncFnOnce(&World, Cluster)) {
 fn the_namenode_knows_the_replicas_before_the_close_is_answered() {
     with_fixed_latency(async |_, cluster| {
         let known = || [1, 2, 3].map(|node| cluster.namenode.replica(node));
-        let mut client = Peerage::to(&cluster.io, &cluster.addrs[0].addr).await;
+        let mut client = PeerConnection::to(&cluster.io, &cluster.addrs[0].addr).await;
         assert_eq!(
             client.open(1, None, &cluster.addrs).await,
             opened(&[1, 2, 3])
@@ -48,7 +48,7 @@ fn a_new_generation_makes_overwrites_durable_and_skips_a_member_that_restarted()
                 assert!(node.registered(Duration::from_secs(60)).await);
                 node
             };
-            let mut client = Peerage::to(io, &nodes[0].addr).await;
+            let mut client = PeerConnection::to(io, &nodes[0].addr).await;
             assert_eq!(client.open(1, None, nodes).await, opened(&[1, 2, 3]));
             assert_eq!(client.packet(0, &[1; 100], synced).await, fine());
             assert_eq!(client.packet(0, &[2; 100], false).await, fine());
@@ -62,9 +62,9 @@ fn a_new_generation_makes_overwrites_durable_and_skips_a_member_that_restarted()
                 [3]
             );
             let _second = restart(1).await;
-            let mut reader = Peerage::to(io, &nodes[1].addr).await;
+            let mut reader = PeerConnection::to(io, &nodes[1].addr).await;
             assert_eq!(reader.read(2, 0, 100).await.unwrap().1, [2; 100]);
-            let mut reader = Peerage::to(io, &nodes[2].addr).await;
+            let mut reader = PeerConnection::to(io, &nodes[2].addr).await;
             assert!(reader.read(2, 0, 100).await.is_err());
         });
     }

@@ -102,11 +102,11 @@ impl NameNode {
             }
         });
         while let Ok(Some((message, _))) = read_message::<ToNameNode, _>(&mut reader).await {
-            self.hear(node, message);
+            self.receive(node, message);
         }
     }
 
-    pub fn hear(&self, node: NodeId, message: ToNameNode) {
+    pub fn receive(&self, node: NodeId, message: ToNameNode) {
         let mut k = self.known.lock().unwrap();
         match message {
             ToNameNode::Heartbeat { capacity, free } => {
@@ -175,18 +175,18 @@ pub async fn until(io: &Io, what: &str, holds: impl Fn() -> bool) {
 }
 
 /// A connection to a DataNode.
-pub struct Peerage {
+pub struct PeerConnection {
     pub io: Io,
     pub stream: Stream,
 }
 
-impl Peerage {
-    pub async fn to(io: &Io, addr: &str) -> Peerage {
+impl PeerConnection {
+    pub async fn to(io: &Io, addr: &str) -> PeerConnection {
         let stream = io
             .connect(addr, "datanode", Duration::from_secs(1))
             .await
             .unwrap();
-        Peerage {
+        PeerConnection {
             io: io.clone(),
             stream,
         }

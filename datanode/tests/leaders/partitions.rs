@@ -72,7 +72,7 @@ fn with_both(test: impl AsyncFnOnce(&World, Both)) {
 }
 
 #[test]
-fn a_partition_hears_only_of_its_own_blocks() {
+fn partition_receives_reports_of_its_own_blocks_only() {
     with_both(async |_, mut both| {
         for (link, ballot, own) in [
             (&mut both.root, 9, BLOCK),
@@ -81,7 +81,7 @@ fn a_partition_hears_only_of_its_own_blocks() {
             link.say(FromNameNode::Leads { ballot }).await;
             let mut heard = Vec::new();
             loop {
-                match link.hear().await {
+                match link.receive().await {
                     ToNameNode::Received { replicas, .. } => heard.extend(replicas),
                     ToNameNode::Report { replicas, .. } => break heard.extend(replicas),
                     _ => {}
@@ -126,7 +126,7 @@ fn each_partition_has_its_own_ballot_even_after_a_crash() {
 }
 
 #[test]
-fn a_number_is_never_given_to_another_group() {
+fn partition_number_is_never_rebound_to_another_group() {
     with_both(async |world, mut both| {
         let listener = world.node("nn3").listen("nn3:1").await.unwrap();
         let connects = async || {

@@ -276,8 +276,8 @@ pub(crate) fn parse(bytes: &Bytes) -> ParsedJournal {
         // User data may resemble a record. A real record's LSN is bounded by the number of records that fit in the gap,
         // and exceeds its own durable LSN.
         let between = (behind - at) / (RECORD_HEADER + FIXED);
-        let most = next.saturating_add(between as u64);
-        let Some(found) = record_at(bytes, behind, next..=most) else {
+        let max = next.saturating_add(between as u64);
+        let Some(found) = record_at(bytes, behind, next..=max) else {
             behind += 8;
             continue;
         };
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_later_record_proves_is_told() {
+    fn records_not_proven_durable_are_reported() {
         let lens: Vec<usize> = (1..=4)
             .map(|n| {
                 let mut out = Vec::new();
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn record_bytes_are_what_the_document_says() {
+    fn record_encoding_matches_the_specification() {
         let bytes = file(&[(10, 9, sample(0x55, 7))]);
         assert_eq!(&bytes[..12], b"boomjrn\n\x01\0\0\0");
         assert_eq!(bytes[16], 3);
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_file_in_a_torn_tail_pass_for_no_record() {
+    fn file_data_in_torn_tail_is_not_parsed_as_record() {
         for (lsn, durable) in [(12, u64::MAX), (u64::MAX, u64::MAX - 1), (1000, 11)] {
             let mut written = Vec::new();
             sample(3, 3).encode(lsn, durable, &mut written);
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotten_synced_record_is_noticed() {
+    fn corrupt_synced_record_is_detected() {
         let mut bytes = file(&[(10, 9, sample(1, 1)), (11, 10, sample(2, 2))]);
         bytes[FILE_HEADER + 100] ^= 4;
         let ParsedJournal::Bad(at, why) = parse(&bytes.into()) else {
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_being_made_is_no_error() {
+    fn partly_created_journal_is_not_an_error() {
         assert_eq!(parse(&Bytes::new()), ParsedJournal::Uninitialized);
         assert_eq!(parse(&vec![0; 64].into()), ParsedJournal::Uninitialized);
         assert!(matches!(

@@ -38,7 +38,7 @@ pub(super) async fn load(shared: &Arc<Shared>, mut plan: Plan) -> io::Result<Opt
             file.sync_data().await?;
             shared
                 .io
-                .sync_dir(&shared.names.folder(header.block))
+                .sync_dir(&shared.names.block_dir(header.block))
                 .await?;
         }
         holes = Some(Holes::of(file, layout).await?);

@@ -69,7 +69,7 @@ impl Replica {
         let mut written = self.write_alone(token, offset, &data, crcs).await;
         // Another process may have used the free space. The write can be retried after emptying the trash.
         if written.as_ref().is_err_and(|e| e.errno == ENOSPC)
-            && self.shared.room.reclaim(data.len() as u64).await
+            && self.shared.disk_space.reclaim(data.len() as u64).await
         {
             written = self.write_alone(token, offset, &data, crcs).await;
         }
@@ -78,7 +78,7 @@ impl Replica {
         add(&self.shared.metrics.bytes_written, data.len() as u64);
         if self.shared.pending.load(Ordering::Relaxed) > MAX_PENDING {
             self.sync().await?;
-            self.settle().await?;
+            self.write_pending().await?;
         }
         Ok(())
     }
@@ -102,9 +102,11 @@ impl Replica {
             return Ok(());
         }
         let (charged, more) = (self.footprint(), self.growth(offset, data));
-        self.shared.room.take(more, self.block).await?;
+        self.shared.disk_space.take(more, self.block).await?;
         let put = self.put_at(before, offset, data, crcs).await;
-        self.shared.room.adjust(charged + more, self.footprint());
+        self.shared
+            .disk_space
+            .adjust(charged + more, self.footprint());
         put
     }
 
@@ -129,7 +131,7 @@ impl Replica {
             && offset <= before
             && chunks_of(end) <= MAX_JOURNALED
             && self.shared.pending.load(Ordering::Relaxed) <= MAX_PENDING;
-        let file = if fits_journal && !self.shared.room.has_inode().await {
+        let file = if fits_journal && !self.shared.disk_space.has_inode().await {
             None
         } else {
             Some(self.open_for_change().await?)
@@ -464,11 +466,11 @@ impl Replica {
         // The replica's length is derived from the file size, so an empty one must end at the data offset.
         let len = self.layout.data_at();
         let (io, path) = (&self.shared.io, self.path());
-        self.shared.room.take_inode().await?;
+        self.shared.disk_space.take_inode().await?;
         let mut made = io.make(&path, header.clone(), len).await;
         match (&made, path.parent()) {
-            (Err(e), Some(folder)) if e.kind() == io::ErrorKind::NotFound => {
-                io.create_dir_all(folder).await?;
+            (Err(e), Some(directory)) if e.kind() == io::ErrorKind::NotFound => {
+                io.create_dir_all(directory).await?;
                 made = io.make(&path, header, len).await;
             }
             (Err(e), _) if e.kind() == io::ErrorKind::AlreadyExists && !self.is_copy() => {
@@ -478,7 +480,9 @@ impl Replica {
                 io.rename(&path, &aside).await?;
                 made = io.make(&path, header, len).await;
             }
-            (Err(e), _) if boomfs_io::is_full(e) && self.shared.room.reclaim(CHUNK64).await => {
+            (Err(e), _)
+                if boomfs_io::is_full(e) && self.shared.disk_space.reclaim(CHUNK64).await =>
+            {
                 made = io.make(&path, header, len).await;
             }
             _ => {}

@@ -38,7 +38,7 @@ impl Replica {
             m.lsn
         };
         self.shared.sync_journal(self.block, lsn).await?;
-        self.finish_cut().await?;
+        self.finish_truncation().await?;
         let restored = self.restore_file().await;
         let (length, holes) =
             restored.map_err(|e| disk("the replica stays out of service", self.block, &e))?;
@@ -51,7 +51,7 @@ impl Replica {
             let charged = m.footprint();
             (m.length, m.synced, m.logged) = (length, length, length);
             (m.floor, m.holes, m.lsn, m.bad) = (chunks_of(length), holes, lsn, None);
-            self.shared.room.adjust(charged, m.footprint());
+            self.shared.disk_space.adjust(charged, m.footprint());
         }
         tracing::warn!(
             "block {}: all checksums match; the replica is back in service",
@@ -66,7 +66,7 @@ impl Replica {
     /// Makes the file complete and durable if it verifies. Returns the replica's length and holes.
     async fn restore_file(&self) -> io::Result<(u64, Holes)> {
         let file = self.file_to_change().await?;
-        self.settle_alone(&file).await?;
+        self.write_pending_locked(&file).await?;
         self.redo_writeback(&file).await?;
         let length = self.verified_length(&file).await?;
         // The page cache may hold what a failed sync, in an earlier process, never stored.

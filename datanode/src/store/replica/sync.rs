@@ -56,7 +56,7 @@ impl Replica {
         }
         let alone = self.gate.write().await;
         self.usable(&lock(&self.meta))?;
-        self.finish_cut().await?;
+        self.finish_truncation().await?;
         let (length, floor, last, done, owed) = {
             let mut m = lock(&self.meta);
             m.overwritten = false;
@@ -72,7 +72,7 @@ impl Replica {
             let (data, _) = self.fetch_verified(floor, end, length).await?;
             let data = Bytes::from(data);
             let lsn = self
-                .log_synced(length, self.cut_up(floor, end, length, &data))
+                .log_synced(length, self.split_into_images(floor, end, length, &data))
                 .await?;
             lock(&self.meta).floor = end;
             drop(alone);
@@ -94,7 +94,7 @@ impl Replica {
         Ok(())
     }
 
-    fn cut_up(
+    fn split_into_images(
         &self,
         first: u32,
         end: u32,
@@ -145,22 +145,22 @@ impl Replica {
     }
 
     /// Writes durably journaled chunks in place.
-    pub async fn settle(&self) -> Res<()> {
+    pub async fn write_pending(&self) -> Res<()> {
         if lock(&self.meta).is_in_place() {
             return Ok(());
         }
         let _alone = self.gate.write().await;
         let settled = async {
             let file = self.file().await?;
-            self.settle_alone(&file).await
+            self.write_pending_locked(&file).await
         };
         settled
             .await
             .map_err(|e| disk("cannot write journaled data to the replica", self.block, &e))
     }
 
-    /// Like [`Replica::settle`], with the gate held. On error, the chunks stay pending.
-    pub(super) async fn settle_alone(&self, file: &File) -> io::Result<()> {
+    /// Like [`Replica::write_pending`], with the gate held. On error, the chunks stay pending.
+    pub(super) async fn write_pending_locked(&self, file: &File) -> io::Result<()> {
         let durable = self.shared.journal.durable();
         loop {
             let pieces: Vec<Piece> = lock(&self.meta)
@@ -231,7 +231,7 @@ impl Replica {
         }
         let alone = self.gate.write().await;
         let brought = async {
-            self.finish_cut().await?;
+            self.finish_truncation().await?;
             match self.write_out(alone).await {
                 Ok(()) => Ok(()),
                 Err(e) => Err(self
@@ -252,7 +252,7 @@ impl Replica {
         let header = self.header_of(&lock(&self.meta));
         // First, so that a bad mark reaches the file even if the chunks cannot.
         file.write_at(0, header.encode()).await?;
-        self.settle_alone(&file).await?;
+        self.write_pending_locked(&file).await?;
         self.redo_writeback(&file).await?;
         drop(alone);
         self.sync_contents(&file).await?;

@@ -48,18 +48,20 @@ impl Replica {
                 .pending
                 .fetch_sub(bytes as u64, Ordering::Relaxed);
             self.hold(&mut m, lsn, &pieces);
-            self.shared.room.adjust(charged, m.footprint());
+            self.shared.disk_space.adjust(charged, m.footprint());
         }
-        self.finish_cut().await.inspect_err(|_| self.mark_dirty())
+        self.finish_truncation()
+            .await
+            .inspect_err(|_| self.mark_dirty())
     }
 
     /// Applies a journaled truncation to the file, if one is outstanding. `syncing` and the gate are held exclusively.
-    pub(super) async fn finish_cut(&self) -> Res<()> {
+    pub(super) async fn finish_truncation(&self) -> Res<()> {
         let Some(before) = lock(&self.meta).cut_from else {
             return Ok(());
         };
         let length = lock(&self.meta).length;
-        if let Err(e) = self.cut_file(before, length).await {
+        if let Err(e) = self.truncate_file(before, length).await {
             return Err(self.write_failed("cannot truncate the replica", &e).await);
         }
         let mut record = self.record(&lock(&self.meta));
@@ -72,11 +74,11 @@ impl Replica {
         Ok(())
     }
 
-    async fn cut_file(&self, before: u64, length: u64) -> io::Result<()> {
+    async fn truncate_file(&self, before: u64, length: u64) -> io::Result<()> {
         let file = self.file_to_change().await?;
         // First, because it frees space that the writes below may need.
         file.set_len(self.layout.data_at() + length).await?;
-        self.settle_alone(&file).await?;
+        self.write_pending_locked(&file).await?;
         self.redo_writeback(&file).await?;
         let (first, end) = (chunks_of(length), chunks_of(before));
         if first < end {

@@ -32,7 +32,7 @@ impl Replica {
         // Afterwards the file has the current version, and length, of every chunk.
         let lsn = lock(&self.meta).lsn;
         self.shared.journal.sync(lsn).await?;
-        self.settle_alone(file).await?;
+        self.write_pending_locked(file).await?;
         let (chunks, length) = {
             let m = lock(&self.meta);
             (m.writeback.clone(), m.length)
@@ -75,8 +75,8 @@ impl Replica {
     pub(super) async fn sync_file(&self, file: &File) -> io::Result<()> {
         self.sync_contents(file).await?;
         if !lock(&self.meta).named {
-            if let Some(folder) = self.path().parent() {
-                self.shared.io.sync_dir(folder).await?;
+            if let Some(directory) = self.path().parent() {
+                self.shared.io.sync_dir(directory).await?;
             }
             lock(&self.meta).named = true;
         }

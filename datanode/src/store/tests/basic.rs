@@ -182,7 +182,7 @@ fn writes_without_a_sync_are_on_disk_within_five_seconds() {
 }
 
 #[test]
-fn rot_is_found_reported_and_never_served_but_the_file_stays() {
+fn corrupt_replica_is_reported_and_kept_but_never_served() {
     let world = World::new(5);
     let path = Path::new("/data/blocks/0/000/0000000000000001");
     world.run(async {
@@ -250,7 +250,7 @@ fn rot_is_found_reported_and_never_served_but_the_file_stays() {
 }
 
 #[test]
-fn a_replica_that_cannot_be_read_is_bad_and_makes_way() {
+fn unreadable_replica_is_bad_and_can_be_replaced() {
     on_both(async |io, data| {
         let opened = try_open_with(&io, &data, 0).await.unwrap();
         let store = opened.store;
@@ -281,7 +281,7 @@ fn a_replica_that_cannot_be_read_is_bad_and_makes_way() {
 }
 
 #[test]
-fn a_header_that_rots_is_written_anew() {
+fn corrupt_header_is_rewritten() {
     let world = World::new(5);
     let path = Path::new("/data/blocks/0/000/0000000000000001");
     world.run(async {
@@ -344,14 +344,14 @@ fn deleted_replicas_stay_in_the_trash_for_ten_minutes() {
         assert_eq!(left, [3], "its generation is higher than the order's");
         assert_eq!(read_all(&store, 1).await.unwrap_err().errno, ENOENT);
         let trash = Path::new("/data/trash");
-        store.shared().room.tidy().await;
+        store.shared().disk_space.tidy().await;
         // The wall clock is in the future for a moment.
         world.set_clock_offset_ns("dn", 70 * 365 * 24 * 3600 * 1_000_000_000);
         io.sleep(Duration::from_secs(599)).await;
-        store.shared().room.tidy().await;
+        store.shared().disk_space.tidy().await;
         assert_eq!(io.read_dir(trash).await.unwrap().len(), 2);
         io.sleep(Duration::from_secs(2)).await;
-        store.shared().room.tidy().await;
+        store.shared().disk_space.tidy().await;
         assert_eq!(io.read_dir(trash).await.unwrap(), []);
         // The same block may come again, and a restart does not delete it a second time.
         let copy = store
@@ -370,7 +370,7 @@ fn deleted_replicas_stay_in_the_trash_for_ten_minutes() {
 }
 
 #[test]
-fn a_copy_that_comes_while_its_block_is_deleted_stays() {
+fn copy_survives_a_concurrent_deletion_of_its_block() {
     let world = World::new(8);
     world.run(async {
         let io = world.node("dn");
@@ -415,7 +415,7 @@ async fn in_trash(io: &Io) -> usize {
 }
 
 #[test]
-fn the_trash_goes_when_its_room_is_needed_the_oldest_first() {
+fn trash_is_purged_oldest_first_when_space_is_needed() {
     let world = World::new(8);
     world.run(async {
         let io = world.node("dn");
@@ -431,10 +431,10 @@ fn the_trash_goes_when_its_room_is_needed_the_oldest_first() {
                 .await
                 .unwrap();
             io.sleep(Duration::from_secs(1)).await;
-            store.shared().room.tidy().await;
+            store.shared().disk_space.tidy().await;
         }
         assert_eq!(in_trash(&io).await, 2, "there is room");
-        assert_eq!(store.shared().room.report(), (1_000_000, 1_000_000));
+        assert_eq!(store.shared().disk_space.report(), (1_000_000, 1_000_000));
         let w = new_block(&store, 3, 1, SIZE).await.unwrap();
         write(&w, 0, &pattern(500_000, 3)).await.unwrap();
         assert_eq!(in_trash(&io).await, 1);
@@ -446,7 +446,7 @@ fn the_trash_goes_when_its_room_is_needed_the_oldest_first() {
 }
 
 #[test]
-fn a_disk_without_a_free_byte_takes_deletions_and_starts_again() {
+fn store_deletes_and_restarts_on_a_full_disk() {
     let world = World::new(8);
     world.run(async {
         let io = world.node("dn");
@@ -499,7 +499,7 @@ fn a_full_disk_fails_its_writer_and_nothing_else() {
         small.replica.sync().await.unwrap();
         write(&small, 100, &pattern(100, 9)).await.unwrap();
         large.replica.sync().await.unwrap();
-        store.shared().room.refresh().await;
+        store.shared().disk_space.refresh().await;
         store.close().await;
     });
     world.run(async {
@@ -513,7 +513,7 @@ fn a_full_disk_fails_its_writer_and_nothing_else() {
 }
 
 #[test]
-fn a_configured_capacity_is_kept() {
+fn configured_capacity_is_enforced() {
     on_both(async |io, data| {
         let store = try_open_with(&io, &data, 100_000).await.unwrap().store;
         let w = new_block(&store, 1, 1, SIZE).await.unwrap();
@@ -527,7 +527,7 @@ fn a_configured_capacity_is_kept() {
         );
         write(&w, 0, &pattern(80_000, 2)).await.unwrap();
         assert_eq!(read_all(&store, 1).await.unwrap(), pattern(80_000, 2));
-        let (capacity, free) = store.shared().room.report();
+        let (capacity, free) = store.shared().disk_space.report();
         assert_eq!((capacity, free), (100_000, 100_000 - 81_920 - 4096));
     });
 }
@@ -554,7 +554,7 @@ fn a_failed_sync_of_the_journal_stops_the_node() {
 }
 
 #[test]
-fn a_failed_sync_of_a_replica_spoils_that_replica_only() {
+fn failed_replica_sync_marks_only_that_replica_bad() {
     let world = World::new(11);
     world.run(async {
         let opened = try_open(&world.node("dn")).await.unwrap();

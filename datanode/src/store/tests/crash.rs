@@ -398,7 +398,7 @@ fn simulate(seed: u64, rounds: Vec<Round>) {
 
 /// Data that a killed process left in the page cache must be synced before recovery reports it.
 #[test]
-fn what_a_start_has_read_of_the_journal_is_on_disk() {
+fn recovery_syncs_the_journal_records_that_it_read() {
     for failed in [false, true] {
         let world = World::new(1);
         let world_in = world.clone();
@@ -458,7 +458,7 @@ fn a_chunk_that_grew_in_place_before_a_sync_is_recognised() {
 
 /// After a power cut the file of a stale replica may have its name again.
 #[test]
-fn a_stale_replica_never_passes_for_the_copy_that_takes_its_place() {
+fn stale_replica_is_never_mistaken_for_its_replacement() {
     let (old, new) = (pattern(9_000, 1), pattern(9_000, 2));
     for cut_ms in 0..60 {
         let world = World::new(16);
@@ -500,7 +500,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_synced_survives_and_nothing_else_is_invented(
+    fn synced_data_survives_crashes_and_no_data_is_invented(
         seed in any::<u64>(),
         rounds in proptest::collection::vec(round(), 1..6),
     ) {

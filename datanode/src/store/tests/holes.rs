@@ -41,7 +41,7 @@ async fn holes_take_no_space_after_writes_copies_and_restarts() {
     store.finish_copy(&copy.replica).await.unwrap();
     // Two replicas, each with a header and two chunks of data.
     let free = CAPACITY - 6 * CHUNK64;
-    assert_eq!(store.shared().room.report().1, free);
+    assert_eq!(store.shared().disk_space.report().1, free);
     for clean in [false, true] {
         if clean {
             store.close().await;
@@ -49,7 +49,7 @@ async fn holes_take_no_space_after_writes_copies_and_restarts() {
             store.shared().release();
         }
         store = reopen().await;
-        assert_eq!(store.shared().room.report().1, free);
+        assert_eq!(store.shared().disk_space.report().1, free);
         for block in [1, 2] {
             let file = std::fs::metadata(store.shared().names.replica(BlockId(block))).unwrap();
             assert!(file.blocks() * 512 <= 8 * CHUNK64, "{file:?}");

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::errno::{EEXIST, EINVAL};
-use crate::store::layout::Names;
+use crate::store::layout::Paths;
 use boomfs_io::sim::Unsynced;
 use boomfs_wire::ReplicaInfo;
 use std::time::Duration;
@@ -18,8 +18,8 @@ fn info(block: u64, length: u64) -> ReplicaInfo {
 }
 
 async fn files(io: &Io) -> usize {
-    let folder = Names::new(Path::new(DATA)).folder(BlockId(1));
-    match io.read_dir(&folder).await {
+    let directory = Paths::new(Path::new(DATA)).block_dir(BlockId(1));
+    match io.read_dir(&directory).await {
         Ok(items) => items.len(),
         Err(e) => {
             assert_eq!(e.kind(), io::ErrorKind::NotFound);
@@ -29,7 +29,7 @@ async fn files(io: &Io) -> usize {
 }
 
 #[test]
-fn many_small_blocks_are_one_write_and_get_files_when_the_journal_is_cut() {
+fn small_blocks_share_one_write_and_get_files_at_checkpoint() {
     for cut in [false, true] {
         let world = World::new(1);
         world.run(small_blocks(world.clone(), cut));
@@ -76,7 +76,7 @@ async fn small_blocks(world: World, cut: bool) {
 }
 
 #[test]
-fn a_cut_of_the_journal_takes_no_block_that_is_being_made() {
+fn checkpoint_loses_no_block_that_is_being_created() {
     let world = World::new(4);
     world.run(async {
         let io = world.node("dn");
@@ -110,7 +110,7 @@ fn a_cut_of_the_journal_takes_no_block_that_is_being_made() {
 }
 
 #[test]
-fn a_block_that_is_named_twice_is_made_once() {
+fn duplicate_block_in_a_batch_is_created_once() {
     let world = World::new(5);
     world.run(async {
         let store = open(&world.node("dn")).await;
@@ -129,7 +129,7 @@ fn a_block_that_is_named_twice_is_made_once() {
 }
 
 #[test]
-fn what_came_already_is_taken_again_and_nothing_else_is_written_over() {
+fn resent_block_is_accepted_but_nothing_is_overwritten() {
     let world = World::new(2);
     world.run(async {
         let store = open(&world.node("dn")).await;

@@ -146,7 +146,7 @@ fn a_shortage_at_any_call_loses_nothing() {
 async fn kill_busy_store(world: &World) -> BTreeMap<u64, Vec<u8>> {
     let store = open(&world.node("dn")).await;
     let data = pattern(9000, 1);
-    store.obeys(0, 1).await.unwrap();
+    store.accepts_ballot(0, 1).await.unwrap();
     put_new(&store, 1, 1, SIZE, &[0; 9000], true).await.unwrap();
     store.checkpoint().await.unwrap();
     let existing = Some((Generation(1), 9000));
@@ -200,8 +200,8 @@ fn a_store_starts_serves_and_deletes_without_free_blocks_or_inodes() {
             for ballot in 2..5 {
                 let store = open(&world.node("dn")).await;
                 assert_holds(&store, &model).await;
-                assert!(!store.obeys(0, ballot - 2).await.unwrap());
-                assert!(store.obeys(0, ballot).await.unwrap());
+                assert!(!store.accepts_ballot(0, ballot - 2).await.unwrap());
+                assert!(store.accepts_ballot(0, ballot).await.unwrap());
                 let large = put_new(&store, 9, ballot, SIZE, &[1; 100_000], true).await;
                 assert_eq!(large.unwrap_err().errno, ENOSPC);
                 store.delete(&[(BlockId(9), Generation(9))]).await.unwrap();
@@ -213,7 +213,7 @@ fn a_store_starts_serves_and_deletes_without_free_blocks_or_inodes() {
                     model.insert(10 + ballot, vec![7; 9000]);
                 }
                 assert_eq!(store.checkpoint().await.unwrap_err().errno, ENOSPC);
-                assert!(store.shared().room.report().1 <= 32 << 20);
+                assert!(store.shared().disk_space.report().1 <= 32 << 20);
                 store.delete(&[(BlockId(3), Generation(1))]).await.unwrap();
                 model.remove(&3);
                 world.crash("dn");
@@ -221,8 +221,8 @@ fn a_store_starts_serves_and_deletes_without_free_blocks_or_inodes() {
             let store = open(&world.node("dn")).await;
             world.set_inode_limit("dn", None);
             world.mend_disk("dn");
-            store.shared().room.refresh().await;
-            assert!(store.shared().room.report().1 > 1 << 30);
+            store.shared().disk_space.refresh().await;
+            assert!(store.shared().disk_space.report().1 > 1 << 30);
             store.close().await;
             assert_eq!(store.shared().pending.load(Ordering::Relaxed), 0);
             world.crash_with("dn", Unsynced::Lost);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_folder_in_use_is_refused() {
+fn data_directory_in_use_is_refused() {
     on_both(async |io, data| {
         let _held = try_open_with(&io, &data, 0).await.unwrap();
         let refused = try_open_with(&io, &data, 0).await.err().unwrap();
@@ -30,12 +30,12 @@ fn another_cluster_or_node_is_refused() {
             .unwrap_err();
         assert!(matches!(refused, Error::OtherCluster { .. }), "{refused}");
         assert!(store.join(ClusterId(5), NodeId(3), "nn:1").await.is_err());
-        assert!(store.obeys(0, 4).await.unwrap());
-        assert!(!store.obeys(0, 3).await.unwrap());
+        assert!(store.accepts_ballot(0, 4).await.unwrap());
+        assert!(!store.accepts_ballot(0, 3).await.unwrap());
         drop(store);
         let store = try_open_with(&io, &data, 0).await.unwrap().store;
         assert!(
-            !store.obeys(0, 3).await.unwrap(),
+            !store.accepts_ballot(0, 3).await.unwrap(),
             "the ballot is remembered"
         );
     });
@@ -55,7 +55,7 @@ fn tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Opens a corrupted data directory and checks that it is left unchanged.
-async fn refused(spoil: impl Fn(&Path)) -> Error {
+async fn refused(corrupt: impl Fn(&Path)) -> Error {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let io = Io::real();
@@ -66,7 +66,7 @@ async fn refused(spoil: impl Fn(&Path)) -> Error {
         w.replica.sync().await.unwrap();
     }
     drop((store, w));
-    spoil(&data);
+    corrupt(&data);
     let before = tree(&data);
     let error = try_open_with(&io, &data, 0).await.err().unwrap();
     assert_eq!(tree(&data), before);
@@ -89,7 +89,7 @@ fn as_newer(path: &Path, at: usize, version: u8, crc: std::ops::Range<usize>) {
 }
 
 #[tokio::test]
-async fn a_spoiled_folder_is_refused_and_stays_as_it_was() {
+async fn corrupt_data_directory_is_refused_and_left_unchanged() {
     let identity = refused(|data| patch(&data.join("identity"), 25, &[0xff])).await;
     let text = identity.to_string();
     assert!(
@@ -232,7 +232,7 @@ fn a_start_after_a_crash_syncs_no_replica_that_was_synced() {
 }
 
 #[test]
-fn journals_stay_until_what_they_say_is_in_place() {
+fn journals_are_kept_until_their_records_are_applied() {
     let world = World::new(13);
     world.run(async {
         let store = open(&world.node("dn")).await;
@@ -265,7 +265,7 @@ fn journals_stay_until_what_they_say_is_in_place() {
 }
 
 #[test]
-fn a_journal_that_is_quiet_is_cut() {
+fn idle_journal_is_checkpointed() {
     let world = World::new(14);
     world.run(async {
         let io = world.node("dn");
