@@ -2,7 +2,7 @@
 
 /// An action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum Action {
     /// SIGKILL.
     Kill,
     /// Send SIGTERM and wait for the exit.
@@ -23,30 +23,30 @@ pub enum Deed {
     Free,
 }
 
-impl Deed {
+impl Action {
     /// The key in a cluster file.
     pub fn name(self) -> &'static str {
         match self {
-            Deed::Kill => "kill",
-            Deed::Stop => "stop",
-            Deed::Start => "start",
-            Deed::Pause => "pause",
-            Deed::Resume => "resume",
-            Deed::Cut => "cut",
-            Deed::Join => "join",
-            Deed::Fill => "fill",
-            Deed::Free => "free",
+            Action::Kill => "kill",
+            Action::Stop => "stop",
+            Action::Start => "start",
+            Action::Pause => "pause",
+            Action::Resume => "resume",
+            Action::Cut => "cut",
+            Action::Join => "join",
+            Action::Fill => "fill",
+            Action::Free => "free",
         }
     }
 
     /// The action that undoes this one, if this one is a fault.
-    pub fn undo(self) -> Option<Deed> {
+    pub fn undo(self) -> Option<Action> {
         match self {
-            Deed::Kill | Deed::Stop => Some(Deed::Start),
-            Deed::Pause => Some(Deed::Resume),
-            Deed::Cut => Some(Deed::Join),
-            Deed::Fill => Some(Deed::Free),
-            Deed::Start | Deed::Resume | Deed::Join | Deed::Free => None,
+            Action::Kill | Action::Stop => Some(Action::Start),
+            Action::Pause => Some(Action::Resume),
+            Action::Cut => Some(Action::Join),
+            Action::Fill => Some(Action::Free),
+            Action::Start | Action::Resume | Action::Join | Action::Free => None,
         }
     }
 }

@@ -5,7 +5,7 @@ mod releases;
 
 use crate::disk::Disk;
 use crate::network::Network;
-use crate::{Port, Process, eventually, look};
+use crate::{Port, Process, eventually, identify};
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Identity, NodeId};
 use boomfs_io::trust::Keys;
@@ -497,13 +497,13 @@ impl Cluster {
 
     /// A NameNode's identity; `None` if it does not respond.
     pub async fn identity(&self, at: usize) -> Option<Identity> {
-        look::identity(&self.io().ok()?, &self.namenodes.get(at)?.addr).await
+        identify::identity(&self.io().ok()?, &self.namenodes.get(at)?.addr).await
     }
 
     /// The index of the leader.
     pub async fn leader(&self) -> Option<usize> {
         let runs = |at: usize| self.namenodes.get(at).is_some_and(|n| n.process.is_some());
-        look::leader(&self.io().ok()?, &self.addrs(), runs).await
+        identify::leader(&self.io().ok()?, &self.addrs(), runs).await
     }
 
     /// Waits for a leader and returns its index.

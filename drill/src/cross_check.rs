@@ -1,7 +1,7 @@
 //! Compares the linearizability checker with the independent implementation in `todc-utils`.
 
 use crate::history::Operation;
-use crate::linear::{Model, Verdict, check};
+use crate::linearizability::{Model, Verdict, check};
 use crate::model::{Answer, Directory, Op};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -10,12 +10,12 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
 
-type Did = Operation<Op, Answer>;
+type HistoryEntry = Operation<Op, Answer>;
 
 /// Adapts the directory model to `todc-utils`.
-struct Other;
+struct TodcModel;
 
-impl Specification for Other {
+impl Specification for TodcModel {
     type State = BTreeMap<String, u64>;
     type Operation = (Op, Option<Answer>);
 
@@ -32,7 +32,7 @@ impl Specification for Other {
 }
 
 /// `todc-utils` does not support unanswered operations, so each is tried both as applied and as omitted.
-fn other_holds(history: &[Did]) -> bool {
+fn other_holds(history: &[HistoryEntry]) -> bool {
     let lost: Vec<usize> = (0..history.len())
         .filter(|at| history[*at].ended.is_none())
         .collect();
@@ -58,7 +58,8 @@ fn other_holds(history: &[Did]) -> bool {
                 (at, action(what))
             })
             .collect();
-        actions.is_empty() || WGLChecker::<Other>::is_linearizable(History::from_actions(actions))
+        actions.is_empty()
+            || WGLChecker::<TodcModel>::is_linearizable(History::from_actions(actions))
     })
 }
 
@@ -93,7 +94,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Builds a valid history with at most four unanswered operations.
-fn history(mut steps: Vec<Step>) -> Vec<Did> {
+fn history(mut steps: Vec<Step>) -> Vec<HistoryEntry> {
     steps.sort_by_key(|(_, effect, ..)| *effect);
     let (mut state, mut lost) = (Directory.start(), 0);
     let mut history = Vec::new();
@@ -104,7 +105,7 @@ fn history(mut steps: Vec<Step>) -> Vec<Did> {
             .expect("the model accepts its own result");
         lost += u64::from(after.is_none());
         let after = after.or((lost > 4).then_some(0));
-        history.push(Did {
+        history.push(HistoryEntry {
             process: at,
             op,
             begun_ns: effect - before,
@@ -115,13 +116,13 @@ fn history(mut steps: Vec<Step>) -> Vec<Did> {
 }
 
 /// Gives one operation the answer of another.
-fn spoil(history: &mut [Did], to: &Index, from: &Index) {
+fn corrupt(history: &mut [HistoryEntry], to: &Index, from: &Index) {
     if history.is_empty() {
         return;
     }
     let answer = from.get(history).ended.clone().map(|(_, answer)| answer);
-    let spoilt = to.index(history.len());
-    if let (Some((_, told)), Some(answer)) = (&mut history[spoilt].ended, answer) {
+    let corrupted = to.index(history.len());
+    if let (Some((_, told)), Some(answer)) = (&mut history[corrupted].ended, answer) {
         *told = answer;
     }
 }
@@ -129,16 +130,16 @@ fn spoil(history: &mut [Did], to: &Index, from: &Index) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 3_000, ..ProptestConfig::default() })]
     #[test]
-    fn both_searches_find_the_same(
+    fn checker_agrees_with_todc(
         steps in prop::collection::vec(step(), 0..24),
-        spoilt in prop::option::of((any::<Index>(), any::<Index>())),
+        corrupted in prop::option::of((any::<Index>(), any::<Index>())),
     ) {
         let mut history = history(steps);
-        if let Some((to, from)) = &spoilt {
-            spoil(&mut history, to, from);
+        if let Some((to, from)) = &corrupted {
+            corrupt(&mut history, to, from);
         }
         let holds = check(&Directory, &history, 10_000_000) == Verdict::Linearizable;
         prop_assert_eq!(holds, other_holds(&history));
-        prop_assert!(holds || spoilt.is_some(), "a valid history was rejected");
+        prop_assert!(holds || corrupted.is_some(), "a valid history was rejected");
     }
 }

@@ -1,7 +1,7 @@
 //! Runs a drill: starts the workload, injects faults and checks the results.
 
-mod chaos;
 mod checks;
+mod injector;
 mod lineage;
 mod partition;
 mod upgrade;
@@ -9,39 +9,44 @@ mod upgrade;
 pub use crate::scenario::{
     ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, UPGRADE,
 };
-pub use crate::{report::failovers, settings::Settings, workload::OPERATION};
+pub use crate::{report::failovers, settings::Settings, workload::OPERATION_TIMEOUT as OPERATION};
 pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
 use crate::cluster::Cluster;
-use crate::ground::Ground;
 use crate::hdfs;
 use crate::leaders;
-use crate::many::Many;
 use crate::mounted::Mount;
+use crate::preload::PreloadedFiles;
 use crate::report::{Loss, Report};
 use crate::target::Target;
-use crate::workload::{Habit, Shared, work};
+use crate::work_dir::WorkDir;
+use crate::workload::{OpMix, Shared, work};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::Io;
-use chaos::{Chaos, GATEWAYS};
 use checks::gather;
+use injector::{FaultInjector, GATEWAYS};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
-/// Runs a drill and passes progress messages to `tell`. If `stop` completes, undoes active faults and ends early.
+/// Runs a drill and passes progress messages to `progress`. If `stop` completes, undoes active faults and ends early.
 ///
 /// # Errors
 /// The cluster fails to start or recover, or the drill is stopped. Data loss is returned in the report instead.
 pub fn run<'a>(
     settings: &'a Settings,
-    tell: impl FnMut(&str) + 'a,
+    progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(settings, Script::Course, Box::new(tell), Box::pin(stop))
+    run_script(
+        settings,
+        Script::FaultPlan,
+        Box::new(progress),
+        Box::pin(stop),
+    )
 }
 
 /// Like [`run`], but instead of following `settings.course`, aims each of `rounds` faults at an acknowledged write.
@@ -51,13 +56,13 @@ pub fn run<'a>(
 pub fn run_lineage<'a>(
     settings: &'a Settings,
     rounds: u32,
-    tell: impl FnMut(&str) + 'a,
+    progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(
+    run_script(
         settings,
         Script::Lineage(rounds),
-        Box::new(tell),
+        Box::new(progress),
         Box::pin(stop),
     )
 }
@@ -69,13 +74,13 @@ pub fn run_lineage<'a>(
 pub fn run_upgrade<'a>(
     settings: &'a Settings,
     upgrade: &'a Upgrade,
-    tell: impl FnMut(&str) + 'a,
+    progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(
+    run_script(
         settings,
         Script::Upgrade(upgrade),
-        Box::new(tell),
+        Box::new(progress),
         Box::pin(stop),
     )
 }
@@ -87,13 +92,13 @@ pub fn run_upgrade<'a>(
 pub fn run_kill_partition<'a>(
     settings: &'a Settings,
     rounds: u32,
-    tell: impl FnMut(&str) + 'a,
+    progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_told(
+    run_script(
         settings,
         Script::KillPartition(rounds),
-        Box::new(tell),
+        Box::new(progress),
         Box::pin(stop),
     )
 }
@@ -101,7 +106,7 @@ pub fn run_kill_partition<'a>(
 /// What decides a drill's faults.
 #[derive(Clone, Copy)]
 enum Script<'a> {
-    Course,
+    FaultPlan,
     /// This many rounds.
     Lineage(u32),
     Upgrade(&'a Upgrade),
@@ -133,21 +138,21 @@ impl Script<'_> {
 /// A future that stays on its thread.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-type Tell<'a> = Box<dyn FnMut(&str) + 'a>;
+type Progress<'a> = Box<dyn FnMut(&str) + 'a>;
 
-fn run_told<'a>(
+fn run_script<'a>(
     settings: &'a Settings,
     script: Script<'a>,
-    tell: Tell<'a>,
+    progress: Progress<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, script, tell, stop))
+    Box::pin(drive(settings, script, progress, stop))
 }
 
 async fn drive(
     settings: &Settings,
     script: Script<'_>,
-    mut tell: Tell<'_>,
+    mut progress: Progress<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
     script.check(settings)?;
@@ -159,25 +164,26 @@ async fn drive(
     let io = settings.plan.io()?;
     let addrs = target.addrs();
     let live = data_nodes(&io, &addrs, &target).await?;
-    tell(&format!(
+    progress(&format!(
         "{} NameNodes, {live} DataNodes, {} clients",
         addrs.len(),
         settings.clients
     ));
-    let (ground, many) = unless(stop.as_mut(), async {
-        let ground = Ground::make(io.clone(), addrs.clone()).await?;
-        let many = Many::make(io.clone(), addrs.clone(), ground.ino, settings.files).await?;
-        Ok((ground, many))
+    let (work_dir, preloaded) = unless_stopped(stop.as_mut(), async {
+        let work_dir = WorkDir::make(io.clone(), addrs.clone()).await?;
+        let preloaded =
+            PreloadedFiles::make(io.clone(), addrs.clone(), work_dir.ino, settings.files).await?;
+        Ok((work_dir, preloaded))
     })
     .await?;
-    let shared = Arc::new(Shared::new(io, settings.pause, live > 0, ground.ino));
+    let shared = Arc::new(Shared::new(io, settings.pause, live > 0, work_dir.ino));
     let mut clients: Vec<_> = (0..=settings.clients)
         .map(|number| {
-            let habit = match number {
-                0 => Habit::Reads,
-                _ => Habit::Changes,
+            let mix = match number {
+                0 => OpMix::Reads,
+                _ => OpMix::Changes,
             };
-            boomfs_io::spawn(work(shared.clone(), addrs.clone(), number, habit))
+            boomfs_io::spawn(work(shared.clone(), addrs.clone(), number, mix))
         })
         .collect();
     let gateways = target.gateways();
@@ -186,7 +192,7 @@ async fn drive(
         let path = format!("/{}/hdfs-pipeline", ground.name);
         hdfs::await_full_pipelines(&shared.io, &gateways, &credential, &path).await?;
         for number in 1..=settings.clients {
-            let dir = format!("/{}/hdfs-{number}", ground.name);
+            let dir = format!("/{}/hdfs-{number}", work_dir.name);
             clients.push(boomfs_io::spawn(hdfs::work(
                 shared.clone(),
                 gateways.clone(),
@@ -196,10 +202,10 @@ async fn drive(
         }
     }
     let mounted = match settings.mount {
-        true => Some(start_mounted(settings, &shared, addrs.clone(), &ground.name).await?),
+        true => Some(start_mounted(settings, &shared, addrs.clone(), &work_dir.name).await?),
         false => None,
     };
-    let mut chaos = Chaos {
+    let mut injector = FaultInjector {
         shared: shared.clone(),
         target,
         faults: Vec::new(),
@@ -207,22 +213,30 @@ async fn drive(
     };
     let terms = boomfs_io::spawn(leaders::watch(shared.clone(), addrs.clone()));
     let mut losses = Vec::new();
-    let troubled = unless(stop.as_mut(), async {
+    let injected = unless_stopped(stop.as_mut(), async {
         match script {
-            Script::Course => chaos.go(&settings.course, &mut tell).await?,
-            Script::Lineage(rounds) => losses = chaos.follow_lineage(rounds, &mut tell).await?,
-            Script::KillPartition(rounds) => {
-                losses = chaos.kill_partition(settings, rounds, &mut tell).await?
+            Script::FaultPlan => injector.go(&settings.course, &mut progress).await?,
+            Script::Lineage(rounds) => {
+                losses = injector.follow_lineage(rounds, &mut progress).await?
             }
-            Script::Upgrade(to) => chaos.upgrade(&settings.plan.binary, to, &mut tell).await?,
+            Script::KillPartition(rounds) => {
+                losses = injector
+                    .kill_partition(settings, rounds, &mut progress)
+                    .await?
+            }
+            Script::Upgrade(to) => {
+                injector
+                    .upgrade(&settings.plan.binary, to, &mut progress)
+                    .await?
+            }
         }
         Ok(())
     })
     .await;
     shared.stop.store(true, Ordering::Relaxed);
-    if let Err(why) = troubled {
-        for why in chaos.target.mend() {
-            tell(&format!(
+    if let Err(why) = injected {
+        for why in injector.target.mend() {
+            progress(&format!(
                 "cannot undo a fault; restore the node manually: {why:#}"
             ));
         }
@@ -245,21 +259,21 @@ async fn drive(
         });
     }
     let gathered = gather(&shared, &addrs, clients);
-    let (directories, unread) = unless(stop.as_mut(), gathered).await?;
+    let (directories, unread) = unless_stopped(stop.as_mut(), gathered).await?;
     losses.extend(unread);
-    tell(&format!("checking {} directories", directories.len()));
+    progress(&format!("checking {} directories", directories.len()));
     losses.extend(broken(&directories));
-    let files = many.losses(shared.io.clone(), addrs.clone());
-    losses.extend(unless(stop.as_mut(), files).await?);
+    let files = preloaded.losses(shared.io.clone(), addrs.clone());
+    losses.extend(unless_stopped(stop.as_mut(), files).await?);
     if settings.given.is_some() && losses.is_empty() {
-        ground.remove(shared.io.clone(), addrs.clone()).await?;
+        work_dir.remove(shared.io.clone(), addrs.clone()).await?;
     }
     let all = directories.into_values().flatten();
     let mut report = Report::new(
         settings,
         (addrs.len(), live),
         all.collect(),
-        chaos.faults,
+        injector.faults,
         losses,
         &shared,
     );
@@ -267,7 +281,7 @@ async fn drive(
         .await
         .context("the leader probe terminated unexpectedly")?;
     match script {
-        Script::Course => {}
+        Script::FaultPlan => {}
         Script::Lineage(_) => report.scenario = LINEAGE.to_owned(),
         Script::KillPartition(_) => report.scenario = KILL_PARTITION.to_owned(),
         Script::Upgrade(_) => report.scenario = UPGRADE.to_owned(),
@@ -276,7 +290,7 @@ async fn drive(
 }
 
 /// Runs `act`, cancelling it if `stop` completes first.
-async fn unless<T>(
+async fn unless_stopped<T>(
     stop: Pin<&mut dyn Future<Output = &'static str>>,
     act: impl Future<Output = Result<T>>,
 ) -> Result<T> {
@@ -330,13 +344,13 @@ async fn start_mounted(
     settings: &Settings,
     shared: &Arc<Shared>,
     addrs: Vec<String>,
-    ground: &str,
+    work_dir: &str,
 ) -> Result<(Arc<Mount>, JoinHandle<Result<()>>)> {
     let (boomfs, place) = (settings.plan.command(), settings.plan.folder.join("mount"));
     let start = move || Mount::start(boomfs, &place, &addrs);
     let mount = tokio::task::spawn_blocking(start).await;
     let mount = Arc::new(mount.context("cannot start the mount")??);
-    let (worker, shared, ground) = (mount.clone(), shared.clone(), ground.to_owned());
-    let work = tokio::task::spawn_blocking(move || worker.work(&ground, &shared));
+    let (worker, shared, work_dir) = (mount.clone(), shared.clone(), work_dir.to_owned());
+    let work = tokio::task::spawn_blocking(move || worker.work(&work_dir, &shared));
     Ok((mount, work))
 }

@@ -117,7 +117,7 @@ pub fn fault_names() -> Vec<&'static str> {
     FAULTS.iter().map(|(name, _)| *name).collect()
 }
 
-/// Runs the mix on local processes and mounts, and passes progress messages to `tell`. Of `plan`, it uses the binary
+/// Runs the mix on local processes and mounts, and passes progress messages to `progress`. Of `plan`, it uses the binary
 /// and the directories. If `stop` completes, it ends early.
 ///
 /// # Errors
@@ -125,10 +125,10 @@ pub fn fault_names() -> Vec<&'static str> {
 pub async fn run_processes(
     plan: &Plan,
     settings: &Settings,
-    tell: impl Fn(&str) + 'static,
+    progress: impl Fn(&str) + 'static,
     stop: impl Future<Output = &'static str>,
 ) -> Result<Summary> {
-    let testbed = Processes::new(plan, Box::new(tell))?;
+    let testbed = Processes::new(plan, Box::new(progress))?;
     tokio::select! {
         biased;
         why = stop => bail!("stopped by {why}"),

@@ -1,7 +1,9 @@
 //! Fault injection on an existing cluster, using the commands in a cluster file.
 
+pub use ExistingCluster as Given;
+
 use crate::Process;
-use crate::action::Deed;
+use crate::action::Action;
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -62,55 +64,55 @@ struct File {
 
 /// An existing cluster.
 #[derive(Clone, Debug)]
-pub struct Given {
+pub struct ExistingCluster {
     namenodes: Vec<NameNode>,
     datanodes: Vec<DataNode>,
     /// The actions that undo the active faults.
-    open: BTreeMap<Part, Deed>,
+    open: BTreeMap<NodeIndex, Action>,
 }
 
 /// A node, by its index in the cluster file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum NodeIndex {
     NameNode(usize),
     DataNode(usize),
 }
 
 impl NameNode {
-    fn command(&self, deed: Deed) -> Option<&str> {
-        let command = match deed {
-            Deed::Kill => &self.kill,
-            Deed::Stop => &self.stop,
-            Deed::Start => &self.start,
-            Deed::Pause => &self.pause,
-            Deed::Resume => &self.resume,
-            Deed::Cut => &self.cut,
-            Deed::Join => &self.join,
-            Deed::Fill => &self.fill,
-            Deed::Free => &self.free,
+    fn command(&self, action: Action) -> Option<&str> {
+        let command = match action {
+            Action::Kill => &self.kill,
+            Action::Stop => &self.stop,
+            Action::Start => &self.start,
+            Action::Pause => &self.pause,
+            Action::Resume => &self.resume,
+            Action::Cut => &self.cut,
+            Action::Join => &self.join,
+            Action::Fill => &self.fill,
+            Action::Free => &self.free,
         };
         command.as_deref()
     }
 }
 
 impl DataNode {
-    fn command(&self, deed: Deed) -> Option<&str> {
-        match deed {
-            Deed::Kill => self.kill.as_deref(),
-            Deed::Start => self.start.as_deref(),
-            Deed::Pause => self.pause.as_deref(),
-            Deed::Resume => self.resume.as_deref(),
-            Deed::Stop | Deed::Cut | Deed::Join | Deed::Fill | Deed::Free => None,
+    fn command(&self, action: Action) -> Option<&str> {
+        match action {
+            Action::Kill => self.kill.as_deref(),
+            Action::Start => self.start.as_deref(),
+            Action::Pause => self.pause.as_deref(),
+            Action::Resume => self.resume.as_deref(),
+            Action::Stop | Action::Cut | Action::Join | Action::Fill | Action::Free => None,
         }
     }
 }
 
-impl Given {
+impl ExistingCluster {
     /// Reads a JSON cluster file; see docs/DRILLS.md.
     ///
     /// # Errors
     /// The file is unreadable or invalid, or lists no NameNodes.
-    pub fn read(path: &Path) -> Result<Given> {
+    pub fn read(path: &Path) -> Result<ExistingCluster> {
         let what = || format!("cluster file {}", path.display());
         let text = boomfs_io::text::read(path).with_context(what)?;
         let file: File = serde_json::from_str(&text).with_context(what)?;
@@ -119,7 +121,7 @@ impl Given {
             "{}: at least one NameNode must be listed",
             what()
         );
-        Ok(Given {
+        Ok(ExistingCluster {
             namenodes: file.namenodes,
             datanodes: file.datanodes,
             open: BTreeMap::new(),
@@ -143,57 +145,57 @@ impl Given {
 
     /// False if the drill has stopped this NameNode and not restarted it.
     pub fn runs(&self, at: usize) -> bool {
-        self.open.get(&Part::NameNode(at)) != Some(&Deed::Start)
+        self.open.get(&NodeIndex::NameNode(at)) != Some(&Action::Start)
     }
 
     /// Whether every NameNode defines this command.
-    pub fn can(&self, deed: Deed) -> bool {
-        self.namenodes.iter().all(|n| n.command(deed).is_some())
+    pub fn can(&self, action: Action) -> bool {
+        self.namenodes.iter().all(|n| n.command(action).is_some())
     }
 
     /// Whether there are DataNodes and each defines this command.
-    pub fn can_datanodes(&self, deed: Deed) -> bool {
+    pub fn can_datanodes(&self, action: Action) -> bool {
         let mut all = self.datanodes.iter();
-        !self.datanodes.is_empty() && all.all(|n| n.command(deed).is_some())
+        !self.datanodes.is_empty() && all.all(|n| n.command(action).is_some())
     }
 
     /// Runs a command for the NameNode at index `at`.
     ///
     /// # Errors
     /// The command is undefined, fails or times out.
-    pub fn namenode(&mut self, at: usize, deed: Deed) -> Result<()> {
-        self.act(Part::NameNode(at), deed)
+    pub fn namenode(&mut self, at: usize, action: Action) -> Result<()> {
+        self.act(NodeIndex::NameNode(at), action)
     }
 
     /// Runs a command for the DataNode at index `at`.
     ///
     /// # Errors
-    /// As [`Given::namenode`].
-    pub fn datanode(&mut self, at: usize, deed: Deed) -> Result<()> {
-        self.act(Part::DataNode(at), deed)
+    /// As [`ExistingCluster::namenode`].
+    pub fn datanode(&mut self, at: usize, action: Action) -> Result<()> {
+        self.act(NodeIndex::DataNode(at), action)
     }
 
-    fn act(&mut self, part: Part, deed: Deed) -> Result<()> {
+    fn act(&mut self, part: NodeIndex, action: Action) -> Result<()> {
         let (list, at, command) = match part {
-            Part::NameNode(at) => {
+            NodeIndex::NameNode(at) => {
                 let node = self.namenodes.get(at).context("no such NameNode")?;
-                ("namenodes", at, node.command(deed))
+                ("namenodes", at, node.command(action))
             }
-            Part::DataNode(at) => {
+            NodeIndex::DataNode(at) => {
                 let node = self.datanodes.get(at).context("no such DataNode")?;
-                ("datanodes", at, node.command(deed))
+                ("datanodes", at, node.command(action))
             }
         };
-        let name = deed.name();
+        let name = action.name();
         let Some(command) = command else {
             bail!("the cluster file has no command \"{name}\" for {list}[{at}]");
         };
         // Record the undo action first: a failed command may have had a partial effect.
-        if let Some(undo) = deed.undo() {
+        if let Some(undo) = action.undo() {
             self.open.insert(part, undo);
         }
         run(command).with_context(|| format!("\"{name}\" of {list}[{at}]"))?;
-        if deed.undo().is_none() {
+        if action.undo().is_none() {
             self.open.remove(&part);
         }
         Ok(())
@@ -201,9 +203,9 @@ impl Given {
 
     /// Undoes all active faults and returns any errors.
     pub fn mend(&mut self) -> Vec<anyhow::Error> {
-        let open: Vec<(Part, Deed)> = self.open.iter().map(|(p, d)| (*p, *d)).collect();
+        let open: Vec<(NodeIndex, Action)> = self.open.iter().map(|(p, d)| (*p, *d)).collect();
         open.into_iter()
-            .filter_map(|(part, deed)| self.act(part, deed).err())
+            .filter_map(|(part, action)| self.act(part, action).err())
             .collect()
     }
 }
@@ -225,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_file_says_what_can_be_done() {
+    fn cluster_file_determines_the_possible_faults() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.json");
         let mark = folder.path().join("killed");
@@ -236,16 +238,16 @@ mod tests {
             ],
         });
         std::fs::write(&path, text.to_string()).unwrap();
-        let mut given = Given::read(&path).unwrap();
+        let mut given = ExistingCluster::read(&path).unwrap();
         assert_eq!(given.addrs(), ["a:1", "b:1"]);
-        assert!(given.can(Deed::Kill) && !given.can(Deed::Start) && !given.can(Deed::Cut));
-        assert!(!given.can_datanodes(Deed::Kill));
-        given.namenode(0, Deed::Kill).unwrap();
+        assert!(given.can(Action::Kill) && !given.can(Action::Start) && !given.can(Action::Cut));
+        assert!(!given.can_datanodes(Action::Kill));
+        given.namenode(0, Action::Kill).unwrap();
         assert!(mark.exists() && !given.runs(0) && given.runs(1));
-        let failed = format!("{:#}", given.namenode(0, Deed::Start).unwrap_err());
+        let failed = format!("{:#}", given.namenode(0, Action::Start).unwrap_err());
         assert!(failed.contains("\"start\" of namenodes[0]"), "{failed}");
         assert!(failed.contains("exit status: 3"), "{failed}");
-        let lacks = given.namenode(1, Deed::Cut).unwrap_err().to_string();
+        let lacks = given.namenode(1, Action::Cut).unwrap_err().to_string();
         assert!(
             lacks.contains("no command \"cut\" for namenodes[1]"),
             "{lacks}"
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_drill_left_open_is_mended() {
+    fn active_faults_are_undone_after_a_drill() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.json");
         let marks = ["kill", "start", "resume"].map(|name| folder.path().join(name));
@@ -267,14 +269,14 @@ mod tests {
             "datanodes": [{"kill": "true", "start": "true"}],
         });
         std::fs::write(&path, text.to_string()).unwrap();
-        let mut given = Given::read(&path).unwrap();
+        let mut given = ExistingCluster::read(&path).unwrap();
         assert!(given.mend().is_empty());
-        given.namenode(0, Deed::Kill).unwrap();
+        given.namenode(0, Action::Kill).unwrap();
         // Half of it may have been done.
-        given.namenode(1, Deed::Pause).unwrap_err();
-        given.namenode(2, Deed::Cut).unwrap();
-        given.datanode(0, Deed::Kill).unwrap();
-        given.datanode(0, Deed::Start).unwrap();
+        given.namenode(1, Action::Pause).unwrap_err();
+        given.namenode(2, Action::Cut).unwrap();
+        given.datanode(0, Action::Kill).unwrap();
+        given.datanode(0, Action::Start).unwrap();
         let left = given.mend();
         assert!(marks.iter().all(|mark| mark.exists()) && given.runs(0));
         let left: Vec<String> = left.iter().map(|why| format!("{why:#}")).collect();
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_file_in_the_docs_is_one() {
+    fn documented_cluster_file_parses() {
         let page = include_str!("../../docs/DRILLS.md");
         let from = page.find("```json").unwrap() + "```json".len();
         let text = &page[from..];
@@ -291,13 +293,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.json");
         std::fs::write(&path, text).unwrap();
-        let given = Given::read(&path).unwrap();
-        assert!(given.can(Deed::Pause) && given.can(Deed::Cut) && given.can(Deed::Stop));
-        assert!(given.can_datanodes(Deed::Kill) && given.can_datanodes(Deed::Resume));
+        let given = ExistingCluster::read(&path).unwrap();
+        assert!(given.can(Action::Pause) && given.can(Action::Cut) && given.can(Action::Stop));
+        assert!(given.can_datanodes(Action::Kill) && given.can_datanodes(Action::Resume));
     }
 
     #[test]
-    fn a_cluster_file_with_a_mistake_is_refused() {
+    fn invalid_cluster_file_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.json");
         for (text, why) in [
@@ -306,9 +308,9 @@ mod tests {
             (r#"{"namenodes": [{"adr": "a:1"}]}"#, "unknown field `adr`"),
         ] {
             std::fs::write(&path, text).unwrap();
-            let error = format!("{:#}", Given::read(&path).unwrap_err());
+            let error = format!("{:#}", ExistingCluster::read(&path).unwrap_err());
             assert!(error.contains(why), "{error}");
         }
-        assert!(Given::read(&folder.path().join("none")).is_err());
+        assert!(ExistingCluster::read(&folder.path().join("none")).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Records which NameNode leads, for the timeline of a report.
 
-use crate::look;
+use crate::identify;
 use crate::report::Term;
 use crate::workload::Shared;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> Vec<Term> {
     let (mut terms, mut at, mut continues) = (Vec::<Term>::new(), 0, false);
     while !shared.stop.load(Ordering::Relaxed) {
         let addr = addrs.get(at).map_or("", String::as_str);
-        let leads = look::identity(&shared.io, addr)
+        let leads = identify::identity(&shared.io, addr)
             .await
             .is_some_and(|identity| identity.leads);
         let now = shared.now();

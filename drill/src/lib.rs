@@ -1,41 +1,62 @@
-//! Fault-injection tests on clusters of real processes.
+//! Fault-injection tests on clusters of real processes. This crate is internal and has no supported API.
 //!
-//! Clients record their operations ([`history`]) while nodes are killed, paused and partitioned. [`linear`] checks the
-//! histories for linearizability, and [`report`] presents the results and failover times.
+//! Clients record their operations (`history`) while nodes are killed, paused and partitioned. `linearizability` checks
+//! the histories, and `report` presents the results and failover times.
 //!
 //! **Invariant:** a drill signals only processes that it started. Faults on an existing cluster are injected only
 //! through the commands in its cluster file.
 #![allow(clippy::disallowed_methods)] // Drills are about real processes, with real clocks and files.
 
 mod action;
+#[doc(hidden)]
+pub mod append_log;
+#[doc(hidden)]
 pub mod cluster;
 #[cfg(test)]
-mod cross;
+mod cross_check;
 mod disk;
+#[doc(hidden)]
 pub mod drill;
+#[doc(hidden)]
 pub mod everything;
-pub mod given;
-mod ground;
+#[doc(hidden)]
+pub mod existing;
+#[doc(hidden)]
 pub mod hdfs;
+#[doc(hidden)]
 pub mod history;
+mod identify;
 mod leaders;
-pub mod linear;
-pub mod log;
-mod look;
-mod many;
+#[doc(hidden)]
+pub mod linearizability;
+#[doc(hidden)]
 pub mod model;
+#[doc(hidden)]
 pub mod mounted;
+#[doc(hidden)]
 pub mod network;
 mod port;
+mod preload;
 mod process;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
 pub mod scenario;
+#[doc(hidden)]
 pub mod schedule;
 mod settings;
+#[doc(hidden)]
 pub mod target;
 mod wait;
+mod work_dir;
+#[doc(hidden)]
 pub mod workload;
 
-pub use port::Port;
-pub use process::Process;
-pub use wait::{eventually, within};
+#[doc(hidden)]
+pub use {append_log as log, existing as given, linearizability as linear};
+#[doc(hidden)]
+pub use {
+    port::Port,
+    process::Process,
+    wait::{eventually, within},
+};

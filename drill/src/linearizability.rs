@@ -134,9 +134,9 @@ impl Events {
 
 /// A bitset of the linearized operations.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Placed(Vec<u64>);
+struct Linearized(Vec<u64>);
 
-impl Placed {
+impl Linearized {
     fn flip(&mut self, at: usize) {
         if let Some(word) = self.0.get_mut(at / 64) {
             *word ^= 1 << (at % 64);
@@ -144,20 +144,24 @@ impl Placed {
     }
 }
 
-/// Checks a history, giving up after `most` steps.
-pub fn check<M: Model>(model: &M, history: &[Operation<M::Op, M::Answer>], most: u64) -> Verdict {
+/// Checks a history, giving up after `max_steps` steps.
+pub fn check<M: Model>(
+    model: &M,
+    history: &[Operation<M::Op, M::Answer>],
+    max_steps: u64,
+) -> Verdict {
     let mut events = Events::new(history);
-    let mut placed = Placed(vec![0; history.len().div_ceil(64)]);
+    let mut placed = Linearized(vec![0; history.len().div_ceil(64)]);
     let mut state = model.start();
-    let mut seen: HashSet<(Placed, M::State)> = HashSet::new();
+    let mut seen: HashSet<(Linearized, M::State)> = HashSet::new();
     let mut stack: Vec<(usize, M::State)> = Vec::new();
     let (mut longest, mut stuck) = (0, Vec::new());
     let mut cursor = events.after(0);
     let mut steps = 0;
     loop {
         steps += 1;
-        if steps > most {
-            return Verdict::Unknown { steps: most };
+        if steps > max_steps {
+            return Verdict::Unknown { steps: max_steps };
         }
         let item = cursor.and_then(|at| Some((at, *events.items.get(at)?)));
         let operation = match item {
@@ -270,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_answered_may_take_effect_late_or_never() {
+    fn unanswered_operation_may_take_effect_late_or_never() {
         let lost = did(1, Op::Set(7), 0, None);
         let read = |from, got| did(2, Op::Get, from, Some((from + 1, got)));
         assert!(holds(&[lost.clone(), read(10, 0), read(20, 0)]));
@@ -283,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_history_names_what_cannot_follow() {
+    fn violation_names_the_operation_that_cannot_be_linearized() {
         let history = [
             did(1, Op::Set(1), 0, Some((10, 0))),
             did(1, Op::Set(2), 20, Some((30, 0))),
@@ -300,7 +304,7 @@ mod tests {
     }
 
     /// All orders, one by one.
-    fn by_force(history: &[Operation<Op, u8>], done: &mut Vec<usize>, state: u8) -> bool {
+    fn brute_force(history: &[Operation<Op, u8>], done: &mut Vec<usize>, state: u8) -> bool {
         let left: Vec<usize> = (0..history.len()).filter(|at| !done.contains(at)).collect();
         if left.iter().all(|at| history[*at].ended.is_none()) {
             return true;
@@ -320,7 +324,7 @@ mod tests {
                 return false;
             };
             done.push(*at);
-            let holds = by_force(history, done, after);
+            let holds = brute_force(history, done, after);
             done.pop();
             holds
         })
@@ -344,8 +348,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
         #[test]
-        fn the_search_finds_what_trying_all_orders_finds(history in prop::collection::vec(operation(), 0..7)) {
-            let forced = by_force(&history, &mut Vec::new(), 0);
+        fn search_agrees_with_brute_force(history in prop::collection::vec(operation(), 0..7)) {
+            let forced = brute_force(&history, &mut Vec::new(), 0);
             prop_assert_eq!(holds(&history), forced);
         }
     }

@@ -1,6 +1,6 @@
 //! The sequential model of a directory: a map from names to inode numbers.
 
-use crate::linear::Model;
+use crate::linearizability::Model;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -44,14 +44,14 @@ pub enum Answer {
 }
 
 /// Stands for an inode number that no client has observed yet.
-const UNTOLD: u64 = 0;
+const UNKNOWN_INO: u64 = 0;
 
 /// One directory, empty at the beginning.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Directory;
 
-fn same(known: u64, told: u64) -> bool {
-    known == UNTOLD || known == told
+fn same(known: u64, returned: u64) -> bool {
+    known == UNKNOWN_INO || known == returned
 }
 
 impl Model for Directory {
@@ -73,7 +73,7 @@ impl Model for Directory {
         match (op, answer) {
             (Op::Create(name), answer) => match (state.get(name), answer) {
                 (None, Some(Answer::File(file))) => next.insert(name.clone(), *file),
-                (None, None) => next.insert(name.clone(), UNTOLD),
+                (None, None) => next.insert(name.clone(), UNKNOWN_INO),
                 (Some(_), Some(Answer::Exists) | None) => None,
                 _ => return None,
             },
@@ -82,8 +82,8 @@ impl Model for Directory {
                 _ => return None,
             },
             (Op::Rename(from, to), answer) => match (next.remove(from), answer) {
-                (Some(file), Some(Answer::File(told))) if same(file, *told) => {
-                    next.insert(to.clone(), *told)
+                (Some(file), Some(Answer::File(returned))) if same(file, *returned) => {
+                    next.insert(to.clone(), *returned)
                 }
                 // The rename takes effect even if the client did not learn the inode number.
                 (Some(file), Some(Answer::Done) | None) => next.insert(to.clone(), file),
@@ -92,17 +92,18 @@ impl Model for Directory {
             },
             (Op::Lookup(name), answer) => match (state.get(name), answer) {
                 // The lookup reveals the inode number.
-                (Some(file), Some(Answer::File(told))) if same(*file, *told) => {
-                    next.insert(name.clone(), *told)
+                (Some(file), Some(Answer::File(returned))) if same(*file, *returned) => {
+                    next.insert(name.clone(), *returned)
                 }
                 (None, Some(Answer::Missing)) | (_, None) => None,
                 _ => return None,
             },
             (Op::List, None) => None,
             (Op::List, Some(Answer::Names(names))) => {
-                let fits = |((name, file), (other, told)): ((&String, &u64), (&String, &u64))| {
-                    name == other && same(*file, *told)
-                };
+                let fits =
+                    |((name, file), (other, returned)): ((&String, &u64), (&String, &u64))| {
+                        name == other && same(*file, *returned)
+                    };
                 if state.len() != names.len() || !state.iter().zip(names).all(fits) {
                     return None;
                 }
@@ -119,7 +120,7 @@ impl Model for Directory {
 mod tests {
     use super::*;
     use crate::history::Operation;
-    use crate::linear::{Verdict, check};
+    use crate::linearizability::{Verdict, check};
 
     fn history(all: &[(Op, Option<Answer>)]) -> Vec<Operation<Op, Answer>> {
         let one = |(at, (op, answer)): (u64, &(Op, Option<Answer>))| Operation {
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_does_what_it_says() {
+    fn model_follows_directory_semantics() {
         let (a, b) = (name("a"), name("b"));
         let create = (Op::Create(a.clone()), Some(Answer::File(7)));
         assert!(holds(&[

@@ -1,7 +1,7 @@
 //! A workload that writes and verifies small directory trees through a FUSE mount.
 
 use crate::Process;
-use crate::workload::{OPERATION, Shared, pattern};
+use crate::workload::{OPERATION_TIMEOUT, Shared, pattern};
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use std::fs;
@@ -32,7 +32,7 @@ impl Mount {
     /// # Errors
     /// The mount fails. The error includes the process's output.
     pub fn start(boomfs: Command, place: &Path, namenodes: &[String]) -> Result<Mount> {
-        Mount::start_with(boomfs, place, namenodes, OPERATION, &[])
+        Mount::start_with(boomfs, place, namenodes, OPERATION_TIMEOUT, &[])
     }
 
     /// Like [`Mount::start`], with a timeout for calls and further arguments of `boomfs mount`.

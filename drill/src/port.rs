@@ -46,7 +46,7 @@ mod tests {
     use boomfs_io::Io;
 
     #[tokio::test]
-    async fn who_asks_by_number_can_listen_again_and_again() {
+    async fn reserved_port_can_be_bound_repeatedly() {
         let port = Port::take().unwrap();
         for _ in 0..3 {
             let listener = Io::real().listen(&port.addr()).await.unwrap();

@@ -14,18 +14,23 @@ const AT_ONCE: u64 = 64;
 /// Entries per readdir request.
 const PAGE: u32 = 500;
 
-pub struct Many {
+pub struct PreloadedFiles {
     files: u64,
     directories: Vec<Ino>,
 }
 
-impl Many {
-    /// Creates the files in subdirectories of `ground`.
+impl PreloadedFiles {
+    /// Creates the files in subdirectories of `work_dir`.
     ///
     /// # Errors
     /// A file cannot be created.
-    pub async fn make(io: Io, namenodes: Vec<String>, ground: Ino, files: u64) -> Result<Many> {
-        let mut many = Many {
+    pub async fn make(
+        io: Io,
+        namenodes: Vec<String>,
+        work_dir: Ino,
+        files: u64,
+    ) -> Result<PreloadedFiles> {
+        let mut many = PreloadedFiles {
             files,
             directories: Vec::new(),
         };
@@ -36,7 +41,7 @@ impl Many {
         let caller = Caller::default();
         for directory in 0..files.div_ceil(PER_DIRECTORY) {
             let place = At {
-                base: ground,
+                base: work_dir,
                 path: vec![format!("many.{directory}").into_bytes()],
             };
             let made = client.mkdir(&caller, &place, 0o755).await;

@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// How long to wait for remaining output after the process exits.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const LAST_LINES: Duration = Duration::from_secs(1);
 
 /// Lines that a process has written so far.
 type Lines = Arc<Mutex<Vec<String>>>;
@@ -179,7 +179,7 @@ impl Process {
         let ended = ended.map_err(|why| why.context(self.said()))?;
         // Output can lag behind the exit. The wait is bounded because descendants may keep the pipes open.
         let heard = || self.listeners.iter().all(JoinHandle::is_finished);
-        let _ = eventually(LAST_WORDS, "reading the remaining output", || {
+        let _ = eventually(LAST_LINES, "reading the remaining output", || {
             heard().then_some(()).context("the pipes are still open")
         });
         Ok(ended)

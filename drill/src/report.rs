@@ -1,5 +1,7 @@
 //! Drill reports as text, JSON and self-contained HTML.
 
+pub use Distribution as Spread;
+
 use crate::history::Operation;
 use crate::model::{Answer, Op};
 use crate::scenario::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Scenario, UPGRADE};
@@ -50,7 +52,7 @@ pub struct Loss {
 
 /// A latency distribution in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Spread {
+pub struct Distribution {
     /// The number of samples.
     pub count: usize,
     /// The median.
@@ -61,14 +63,14 @@ pub struct Spread {
     pub most_ms: f64,
 }
 
-impl Spread {
-    fn of(mut all_ns: Vec<u64>) -> Spread {
+impl Distribution {
+    fn of(mut all_ns: Vec<u64>) -> Distribution {
         all_ns.sort_unstable();
         let at = |percent: usize| {
             let place = (all_ns.len() * percent).div_ceil(100).saturating_sub(1);
             all_ns.get(place).map_or(0.0, |ns| ms(*ns))
         };
-        Spread {
+        Distribution {
             count: all_ns.len(),
             median_ms: at(50),
             p99_ms: at(99),
@@ -101,9 +103,9 @@ pub struct Report {
     /// The total size of those files.
     pub bytes: u64,
     /// Latency of operations that were answered.
-    pub latency: Spread,
+    pub latency: Distribution,
     /// Time from each leader fault to the next acknowledged write.
-    pub failover: Spread,
+    pub failover: Distribution,
     /// The number of leader faults that no acknowledged write followed.
     pub never_recovered: usize,
     /// The violations found. Must be empty for the drill to pass.
@@ -177,8 +179,8 @@ impl Report {
             errors: shared.errors.load(Ordering::Relaxed),
             files: shared.files.load(Ordering::Relaxed),
             bytes: shared.bytes.load(Ordering::Relaxed),
-            latency: Spread::of(dots.iter().filter_map(|d| d.took_ns).collect()),
-            failover: Spread::of(failovers.iter().filter_map(|(_, ns)| *ns).collect()),
+            latency: Distribution::of(dots.iter().filter_map(|d| d.took_ns).collect()),
+            failover: Distribution::of(failovers.iter().filter_map(|(_, ns)| *ns).collect()),
             never_recovered: failovers.iter().filter(|(_, ns)| ns.is_none()).count(),
             losses,
             faults,
@@ -314,7 +316,7 @@ impl Report {
         }
         self.lanes(page, &x, height);
         // Sample long histories, but keep every slow operation.
-        let thin = (self.dots.len() / MOST_DOTS).max(1);
+        let thin = (self.dots.len() / MAX_DOTS).max(1);
         for (at, dot) in self.dots.iter().enumerate() {
             let slow = dot.took_ns.is_none_or(|ns| ns > 100_000_000);
             if !slow && at % thin != 0 {
@@ -385,7 +387,7 @@ const SCHEDULE: &str = "Inject faults at the times listed in a schedule file";
 const LANE: f64 = 16.0;
 
 /// The approximate limit on plotted operations.
-const MOST_DOTS: usize = 40_000;
+const MAX_DOTS: usize = 40_000;
 
 fn put(page: &mut String, what: std::fmt::Arguments<'_>) {
     // Writing to a String cannot fail.
@@ -412,13 +414,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_summed_up() {
-        let spread = Spread::of((1..=100).map(|n| n * 1_000_000).collect());
+    fn distribution_has_median_p99_and_maximum() {
+        let spread = Distribution::of((1..=100).map(|n| n * 1_000_000).collect());
         assert_eq!(
             (spread.median_ms, spread.p99_ms, spread.most_ms),
             (50.0, 99.0, 100.0)
         );
-        assert_eq!(Spread::of(Vec::new()), Spread::default());
+        assert_eq!(Distribution::of(Vec::new()), Distribution::default());
     }
 
     #[test]
@@ -456,8 +458,8 @@ mod tests {
             errors: 0,
             files: 0,
             bytes: 0,
-            latency: Spread::default(),
-            failover: Spread::of(vec![400_000_000]),
+            latency: Distribution::default(),
+            failover: Distribution::of(vec![400_000_000]),
             never_recovered: 0,
             losses: vec![Loss {
                 what: "a file".to_owned(),

@@ -1,6 +1,6 @@
 //! Fault scenarios.
 
-use crate::action::Deed;
+use crate::action::Action;
 use serde::{Deserialize, Serialize};
 
 /// A type of fault.
@@ -174,7 +174,7 @@ impl Scenario {
     }
 
     /// The actions that the scenario performs on nodes.
-    pub fn deeds(self) -> &'static [Deed] {
+    pub fn deeds(self) -> &'static [Action] {
         match self {
             Scenario::KillLeader
             | Scenario::KillFollower
@@ -184,14 +184,14 @@ impl Scenario {
             | Scenario::LoseNamenode
             | Scenario::ChangeNamenodes
             | Scenario::KillGateway
-            | Scenario::KillDatanode => &[Deed::Kill, Deed::Start],
+            | Scenario::KillDatanode => &[Action::Kill, Action::Start],
             Scenario::PauseLeader
             | Scenario::PauseFollower
             | Scenario::PauseDatanode
-            | Scenario::PauseGateway => &[Deed::Pause, Deed::Resume],
-            Scenario::CutLeader | Scenario::CutFollower => &[Deed::Cut, Deed::Join],
-            Scenario::StopLeader => &[Deed::Stop, Deed::Start],
-            Scenario::FillDisk => &[Deed::Fill, Deed::Free],
+            | Scenario::PauseGateway => &[Action::Pause, Action::Resume],
+            Scenario::CutLeader | Scenario::CutFollower => &[Action::Cut, Action::Join],
+            Scenario::StopLeader => &[Action::Stop, Action::Start],
+            Scenario::FillDisk => &[Action::Fill, Action::Free],
             Scenario::Random | Scenario::Calm => &[],
         }
     }
@@ -203,12 +203,12 @@ impl Scenario {
 
     /// Whether the scenario partitions NameNodes, which requires network namespaces.
     pub fn needs_namespaces(self) -> bool {
-        self.deeds().contains(&Deed::Cut)
+        self.deeds().contains(&Action::Cut)
     }
 
     /// Whether the scenario fills disks, which requires a tmpfs per NameNode.
     pub fn needs_disks(self) -> bool {
-        self.deeds().contains(&Deed::Fill)
+        self.deeds().contains(&Action::Fill)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The timing of faults.
 
+pub use {FaultPlan as Course, ScheduledFault as Due};
+
 use crate::scenario::Scenario;
 use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;
@@ -10,7 +12,7 @@ const LONGEST: f64 = 7.0 * 24.0 * 3_600.0;
 
 /// The sequence of faults in a drill.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Course {
+pub enum FaultPlan {
     /// Repeat one scenario, waiting for a healthy cluster before each round.
     Rounds {
         /// The fault to inject.
@@ -21,48 +23,48 @@ pub enum Course {
         interval: Duration,
     },
     /// Inject faults at fixed times, without waiting for a healthy cluster.
-    Schedule(Vec<Due>),
+    Schedule(Vec<ScheduledFault>),
 }
 
 /// A schedule entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Due {
+pub struct ScheduledFault {
     /// Time since the workload started. The fault is delayed while the previous one is active.
     pub at: Duration,
     /// The fault to inject.
     pub scenario: Scenario,
 }
 
-impl Course {
+impl FaultPlan {
     /// Reads a schedule file; see docs/DRILLS.md.
     ///
     /// # Errors
     /// The file is unreadable or invalid.
-    pub fn read(path: &Path) -> Result<Course> {
+    pub fn read(path: &Path) -> Result<FaultPlan> {
         let what = || format!("schedule {}", path.display());
         let text = boomfs_io::text::read(path).with_context(what)?;
-        parse(&text).map(Course::Schedule).with_context(what)
+        parse(&text).map(FaultPlan::Schedule).with_context(what)
     }
 
     /// The name shown in reports.
     pub fn name(&self) -> &'static str {
         match self {
-            Course::Rounds { scenario, .. } => scenario.name(),
-            Course::Schedule(_) => "schedule",
+            FaultPlan::Rounds { scenario, .. } => scenario.name(),
+            FaultPlan::Schedule(_) => "schedule",
         }
     }
 
     /// The scenarios used.
     pub fn scenarios(&self) -> Vec<Scenario> {
         match self {
-            Course::Rounds { scenario, .. } => vec![*scenario],
-            Course::Schedule(all) => all.iter().map(|due| due.scenario).collect(),
+            FaultPlan::Rounds { scenario, .. } => vec![*scenario],
+            FaultPlan::Schedule(all) => all.iter().map(|due| due.scenario).collect(),
         }
     }
 }
 
-fn parse(text: &str) -> Result<Vec<Due>> {
-    let mut all: Vec<Due> = Vec::new();
+fn parse(text: &str) -> Result<Vec<ScheduledFault>> {
+    let mut all: Vec<ScheduledFault> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         let said = line.split_once('#').map_or(line, |(said, _)| said);
         if said.trim().is_empty() {
@@ -84,7 +86,7 @@ fn parse(text: &str) -> Result<Vec<Due>> {
     Ok(all)
 }
 
-fn due(said: &str) -> Result<Due> {
+fn due(said: &str) -> Result<ScheduledFault> {
     let words: Vec<&str> = said.split_whitespace().collect();
     let [seconds, name] = words.as_slice() else {
         bail!("each line must have the form SECONDS SCENARIO");
@@ -98,7 +100,7 @@ fn due(said: &str) -> Result<Due> {
     );
     let scenario = Scenario::of(name).with_context(Scenario::names)?;
     let at = Duration::from_secs_f64(at);
-    Ok(Due { at, scenario })
+    Ok(ScheduledFault { at, scenario })
 }
 
 #[cfg(test)]
@@ -108,7 +110,7 @@ mod tests {
     #[test]
     fn a_schedule_has_a_line_for_each_fault() {
         let all = parse("# seconds what\n0.5 kill-leader # now\n\n 0.5\tpause-datanode\n20 calm");
-        let due = |ms, scenario| Due {
+        let due = |ms, scenario| ScheduledFault {
             at: Duration::from_millis(ms),
             scenario,
         };
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_none_is_refused() {
+    fn malformed_schedule_line_is_refused() {
         for (text, why) in [
             ("", "at least one entry"),
             ("1", "line 1, \"1\": each line must have the form"),
@@ -141,12 +143,12 @@ mod tests {
             let error = format!("{:#}", parse(text).unwrap_err());
             assert!(error.contains(why), "{error}");
         }
-        let missing = format!("{:#}", Course::read(Path::new("/none")).unwrap_err());
+        let missing = format!("{:#}", FaultPlan::read(Path::new("/none")).unwrap_err());
         assert!(missing.starts_with("schedule /none: "), "{missing}");
     }
 
     #[test]
-    fn the_schedule_in_the_docs_is_one() {
+    fn documented_schedule_parses() {
         let page = include_str!("../../docs/DRILLS.md");
         let from = page.find("```text\n").unwrap() + "```text\n".len();
         let text = &page[from..];

@@ -1,8 +1,8 @@
 //! The configuration of a drill.
 
 use crate::cluster::Plan;
-use crate::given::Given;
-use crate::schedule::Course;
+use crate::existing::ExistingCluster;
+use crate::schedule::FaultPlan;
 use std::time::Duration;
 
 /// The configuration of a drill.
@@ -11,9 +11,9 @@ pub struct Settings {
     /// The cluster to start, and the binary to mount with.
     pub plan: Plan,
     /// An existing cluster to use instead.
-    pub given: Option<Given>,
+    pub given: Option<ExistingCluster>,
     /// The faults and their timing.
-    pub course: Course,
+    pub course: FaultPlan,
     /// The number of read-write clients. One read-only client is always added.
     pub clients: u64,
     /// Pause between two operations of one client.

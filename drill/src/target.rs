@@ -1,10 +1,10 @@
 //! A common interface for injecting faults into local and existing clusters.
 
-pub use crate::action::Deed;
+pub use crate::action::{Action, Action as Deed};
 
 use crate::cluster::{Cluster, Running};
-use crate::given::Given;
-use crate::look;
+use crate::existing::ExistingCluster;
+use crate::identify;
 use crate::scenario::Scenario;
 use anyhow::{Result, bail, ensure};
 use boomfs_client::{Identity, NodeId};
@@ -19,7 +19,7 @@ pub enum Target {
     /// A cluster that the drill started.
     Own(Cluster),
     /// An existing cluster, described by a cluster file.
-    Given(Given),
+    Given(ExistingCluster),
 }
 
 impl Target {
@@ -59,14 +59,17 @@ impl Target {
     ///
     /// # Errors
     /// The action is unsupported or fails.
-    pub fn gateway(&mut self, at: usize, deed: Deed) -> Result<()> {
-        match (self, deed) {
-            (Target::Own(cluster), Deed::Kill) => cluster.kill_gateway(at),
-            (Target::Own(cluster), Deed::Start) => cluster.start_gateway(at),
-            (Target::Own(cluster), Deed::Pause | Deed::Resume) => {
-                cluster.pause_gateway(at, deed == Deed::Pause)
+    pub fn gateway(&mut self, at: usize, action: Action) -> Result<()> {
+        match (self, action) {
+            (Target::Own(cluster), Action::Kill) => cluster.kill_gateway(at),
+            (Target::Own(cluster), Action::Start) => cluster.start_gateway(at),
+            (Target::Own(cluster), Action::Pause | Action::Resume) => {
+                cluster.pause_gateway(at, action == Action::Pause)
             }
-            _ => bail!("the \"{}\" action does not apply to gateways", deed.name()),
+            _ => bail!(
+                "the \"{}\" action does not apply to gateways",
+                action.name()
+            ),
         }
     }
 
@@ -86,25 +89,25 @@ impl Target {
                 "this scenario requires at least 2 DataNodes"
             );
         }
-        for deed in scenario.deeds() {
+        for action in scenario.deeds() {
             match self {
-                Target::Own(cluster) => match deed {
-                    Deed::Cut => ensure!(
+                Target::Own(cluster) => match action {
+                    Action::Cut => ensure!(
                         cluster.has_namespaces(),
                         "this scenario requires --namespaces"
                     ),
-                    Deed::Fill => ensure!(cluster.has_disks(), "this scenario requires --disks"),
+                    Action::Fill => ensure!(cluster.has_disks(), "this scenario requires --disks"),
                     _ => {}
                 },
                 Target::Given(given) if scenario.hits_datanode() => ensure!(
-                    given.can_datanodes(*deed),
+                    given.can_datanodes(*action),
                     "the cluster file must list at least one DataNode, with a \"{}\" command for each",
-                    deed.name()
+                    action.name()
                 ),
                 Target::Given(given) => ensure!(
-                    given.can(*deed),
+                    given.can(*action),
                     "the cluster file must define a \"{}\" command for every NameNode",
-                    deed.name()
+                    action.name()
                 ),
             }
         }
@@ -169,18 +172,18 @@ impl Target {
     ///
     /// # Errors
     /// The action is unsupported or fails.
-    pub fn namenode(&mut self, at: usize, deed: Deed) -> Result<()> {
+    pub fn namenode(&mut self, at: usize, action: Action) -> Result<()> {
         let cluster = match self {
             Target::Own(cluster) => cluster,
-            Target::Given(given) => return given.namenode(at, deed),
+            Target::Given(given) => return given.namenode(at, action),
         };
-        match deed {
-            Deed::Kill => cluster.kill_namenode(at),
-            Deed::Stop => cluster.stop_namenode(at),
-            Deed::Start => cluster.start_namenode(at),
-            Deed::Pause | Deed::Resume => cluster.pause_namenode(at, deed == Deed::Pause),
-            Deed::Cut | Deed::Join => cluster.cut_namenode(at, deed == Deed::Cut),
-            Deed::Fill | Deed::Free => cluster.fill_namenode(at, deed == Deed::Fill),
+        match action {
+            Action::Kill => cluster.kill_namenode(at),
+            Action::Stop => cluster.stop_namenode(at),
+            Action::Start => cluster.start_namenode(at),
+            Action::Pause | Action::Resume => cluster.pause_namenode(at, action == Action::Pause),
+            Action::Cut | Action::Join => cluster.cut_namenode(at, action == Action::Cut),
+            Action::Fill | Action::Free => cluster.fill_namenode(at, action == Action::Fill),
         }
     }
 
@@ -196,7 +199,7 @@ impl Target {
                 let ended: Vec<usize> = ended.collect();
                 ended
                     .into_iter()
-                    .try_for_each(|at| given.namenode(at, Deed::Start))
+                    .try_for_each(|at| given.namenode(at, Action::Start))
             }
         }
     }
@@ -239,31 +242,31 @@ impl Target {
     ///
     /// # Errors
     /// The action is unsupported or fails.
-    pub fn datanode(&mut self, at: usize, deed: Deed) -> Result<()> {
+    pub fn datanode(&mut self, at: usize, action: Action) -> Result<()> {
         let cluster = match self {
             Target::Own(cluster) => cluster,
-            Target::Given(given) => return given.datanode(at, deed),
+            Target::Given(given) => return given.datanode(at, action),
         };
-        match deed {
-            Deed::Kill => cluster.kill_datanode(at),
-            Deed::Start => cluster.start_datanode(at),
-            Deed::Pause | Deed::Resume => cluster.pause_datanode(at, deed == Deed::Pause),
-            Deed::Stop | Deed::Cut | Deed::Join | Deed::Fill | Deed::Free => {
-                bail!("the \"{}\" action applies only to NameNodes", deed.name())
+        match action {
+            Action::Kill => cluster.kill_datanode(at),
+            Action::Start => cluster.start_datanode(at),
+            Action::Pause | Action::Resume => cluster.pause_datanode(at, action == Action::Pause),
+            Action::Stop | Action::Cut | Action::Join | Action::Fill | Action::Free => {
+                bail!("the \"{}\" action applies only to NameNodes", action.name())
             }
         }
     }
 
     /// A NameNode's identity; `None` if it does not respond.
     pub async fn identity(&self, io: &Io, at: usize) -> Option<Identity> {
-        look::identity(io, self.addrs().get(at)?).await
+        identify::identity(io, self.addrs().get(at)?).await
     }
 
     /// The index of the leader.
     pub async fn leader(&self, io: &Io) -> Option<usize> {
         match self {
             Target::Own(cluster) => cluster.leader().await,
-            Target::Given(given) => look::leader(io, &given.addrs(), |at| given.runs(at)).await,
+            Target::Given(given) => identify::leader(io, &given.addrs(), |at| given.runs(at)).await,
         }
     }
 }

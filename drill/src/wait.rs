@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_never_comes_is_named() {
+    fn timeout_names_the_awaited_condition() {
         let error =
             eventually::<()>(Duration::ZERO, "the sun", || bail!("it is dark")).unwrap_err();
         assert_eq!(

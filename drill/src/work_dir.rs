@@ -8,7 +8,7 @@ use boomfs_io::Io;
 const PAGE: u32 = 500;
 
 /// A uniquely named directory under the root.
-pub struct Ground {
+pub struct WorkDir {
     pub name: String,
     pub ino: Ino,
 }
@@ -20,19 +20,19 @@ fn at(base: Ino, name: &[u8]) -> At {
     }
 }
 
-impl Ground {
+impl WorkDir {
     /// Creates the directory.
     ///
     /// # Errors
     /// The cluster cannot be reached, or refuses.
-    pub async fn make(io: Io, namenodes: Vec<String>) -> Result<Ground> {
+    pub async fn make(io: Io, namenodes: Vec<String>) -> Result<WorkDir> {
         let name = format!("boomfs-drill.{:016x}", io.random_u64());
         let client = Client::connect(io, Config::new(namenodes, "drill")).await?;
         let place = at(Ino::ROOT, name.as_bytes());
         let made = client.mkdir(&Caller::default(), &place, 0o755).await;
         client.close().await?;
         let ino = made.with_context(|| format!("cannot create /{name}"))?.ino;
-        Ok(Ground { name, ino })
+        Ok(WorkDir { name, ino })
     }
 
     /// Removes the directory recursively.

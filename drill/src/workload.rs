@@ -1,7 +1,9 @@
 //! Clients that run random operations and record their history.
 
+pub use OpMix as Habit;
+
+use crate::append_log::{Appender, Log};
 use crate::history::{Operation, Recorder};
-use crate::log::{Appender, Log};
 use crate::model::{Answer, Op};
 use anyhow::{Result, bail};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, Ino, errno};
@@ -13,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Timeout for one client operation. It exceeds the recovery timeout.
-pub const OPERATION: Duration = Duration::from_secs(90);
+pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(90);
 /// Clients switch to new directories at this interval, which keeps each history short enough to check.
 const EPOCH: Duration = Duration::from_secs(5);
 /// Directories of one epoch.
@@ -93,7 +95,7 @@ struct Worker {
 
 /// A client's mix of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Habit {
+pub enum OpMix {
     /// Reads and modifies directories, and writes files.
     Changes,
     /// Only reads. No write redirects this client to a new leader, so it exposes stale reads.
@@ -108,10 +110,10 @@ pub async fn work(
     shared: Arc<Shared>,
     namenodes: Vec<String>,
     number: u64,
-    habit: Habit,
+    mix: OpMix,
 ) -> Result<()> {
     let config = Config {
-        deadline: OPERATION,
+        deadline: OPERATION_TIMEOUT,
         ..Config::new(namenodes, format!("drill {number}"))
     };
     let client = Client::connect(shared.io.clone(), config).await?;
@@ -131,12 +133,12 @@ pub async fn work(
     };
     let mut turn = 0_u64;
     while !shared.stop.load(Ordering::Relaxed) {
-        worker.operation(habit).await;
+        worker.operation(mix).await;
         turn += 1;
-        if habit == Habit::Changes && shared.data && turn.is_multiple_of(50) {
+        if mix == OpMix::Changes && shared.data && turn.is_multiple_of(50) {
             worker.file(turn).await?;
         }
-        if habit == Habit::Changes && shared.data && turn.is_multiple_of(10) {
+        if mix == OpMix::Changes && shared.data && turn.is_multiple_of(10) {
             worker.append().await;
         }
         shared.io.sleep(shared.pause).await;
@@ -166,7 +168,7 @@ pub async fn list_all(shared: &Arc<Shared>, namenodes: Vec<String>, all: &[Strin
     };
     for directory in all {
         worker
-            .record(Habit::Reads, directory.clone(), Op::List)
+            .record(OpMix::Reads, directory.clone(), Op::List)
             .await;
     }
     let _ = worker.client.close().await;
@@ -209,14 +211,14 @@ impl Worker {
     }
 
     /// Runs a random operation in a directory of the current epoch.
-    async fn operation(&mut self, habit: Habit) {
+    async fn operation(&mut self, mix: OpMix) {
         let epoch = Duration::from_nanos(self.shared.now()).as_secs() / EPOCH.as_secs();
         let directory = format!("d{epoch}.{}", self.draw(DIRECTORIES));
         let name = |n: u64| format!("f{n}");
         let (one, other) = (name(self.draw(NAMES)), name(self.draw(NAMES)));
-        let which = match habit {
-            Habit::Changes => self.draw(10),
-            Habit::Reads => 7 + self.draw(3),
+        let which = match mix {
+            OpMix::Changes => self.draw(10),
+            OpMix::Reads => 7 + self.draw(3),
         };
         let op = match which {
             0..4 => Op::Create(one),
@@ -226,15 +228,15 @@ impl Worker {
             8 => Op::Lookup(other),
             _ => Op::List,
         };
-        self.record(habit, directory, op).await;
+        self.record(mix, directory, op).await;
     }
 
-    async fn record(&mut self, habit: Habit, directory: String, op: Op) {
+    async fn record(&mut self, mix: OpMix, directory: String, op: Op) {
         if !self.known.contains_key(&directory) {
-            match self.enter(&directory, habit).await {
+            match self.enter(&directory, mix).await {
                 Ok(ino) => self.known.insert(directory.clone(), ino),
                 // No client has created the directory yet.
-                Err(e) if habit == Habit::Reads && e.errno() == errno::ENOENT => return,
+                Err(e) if mix == OpMix::Reads && e.errno() == errno::ENOENT => return,
                 Err(e) => return self.failed(&directory, &e),
             };
         }
@@ -264,9 +266,9 @@ impl Worker {
         );
     }
 
-    async fn enter(&self, directory: &str, habit: Habit) -> Result<Ino, Error> {
+    async fn enter(&self, directory: &str, mix: OpMix) -> Result<Ino, Error> {
         let place = self.at(&[directory]);
-        if habit == Habit::Reads {
+        if mix == OpMix::Reads {
             let found = self.client.lookup(&self.caller, &place, false).await?;
             return Ok(found.ino);
         }

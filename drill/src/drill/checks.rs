@@ -1,7 +1,7 @@
 //! Collects the clients' histories after a drill, and checks them.
 
 use crate::history::Operation;
-use crate::linear::{Verdict, check};
+use crate::linearizability::{Verdict, check};
 use crate::model::{Answer, Directory, Op};
 use crate::report::Loss;
 use crate::workload::{InDirectory, Shared, list_all};

@@ -2,8 +2,8 @@
 
 use crate::report::Fault;
 use crate::scenario::Scenario;
-use crate::schedule::{Course, Due};
-use crate::target::{Deed, Target};
+use crate::schedule::{FaultPlan, ScheduledFault};
+use crate::target::{Action, Target};
 use crate::workload::Shared;
 use anyhow::{Result, bail, ensure};
 use boomfs_client::{Identity, NodeId};
@@ -11,25 +11,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for the cluster to recover from a fault.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Duration of a pause, a partition or a DataNode outage.
-const PAUSED: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_secs(2);
 /// Duration of a gateway's pause. It exceeds the timeout of the HDFS clients, but not that of the gateway's session.
-const STALLED: Duration = Duration::from_secs(9);
+const GATEWAY_PAUSE: Duration = Duration::from_secs(9);
 /// The number of HDFS gateways, for scenarios that need them.
 pub(super) const GATEWAYS: usize = 3;
 /// Duration of a quorum loss.
-const DEAD: Duration = Duration::from_secs(10);
+const QUORUM_LOSS: Duration = Duration::from_secs(10);
 /// Maximum delay, in ms, from requesting a membership change to killing the leader. The kill can fall before, during or
 /// just after the change.
-const CHANGING: u64 = 300;
+const MAX_KILL_DELAY_MS: u64 = 300;
 /// Polling interval for the cluster's state.
 const POLL: Duration = Duration::from_millis(50);
 /// A NameNode that lags by at most this many log slots counts as caught up.
 const MAX_LAG: u64 = 200;
 
 /// Injects faults and waits for recovery.
-pub(super) struct Chaos {
+pub(super) struct FaultInjector {
     pub shared: Arc<Shared>,
     pub target: Target,
     pub faults: Vec<Fault>,
@@ -37,11 +37,11 @@ pub(super) struct Chaos {
     pub done_ns: u64,
 }
 
-impl Chaos {
-    pub async fn go(&mut self, course: &Course, tell: &mut impl FnMut(&str)) -> Result<()> {
+impl FaultInjector {
+    pub async fn go(&mut self, course: &FaultPlan, progress: &mut impl FnMut(&str)) -> Result<()> {
         self.wait_healthy().await?;
         match course {
-            Course::Rounds {
+            FaultPlan::Rounds {
                 scenario,
                 rounds,
                 interval,
@@ -52,16 +52,16 @@ impl Chaos {
                     let wait = span / 10 + self.draw(span - span / 10);
                     self.shared.io.sleep(Duration::from_millis(wait)).await;
                     let what = self.fault(*scenario).await?;
-                    tell(&format!("{round}/{rounds}: {what}"));
+                    progress(&format!("{round}/{rounds}: {what}"));
                 }
             }
-            Course::Schedule(all) => {
+            FaultPlan::Schedule(all) => {
                 let began = self.shared.now();
-                for Due { at, scenario } in all {
+                for ScheduledFault { at, scenario } in all {
                     let passed = Duration::from_nanos(self.shared.now().saturating_sub(began));
                     self.shared.io.sleep(at.saturating_sub(passed)).await;
                     let what = self.fault(*scenario).await?;
-                    tell(&format!("{} s: {what}", at.as_secs_f64()));
+                    progress(&format!("{} s: {what}", at.as_secs_f64()));
                 }
             }
         }
@@ -119,9 +119,9 @@ impl Chaos {
                 return Ok(());
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
-            if since > RECOVERY {
+            if since > RECOVERY_TIMEOUT {
                 bail!(
-                    "the cluster did not recover within {RECOVERY:?} (log slots of the responding NameNodes: {slots:?}, leader elected: {leads})"
+                    "the cluster did not recover within {RECOVERY_TIMEOUT:?} (log slots of the responding NameNodes: {slots:?}, leader elected: {leads})"
                 );
             }
             self.shared.io.sleep(POLL).await;
@@ -156,7 +156,10 @@ impl Chaos {
                 return Ok(answer);
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
-            ensure!(since < RECOVERY, "{silent} within {RECOVERY:?}");
+            ensure!(
+                since < RECOVERY_TIMEOUT,
+                "{silent} within {RECOVERY_TIMEOUT:?}"
+            );
             self.shared.io.sleep(POLL).await;
         }
     }
@@ -168,20 +171,20 @@ impl Chaos {
         Ok((leader + step) % count)
     }
 
-    /// Injects a NameNode fault and undoes it after [`PAUSED`].
-    async fn for_a_while(&mut self, at: usize, inject: Deed, mend: Deed) -> Result<()> {
+    /// Injects a NameNode fault and undoes it after [`PAUSE`].
+    async fn for_a_while(&mut self, at: usize, inject: Action, mend: Action) -> Result<()> {
         self.target.namenode(at, inject)?;
         self.done_ns = self.shared.now();
-        self.shared.io.sleep(PAUSED).await;
+        self.shared.io.sleep(PAUSE).await;
         self.target.namenode(at, mend)
     }
 
     /// Injects and undoes a fault on a random DataNode. Returns its number, starting at 1.
-    async fn datanode_for_a_while(&mut self, inject: Deed, mend: Deed) -> Result<usize> {
+    async fn datanode_for_a_while(&mut self, inject: Action, mend: Action) -> Result<usize> {
         let count = self.target.datanodes() as u64;
         let at = usize::try_from(self.draw(count)).unwrap_or(0);
         self.target.datanode(at, inject)?;
-        self.shared.io.sleep(PAUSED).await;
+        self.shared.io.sleep(PAUSE).await;
         self.target.datanode(at, mend)?;
         Ok(at + 1)
     }
@@ -192,7 +195,7 @@ impl Chaos {
         let started = self.shared.now();
         let next = loop {
             // Refill, because the NameNode may have freed space.
-            self.target.namenode(leader, Deed::Fill)?;
+            self.target.namenode(leader, Action::Fill)?;
             if let Some(next) = self
                 .target
                 .leader(&self.shared.io)
@@ -203,13 +206,13 @@ impl Chaos {
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
             ensure!(
-                since < RECOVERY,
-                "NameNode {} is still the leader {RECOVERY:?} after its disk was filled",
+                since < RECOVERY_TIMEOUT,
+                "NameNode {} is still the leader {RECOVERY_TIMEOUT:?} after its disk was filled",
                 leader + 1
             );
             self.shared.io.sleep(POLL).await;
         };
-        self.target.namenode(leader, Deed::Free)?;
+        self.target.namenode(leader, Action::Free)?;
         Ok(format!(
             "filled the disk of NameNode {}; NameNode {} became leader",
             leader + 1,
@@ -228,7 +231,7 @@ impl Chaos {
             true => "leader",
             false => "follower",
         };
-        self.target.namenode(at, Deed::Kill)?;
+        self.target.namenode(at, Action::Kill)?;
         let from_ns = self.shared.now();
         self.target.replace_namenode(at, lost.node)?;
         self.wait_healthy().await?;
@@ -251,7 +254,7 @@ impl Chaos {
         let first = self
             .change_under_kill(&["namenode", "remove", &node])
             .await?;
-        self.target.namenode(at, Deed::Kill)?;
+        self.target.namenode(at, Action::Kill)?;
         self.target.renew_namenode(at)?;
         let addr = self.target.addrs().get(at).cloned().unwrap_or_default();
         let second = self.change_under_kill(&["namenode", "add", &addr]).await?;
@@ -265,12 +268,12 @@ impl Chaos {
     /// Kills and restarts the leader during a membership change. Returns its number, starting at 1.
     async fn change_under_kill(&mut self, args: &[&str]) -> Result<usize> {
         let change = self.target.begin(args)?;
-        let wait = self.draw(CHANGING);
+        let wait = self.draw(MAX_KILL_DELAY_MS);
         self.shared.io.sleep(Duration::from_millis(wait)).await;
         let leader = self.leader().await?;
-        self.target.namenode(leader, Deed::Kill)?;
+        self.target.namenode(leader, Action::Kill)?;
         // Restart immediately: with a member removed, the quorum may need this node.
-        self.target.namenode(leader, Deed::Start)?;
+        self.target.namenode(leader, Action::Start)?;
         match change.end() {
             // The new leader waits only a few seconds for a NameNode that the majority needs.
             Err(refusal) if format!("{refusal:#}").contains("no live majority") => {
@@ -283,14 +286,14 @@ impl Chaos {
 
     async fn kill_leader(&mut self) -> Result<String> {
         let leader = self.leader().await?;
-        self.target.namenode(leader, Deed::Kill)?;
+        self.target.namenode(leader, Action::Kill)?;
         self.done_ns = self.shared.now();
         if self.target.namenodes() == 1 {
-            self.target.namenode(leader, Deed::Start)?;
+            self.target.namenode(leader, Action::Start)?;
             return Ok(format!("killed NameNode {}", leader + 1));
         }
         let next = self.taken_over(leader).await?;
-        self.target.namenode(leader, Deed::Start)?;
+        self.target.namenode(leader, Action::Start)?;
         Ok(format!(
             "killed NameNode {}; NameNode {} became leader",
             leader + 1,
@@ -301,11 +304,11 @@ impl Chaos {
     async fn kill_gateway(&mut self) -> Result<String> {
         let gateway = self.draw(GATEWAYS as u64) as usize;
         let datanode = self.draw(self.target.datanodes() as u64) as usize;
-        self.target.gateway(gateway, Deed::Kill)?;
-        self.target.datanode(datanode, Deed::Kill)?;
+        self.target.gateway(gateway, Action::Kill)?;
+        self.target.datanode(datanode, Action::Kill)?;
         let leader = self.kill_leader().await?;
-        self.target.datanode(datanode, Deed::Start)?;
-        self.target.gateway(gateway, Deed::Start)?;
+        self.target.datanode(datanode, Action::Start)?;
+        self.target.gateway(gateway, Action::Start)?;
         Ok(format!(
             "killed gateway {} and DataNode {}; {leader}",
             gateway + 1,
@@ -315,10 +318,13 @@ impl Chaos {
 
     async fn pause_gateway(&mut self) -> Result<String> {
         let gateway = self.draw(GATEWAYS as u64) as usize;
-        self.target.gateway(gateway, Deed::Pause)?;
-        self.shared.io.sleep(STALLED).await;
-        self.target.gateway(gateway, Deed::Resume)?;
-        Ok(format!("paused gateway {} for {STALLED:?}", gateway + 1))
+        self.target.gateway(gateway, Action::Pause)?;
+        self.shared.io.sleep(GATEWAY_PAUSE).await;
+        self.target.gateway(gateway, Action::Resume)?;
+        Ok(format!(
+            "paused gateway {} for {GATEWAY_PAUSE:?}",
+            gateway + 1
+        ))
     }
 
     /// Kills the largest minority, including the leader.
@@ -326,7 +332,7 @@ impl Chaos {
         let leader = self.leader().await?;
         let killed = self.kill_with(leader, (self.target.namenodes() - 1) / 2 - 1)?;
         let next = self.taken_over(leader).await?;
-        self.shared.io.sleep(PAUSED).await;
+        self.shared.io.sleep(PAUSE).await;
         self.target.start_namenodes()?;
         Ok(format!(
             "killed NameNodes {killed}; NameNode {} became leader",
@@ -338,10 +344,10 @@ impl Chaos {
     async fn kill_majority(&mut self) -> Result<String> {
         let leader = self.leader().await?;
         let killed = self.kill_with(leader, (self.target.namenodes() - 1) / 2)?;
-        self.shared.io.sleep(DEAD).await;
+        self.shared.io.sleep(QUORUM_LOSS).await;
         self.target.start_namenodes()?;
         Ok(format!(
-            "killed NameNodes {killed} and restarted them after {DEAD:?}"
+            "killed NameNodes {killed} and restarted them after {QUORUM_LOSS:?}"
         ))
     }
 
@@ -352,7 +358,7 @@ impl Chaos {
         let mut killed = vec![leader];
         killed.extend((0..others).map(|n| (leader + 1 + (first + n) % (count - 1)) % count));
         for at in &killed {
-            self.target.namenode(*at, Deed::Kill)?;
+            self.target.namenode(*at, Action::Kill)?;
         }
         self.done_ns = self.shared.now();
         let numbers: Vec<String> = killed.iter().map(|at| (at + 1).to_string()).collect();
@@ -365,46 +371,48 @@ impl Chaos {
             Scenario::KillLeader => self.kill_leader().await?,
             Scenario::PauseLeader => {
                 let leader = self.leader().await?;
-                self.for_a_while(leader, Deed::Pause, Deed::Resume).await?;
-                format!("paused NameNode {} for {PAUSED:?}", leader + 1)
+                self.for_a_while(leader, Action::Pause, Action::Resume)
+                    .await?;
+                format!("paused NameNode {} for {PAUSE:?}", leader + 1)
             }
             Scenario::CutLeader => {
                 let leader = self.leader().await?;
-                self.for_a_while(leader, Deed::Cut, Deed::Join).await?;
-                format!("partitioned NameNode {} for {PAUSED:?}", leader + 1)
+                self.for_a_while(leader, Action::Cut, Action::Join).await?;
+                format!("partitioned NameNode {} for {PAUSE:?}", leader + 1)
             }
             Scenario::PauseFollower => {
                 let follower = self.follower().await?;
-                self.for_a_while(follower, Deed::Pause, Deed::Resume)
+                self.for_a_while(follower, Action::Pause, Action::Resume)
                     .await?;
                 let number = follower + 1;
-                format!("paused NameNode {number} (follower) for {PAUSED:?}")
+                format!("paused NameNode {number} (follower) for {PAUSE:?}")
             }
             Scenario::CutFollower => {
                 let follower = self.follower().await?;
-                self.for_a_while(follower, Deed::Cut, Deed::Join).await?;
+                self.for_a_while(follower, Action::Cut, Action::Join)
+                    .await?;
                 let number = follower + 1;
-                format!("partitioned NameNode {number} (follower) for {PAUSED:?}")
+                format!("partitioned NameNode {number} (follower) for {PAUSE:?}")
             }
             Scenario::StopLeader => {
                 let leader = self.leader().await?;
-                self.target.namenode(leader, Deed::Stop)?;
-                self.target.namenode(leader, Deed::Start)?;
+                self.target.namenode(leader, Action::Stop)?;
+                self.target.namenode(leader, Action::Start)?;
                 format!("stopped NameNode {}", leader + 1)
             }
             Scenario::FillDisk => self.fill_disk().await?,
             Scenario::KillFollower => {
                 let follower = self.follower().await?;
-                self.target.namenode(follower, Deed::Kill)?;
+                self.target.namenode(follower, Action::Kill)?;
                 self.shared.io.sleep(Duration::from_secs(1)).await;
-                self.target.namenode(follower, Deed::Start)?;
+                self.target.namenode(follower, Action::Start)?;
                 format!("killed NameNode {} (follower)", follower + 1)
             }
             Scenario::KillMinority => self.kill_minority().await?,
             Scenario::KillMajority => self.kill_majority().await?,
             Scenario::KillAll => {
                 let mut all = 0..self.target.namenodes();
-                all.try_for_each(|at| self.target.namenode(at, Deed::Kill))?;
+                all.try_for_each(|at| self.target.namenode(at, Action::Kill))?;
                 self.done_ns = self.shared.now();
                 self.target.start_namenodes()?;
                 "killed all NameNodes".to_owned()
@@ -412,12 +420,16 @@ impl Chaos {
             Scenario::LoseNamenode => self.lose_namenode().await?,
             Scenario::ChangeNamenodes => self.change_namenodes().await?,
             Scenario::KillDatanode => {
-                let number = self.datanode_for_a_while(Deed::Kill, Deed::Start).await?;
+                let number = self
+                    .datanode_for_a_while(Action::Kill, Action::Start)
+                    .await?;
                 format!("killed DataNode {number}")
             }
             Scenario::PauseDatanode => {
-                let number = self.datanode_for_a_while(Deed::Pause, Deed::Resume).await?;
-                format!("paused DataNode {number} for {PAUSED:?}")
+                let number = self
+                    .datanode_for_a_while(Action::Pause, Action::Resume)
+                    .await?;
+                format!("paused DataNode {number} for {PAUSE:?}")
             }
             Scenario::KillGateway => self.kill_gateway().await?,
             Scenario::PauseGateway => self.pause_gateway().await?,

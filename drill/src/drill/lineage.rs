@@ -4,11 +4,11 @@
 //! smallest fault sets that could undo it are therefore its voters, and the holders of each block. A round kills such
 //! a set and restarts one member, whose disk alone must then preserve the write.
 
-use super::chaos::Chaos;
+use super::injector::FaultInjector;
 use crate::report::{Fault, Loss};
 use crate::scenario::Scenario;
-use crate::target::{Deed, Target};
-use crate::workload::{OPERATION, pattern};
+use crate::target::{Action, Target};
+use crate::workload::{OPERATION_TIMEOUT, pattern};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, Ino};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +30,12 @@ fn numbers(nodes: &BTreeSet<usize>) -> String {
     Vec::from_iter(nodes.iter().map(|at| (at + 1).to_string())).join(", ")
 }
 
-impl Chaos {
+impl FaultInjector {
     /// Runs rounds that alternate between votes and replicas, and returns the writes that were lost.
     pub(super) async fn follow_lineage(
         &mut self,
         rounds: u32,
-        tell: &mut impl FnMut(&str),
+        progress: &mut impl FnMut(&str),
     ) -> Result<Vec<Loss>> {
         let mut losses = Vec::new();
         let kinds = if self.target.datanodes() > 0 { 2 } else { 1 };
@@ -43,10 +43,10 @@ impl Chaos {
             self.wait_healthy().await?;
             let (name, turn) = (format!("traced.{}", round + 1), round / kinds);
             let (fault, lost) = match round % kinds {
-                0 => self.cut_votes(name, turn).await?,
-                _ => self.cut_replicas(name, turn).await?,
+                0 => self.kill_voters(name, turn).await?,
+                _ => self.kill_replicas(name, turn).await?,
             };
-            tell(&format!("{}/{rounds}: {}", round + 1, fault.what));
+            progress(&format!("{}/{rounds}: {}", round + 1, fault.what));
             losses.extend(lost.map(|why| Loss {
                 what: format!("the write of round {}", round + 1),
                 why,
@@ -58,14 +58,14 @@ impl Chaos {
     }
 
     /// Leaves a write with a bare quorum of votes, kills those voters, and forms a quorum with only one of them.
-    async fn cut_votes(&mut self, name: String, turn: usize) -> Result<(Fault, Option<String>)> {
+    async fn kill_voters(&mut self, name: String, turn: usize) -> Result<(Fault, Option<String>)> {
         let (count, leader) = (self.target.namenodes(), self.leader().await?);
         let absent: BTreeSet<usize> = (1..=(count - 1) / 2)
             .map(|step| (leader + step) % count)
             .collect();
         absent
             .iter()
-            .try_for_each(|at| self.target.namenode(*at, Deed::Kill))?;
+            .try_for_each(|at| self.target.namenode(*at, Action::Kill))?;
         let write = self.write(name).await?;
         let slot = self.identity(self.leader().await?).await?.slot;
         let mut voters = BTreeSet::new();
@@ -99,7 +99,7 @@ impl Chaos {
         let from_ns = self.shared.now();
         voters
             .iter()
-            .try_for_each(|at| self.target.namenode(*at, Deed::Kill))?;
+            .try_for_each(|at| self.target.namenode(*at, Action::Kill))?;
         let done_ns = self.shared.now();
         // With an even number of NameNodes, every quorum has two of the voters.
         let others = voters.iter().filter(|at| **at != survivor);
@@ -134,7 +134,11 @@ impl Chaos {
     }
 
     /// Kills the holders of the block with the fewest replicas, and restarts only one of them.
-    async fn cut_replicas(&mut self, name: String, turn: usize) -> Result<(Fault, Option<String>)> {
+    async fn kill_replicas(
+        &mut self,
+        name: String,
+        turn: usize,
+    ) -> Result<(Fault, Option<String>)> {
         let write = self.write(name).await?;
         let Target::Own(cluster) = &self.target else {
             bail!("the lineage drill must start its own cluster");
@@ -174,14 +178,14 @@ impl Chaos {
         let from_ns = self.shared.now();
         holders
             .iter()
-            .try_for_each(|at| self.target.datanode(*at, Deed::Kill))?;
+            .try_for_each(|at| self.target.datanode(*at, Action::Kill))?;
         let done_ns = self.shared.now();
-        self.target.datanode(survivor, Deed::Start)?;
+        self.target.datanode(survivor, Action::Start)?;
         let lost = self.verify(&write).await;
         holders
             .iter()
             .filter(|at| **at != survivor)
-            .try_for_each(|at| self.target.datanode(*at, Deed::Start))?;
+            .try_for_each(|at| self.target.datanode(*at, Action::Start))?;
         let what = format!(
             "DataNodes {} held block {block}; killed them all, and read {} after restarting only {}",
             numbers(&holders),
@@ -202,7 +206,7 @@ impl Chaos {
 
     fn config(&self, addrs: Vec<String>) -> Config {
         Config {
-            deadline: OPERATION,
+            deadline: OPERATION_TIMEOUT,
             ..Config::new(addrs, "drill")
         }
     }

@@ -1,12 +1,12 @@
 //! A partition loses its majority under load. The drill's usual clients work in the root partition and must not notice.
 //! Further clients work in the partition, and must lose nothing.
 
-use super::chaos::Chaos;
 use super::checks::{broken, gather};
+use super::injector::FaultInjector;
 use crate::report::{Fault, Loss};
 use crate::scenario::Scenario;
 use crate::settings::Settings;
-use crate::workload::{Habit, Shared, work};
+use crate::workload::{OpMix, Shared, work};
 use anyhow::{Context, Result};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use std::sync::Arc;
@@ -57,12 +57,12 @@ async fn probe(client: &Client, round: u32) -> Result<()> {
     Ok(())
 }
 
-impl Chaos {
+impl FaultInjector {
     pub(super) async fn kill_partition(
         &mut self,
         settings: &Settings,
         rounds: u32,
-        tell: &mut impl FnMut(&str),
+        progress: &mut impl FnMut(&str),
     ) -> Result<Vec<Loss>> {
         let (io, addrs) = (self.shared.io.clone(), self.target.addrs());
         self.cluster()?.add_partition(&format!("/{NAME}"))?;
@@ -81,15 +81,15 @@ impl Chaos {
             self.shared.data,
             top,
         ));
-        let habit = |number| {
+        let mix = |number| {
             if number == 0 {
-                Habit::Reads
+                OpMix::Reads
             } else {
-                Habit::Changes
+                OpMix::Changes
             }
         };
         let start =
-            |number| boomfs_io::spawn(work(inside.clone(), addrs.clone(), number, habit(number)));
+            |number| boomfs_io::spawn(work(inside.clone(), addrs.clone(), number, mix(number)));
         let mut clients = Clients((0..=settings.clients).map(start).collect());
         let mut losses = Vec::new();
         for round in 1..=rounds {
@@ -107,7 +107,7 @@ impl Chaos {
             io.sleep(OUTAGE).await;
             self.cluster()?.restart_partition()?;
             let what = format!("killed {killed} NameNode(s) of /{NAME}");
-            tell(&format!("round {round}: {what}"));
+            progress(&format!("round {round}: {what}"));
             let (scenario, to_ns) = (Scenario::KillMajority, self.shared.now());
             self.faults.push(Fault {
                 scenario,
@@ -122,7 +122,7 @@ impl Chaos {
         let (directories, unread) = gather(&inside, &addrs, std::mem::take(&mut clients.0)).await?;
         let operations: usize = directories.values().map(Vec::len).sum();
         let files = inside.files.load(Ordering::Relaxed);
-        tell(&format!(
+        progress(&format!(
             "checking {operations} operations and {files} files in /{NAME}"
         ));
         losses.extend(unread.into_iter().chain(broken(&directories)));

@@ -1,11 +1,11 @@
 //! A rolling upgrade under load: to a new binary, back, forward again, and `boomfs upgrade finish`.
 
-use super::chaos::Chaos;
+use super::injector::FaultInjector;
 use crate::cluster::Cluster;
 use crate::report::Fault;
 use crate::scenario::Scenario;
 use crate::settings::Settings;
-use crate::target::{Deed, Target};
+use crate::target::{Action, Target};
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -59,13 +59,13 @@ struct Pass<'a> {
     before: &'a Behavior,
 }
 
-impl Chaos {
+impl FaultInjector {
     /// Upgrades from the binary `old`, which the cluster runs.
     pub(super) async fn upgrade(
         &mut self,
         old: &Path,
         upgrade: &Upgrade,
-        tell: &mut impl FnMut(&str),
+        progress: &mut impl FnMut(&str),
     ) -> Result<()> {
         self.wait_healthy().await?;
         let before = &self.behavior(upgrade)?;
@@ -76,15 +76,17 @@ impl Chaos {
             before,
         };
         let (forward, back) = (pass("upgraded", &upgrade.binary), pass("rolled back", old));
-        self.roll_namenodes(&forward, Deed::Stop, tell).await?;
-        self.roll_datanodes(&forward, tell).await?;
-        self.roll_datanodes(&back, tell).await?;
+        self.roll_namenodes(&forward, Action::Stop, progress)
+            .await?;
+        self.roll_datanodes(&forward, progress).await?;
+        self.roll_datanodes(&back, progress).await?;
         // A killed follower leaves the new release's log to the old one, and the stopped leader its checkpoint.
-        self.roll_namenodes(&back, Deed::Kill, tell).await?;
-        self.roll_namenodes(&forward, Deed::Stop, tell).await?;
-        self.roll_datanodes(&forward, tell).await?;
-        if self.finish(&forward, tell).await? {
-            self.try_old_binary(old, tell).await?;
+        self.roll_namenodes(&back, Action::Kill, progress).await?;
+        self.roll_namenodes(&forward, Action::Stop, progress)
+            .await?;
+        self.roll_datanodes(&forward, progress).await?;
+        if self.finish(&forward, progress).await? {
+            self.try_old_binary(old, progress).await?;
         }
         Ok(())
     }
@@ -149,28 +151,28 @@ impl Chaos {
     }
 
     /// Ends a NameNode, the leader always by SIGTERM, and returns the scenario that the report shows for it.
-    async fn end_namenode(&mut self, at: usize, follower: Deed) -> Result<Scenario> {
-        let (deed, scenario) = match self.leader().await? == at {
-            true => (Deed::Stop, Scenario::StopLeader),
+    async fn end_namenode(&mut self, at: usize, follower: Action) -> Result<Scenario> {
+        let (action, scenario) = match self.leader().await? == at {
+            true => (Action::Stop, Scenario::StopLeader),
             false => (follower, Scenario::KillFollower),
         };
-        self.target.namenode(at, deed).map(|()| scenario)
+        self.target.namenode(at, action).map(|()| scenario)
     }
 
     async fn roll_namenodes(
         &mut self,
         pass: &Pass<'_>,
-        follower: Deed,
-        tell: &mut impl FnMut(&str),
+        follower: Action,
+        progress: &mut impl FnMut(&str),
     ) -> Result<()> {
         let mut left = self.leader_last().await?.into_iter();
         while let Some(at) = left.next() {
             let from_ns = self.shared.now();
             let scenario = self.end_namenode(at, follower).await?;
             self.cluster()?.install_on_namenode(at, pass.binary)?;
-            self.target.namenode(at, Deed::Start)?;
+            self.target.namenode(at, Action::Start)?;
             let what = format!("{} NameNode {}", pass.verb, at + 1);
-            tell(&what);
+            progress(&what);
             self.record(scenario, from_ns, what.clone()).await?;
             if left.len() == 1 {
                 self.check_finish_is_refused()?;
@@ -180,19 +182,23 @@ impl Chaos {
         Ok(())
     }
 
-    async fn roll_datanodes(&mut self, pass: &Pass<'_>, tell: &mut impl FnMut(&str)) -> Result<()> {
+    async fn roll_datanodes(
+        &mut self,
+        pass: &Pass<'_>,
+        progress: &mut impl FnMut(&str),
+    ) -> Result<()> {
         for at in 0..self.target.datanodes() {
             let from_ns = self.shared.now();
             self.cluster()?.restart_datanode_with(at, pass.binary)?;
             let what = format!("{} DataNode {}", pass.verb, at + 1);
-            tell(&what);
+            progress(&what);
             self.record(Scenario::KillDatanode, from_ns, what).await?;
         }
         Ok(())
     }
 
     /// Finishes the upgrade. Returns whether the new release has a new rule level.
-    async fn finish(&mut self, pass: &Pass<'_>, tell: &mut impl FnMut(&str)) -> Result<bool> {
+    async fn finish(&mut self, pass: &Pass<'_>, progress: &mut impl FnMut(&str)) -> Result<bool> {
         let reported = async || {
             let status = self.administer("status").ok();
             status.filter(|status| ["ready", "current"].contains(&status.state.as_str()))
@@ -207,7 +213,7 @@ impl Chaos {
             level == next,
             "rule level {level} is active instead of {next}"
         );
-        tell(&format!(
+        progress(&format!(
             "finished the upgrade from rule level {old_level} to {level}"
         ));
         if let (Some(old), Some(new)) = (old_output, output) {
@@ -215,7 +221,7 @@ impl Chaos {
                 *old != new,
                 "the probe still prints {old:?} after the upgrade"
             );
-            tell(&format!(
+            progress(&format!(
                 "the probe's output changed from {old:?} to {new:?}"
             ));
         }
@@ -223,19 +229,19 @@ impl Chaos {
     }
 
     /// Checks that no NameNode can be rolled back any more, and that each still starts with the new release.
-    async fn try_old_binary(&mut self, old: &Path, tell: &mut impl FnMut(&str)) -> Result<()> {
+    async fn try_old_binary(&mut self, old: &Path, progress: &mut impl FnMut(&str)) -> Result<()> {
         for at in self.leader_last().await? {
             let (from_ns, number) = (self.shared.now(), at + 1);
-            let scenario = self.end_namenode(at, Deed::Stop).await?;
+            let scenario = self.end_namenode(at, Action::Stop).await?;
             let refusal = self.cluster()?.refusal_by(at, old);
             let refusal = refusal.with_context(|| {
                 format!("the old release must refuse the data directory of NameNode {number}")
             })?;
-            self.target.namenode(at, Deed::Start)?;
+            self.target.namenode(at, Action::Start)?;
             let what = format!(
                 "the old release refused NameNode {number}'s directory and left it unchanged"
             );
-            tell(&format!("{what}: {refusal}"));
+            progress(&format!("{what}: {refusal}"));
             self.record(scenario, from_ns, what).await?;
         }
         Ok(())

@@ -2,14 +2,14 @@
 
 use super::run::{ADMIN, Run};
 use super::testbed::{NAMENODES, Node};
-use crate::look;
+use crate::identify;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Identity, NodeId};
 
 pub async fn identity(run: &Run<'_>, node: Node) -> Result<Identity> {
     let addr = run.testbed.addr(node);
     let ask = async || {
-        look::identity(&run.io, &addr)
+        identify::identity(&run.io, &addr)
             .await
             .context("it does not answer")
     };

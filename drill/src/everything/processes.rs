@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Processes {
     plan: Plan,
-    tell: Box<dyn Fn(&str)>,
+    progress: Box<dyn Fn(&str)>,
     /// The operations of the drill, and what each server wrote to stderr.
     log: File,
     started: Instant,
@@ -85,7 +85,7 @@ fn wait_stopped(pid: u32) -> Result<()> {
 }
 
 impl Processes {
-    pub fn new(plan: &Plan, tell: Box<dyn Fn(&str)>) -> Result<Processes> {
+    pub fn new(plan: &Plan, progress: Box<dyn Fn(&str)>) -> Result<Processes> {
         let namenodes =
             |partition| (0..NAMENODES).map(move |slot| Node::NameNode { partition, slot });
         let nodes = PARTITIONS.into_iter().flat_map(namenodes);
@@ -93,7 +93,7 @@ impl Processes {
         let log = plan.folder.join("drill.log");
         Ok(Processes {
             plan: plan.clone(),
-            tell,
+            progress,
             log: File::create(&log).with_context(|| format!("cannot create {}", log.display()))?,
             started: Instant::now(),
             running: RefCell::default(),
@@ -163,7 +163,7 @@ impl Testbed for Processes {
     }
 
     fn tell(&self, line: &str) {
-        (self.tell)(line);
+        (self.progress)(line);
         self.log(line);
     }
 
