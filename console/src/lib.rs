@@ -1,4 +1,4 @@
-//! The web console and the Prometheus endpoint (docs/MONITORING.md).
+//! The web console and the Prometheus endpoint (docs/MONITORING.md). This crate is internal and has no supported API.
 //!
 //! **Invariant:** the console is an ordinary client of the cluster. It only runs queries, so it follows failovers, works
 //! on followers and cannot change the filesystem.
@@ -11,21 +11,26 @@
 mod assets;
 mod cluster;
 mod listener;
+#[doc(hidden)]
 pub mod metrics;
 mod queries;
 mod server;
 mod tls;
 mod token;
 
-pub use cluster::Cluster;
-pub use server::{Config, Server};
-pub use tls::Certificate;
+#[doc(hidden)]
+pub use {
+    cluster::Cluster,
+    server::{Config, Server},
+    tls::Certificate,
+};
 
 use std::path::{Path, PathBuf};
 
 /// Why the HTTP server cannot start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum Error {
     /// The address cannot be bound.
     #[error("cannot listen for HTTP on {addr}: {cause}; choose another HOST:PORT with --http")]
