@@ -18,8 +18,9 @@ pub mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use Observation as Said;
 pub use conn_id::ConnId;
-pub use error::Misfit;
+pub use error::{RulesMismatch, RulesMismatch as Misfit};
 pub use peer_events::PeerEvents;
 
 use overlog::ir::{Program, RelId, RelKind};
@@ -75,8 +76,8 @@ impl Inputs {
     /// Finds the events and checks their numbers of columns.
     ///
     /// # Errors
-    /// [`Misfit`] names what is missing.
-    pub fn find(program: &Program) -> Result<Inputs, Misfit> {
+    /// [`RulesMismatch`] names what is missing.
+    pub fn find(program: &Program) -> Result<Inputs, RulesMismatch> {
         // Compiled at startup, so that the first request does not wait for it.
         operations::Operations::get()?;
         Ok(Inputs {
@@ -107,7 +108,7 @@ impl Inputs {
 
 /// An event that the server observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum Observation {
     /// The value of a slot is known.
     Chosen,
     /// This NameNode became the active leader.
@@ -134,31 +135,31 @@ pub enum Said {
 
 /// The events that the server observes.
 #[derive(Clone, Debug)]
-pub struct Observed(Vec<(RelId, Said)>);
+pub struct Observed(Vec<(RelId, Observation)>);
 
 impl Observed {
     /// Finds them and checks their numbers of columns.
     ///
     /// # Errors
-    /// [`Misfit`] names what is missing.
-    pub fn find(program: &Program) -> Result<Observed, Misfit> {
+    /// [`RulesMismatch`] names what is missing.
+    pub fn find(program: &Program) -> Result<Observed, RulesMismatch> {
         let all = [
-            ("chosen", 2, Said::Chosen),
-            ("begins", 1, Said::Begins),
-            ("leads", 2, Said::Leads),
-            ("confirmed", 2, Said::Confirmed),
-            ("room", 1, Said::Room),
-            ("refuses", 1, Said::Refuses),
-            ("follows", 1, Said::Follows),
-            ("behind", 2, Said::Behind),
-            ("neighbours", 1, Said::Neighbours),
-            ("differs", 3, Said::Differs),
-            ("loses", 3, Said::Loses),
+            ("chosen", 2, Observation::Chosen),
+            ("begins", 1, Observation::Begins),
+            ("leads", 2, Observation::Leads),
+            ("confirmed", 2, Observation::Confirmed),
+            ("room", 1, Observation::Room),
+            ("refuses", 1, Observation::Refuses),
+            ("follows", 1, Observation::Follows),
+            ("behind", 2, Observation::Behind),
+            ("neighbours", 1, Observation::Neighbours),
+            ("differs", 3, Observation::Differs),
+            ("loses", 3, Observation::Loses),
         ];
-        let one = |(name, columns, said)| Ok((event(program, name, columns)?, said));
+        let one = |(name, columns, observation)| Ok((event(program, name, columns)?, observation));
         all.into_iter()
             .map(one)
-            .collect::<Result<_, Misfit>>()
+            .collect::<Result<_, RulesMismatch>>()
             .map(Observed)
     }
 
@@ -168,11 +169,11 @@ impl Observed {
     }
 
     /// The meaning of an observed event.
-    pub fn get(&self, rel: RelId) -> Option<Said> {
+    pub fn get(&self, rel: RelId) -> Option<Observation> {
         self.0
             .iter()
             .find(|(r, _)| *r == rel)
-            .map(|(_, said)| *said)
+            .map(|(_, observation)| *observation)
     }
 }
 
@@ -193,17 +194,19 @@ pub fn timers(program: &Program) -> Vec<(RelId, i64)> {
         .collect()
 }
 
-pub(crate) fn event(program: &Program, name: &str, columns: usize) -> Result<RelId, Misfit> {
+pub(crate) fn event(program: &Program, name: &str, columns: usize) -> Result<RelId, RulesMismatch> {
     let id = program
         .find(name)
-        .ok_or_else(|| Misfit(format!("event {name} is not declared")))?;
+        .ok_or_else(|| RulesMismatch(format!("event {name} is not declared")))?;
     let relation = program.relation(id);
     if !relation.is_event() {
-        return Err(Misfit(format!("{name} must be declared as an event")));
+        return Err(RulesMismatch(format!(
+            "{name} must be declared as an event"
+        )));
     }
     if relation.columns.len() != columns {
         let got = relation.columns.len();
-        return Err(Misfit(format!(
+        return Err(RulesMismatch(format!(
             "event {name} has {got} columns, but must have {columns}"
         )));
     }

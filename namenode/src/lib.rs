@@ -3,7 +3,7 @@
 pub mod codec;
 pub mod fsck;
 pub mod metrics;
-pub mod planted;
+pub mod mutant;
 pub mod policy;
 pub mod queries;
 pub mod rules;
@@ -12,6 +12,7 @@ pub mod store;
 pub mod trace;
 
 pub use metrics::Metrics;
+pub use mutant as planted;
 pub use server::{Config, Reads, Server, ServerError, check_new, format};
 pub use store::StoreError;
-pub use store::record::Founding;
+pub use store::record::{BootstrapSettings, Founding};

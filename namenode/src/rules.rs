@@ -1,6 +1,6 @@
 //! The built-in rules.
 
-use crate::planted::{Mistake, next_level, planted};
+use crate::mutant::{Mutant, active_mutant, next_level};
 use crate::store::record::supported_level;
 use overlog::api::RunError;
 use overlog::ast::{Item, Rule};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub use boomfs_rules::FILES;
 
-/// A rule file's text in this release, or in the next one if a test has planted it.
+/// A rule file's text in this release, or in the next one if a test simulates it.
 fn released(name: &str, text: &'static str) -> Cow<'static, str> {
     let Some(more) = next_level() else {
         return text.into();
@@ -30,9 +30,9 @@ fn released(name: &str, text: &'static str) -> Cow<'static, str> {
 
 /// A rule file's text, with the active mutant applied.
 fn changed(text: Cow<'static, str>) -> Cow<'static, str> {
-    match planted() {
-        Some(Mistake::Rule(from, to)) if text.contains(from) => text.replace(from, to).into(),
-        Some(Mistake::Rules(all)) => all
+    match active_mutant() {
+        Some(Mutant::Rule(from, to)) if text.contains(from) => text.replace(from, to).into(),
+        Some(Mutant::Rules(all)) => all
             .iter()
             .fold(text, |text, (from, to)| text.replace(from, to).into()),
         _ => text,
@@ -41,7 +41,7 @@ fn changed(text: Cow<'static, str>) -> Cow<'static, str> {
 
 /// Whether a rule mutant is active.
 pub(crate) fn are_changed() -> bool {
-    matches!(planted(), Some(Mistake::Rule(..) | Mistake::Rules(_)))
+    matches!(active_mutant(), Some(Mutant::Rule(..) | Mutant::Rules(_)))
 }
 
 /// The rule files as sources of the language.
@@ -109,7 +109,6 @@ mod tests {
         }
     }
 
-    /// What `boomfs olg fmt` makes of them is what they are.
     #[test]
     fn the_rules_are_laid_out_in_one_way() {
         for (name, text) in super::FILES {

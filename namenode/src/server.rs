@@ -11,6 +11,7 @@ mod accept;
 mod access;
 mod audit;
 mod backup;
+mod block_tokens;
 mod boot;
 mod bootstrap;
 mod checkpointer;
@@ -19,9 +20,9 @@ mod conn;
 mod context;
 mod engine;
 mod error;
-mod grants;
 mod inbox;
 mod levels;
+mod members;
 mod node;
 mod outbox;
 pub mod partition;
@@ -32,8 +33,7 @@ mod reader;
 pub mod recovery;
 mod replay;
 mod restore;
-mod roster;
-mod rulebook;
+mod rule_set;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -49,13 +49,13 @@ use boomfs_io::{Io, watch};
 use boomfs_wire::ClusterId;
 use engine::Stop;
 use error::SHORTAGE_PAUSE;
-use rulebook::Rulebook;
+use rule_set::RuleSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// How long connections may take to read their last messages when the NameNode stops.
-const GOODBYE: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How it ended; `None` while it runs.
 type Ended = Option<Result<(), Arc<ServerError>>>;
@@ -98,16 +98,16 @@ impl Server {
         config: Config,
         queries: QueryOptions,
     ) -> Result<Server, ServerError> {
-        let mut rulebook = Rulebook::own()?;
-        rulebook.queries = queries;
-        Server::start_with(io, config, rulebook).await
+        let mut rule_set = RuleSet::own()?;
+        rule_set.queries = queries;
+        Server::start_with(io, config, rule_set).await
     }
 
-    async fn start_with(io: Io, config: Config, rulebook: Rulebook) -> Result<Server, ServerError> {
+    async fn start_with(io: Io, config: Config, rule_set: RuleSet) -> Result<Server, ServerError> {
         let (stop, stopped) = watch::channel(Stop::Run);
         let (ready, is_ready) = oneshot::channel();
         let (end, ended) = watch::channel(None);
-        serve_apart(io, config, rulebook, stopped, ready, end)?;
+        spawn_thread(io, config, rule_set, stopped, ready, end)?;
         Server::wait(stop, is_ready, ended).await
     }
 
@@ -116,18 +116,18 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_local(io: Io, config: Config) -> Result<Server, ServerError> {
-        Server::start_local_with(io, config, Rulebook::own()?).await
+        Server::start_local_with(io, config, RuleSet::own()?).await
     }
 
     async fn start_local_with(
         io: Io,
         config: Config,
-        rulebook: Rulebook,
+        rule_set: RuleSet,
     ) -> Result<Server, ServerError> {
         let (stop, stopped) = watch::channel(Stop::Run);
         let (ready, is_ready) = oneshot::channel();
         let (end, ended) = watch::channel(None);
-        serve_here(io, config, rulebook, stopped, ready, end);
+        serve_here(io, config, rule_set, stopped, ready, end);
         Server::wait(stop, is_ready, ended).await
     }
 
@@ -225,10 +225,10 @@ impl Drop for Server {
     clippy::disallowed_methods,
     reason = "the engine has a thread of its own; in a simulated world serve_here takes its place"
 )]
-fn serve_apart(
+fn spawn_thread(
     io: Io,
     config: Config,
-    rulebook: Rulebook,
+    rule_set: RuleSet,
     stopped: watch::Receiver<Stop>,
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
@@ -248,7 +248,7 @@ fn serve_apart(
             }
         };
         let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, serve(io, config, rulebook, stopped, ready, end));
+        local.block_on(&runtime, serve(io, config, rule_set, stopped, ready, end));
         // Only orphaned connection tasks remain.
         drop(local);
         runtime.shutdown_background();
@@ -261,12 +261,12 @@ fn serve_apart(
 fn serve_here(
     io: Io,
     config: Config,
-    rulebook: Rulebook,
+    rule_set: RuleSet,
     stopped: watch::Receiver<Stop>,
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
 ) {
-    tokio::task::spawn_local(serve(io, config, rulebook, stopped, ready, end));
+    tokio::task::spawn_local(serve(io, config, rule_set, stopped, ready, end));
 }
 
 /// Whether to boot again after an error: a running NameNode does not exit over a resource shortage. Pauses first.
@@ -283,7 +283,7 @@ async fn retries_boot(io: &Io, error: &ServerError, stopped: &watch::Receiver<St
 async fn serve(
     io: Io,
     config: Config,
-    rulebook: Rulebook,
+    rule_set: RuleSet,
     mut stopped: watch::Receiver<Stop>,
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
@@ -300,7 +300,7 @@ async fn serve(
     let metrics = Arc::new(Metrics::default());
     let addr = listener.local_addr();
     let result = loop {
-        let booted = match boot::boot(&io, &config, &rulebook, &addr, &metrics).await {
+        let booted = match boot::boot(&io, &config, &rule_set, &addr, &metrics).await {
             Ok(booted) => booted,
             Err(e) => match ready.take() {
                 Some(ready) => {
@@ -345,9 +345,12 @@ async fn serve(
         let _ = following.await;
         context.outbox.close_all();
         // Give peers time to read their last messages.
-        let _ = context.io.timeout(GOODBYE, context.outbox.empty()).await;
+        let _ = context
+            .io
+            .timeout(DRAIN_TIMEOUT, context.outbox.empty())
+            .await;
         match result {
-            Ok(engine::Exit::Anew) => {}
+            Ok(engine::Exit::Reboot) => {}
             Ok(engine::Exit::Stopped) => break Ok(()),
             Err(e) if retries_boot(&io, &e, &stopped).await => {}
             Err(e) => break Err(e),

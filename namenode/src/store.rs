@@ -8,25 +8,26 @@
 //! local/<entry>.ckpt        local tables, the two newest
 //! ```
 //!
-//! [`Folder::make`] formats a directory. [`Folder::open`] verifies it without modifying it. [`Folder::start`] truncates
+//! [`DataDir::make`] formats a directory. [`DataDir::open`] verifies it without modifying it. [`DataDir::start`] truncates
 //! a torn tail and starts writing. `docs/FORMATS.md` specifies the records.
 
 pub mod backup;
 pub mod checkpoint;
 mod error;
+mod format;
 mod layout;
 pub mod log;
-mod make;
 pub mod record;
 pub mod segment;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
+pub use DataDir as Folder;
 pub use error::StoreError;
-pub(crate) use layout::Shared;
+pub use format::{FormatPurpose, FormatPurpose as Purpose};
+pub(crate) use layout::SharedDir;
 pub use layout::{Layout, Options, PARTITION};
-pub use make::Purpose;
 
 use crate::metrics::Metrics;
 use boomfs_io::{File, Io, LockGuard, Open};
@@ -41,7 +42,7 @@ const EIO: i32 = crate::codec::errno::EIO;
 
 /// A locked and verified data directory.
 #[derive(Debug)]
-pub struct Folder {
+pub struct DataDir {
     io: Io,
     layout: Layout,
     options: Options,
@@ -82,7 +83,7 @@ struct Tail {
 impl Tail {
     /// Makes the tail durable: truncates a torn write and rewrites the last group. A sync alone is not enough, because
     /// an earlier failed sync may have left unwritten pages marked clean.
-    async fn secure(&self, io: &Io, dir: &Path) -> Result<File, StoreError> {
+    async fn make_durable(&self, io: &Io, dir: &Path) -> Result<File, StoreError> {
         let path = &self.path;
         let file = io
             .open(path, Open::write_create())
@@ -107,7 +108,7 @@ impl Tail {
     }
 }
 
-impl Folder {
+impl DataDir {
     /// Locks a formatted directory and verifies every log record, without modifying it. Checkpoints listed in `damaged`
     /// are skipped in favor of older ones.
     ///
@@ -118,14 +119,14 @@ impl Folder {
         root: &Path,
         options: Options,
         damaged: &[Damaged],
-    ) -> Result<Folder, StoreError> {
+    ) -> Result<DataDir, StoreError> {
         let layout = Layout {
             root: root.to_owned(),
         };
         if !io.exists(&layout.identity()).await {
-            return Err(layout::unmade(io, &layout).await);
+            return Err(layout::unformatted_error(io, &layout).await);
         }
-        let lock = layout.hold(io).await?;
+        let lock = layout.acquire_lock(io).await?;
         let identity = layout.read_identity(io).await?;
         let newest = async |part: Part| {
             let mut all = numbered(io, &layout.checkpoints(part), "ckpt").await?;
@@ -141,7 +142,7 @@ impl Folder {
             options.rules,
         )
         .await?;
-        Ok(Folder {
+        Ok(DataDir {
             io: io.clone(),
             layout,
             options,
@@ -206,7 +207,7 @@ impl Folder {
         metrics: Arc<Metrics>,
         on_durable: log::OnDurable,
     ) -> Result<Store, StoreError> {
-        let Folder {
+        let DataDir {
             io,
             layout,
             options,
@@ -231,7 +232,7 @@ impl Folder {
                 aside.display()
             );
         }
-        for dir in layout.folders() {
+        for dir in layout.subdirectories() {
             for item in io
                 .read_dir(&dir)
                 .await
@@ -246,7 +247,7 @@ impl Folder {
             }
         }
         layout.raise_format(&io, BASE_FORMAT).await?;
-        let file = tail.secure(&io, &layout.log()).await?;
+        let file = tail.make_durable(&io, &layout.log()).await?;
         let len = file
             .len()
             .await
@@ -259,7 +260,7 @@ impl Folder {
             next,
             applied: applied.max(checkpoint.unwrap_or(0)),
         };
-        let shared = Shared {
+        let shared = SharedDir {
             io,
             layout,
             options,
@@ -282,7 +283,7 @@ impl Folder {
 pub struct Store {
     /// The log.
     pub log: log::Log,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedDir>,
     /// Slot of the newest checkpoint, 0 if there is none.
     pub last_checkpoint: u64,
     _lock: LockGuard,
@@ -304,7 +305,7 @@ impl Store {
         checkpoint::Writer::new(self.shared.clone(), part, slot, tables)
     }
 
-    pub(crate) fn shared(&self) -> Arc<Shared> {
+    pub(crate) fn shared(&self) -> Arc<SharedDir> {
         self.shared.clone()
     }
 }

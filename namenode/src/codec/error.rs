@@ -3,7 +3,7 @@
 /// The rules lack a declaration that the server needs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the rules are incompatible with this NameNode: {0}")]
-pub struct Misfit(pub String);
+pub struct RulesMismatch(pub String);
 
 /// A row from the rules does not have the expected shape.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

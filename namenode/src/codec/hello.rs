@@ -1,5 +1,7 @@
 //! Converts handshake messages to events.
 
+pub use self::{Enrollment as Newcomer, enrollment as newcomer};
+
 use super::conn_id::ConnId;
 use super::errno;
 use super::packer::{Packer, bounded};
@@ -100,7 +102,7 @@ pub fn observer(conn: ConnId, badge: u64) -> Result<Row, Failure> {
 
 /// A certificate request.
 #[derive(Clone, Copy, Debug)]
-pub struct Newcomer<'a> {
+pub struct Enrollment<'a> {
     /// The principal of the requester's current certificate, if any.
     pub shown: Option<&'a Badge>,
     /// The join token.
@@ -115,7 +117,7 @@ pub struct Newcomer<'a> {
 ///
 /// # Errors
 /// The requested ID or role is invalid.
-pub fn newcomer(arrival: u64, conn: ConnId, hello: Newcomer<'_>) -> Result<Row, Failure> {
+pub fn enrollment(arrival: u64, conn: ConnId, hello: Enrollment<'_>) -> Result<Row, Failure> {
     check_number(hello.wanted.number)?;
     if hello.wanted.part.len() > MAX_NAME {
         let why = "invalid role: the name must be at most 255 bytes long";

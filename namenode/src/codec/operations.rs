@@ -2,7 +2,7 @@
 
 use super::encode::{Encoder, InodeMap, word};
 use super::errno;
-use super::error::Misfit;
+use super::error::RulesMismatch;
 use super::packer::{Packer, out_of_range};
 use boomfs_wire::{Failure, Op, ReadOp};
 use overlog::ast::Item;
@@ -71,13 +71,13 @@ impl Operations {
     ///
     /// # Errors
     /// A declaration is malformed.
-    pub fn get() -> Result<&'static Operations, Misfit> {
-        static ALL: LazyLock<Result<Operations, Misfit>> = LazyLock::new(Operations::load);
-        ALL.as_ref().map_err(Misfit::clone)
+    pub fn get() -> Result<&'static Operations, RulesMismatch> {
+        static ALL: LazyLock<Result<Operations, RulesMismatch>> = LazyLock::new(Operations::load);
+        ALL.as_ref().map_err(RulesMismatch::clone)
     }
 
     /// Functions exist only inlined into rules, so this compiles one rule that calls each `declare_` function.
-    fn load() -> Result<Operations, Misfit> {
+    fn load() -> Result<Operations, RulesMismatch> {
         let (mut records, mut functions) = (HashMap::new(), Vec::new());
         let files = crate::rules::FILES.iter();
         for item in files.flat_map(|(_, text)| overlog::parser::parse(0, text).items) {
@@ -104,7 +104,7 @@ impl Operations {
         let mut sources = crate::rules::definitions();
         sources.add("declared.olg", text);
         let (program, _) = compile("declared.olg", &sources, &[], CompileOptions::default())
-            .map_err(|errors| Misfit(errors.to_string()))?;
+            .map_err(|errors| RulesMismatch(errors.to_string()))?;
         let mut declarations = HashMap::new();
         for rule in &program.rules {
             let Some(name) = rule.name.strip_prefix("declare_") else {
@@ -112,7 +112,8 @@ impl Operations {
             };
             let fields = records.get(&format!("{name}_args")).into_iter().flatten();
             let fields = fields.map(|f| (word(&f.name.text), f.ty)).collect();
-            let malformed = || Misfit(format!("{} must be operation(..) with {{ .. }}", rule.name));
+            let malformed =
+                || RulesMismatch(format!("{} must be operation(..) with {{ .. }}", rule.name));
             let declaration = Declaration::new(rule, fields).ok_or_else(malformed)?;
             declarations.insert(name.to_owned(), declaration);
         }

@@ -5,7 +5,7 @@ pub use super::error::BadRow;
 use super::conn_id::ConnId;
 use super::decode::{from_fields, split};
 use super::encode::InodeMap;
-use super::error::Misfit;
+use super::error::RulesMismatch;
 use super::operations::internal;
 use super::{errno, event};
 use boomfs_wire::{
@@ -60,8 +60,8 @@ impl Outputs {
     /// Finds the messages and checks their numbers of columns.
     ///
     /// # Errors
-    /// [`Misfit`] names what is missing.
-    pub fn find(program: &Program) -> Result<Outputs, Misfit> {
+    /// [`RulesMismatch`] names what is missing.
+    pub fn find(program: &Program) -> Result<Outputs, RulesMismatch> {
         let all = [
             ("reply", 4, Sent::Reply),
             ("read_reply", 4, Sent::ReadReply),
@@ -87,7 +87,7 @@ impl Outputs {
         all.into_iter()
             .map(one)
             .chain(optional.into_iter().map(one).filter(Result::is_ok))
-            .collect::<Result<_, Misfit>>()
+            .collect::<Result<_, RulesMismatch>>()
             .map(Outputs)
     }
 

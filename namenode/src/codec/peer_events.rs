@@ -1,6 +1,6 @@
 //! The events that NameNodes send to each other. Releases number them differently, so they are matched by name.
 
-use super::error::Misfit;
+use super::error::RulesMismatch;
 use boomfs_wire::PeerEvent;
 use overlog::ir::{Program, RelId, Relation};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ impl PeerEvents {
     ///
     /// # Errors
     /// The rules declare none.
-    pub fn find(program: &Program) -> Result<PeerEvents, Misfit> {
+    pub fn find(program: &Program) -> Result<PeerEvents, RulesMismatch> {
         let all = (0..).zip(&program.relations);
         let all = all.filter(|(_, relation)| is_for_peers(relation));
         let all = Vec::from_iter(all.map(|(number, relation)| PeerEvent {
@@ -28,7 +28,9 @@ impl PeerEvents {
             columns: u32::try_from(relation.columns.len()).unwrap_or(u32::MAX),
         }));
         match all.is_empty() {
-            true => Err(Misfit("the Paxos messages are not declared".to_owned())),
+            true => Err(RulesMismatch(
+                "the Paxos messages are not declared".to_owned(),
+            )),
             false => Ok(PeerEvents(all)),
         }
     }
@@ -48,9 +50,12 @@ impl PeerEvents {
     ///
     /// # Errors
     /// An event has other columns in the peer's rules.
-    pub fn translate(&self, theirs: &[PeerEvent]) -> Result<BTreeMap<u32, Option<RelId>>, Misfit> {
+    pub fn translate(
+        &self,
+        theirs: &[PeerEvent],
+    ) -> Result<BTreeMap<u32, Option<RelId>>, RulesMismatch> {
         let one = |event: &PeerEvent| match self.0.iter().find(|own| own.name == event.name) {
-            Some(own) if own.columns != event.columns => Err(Misfit(format!(
+            Some(own) if own.columns != event.columns => Err(RulesMismatch(format!(
                 "event {} has {} columns, but must have {}",
                 event.name, event.columns, own.columns
             ))),

@@ -1,6 +1,7 @@
 //! Estimated request costs, in steps of the rules. They keep a run short, because other clients wait for it.
 
 pub use super::operations::MAX_RUN_STEPS as MOST;
+pub use of_read as of_question;
 
 use super::operations::Call;
 use boomfs_wire::{Op, ReadOp};
@@ -13,6 +14,6 @@ pub fn of_command(op: &Op) -> usize {
 
 /// The declared cost of a read request.
 #[must_use]
-pub fn of_question(op: &ReadOp) -> usize {
+pub fn of_read(op: &ReadOp) -> usize {
     Call::read(op, None).map_or(0, |call| call.cost())
 }

@@ -47,7 +47,7 @@ fn encoded(json: &str) -> String {
             let op = serde_json::from_str(json).expect(json);
             (
                 input::ask(CONN, -5, &caller(), &op),
-                steps::of_question(&op),
+                steps::of_read(&op),
                 r#"[@"c11", -5, 1000, 100, [4, 27], "#,
             )
         }
@@ -190,24 +190,23 @@ fn the_other_events() {
 fn nobody_gets_a_certificate_with_the_number_of_nobody() {
     let asks = |number| {
         let part = part::MOUNT.to_owned();
-        let new = hello::Newcomer {
+        let new = hello::Enrollment {
             shown: None,
             token: b"token",
             wanted: &Badge { part, number },
             key: b"key",
         };
-        hello::newcomer(1, CONN, new).map_err(|failure| failure.errno)
+        hello::enrollment(1, CONN, new).map_err(|failure| failure.errno)
     };
     assert_eq!(asks(0), Err(errno::EINVAL));
     assert!(asks(2).is_ok());
 }
 
-/// T9.
 #[test]
 fn what_may_take_long_leaves_less_room_in_a_run() {
     let locate = |length| {
         let (ino, offset) = (Ino(1), 0);
-        steps::of_question(&ReadOp::Locate {
+        steps::of_read(&ReadOp::Locate {
             ino,
             offset,
             length,
@@ -216,7 +215,7 @@ fn what_may_take_long_leaves_less_room_in_a_run() {
     // What clients ask for first: a run takes many of them.
     assert_eq!(locate(16 << 20), 16);
     assert_eq!(locate(u64::MAX), steps::MOST / 4);
-    let status = steps::of_question(&ReadOp::Status);
+    let status = steps::of_read(&ReadOp::Status);
     assert_eq!(status, steps::MOST);
     let punch = |from, to| {
         steps::of_command(&Op::Punch {
@@ -243,10 +242,10 @@ fn what_may_take_long_leaves_less_room_in_a_run() {
 #[test]
 fn other_namenodes_name_no_slot_or_round_at_the_end_of_numbers() {
     let program = crate::rules::program().unwrap();
-    let fits = |event: &str, said: Value| {
+    let fits = |event: &str, payload: Value| {
         let event = program.relation(program.find(event).unwrap());
         let mut row = vec![Value::addr("n1"); event.columns.len() - 1];
-        row.push(said);
+        row.push(payload);
         input::is_in_range(event, &Row::new(&row))
     };
     for (number, is_right) in [(1, true), (1 << 46, true), (i64::MAX - 1, false)] {

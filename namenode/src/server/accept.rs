@@ -2,8 +2,8 @@
 
 use super::conn::{Conn, Item};
 use super::context::{Context, now};
-use super::queue::{Queued, What};
-use super::reader::{Gone, HELLO_DEADLINE, Reader};
+use super::queue::{Payload, Queued};
+use super::reader::{Disconnect, HELLO_DEADLINE, Reader};
 use super::writer;
 use crate::codec::{ConnId, errno};
 use crate::metrics::Metrics;
@@ -15,16 +15,16 @@ use std::sync::atomic::Ordering;
 use tokio::sync::Semaphore;
 
 /// Maximum number of unauthenticated connections.
-const MAX_STRANGERS: usize = 1024;
+const MAX_UNAUTHENTICATED: usize = 1024;
 
 /// Maximum number of unauthenticated connections per IPv4 address or IPv6 network.
-const STRANGERS_EACH: usize = MAX_STRANGERS / 4;
+const MAX_UNAUTHENTICATED_PER_HOST: usize = MAX_UNAUTHENTICATED / 4;
 
 /// Accepts connections until it is dropped.
 pub async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
     // Random upper bits keep connection IDs distinct across NameNodes and restarts.
     let mut last = (context.io.random_u64() >> 32) << 32;
-    let strangers = Strangers::new(MAX_STRANGERS, STRANGERS_EACH);
+    let strangers = Strangers::new(MAX_UNAUTHENTICATED, MAX_UNAUTHENTICATED_PER_HOST);
     let places = Arc::new(Semaphore::new(context.config.max_connections));
     // One certificate may use at most a quarter of the connections.
     let known = Shares::new(context.config.max_connections / 4);
@@ -61,8 +61,8 @@ async fn serve(
     known: Shares<u64>,
     places: Arc<Semaphore>,
 ) {
-    let greeting = context.io.greet(stream, HELLO_DEADLINE);
-    let stream = match stranger.during(greeting).await.unwrap_or_else(Err) {
+    let handshake = context.io.greet(stream, HELLO_DEADLINE);
+    let stream = match stranger.during(handshake).await.unwrap_or_else(Err) {
         Ok(stream) => stream,
         Err(e) => {
             Metrics::add(&context.metrics.connections_refused, 1);
@@ -73,7 +73,7 @@ async fn serve(
     if *stream.met() == Met::InClear {
         let why = "this cluster requires a certificate; to obtain one, create a join token with `boomfs token` on a \
                    machine that has an administrator's certificate";
-        turn_away(&context, stream, stranger, errno::EACCES, why).await;
+        reject(&context, stream, stranger, errno::EACCES, why).await;
         return;
     }
     let is_other = |badge: &&Badge| badge.part != part::NAMENODE;
@@ -82,7 +82,7 @@ async fn serve(
     if matches!(share, Some(None)) {
         let why = "too many connections for this certificate: it may use at most a quarter of the NameNode's \
                    connection limit";
-        turn_away(&context, stream, stranger, errno::EMFILE, why).await;
+        reject(&context, stream, stranger, errno::EMFILE, why).await;
         return;
     }
     let met = stream.met().clone();
@@ -92,23 +92,23 @@ async fn serve(
         let most = context.config.max_connections;
         let why =
             format!("the NameNode has reached its limit of {most} connections; try again later");
-        turn_away(&context, stream, stranger, errno::EMFILE, &why).await;
+        reject(&context, stream, stranger, errno::EMFILE, &why).await;
         return;
     }
     let mut stranger = (met == Met::Stranger).then_some(stranger);
     // Certificate IDs have 63 bits. Unauthenticated peers can only request certificates, and share one queue.
-    let line = match &met {
+    let lane = match &met {
         Met::Known(badge) => badge.number,
         Met::Anybody => id.0 | 1 << 63,
         Met::Stranger | Met::InClear => 0,
     };
-    let line = context.queue.line(line);
+    let lane = context.queue.lane(lane);
     // NameNodes transfer whole checkpoints, so each of their connections has its own budget for unread output.
     let of_all = match badge {
-        Some(_) => line.unread.clone(),
+        Some(_) => lane.unread.clone(),
         None => Arc::default(),
     };
-    let conn = Arc::new(Conn::new(id, line.number, of_all));
+    let conn = Arc::new(Conn::new(id, lane.number, of_all));
     context.outbox.join(conn.clone());
     context
         .metrics
@@ -123,7 +123,7 @@ async fn serve(
         read,
         met,
         peer.clone(),
-        line.clone(),
+        lane.clone(),
     );
     let gone = match &mut stranger {
         Some(place) => {
@@ -133,18 +133,18 @@ async fn serve(
         None => reader.run().await,
     };
     // Deliver the complete messages that preceded any error.
-    let _ = reader.pass_on().await;
+    let _ = reader.submit_burst().await;
     match &gone {
         Ok(()) => {}
         Err(
-            e @ (Gone::Frame(FrameError::Io(_))
-            | Gone::Silent(_)
-            | Gone::Stopping
-            | Gone::NotLeader),
+            e @ (Disconnect::Frame(FrameError::Io(_))
+            | Disconnect::Silent(_)
+            | Disconnect::Stopping
+            | Disconnect::NotLeader),
         ) => {
             tracing::debug!("connection {} from {peer} ended: {e}", conn.id);
         }
-        Err(e @ Gone::Refused(_)) => {
+        Err(e @ Disconnect::Refused(_)) => {
             Metrics::add(&context.metrics.connections_refused, 1);
             tracing::warn!("connection {} from {peer} refused: {e}", conn.id);
         }
@@ -154,19 +154,19 @@ async fn serve(
         }
     }
     match gone {
-        Err(Gone::Refused(failure)) => {
+        Err(Disconnect::Refused(failure)) => {
             conn.push(Item::message(FromNameNode::Refused { failure }));
         }
-        Err(Gone::NotLeader) => conn.push(context.not_leader()),
+        Err(Disconnect::NotLeader) => conn.push(context.not_leader()),
         _ => {}
     }
     let _ = context
         .queue
         .put(vec![Queued {
             conn: conn.id,
-            line: line.number,
-            what: What::Closed,
-            came_ns: now(&context.io).mono_ns,
+            lane: lane.number,
+            payload: Payload::Closed,
+            arrived_ns: now(&context.io).mono_ns,
             room: None,
         }])
         .await;
@@ -183,13 +183,13 @@ async fn serve(
 }
 
 /// Rejects a connection and sends the reason.
-async fn turn_away(context: &Context, stream: Stream, mut place: Place, number: i32, why: &str) {
+async fn reject(context: &Context, stream: Stream, mut place: Place, number: i32, why: &str) {
     Metrics::add(&context.metrics.connections_refused, 1);
     let failure = errno::failure(number, why);
     let Ok(bytes) = encode_message(&FromNameNode::Refused { failure }, 0) else {
         return;
     };
     // Best effort: the peer may not be reading.
-    let said = context.io.timeout(HELLO_DEADLINE, stream.say_last(&bytes));
-    let _ = place.during(said).await;
+    let send = context.io.timeout(HELLO_DEADLINE, stream.say_last(&bytes));
+    let _ = place.during(send).await;
 }

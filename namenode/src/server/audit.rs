@@ -1,6 +1,6 @@
 //! The audit log: one line of JSON for each command, whether it succeeded or failed.
 
-use super::conn::Newcomer;
+use super::conn::Enrollment;
 use crate::codec::json::Unpacked;
 use crate::codec::operations::Call;
 use crate::codec::{ConnId, errno};
@@ -17,32 +17,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 /// Limits on lines waiting to be written. Further lines are dropped with a warning.
-const WAITING: usize = 65_536;
-const WAITING_BYTES: usize = 64 << 20;
+const MAX_QUEUED: usize = 65_536;
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// The approximate size of one write, in bytes.
-const MOST_AT_ONCE: usize = 1 << 20;
+const WRITE_BYTES: usize = 1 << 20;
 
 /// The most unanswered commands tracked per connection.
-const MOST_ASKED: usize = 4_096;
+const MAX_PENDING: usize = 4_096;
 
 /// The approximate memory limit for all unanswered commands, in bytes.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 
 /// The most lines per minute for rejected unauthenticated peers.
-const STRANGERS: u64 = 60;
+const MAX_REJECTIONS: u64 = 60;
 
 /// Longer paths are cut to their last this many bytes.
-const MOST_OF_PATH: usize = 4_096;
+const MAX_PATH_BYTES: usize = 4_096;
 
 /// The keys of a base inode and of the path relative to it, which is made absolute.
-const PLACES: [(&str, &str); 2] = [("inode", "path"), ("to_inode", "to")];
+const PATH_KEYS: [(&str, &str); 2] = [("inode", "path"), ("to_inode", "to")];
 
 /// The client-chosen inode number of a new directory. The key is removed when the command runs.
-const MADE: &str = "made";
+const NEW_DIR_KEY: &str = "made";
 
 /// The approximate number of new directories whose paths are cached.
-const MOST_MADE: usize = 10_000;
+const MAX_NEW_DIRS: usize = 10_000;
 
 fn text(value: &Value) -> String {
     String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned()
@@ -60,9 +60,9 @@ fn refused(line: &mut Map<String, Json>, failure: &Failure) -> Json {
 }
 
 /// Shortens a long path to its end.
-fn end_of(mut path: String) -> String {
-    if path.len() > MOST_OF_PATH {
-        let from = path.len() - MOST_OF_PATH;
+fn path_suffix(mut path: String) -> String {
+    if path.len() > MAX_PATH_BYTES {
+        let from = path.len() - MAX_PATH_BYTES;
         let from = (from..).find(|at| path.is_char_boundary(*at));
         path.replace_range(..from.unwrap_or_default(), "...");
     }
@@ -71,7 +71,7 @@ fn end_of(mut path: String) -> String {
 
 /// The incomplete lines of unanswered commands, by connection and sequence number.
 #[derive(Debug, Default)]
-struct Asked {
+struct Pending {
     lines: HashMap<ConnId, BTreeMap<u64, Map<String, Json>>>,
     /// Their total [`weight`].
     bytes: usize,
@@ -83,7 +83,7 @@ fn weight(line: &Map<String, Json>) -> usize {
     1_024 + texts.map(str::len).sum::<usize>()
 }
 
-impl Asked {
+impl Pending {
     fn add(&mut self, conn: ConnId, seq: u64, line: Map<String, Json>) {
         self.bytes += weight(&line);
         let before = self.lines.entry(conn).or_default().insert(seq, line);
@@ -101,10 +101,10 @@ impl Asked {
     }
 
     /// If a limit is exceeded, evicts the oldest line of this connection or of the one with the most lines.
-    fn make_room(&mut self, conn: ConnId) -> Option<Map<String, Json>> {
-        let lines = if self.lines.get(&conn)?.len() > MOST_ASKED {
+    fn evict_oldest(&mut self, conn: ConnId) -> Option<Map<String, Json>> {
+        let lines = if self.lines.get(&conn)?.len() > MAX_PENDING {
             self.lines.get_mut(&conn)
-        } else if self.bytes > MOST_BYTES {
+        } else if self.bytes > MAX_BYTES {
             self.lines.values_mut().max_by_key(|lines| lines.len())
         } else {
             None
@@ -117,7 +117,7 @@ impl Asked {
 
 /// The number of rejected unauthenticated peers in the current minute.
 #[derive(Debug, Default)]
-struct Strangers {
+struct Rejections {
     minute: i64,
     refused: u64,
 }
@@ -125,10 +125,10 @@ struct Strangers {
 /// Tracks commands until they are answered, then logs them.
 #[derive(Debug)]
 pub struct Audit {
-    asked: Mutex<Asked>,
+    asked: Mutex<Pending>,
     /// The paths of new directories, for delegated commands inside them that arrive before the mkdir is applied.
     made: Mutex<HashMap<i64, String>>,
-    strangers: Mutex<Strangers>,
+    rejections: Mutex<Rejections>,
     lines: mpsc::Sender<String>,
     /// The bytes waiting to be written.
     waiting: Arc<AtomicUsize>,
@@ -137,7 +137,7 @@ pub struct Audit {
 impl Audit {
     /// Starts appending to a file. If the file is moved away, a new one is created.
     pub fn start(io: &Io, path: &Path) -> Audit {
-        let (lines, to_write) = mpsc::channel(WAITING);
+        let (lines, to_write) = mpsc::channel(MAX_QUEUED);
         let audit = Audit::new(lines);
         let waiting = Arc::clone(&audit.waiting);
         boomfs_io::spawn(write(io.clone(), path.to_path_buf(), to_write, waiting));
@@ -148,18 +148,18 @@ impl Audit {
         Audit {
             asked: Mutex::default(),
             made: Mutex::default(),
-            strangers: Mutex::default(),
+            rejections: Mutex::default(),
             lines,
             waiting: Arc::default(),
         }
     }
 
-    fn asked(&self) -> MutexGuard<'_, Asked> {
+    fn asked(&self) -> MutexGuard<'_, Pending> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts the line for a row of `request`. `call` supplies the operation's declared fields.
-    pub fn asks(
+    pub fn begin_command(
         &self,
         conn: ConnId,
         from: &str,
@@ -205,28 +205,28 @@ impl Audit {
         let mut asked = self.asked();
         asked.add(conn, seq, line);
         // A repeat of an acknowledged command is never answered, so its line must be evicted.
-        let oldest = asked.make_room(conn);
+        let oldest = asked.evict_oldest(conn);
         drop(asked);
         if let Some(line) = oldest {
-            self.say(line, json!("not told"), now_ns);
+            self.emit(line, json!("not told"), now_ns);
         }
     }
 
     /// The base inodes of the commands that are about to run.
-    pub fn starts(&self, commands: &[(ConnId, u64)]) -> BTreeSet<i64> {
+    pub fn base_inodes(&self, commands: &[(ConnId, u64)]) -> BTreeSet<i64> {
         let asked = self.asked();
         let lines = commands
             .iter()
             .filter_map(|(conn, seq)| asked.lines.get(conn)?.get(seq));
-        let inodes = lines.flat_map(|line| PLACES.map(|(inode, _)| line.get(inode)?.as_i64()));
+        let inodes = lines.flat_map(|line| PATH_KEYS.map(|(inode, _)| line.get(inode)?.as_i64()));
         inodes.flatten().filter(|inode| *inode > 0).collect()
     }
 
     /// Makes the commands' paths absolute, given the paths of their base inodes.
-    pub fn places(&self, commands: &[(ConnId, u64)], paths: HashMap<i64, String>) {
+    pub fn resolve_paths(&self, commands: &[(ConnId, u64)], paths: HashMap<i64, String>) {
         let mut asked = self.asked();
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if made.len() > MOST_MADE {
+        if made.len() > MAX_NEW_DIRS {
             made.clear();
         }
         for (conn, seq) in commands {
@@ -234,7 +234,7 @@ impl Audit {
             let Some(mut line) = asked.take(*conn, *seq) else {
                 continue;
             };
-            for (inode, path) in PLACES {
+            for (inode, path) in PATH_KEYS {
                 let above = line.get(inode).and_then(Json::as_i64);
                 let known = above.and_then(|inode| paths.get(&inode).or_else(|| made.get(&inode)));
                 if let Some(above) = known
@@ -245,10 +245,12 @@ impl Audit {
                     } else {
                         "/"
                     };
-                    *names = end_of(format!("{above}{slash}{names}"));
+                    *names = path_suffix(format!("{above}{slash}{names}"));
                 }
             }
-            if let (Some(inode), Some(Json::String(path))) = (line.remove(MADE), line.get("path")) {
+            if let (Some(inode), Some(Json::String(path))) =
+                (line.remove(NEW_DIR_KEY), line.get("path"))
+            {
                 let chosen = inode.as_i64().filter(|inode| *inode > 0);
                 made.extend(chosen.map(|inode| (inode, path.clone())));
             }
@@ -257,7 +259,13 @@ impl Audit {
     }
 
     /// Completes the line of an answered command.
-    pub fn answers(&self, conn: ConnId, seq: u64, result: &Result<Answer, Failure>, now_ns: i64) {
+    pub fn finish_command(
+        &self,
+        conn: ConnId,
+        seq: u64,
+        result: &Result<Answer, Failure>,
+        now_ns: i64,
+    ) {
         let asked = self.asked().take(conn, seq);
         // A repeated reply is already logged.
         let Some(mut line) = asked else { return };
@@ -265,11 +273,17 @@ impl Audit {
             Ok(_) => json!("ok"),
             Err(failure) => refused(&mut line, failure),
         };
-        self.say(line, result, now_ns);
+        self.emit(line, result, now_ns);
     }
 
     /// Logs the result of a certificate request. `shown` is the certificate that the peer presented.
-    pub fn admits(&self, new: &Newcomer, shown: Option<&Badge>, told: &FromNameNode, now_ns: i64) {
+    pub fn log_enrollment(
+        &self,
+        new: &Enrollment,
+        shown: Option<&Badge>,
+        told: &FromNameNode,
+        now_ns: i64,
+    ) {
         let mut line = Map::new();
         for (name, value) in [
             ("from", json!(new.from)),
@@ -283,18 +297,18 @@ impl Audit {
         let result = match told {
             FromNameNode::Admitted { .. } => json!("ok"),
             FromNameNode::Refused { failure } => {
-                if shown.is_none() && !self.counts_stranger(&mut line, now_ns) {
+                if shown.is_none() && !self.should_log_rejection(&mut line, now_ns) {
                     return;
                 }
                 refused(&mut line, failure)
             }
             _ => return,
         };
-        self.say(line, result, now_ns);
+        self.emit(line, result, now_ns);
     }
 
     /// Logs a request for a backup. `key`: it includes the CA's private key.
-    pub fn backs_up(
+    pub fn log_backup(
         &self,
         from: &str,
         badge: Option<&Badge>,
@@ -313,26 +327,26 @@ impl Audit {
             Ok(()) => json!("ok"),
             Err(failure) => refused(&mut line, failure),
         };
-        self.say(line, result, now_ns);
+        self.emit(line, result, now_ns);
     }
 
     /// Whether a rejected unauthenticated peer is logged. The rate is limited because anyone can connect. The first
     /// line of a minute has the number of omitted lines.
-    fn counts_stranger(&self, line: &mut Map<String, Json>, now_ns: i64) -> bool {
+    fn should_log_rejection(&self, line: &mut Map<String, Json>, now_ns: i64) -> bool {
         let minute = now_ns / 60_000_000_000;
-        let mut strangers = self
-            .strangers
+        let mut rejections = self
+            .rejections
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if strangers.minute != minute {
-            let left_out = strangers.refused.saturating_sub(STRANGERS);
+        if rejections.minute != minute {
+            let left_out = rejections.refused.saturating_sub(MAX_REJECTIONS);
             if left_out > 0 {
                 line.insert("left_out".to_owned(), json!(left_out));
             }
-            *strangers = Strangers { minute, refused: 0 };
+            *rejections = Rejections { minute, refused: 0 };
         }
-        strangers.refused += 1;
-        strangers.refused <= STRANGERS
+        rejections.refused += 1;
+        rejections.refused <= MAX_REJECTIONS
     }
 
     /// Logs the unanswered commands of a closed connection. They may or may not have been applied.
@@ -342,17 +356,17 @@ impl Audit {
         left.values().for_each(|line| asked.forget(Some(line)));
         drop(asked);
         for line in left.into_values() {
-            self.say(line, json!("not told"), now_ns);
+            self.emit(line, json!("not told"), now_ns);
         }
     }
 
-    fn say(&self, mut line: Map<String, Json>, result: Json, now_ns: i64) {
+    fn emit(&self, mut line: Map<String, Json>, result: Json, now_ns: i64) {
         line.insert("result".to_owned(), result);
         line.insert("at_ns".to_owned(), json!(now_ns));
         let line = Json::Object(line).to_string();
         let length = line.len();
         let waiting = self.waiting.fetch_add(length, Ordering::Relaxed);
-        if waiting > WAITING_BYTES || self.lines.try_send(line).is_err() {
+        if waiting > MAX_QUEUED_BYTES || self.lines.try_send(line).is_err() {
             self.waiting.fetch_sub(length, Ordering::Relaxed);
             tracing::warn!("dropped an audit log line: the write buffer is full");
         }
@@ -369,7 +383,7 @@ async fn write(
     while let Some(first) = lines.recv().await {
         let mut text = first + "\n";
         let mut count = 1;
-        while text.len() < MOST_AT_ONCE
+        while text.len() < WRITE_BYTES
             && let Ok(next) = lines.try_recv()
         {
             text += &next;
@@ -419,13 +433,13 @@ mod tests {
     use boomfs_wire::{Caller, NodeId, Op, part};
 
     fn audit() -> (Audit, mpsc::Receiver<String>) {
-        let (lines, said) = mpsc::channel(9);
-        (Audit::new(lines), said)
+        let (sender, lines) = mpsc::channel(9);
+        (Audit::new(sender), lines)
     }
 
     #[test]
     fn a_line_says_whom_it_is_about_and_no_secret() {
-        let (audit, mut said) = audit();
+        let (audit, mut lines) = audit();
         let conn = ConnId(1);
         let make_token = Op::MakeToken {
             digest: "secret".to_owned(),
@@ -448,9 +462,9 @@ mod tests {
             };
             let row = input::request(numbers, &Caller::default(), &op, None).unwrap();
             let call = Call::command(&op, None).unwrap();
-            audit.asks(conn, "a:1", None, &row, Some(&call), 4);
-            audit.answers(conn, 1, &Ok(Answer::Done), 5);
-            let line = said.try_recv().unwrap();
+            audit.begin_command(conn, "a:1", None, &row, Some(&call), 4);
+            audit.finish_command(conn, 1, &Ok(Answer::Done), 5);
+            let line = lines.try_recv().unwrap();
             assert!(!line.contains("secret"), "{line}");
             let line: Json = serde_json::from_str(&line).unwrap();
             assert_eq!(line[name], about);
@@ -459,9 +473,9 @@ mod tests {
 
     #[test]
     fn who_gets_a_certificate_is_noted_and_who_does_not() {
-        let (audit, mut said) = audit();
+        let (audit, mut lines) = audit();
         let part = part::MOUNT.to_owned();
-        let new = Newcomer {
+        let new = Enrollment {
             badge: Badge { part, number: 77 },
             key: Vec::new(),
             from: "a:1".to_owned(),
@@ -473,8 +487,8 @@ mod tests {
         let failure = errno::failure(errno::EACCES, "no such token");
         let refused = FromNameNode::Refused { failure };
         for (told, result) in [(admitted, "ok"), (refused, "EACCES")] {
-            audit.admits(&new, None, &told, 5);
-            let line: Json = serde_json::from_str(&said.try_recv().unwrap()).unwrap();
+            audit.log_enrollment(&new, None, &told, 5);
+            let line: Json = serde_json::from_str(&lines.try_recv().unwrap()).unwrap();
             let of = ["op", "from", "part", "result"].map(|name| line[name].as_str().unwrap());
             assert_eq!(of, ["admit", "a:1", "mount", result]);
             assert_eq!(line["number"], json!(77));
@@ -484,9 +498,9 @@ mod tests {
     /// A repeat of an acknowledged command is never answered.
     #[test]
     fn what_is_never_answered_takes_little_room() {
-        let (audit, mut said) = audit();
+        let (audit, mut lines) = audit();
         let conn = ConnId(1);
-        for seq in 1..=MOST_ASKED as u64 + 1 {
+        for seq in 1..=MAX_PENDING as u64 + 1 {
             let numbers = Numbers {
                 arrival: 1,
                 conn,
@@ -497,21 +511,21 @@ mod tests {
             let op = Op::Revoke { number: seq + 1 };
             let row = input::request(numbers, &Caller::default(), &op, None).unwrap();
             let call = Call::command(&op, None).unwrap();
-            audit.asks(conn, "a:1", None, &row, Some(&call), 4);
+            audit.begin_command(conn, "a:1", None, &row, Some(&call), 4);
         }
-        let line: Json = serde_json::from_str(&said.try_recv().unwrap()).unwrap();
+        let line: Json = serde_json::from_str(&lines.try_recv().unwrap()).unwrap();
         assert_eq!(
             (&line["number"], &line["result"]),
             (&json!(2), &json!("not told"))
         );
-        assert!(said.try_recv().is_err());
+        assert!(lines.try_recv().is_err());
     }
 
     #[test]
     fn strangers_do_not_fill_the_disk() {
-        let (lines, mut said) = mpsc::channel(WAITING);
-        let audit = Audit::new(lines);
-        let new = Newcomer {
+        let (sender, mut lines) = mpsc::channel(MAX_QUEUED);
+        let audit = Audit::new(sender);
+        let new = Enrollment {
             badge: Badge {
                 part: "x".to_owned(),
                 number: 7,
@@ -521,25 +535,25 @@ mod tests {
         };
         let failure = errno::failure(errno::EACCES, "no such token");
         let refused = FromNameNode::Refused { failure };
-        for _ in 0..STRANGERS + 5 {
-            audit.admits(&new, None, &refused, 1);
+        for _ in 0..MAX_REJECTIONS + 5 {
+            audit.log_enrollment(&new, None, &refused, 1);
         }
         let mut count = 0;
-        while said.try_recv().is_ok() {
+        while lines.try_recv().is_ok() {
             count += 1;
         }
-        assert_eq!(count, STRANGERS);
-        audit.admits(&new, None, &refused, 60_000_000_001);
-        let line: Json = serde_json::from_str(&said.try_recv().unwrap()).unwrap();
+        assert_eq!(count, MAX_REJECTIONS);
+        audit.log_enrollment(&new, None, &refused, 60_000_000_001);
+        let line: Json = serde_json::from_str(&lines.try_recv().unwrap()).unwrap();
         assert_eq!(line["left_out"], json!(5));
     }
 
     #[test]
     fn of_a_long_path_the_end_is_said() {
-        assert_eq!(end_of("/a/b".to_owned()), "/a/b");
-        let long = end_of(format!("/{}/end", "\u{e9}".repeat(MOST_OF_PATH)));
+        assert_eq!(path_suffix("/a/b".to_owned()), "/a/b");
+        let long = path_suffix(format!("/{}/end", "\u{e9}".repeat(MAX_PATH_BYTES)));
         assert!(
-            long.len() < MOST_OF_PATH + 4
+            long.len() < MAX_PATH_BYTES + 4
                 && long.starts_with("...\u{e9}")
                 && long.ends_with("/end")
         );

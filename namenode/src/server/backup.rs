@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 /// Rows per slice.
 const SLICE: usize = 1_000;
 /// Maximum number of queued slices.
-const WAITING: usize = 4;
+const MAX_QUEUED: usize = 4;
 
 /// The replicated tables at one moment.
 pub struct Tables {
@@ -63,7 +63,7 @@ impl Request {
     /// Takes the snapshot, and reads it in a task on the engine's thread that ends when the receiver is dropped.
     pub fn serve(self, rules: &Rules, slot: u64) {
         let mut tables = Tables::of(rules);
-        let (sender, slices) = mpsc::channel(WAITING);
+        let (sender, slices) = mpsc::channel(MAX_QUEUED);
         let _ = self.0.send(Source {
             slot,
             tables: tables.about.clone(),

@@ -1,29 +1,29 @@
 //! Startup: loads the checkpoints, replays the log and builds the engine.
 
 use super::audit::Audit;
+use super::block_tokens::BlockTokens;
 use super::config::Config;
 use super::context::{Context, Events, Role, now};
 use super::engine::Engine;
 use super::error::ServerError;
-use super::grants::Grants;
 use super::inbox::Inbox;
 use super::levels::Levels;
+use super::members::Members;
 use super::node::Rules;
 use super::outbox::Outbox;
 use super::partition;
-use super::peers::{self, Closed, Me, Peers};
+use super::peers::{self, Closed, LocalNode, Peers};
 use super::query::{FlushEvents, PolicyEvents, Queries};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
-use super::roster::Roster;
-use super::rulebook::Rulebook;
+use super::rule_set::RuleSet;
 use super::uplink::Uplink;
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;
-use crate::store::record::Founding;
-use crate::store::{Folder, Options, Purpose, StoreError};
+use crate::store::record::BootstrapSettings;
+use crate::store::{DataDir, FormatPurpose, Options, StoreError};
 use crate::trace::Trace;
 use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::trust::Authority;
@@ -61,41 +61,41 @@ pub struct Booted {
 pub async fn boot(
     io: &Io,
     config: &Config,
-    rulebook: &Rulebook,
+    rule_set: &RuleSet,
     listens: &str,
     metrics: &Arc<Metrics>,
 ) -> Result<Booted, ServerError> {
     let options = Options {
         segment_bytes: config.segment_bytes,
-        rules: rulebook.hash,
+        rules: rule_set.hash,
     };
-    if !config.join.is_empty() && !Folder::is_made(io, &config.data).await {
+    if !config.join.is_empty() && !DataDir::is_made(io, &config.data).await {
         let cluster = find_cluster(io, &config.join).await?;
-        Folder::make(io, &config.data, Purpose::Join(cluster), &options).await?;
+        DataDir::make(io, &config.data, FormatPurpose::Join(cluster), &options).await?;
     }
     let Loaded {
-        folder,
+        data_dir,
         mut rules,
         started,
         replayed_bytes,
-    } = load(io, config, rulebook, &options, metrics).await?;
+    } = load(io, config, rule_set, &options, metrics).await?;
     let level = rules.levels.active(&mut rules.node)?;
     let in_partition =
-        partition::first_input(io, &config.data, &rules.program, folder.identity.cluster).await?;
-    let checkpoint = folder.checkpoint.unwrap_or(0);
-    let applied = folder.applied.max(checkpoint);
+        partition::first_input(io, &config.data, &rules.program, data_dir.identity.cluster).await?;
+    let checkpoint = data_dir.checkpoint.unwrap_or(0);
+    let applied = data_dir.applied.max(checkpoint);
     // The checkpoint came from a peer, so the local log lacks the chosen values up to its slot.
-    let fetched = checkpoint > folder.applied;
-    let (identity, durable) = (folder.identity.clone(), folder.next - 1);
+    let fetched = checkpoint > data_dir.applied;
+    let (identity, durable) = (data_dir.identity.clone(), data_dir.next - 1);
     let addr = boomfs_io::address::advertised(&config.listen, config.advertise.as_deref(), listens);
-    let me = Me {
+    let me = LocalNode {
         cluster: identity.cluster,
         nonce: identity.nonce,
         addr: addr.clone(),
-        rules: rulebook.hash,
+        rules: rule_set.hash,
         events: rules.peer_events.all().to_vec(),
     };
-    let release = rules.levels.release(rulebook.hash);
+    let release = rules.levels.release(rule_set.hash);
     let (peers, inbox) = (
         Arc::new(Peers::new(io.clone(), me, metrics.clone())),
         Inbox::new(),
@@ -107,7 +107,7 @@ pub async fn boot(
         durable,
     ));
     let released = outbox.clone();
-    let store = folder
+    let store = data_dir
         .start(
             metrics.clone(),
             Arc::new(move |entry| released.release(entry)),
@@ -136,18 +136,18 @@ pub async fn boot(
         outbox,
         inbox,
         peers,
-        roster: Roster::default(),
+        member_list: Members::default(),
         uplink: Uplink::new(&rules.program),
-        folder: store.shared(),
-        grants: authority
+        data_dir: store.shared(),
+        block_tokens: authority
             .as_ref()
-            .map(|authority| Grants::new(authority, config.grant_period)),
+            .map(|authority| BlockTokens::new(authority, config.grant_period)),
         authority,
         audit: config.audit.as_deref().map(|path| Audit::start(io, path)),
         queue,
         config: config.clone(),
     });
-    let queries = Queries::new(io.clone(), rulebook.queries, &rules.program);
+    let queries = Queries::new(io.clone(), rule_set.queries, &rules.program);
     let mut engine = Engine::new(
         rules,
         store,
@@ -170,7 +170,7 @@ pub async fn boot(
         input::be(identity.nonce, identity.founding.is_some()),
     ));
     // Ignored if the cluster has already committed its settings.
-    let Founding {
+    let BootstrapSettings {
         replication,
         block_size,
     } = identity.founding.unwrap_or_default();
@@ -204,7 +204,7 @@ async fn read_authority(io: &Io, data: &Path) -> Result<Option<Authority>, Serve
 
 /// A data directory and the rules loaded with its state.
 pub(super) struct Loaded {
-    pub(super) folder: Folder,
+    pub(super) data_dir: DataDir,
     pub(super) rules: Rules,
     started: Output,
     replayed_bytes: u64,
@@ -214,21 +214,21 @@ pub(super) struct Loaded {
 pub(super) async fn load(
     io: &Io,
     config: &Config,
-    rulebook: &Rulebook,
+    rule_set: &RuleSet,
     options: &Options,
     metrics: &Arc<Metrics>,
 ) -> Result<Loaded, ServerError> {
     let mut damaged = Vec::new();
     let mut first = None;
     loop {
-        let mut folder = match Folder::open(io, &config.data, options.clone(), &damaged).await {
-            Ok(folder) => folder,
+        let mut data_dir = match DataDir::open(io, &config.data, options.clone(), &damaged).await {
+            Ok(data_dir) => data_dir,
             Err(e) => return Err(first.unwrap_or(e.into())),
         };
-        match load_from(io, rulebook, metrics, &mut folder).await {
+        match load_from(io, rule_set, metrics, &mut data_dir).await {
             Ok((rules, started, replayed_bytes)) => {
                 return Ok(Loaded {
-                    folder,
+                    data_dir,
                     rules,
                     started,
                     replayed_bytes,
@@ -236,7 +236,7 @@ pub(super) async fn load(
             }
             Err(e) => {
                 let spoilt = match &e {
-                    ServerError::Store(e) => folder.damaged(e),
+                    ServerError::Store(e) => data_dir.damaged(e),
                     _ => None,
                 };
                 let Some(spoilt) = spoilt else {
@@ -251,23 +251,23 @@ pub(super) async fn load(
 
 async fn load_from(
     io: &Io,
-    rulebook: &Rulebook,
+    rule_set: &RuleSet,
     metrics: &Arc<Metrics>,
-    folder: &mut Folder,
+    data_dir: &mut DataDir,
 ) -> Result<(Rules, Output, u64), ServerError> {
-    let mut rules = Rules::new(&rulebook.planned, folder.identity.nonce, metrics.clone())?;
-    if let Some(entries) = rulebook.queries.trace {
+    let mut rules = Rules::new(&rule_set.planned, data_dir.identity.nonce, metrics.clone())?;
+    if let Some(entries) = rule_set.queries.trace {
         rules.trace = Some(Trace::start(&mut rules.node, entries).map_err(ServerError::Rules)?);
     }
-    let digests = LoggedDigests::extract(&mut folder.entries, rulebook.hash);
-    let local = local_rows(&rules.program, folder).await?;
-    restore(&mut rules, folder).await?;
+    let digests = LoggedDigests::extract(&mut data_dir.entries, rule_set.hash);
+    let local = local_rows(&rules.program, data_dir).await?;
+    restore(&mut rules, data_dir).await?;
     for (rel, rows) in &local {
         restore_rows(&mut rules, *rel, rows.values().cloned().collect())?;
     }
     // Without a checkpoint, replay starts at the first slot from the program's initial facts.
-    let started = rules.start(folder.checkpoint.is_none(), now(io))?;
-    let replayed_bytes = replay(&mut rules, folder, &local, digests, io);
+    let started = rules.start(data_dir.checkpoint.is_none(), now(io))?;
+    let replayed_bytes = replay(&mut rules, data_dir, &local, digests, io);
     if replayed_bytes.is_err() {
         // A level that this release lacks explains the failure.
         rules.levels.active(&mut rules.node)?;
@@ -281,7 +281,7 @@ async fn find_cluster(io: &Io, hosts: &[String]) -> Result<ClusterId, ServerErro
     let mut trouble = BTreeMap::new();
     loop {
         for host in hosts {
-            match io.timeout(ASK_DEADLINE, ask_cluster(io, host)).await {
+            match io.timeout(ASK_DEADLINE, fetch_cluster_id(io, host)).await {
                 Ok(Ok(cluster)) => return check_release(io, host, cluster).await.map(|()| cluster),
                 Ok(Err(why)) => trouble.insert(host, why),
                 Err(e) => trouble.insert(host, e.to_string()),
@@ -298,7 +298,7 @@ async fn find_cluster(io: &Io, hosts: &[String]) -> Result<ClusterId, ServerErro
 
 /// Fails if the cluster refuses this release. Other errors do not matter, because each later handshake checks again.
 async fn check_release(io: &Io, host: &str, cluster: ClusterId) -> Result<(), ServerError> {
-    let me = Me {
+    let me = LocalNode {
         cluster,
         nonce: io.number().unwrap_or(0),
         addr: String::new(),
@@ -311,7 +311,7 @@ async fn check_release(io: &Io, host: &str, cluster: ClusterId) -> Result<(), Se
     }
 }
 
-async fn ask_cluster(io: &Io, host: &str) -> Result<ClusterId, String> {
+async fn fetch_cluster_id(io: &Io, host: &str) -> Result<ClusterId, String> {
     let mut stream = io
         .connect(host, part::NAMENODE, ASK_DEADLINE)
         .await

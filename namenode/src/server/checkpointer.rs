@@ -3,10 +3,10 @@
 use super::config::Config;
 use super::error::ServerError;
 use crate::metrics::Metrics;
-use crate::planted::{Mistake, makes};
+use crate::mutant::{Mutant, is_active};
 use crate::store::checkpoint::{Part, Writer};
 use crate::store::log::Log;
-use crate::store::{Shared as Folder, Store, StoreError};
+use crate::store::{SharedDir, Store, StoreError};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
 use overlog::node::{Node, Snapshot};
 use overlog::{Digest, Row};
@@ -23,10 +23,10 @@ const LARGEST_SLICE: usize = 64_000;
 const SCHEDULE_PART: u64 = 2;
 
 /// Maximum number of queued slices.
-const WAITING: usize = 4;
+const MAX_QUEUED: usize = 4;
 
 /// Minimum slots between checkpoints. A peer can lag this far without needing a checkpoint transfer.
-const LEAST_SLOTS: u64 = 1_000;
+const MIN_SLOTS: u64 = 1_000;
 
 /// The interval grows by one slot per this many rows, because each checkpoint writes all rows.
 const ROWS_OF_A_SLOT: u64 = 20;
@@ -52,7 +52,7 @@ impl Interval {
     /// The interval for a state of this size. A small state is saved more often, which shortens replay.
     fn for_rows(self, rows: u64) -> Interval {
         let grown = |n: u64| n.max(n.saturating_mul(rows) / ROWS_OF_AN_INTERVAL);
-        let slots = (rows / ROWS_OF_A_SLOT).max(LEAST_SLOTS);
+        let slots = (rows / ROWS_OF_A_SLOT).max(MIN_SLOTS);
         Interval {
             slots: slots.min(grown(self.slots)),
             bytes: grown(self.bytes),
@@ -178,14 +178,14 @@ impl Checkpointer {
         if self.running.as_ref().is_some_and(|r| r.task.is_finished()) {
             return self.end(interval).await;
         }
-        self.hand_over(interval, slot);
+        self.send_slice(interval, slot);
         Ok(None)
     }
 
     fn begin(&mut self, node: &Node, store: &Store, slot: u64) {
         let entry = store.log.appended();
-        let slot = slot + u64::from(makes(Mistake::CheckpointLacksLastSlot));
-        let (sender, pieces) = mpsc::channel(WAITING);
+        let slot = slot + u64::from(is_active(Mutant::CheckpointLacksLastSlot));
+        let (sender, pieces) = mpsc::channel(MAX_QUEUED);
         let (state, local) = self.about.split_at(self.replicated);
         let writers = [
             store.checkpoint(Part::State, slot, state.to_vec()),
@@ -212,7 +212,7 @@ impl Checkpointer {
     }
 
     /// Passes on one slice. A busy engine applies many slots between two steps, so the slices grow with the log.
-    fn hand_over(&mut self, interval: Interval, slot: u64) {
+    fn send_slice(&mut self, interval: Interval, slot: u64) {
         let logged = Interval {
             slots: slot.saturating_sub(self.since.0),
             bytes: self.log_bytes().saturating_sub(self.since.1),
@@ -235,7 +235,7 @@ impl Checkpointer {
         let slice = slice.map(|(rel, rows)| (number(&self.tables, rel), rows));
         match slice {
             Some(mut slice) => {
-                if makes(Mistake::CheckpointLacksRows) {
+                if is_active(Mutant::CheckpointLacksRows) {
                     slice.1.pop();
                 }
                 running.sent += slice.1.len() as u64;
@@ -259,7 +259,7 @@ impl Checkpointer {
         };
         self.has_failed = outcome.is_err();
         let e = match outcome {
-            Ok(kept) if makes(Mistake::TruncatesTooFar) => return Ok(Some(kept + 120)),
+            Ok(kept) if is_active(Mutant::TruncatesTooFar) => return Ok(Some(kept + 120)),
             Ok(kept) => return Ok(Some(kept)),
             Err(e) => e,
         };
@@ -334,7 +334,7 @@ async fn write(
     writers: [Writer; 2],
     replicated: usize,
     log: Log,
-    folder: Arc<Folder>,
+    data_dir: Arc<SharedDir>,
     mut pieces: mpsc::Receiver<(u32, Vec<Row>)>,
     digest: Digest,
 ) -> Result<u64, Arc<StoreError>> {
@@ -369,7 +369,7 @@ async fn write(
         digest.rows,
         digest.sum
     );
-    Ok(folder.prune().await?)
+    Ok(data_dir.prune().await?)
 }
 
 /// The tables that checkpoints hold: the replicated ones and the local ones.

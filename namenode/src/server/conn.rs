@@ -18,10 +18,10 @@ const SOFT_LIMIT: usize = 4 << 20;
 const HARD_LIMIT: usize = 64 << 20;
 
 /// Queued output bytes per certificate. Above it, a connection that exceeds [`SHARE`] is closed on its next message.
-const MOST_OF_ALL: usize = 256 << 20;
+const MAX_PER_CERTIFICATE: usize = 256 << 20;
 
 /// One connection's share when a certificate has its maximum number of connections.
-const SHARE: usize = MOST_OF_ALL / 1_024;
+const SHARE: usize = MAX_PER_CERTIFICATE / 1_024;
 
 /// Estimated bytes of a message without its rows.
 const MESSAGE_SIZE: usize = 64;
@@ -68,7 +68,7 @@ impl Item {
 
 /// The state of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Greeting {
+pub enum Handshake {
     /// Not answered yet.
     Waiting,
     /// A client with this session, or a DataNode with this id.
@@ -79,7 +79,7 @@ pub enum Greeting {
 
 /// A certificate request.
 #[derive(Debug)]
-pub struct Newcomer {
+pub struct Enrollment {
     /// The requested principal.
     pub badge: Badge,
     /// The public key to certify.
@@ -104,8 +104,8 @@ pub struct Conn {
     freed: Notify,
     /// Only the leader may serve this connection.
     needs_leader: AtomicBool,
-    greeting: watch::Sender<Greeting>,
-    newcomer: OnceLock<Newcomer>,
+    handshake: watch::Sender<Handshake>,
+    newcomer: OnceLock<Enrollment>,
     restriction: OnceLock<Restriction>,
 }
 
@@ -128,7 +128,7 @@ impl Conn {
             work: Notify::new(),
             freed: Notify::new(),
             needs_leader: AtomicBool::new(false),
-            greeting: watch::Sender::new(Greeting::Waiting),
+            handshake: watch::Sender::new(Handshake::Waiting),
             newcomer: OnceLock::new(),
             restriction: OnceLock::new(),
         }
@@ -145,13 +145,13 @@ impl Conn {
     }
 
     /// Records a certificate request.
-    pub fn set_newcomer(&self, newcomer: Newcomer) {
+    pub fn set_enrollment(&self, newcomer: Enrollment) {
         // Cannot fail: a connection has only one handshake.
         let _ = self.newcomer.set(newcomer);
     }
 
     /// The certificate request, if any.
-    pub fn newcomer(&self) -> Option<&Newcomer> {
+    pub fn enrollment(&self) -> Option<&Enrollment> {
         self.newcomer.get()
     }
 
@@ -192,7 +192,7 @@ impl Conn {
                 if is_refused {
                     out.items.push(Item::Close);
                 }
-                if out.bytes > HARD_LIMIT || (of_all > MOST_OF_ALL && out.bytes > SHARE) {
+                if out.bytes > HARD_LIMIT || (of_all > MAX_PER_CERTIFICATE && out.bytes > SHARE) {
                     out.items = vec![Item::Close];
                     out.closed = true;
                     out.slow = true;
@@ -208,29 +208,29 @@ impl Conn {
     }
 
     /// Whether the queued output is within the soft limit.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.out().bytes <= SOFT_LIMIT
     }
 
     /// Waits until the queued output is within the soft limit or the connection ends.
-    pub async fn room(&self) {
+    pub async fn wait_for_capacity(&self) {
         // The writer has a deadline for each write, so this ends.
-        while !self.has_room() && !self.has_ended() {
+        while !self.has_capacity() && !self.has_ended() {
             self.freed.notified().await;
         }
     }
 
     /// Watches the handshake state.
-    pub fn greeting(&self) -> watch::Receiver<Greeting> {
-        self.greeting.subscribe()
+    pub fn handshake(&self) -> watch::Receiver<Handshake> {
+        self.handshake.subscribe()
     }
 
     /// Completes the handshake with a session or DataNode ID.
     pub fn welcome(&self, id: u64) {
-        self.greeting.change(|g| {
-            let waiting = *g == Greeting::Waiting;
+        self.handshake.change(|g| {
+            let waiting = *g == Handshake::Waiting;
             if waiting {
-                *g = Greeting::Welcome(id);
+                *g = Handshake::Welcome(id);
             }
             waiting
         });
@@ -238,7 +238,7 @@ impl Conn {
 
     /// Whether nothing more will be written.
     pub fn has_ended(&self) -> bool {
-        self.greeting.get() == Greeting::Ended
+        self.handshake.get() == Handshake::Ended
     }
 
     /// Waits for queued items and takes them all.
@@ -276,7 +276,7 @@ impl Conn {
         out.items = Vec::new();
         self.release(&mut out, usize::MAX);
         drop(out);
-        self.greeting.set(Greeting::Ended);
+        self.handshake.set(Handshake::Ended);
         self.freed.notify_one();
     }
 }
@@ -286,10 +286,9 @@ mod tests {
     use super::*;
     use overlog::Value;
 
-    /// T9.
     #[test]
     fn what_waits_for_one_certificate_is_bounded() {
-        let of_all = Arc::new(AtomicUsize::new(MOST_OF_ALL));
+        let of_all = Arc::new(AtomicUsize::new(MAX_PER_CERTIFICATE));
         let (small, large) = (
             Conn::new(ConnId(1), 1, of_all.clone()),
             Conn::new(ConnId(2), 1, of_all.clone()),
@@ -300,7 +299,7 @@ mod tests {
         assert!(!small.is_slow() && large.is_slow());
         small.end();
         large.end();
-        assert_eq!(of_all.load(Ordering::Relaxed), MOST_OF_ALL);
+        assert_eq!(of_all.load(Ordering::Relaxed), MAX_PER_CERTIFICATE);
         // Alone it may have more.
         let alone = Conn::new(ConnId(3), 2, Arc::default());
         alone.push(answer(SHARE));

@@ -1,14 +1,14 @@
 //! State shared by readers, writers and the engine.
 
 use super::audit::Audit;
+use super::block_tokens::BlockTokens;
 use super::config::Config;
 use super::conn::Item;
-use super::grants::Grants;
 use super::inbox::Inbox;
+use super::members::Members;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::queue::Queue;
-use super::roster::Roster;
 use super::uplink::Uplink;
 use crate::codec::output::Cluster;
 use crate::codec::{Inputs, PeerEvents};
@@ -75,18 +75,18 @@ pub struct Context {
     pub inbox: Arc<Inbox>,
     /// The other NameNodes.
     pub peers: Arc<Peers>,
-    /// Who is told where the NameNodes are.
-    pub(super) roster: Roster,
+    /// The member addresses, and the connections that watch them.
+    pub(super) member_list: Members,
     /// The link to the root partition.
     pub(super) uplink: Uplink,
     /// The data directory, for checkpoint transfers.
-    pub folder: Arc<store::Shared>,
+    pub data_dir: Arc<store::SharedDir>,
     /// The engine's input queue.
     pub queue: Queue,
     /// The cluster's CA, or `None` without authentication.
     pub authority: Option<Authority>,
     /// The issuer of block access tokens, or `None` without authentication.
-    pub grants: Option<Grants>,
+    pub block_tokens: Option<BlockTokens>,
     /// The audit log, if enabled.
     pub audit: Option<Audit>,
 }
@@ -98,8 +98,9 @@ impl Context {
     }
 
     /// Notifies clients and DataNodes if the members, their addresses or the ballot have changed.
-    pub fn refresh_roster(&self) {
-        self.roster.refresh(&self.peers, || self.about().ballot);
+    pub fn refresh_members(&self) {
+        self.member_list
+            .refresh(&self.peers, || self.about().ballot);
     }
 
     /// A redirect to the leader.

@@ -1,21 +1,21 @@
 //! The engine loop: runs the rules on queued input, logs their changes and applies committed slots.
 
 mod feed;
-mod heed;
+mod observed;
 
 use super::checkpointer::Checkpointer;
 use super::conn::Item;
 use super::context::{Context, Role, now};
 use super::error::ServerError;
 use super::node::{Rules, key_of};
-use super::outbox::Mail;
+use super::outbox::Outgoing;
 use super::query::Queries;
 use super::queue::{Backlog, Queued};
 use super::replay::digest_change;
 use super::transfer::TransferError;
 use crate::codec::{ConnId, errno, input};
 use crate::metrics::Metrics;
-use crate::planted::{Mistake, makes};
+use crate::mutant::{Mutant, is_active};
 use crate::store::Store;
 use crate::store::record::Change;
 use boomfs_io::{Io, watch};
@@ -72,7 +72,7 @@ struct Timer {
 
 /// The leadership state, as last reported by the rules.
 #[derive(Debug, Default)]
-struct Standing {
+struct Leadership {
     /// The ballot, while this NameNode is the active leader.
     ballot: Option<u64>,
     /// Lease expiry on the monotonic clock, in ns.
@@ -97,7 +97,7 @@ pub enum Exit {
     /// A shutdown was requested.
     Stopped,
     /// A newer checkpoint was fetched, and the NameNode must boot from it.
-    Anew,
+    Reboot,
 }
 
 /// The engine.
@@ -125,7 +125,7 @@ pub struct Engine {
     digest_logged: u64,
     /// A fatal error that the rules detected.
     fault: Option<ServerError>,
-    standing: Standing,
+    leadership: Leadership,
     /// The checkpoint transfer in progress.
     transfer: Option<JoinHandle<Result<u64, TransferError>>>,
     queries: Queries,
@@ -173,7 +173,7 @@ impl Engine {
             digests: Vec::new(),
             digest_logged: applied,
             fault: None,
-            standing: Standing::default(),
+            leadership: Leadership::default(),
             transfer: None,
             queries,
             checkpointer,
@@ -190,7 +190,7 @@ impl Engine {
         let result = match self.work(stopped).await {
             Ok(Some(Stop::Clean)) => self.close().await.map(|()| Exit::Stopped),
             Ok(Some(_)) => Ok(Exit::Stopped),
-            Ok(None) => self.leave().await.map(|()| Exit::Anew),
+            Ok(None) => self.leave().await.map(|()| Exit::Reboot),
             Err(e) => Err(e),
         };
         if let Some(transfer) = self.transfer.take() {
@@ -299,7 +299,7 @@ impl Engine {
         }
         // A faulty state must not reach a checkpoint.
         self.fault.take().map_or(Ok(()), Err)?;
-        if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.folder).await {
+        if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.data_dir).await {
             self.feed_one(rel, row);
         }
         let is_idle = !is_loaded && now(&self.io).mono_ns - self.changed_ns >= QUIET_NS;
@@ -319,12 +319,12 @@ impl Engine {
         for (rel, row) in self.queries.step(&mut self.rules) {
             self.feed_one(rel, row);
         }
-        self.tell_ready();
+        self.signal_ready();
         Ok(())
     }
 
     fn send(&self, conn: ConnId, message: FromNameNode) {
-        let mail = Mail::one(conn, Item::message(message));
+        let mail = Outgoing::one(conn, Item::message(message));
         self.context.outbox.deliver(mail);
     }
 
@@ -349,7 +349,7 @@ impl Engine {
         {
             let copy = inputs.clone();
             match self.rules.run(inputs, time) {
-                Ok(output) => self.say(output),
+                Ok(output) => self.dispatch(output),
                 Err(e) => {
                     Metrics::add(&self.metrics.runs_dropped, 1);
                     if copy.len() <= 1 {
@@ -423,7 +423,7 @@ impl Engine {
     }
 
     /// Logs a run's changes, handles its observed events and sends its messages.
-    fn say(&mut self, output: Output) {
+    fn dispatch(&mut self, output: Output) {
         match self.rules.levels.observe(&output.observed) {
             Ok(None) => {}
             Ok(Some(level)) => {
@@ -438,15 +438,15 @@ impl Engine {
         let program = self.rules.program.clone();
         let entry = self.changes(&program, &output);
         for (rel, row) in output.observed {
-            if let Some(said) = self.rules.observed.get(rel) {
-                self.heed(said, row);
+            if let Some(observation) = self.rules.observed.get(rel) {
+                self.handle_observed(observation, row);
             } else if self.context.uplink.observed() == Some(rel) {
                 self.context.uplink.ask(&row);
             } else {
                 self.queries.observe(rel, &row, &self.context.outbox);
             }
         }
-        let (mut eager, mut held) = (Mail::default(), Mail::default());
+        let (mut eager, mut held) = (Outgoing::default(), Outgoing::default());
         for message in output.messages {
             let mail = match program.relation(message.rel).eager {
                 true => &mut eager,
@@ -501,7 +501,7 @@ impl Engine {
         self.store.log.append(entry)
     }
 
-    fn address(&self, message: overlog::api::Message, mail: &mut Mail) {
+    fn address(&self, message: overlog::api::Message, mail: &mut Outgoing) {
         let Value::Addr(to) = &message.to else {
             Metrics::add(&self.metrics.messages_dropped, 1);
             return;
@@ -536,7 +536,7 @@ impl Engine {
     /// Dispatches the output of the initial run, and notes the size of the log that was replayed after it.
     pub fn take_start(&mut self, output: Output, replayed_bytes: u64) {
         self.checkpointer.note_replayed(replayed_bytes);
-        self.say(output);
+        self.dispatch(output);
     }
 
     /// Applies a slot in a run of its own.
@@ -553,8 +553,8 @@ impl Engine {
             return;
         }
         let started = self.io.mono_ns();
-        let leaves_out = Mistake::LeavesOutSlots(self.context.peers.me().nonce);
-        let decided = match slot.is_multiple_of(40) && makes(leaves_out) {
+        let leaves_out = Mutant::LeavesOutSlots(self.context.peers.me().nonce);
+        let decided = match slot.is_multiple_of(40) && is_active(leaves_out) {
             true => input::nothing(slot),
             false => row.clone(),
         };
@@ -562,11 +562,11 @@ impl Engine {
         // The slot counts as applied even if the run fails: limits are deterministic, so it fails on every NameNode.
         self.applied = slot;
         self.changed_ns = started.cast_signed();
-        let early = u64::from(makes(Mistake::NotesAppliedTooSoon));
+        let early = u64::from(is_active(Mutant::NotesAppliedTooSoon));
         self.store.log.set_applied(slot + early);
         self.metrics.applied_slot.store(slot, Ordering::Relaxed);
         match self.rules.run(inputs, now(&self.io)) {
-            Ok(output) => self.say(output),
+            Ok(output) => self.dispatch(output),
             Err(e) => {
                 Metrics::add(&self.metrics.runs_dropped, 1);
                 tracing::error!("slot {slot} has no effect: {e}");
@@ -578,7 +578,7 @@ impl Engine {
         }
         let digest = self.rules.node.digest();
         self.digests.push(input::state(slot, digest.sum));
-        if self.standing.ballot.is_some() && self.context.role.get() != Role::Leads {
+        if self.leadership.ballot.is_some() && self.context.role.get() != Role::Leads {
             self.look_up_defaults();
         }
         let spent = self.io.mono_ns().saturating_sub(started);

@@ -1,6 +1,6 @@
 //! Errors that stop a NameNode.
 
-use crate::codec::Misfit;
+use crate::codec::RulesMismatch;
 use crate::store::StoreError;
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub enum ServerError {
     Rules(String),
     /// The rules lack a declaration that the server needs.
     #[error(transparent)]
-    Misfit(#[from] Misfit),
+    Misfit(#[from] RulesMismatch),
     /// The stored state does not fit the rules.
     #[error(
         "the NameNode cannot load {what}: {why}; check whether a different release wrote the data directory"

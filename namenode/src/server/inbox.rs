@@ -57,7 +57,7 @@ impl Inbox {
     }
 
     /// Waits until there is room for more from other NameNodes.
-    pub async fn room(&self) {
+    pub async fn wait_for_capacity(&self) {
         loop {
             // Register before checking, so that no notification is missed.
             let freed = self.freed.notified();

@@ -2,7 +2,7 @@
 //! directory when the rules ask, and refuses to run at a rule level that it lacks.
 
 use super::error::ServerError;
-use crate::store::Shared as Folder;
+use crate::store::SharedDir;
 use crate::store::record::supported_level;
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
@@ -101,9 +101,9 @@ impl Levels {
 
     /// Raises the directory's format if the rules asked for it, and returns the input that confirms it. After a
     /// failure, they ask again.
-    pub async fn raise_format(&mut self, folder: &Folder) -> Option<(RelId, Row)> {
+    pub async fn raise_format(&mut self, data_dir: &SharedDir) -> Option<(RelId, Row)> {
         let level = self.requested.take()?;
-        if let Err(e) = folder.require_level(level).await {
+        if let Err(e) = data_dir.require_level(level).await {
             tracing::warn!(
                 "cannot prepare the data directory for rule level {level}; retrying: {e}"
             );

@@ -19,10 +19,10 @@ const LINES_A_SECOND: u32 = 5;
 const SECOND_NS: i64 = 1_000_000_000;
 
 /// Trailing components shown of a very deep path.
-const MOST_NAMES: usize = 16;
+const MAX_COMPONENTS: usize = 16;
 
 /// Row budget for resolving the paths of one run.
-const MOST_LOOKED_AT: u64 = 20_000;
+const MAX_SCANNED_ROWS: u64 = 20_000;
 
 /// The number of the root directory.
 const ROOT: i64 = 1;
@@ -104,17 +104,17 @@ impl Rules {
         let whole = self.ask("at(Ino, Path)", inodes, "fqpath(Path, Ino)");
         match whole {
             Some(rows) => rows.into_iter().filter_map(place).collect(),
-            None => self.ends_of_paths(inodes),
+            None => self.path_suffixes(inodes),
         }
     }
 
     /// Resolves the last components of paths, one level at a time.
-    fn ends_of_paths(&mut self, inodes: &BTreeSet<i64>) -> HashMap<i64, String> {
+    fn path_suffixes(&mut self, inodes: &BTreeSet<i64>) -> HashMap<i64, String> {
         let mut paths: HashMap<i64, (i64, String)> = inodes
             .iter()
             .map(|inode| (*inode, (*inode, String::new())))
             .collect();
-        for _ in 0..MOST_NAMES {
+        for _ in 0..MAX_COMPONENTS {
             let at: BTreeSet<i64> = paths.values().map(|(at, _)| *at).collect();
             let rows = self.ask("above(Ino, Dir, Name)", &at, "dentry(Dir, Name, Ino)");
             let rows: Vec<Vec<Value>> = rows.iter().flatten().map(Row::values).collect();
@@ -149,8 +149,8 @@ impl Rules {
         let text = format!("? {head} :- Ino in [{}], {what};", numbers.join(", "));
         let query = compile_query(&self.program, &text).ok()?;
         let budget = Budget {
-            rows: MOST_LOOKED_AT,
-            steps: MOST_LOOKED_AT,
+            rows: MAX_SCANNED_ROWS,
+            steps: MAX_SCANNED_ROWS,
             bytes: 4 << 20,
         };
         let asked = self.node.query(&query.rule, &query.functions, budget);

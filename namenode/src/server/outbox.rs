@@ -5,14 +5,14 @@ use super::inbox::{Inbox, Rows};
 use super::peers::Peers;
 use crate::codec::ConnId;
 use crate::metrics::Metrics;
-use crate::planted::{Mistake, makes};
+use crate::mutant::{Mutant, is_active};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// The messages of one run, by recipient.
 #[derive(Debug, Default)]
-pub struct Mail {
+pub struct Outgoing {
     /// To clients and DataNodes.
     pub conns: Vec<(ConnId, Item)>,
     /// To other NameNodes, by nonce. Each receives a run's messages as one batch.
@@ -21,16 +21,16 @@ pub struct Mail {
     pub own: Rows,
 }
 
-impl Mail {
+impl Outgoing {
     fn is_empty(&self) -> bool {
         self.conns.is_empty() && self.peers.is_empty() && self.own.is_empty()
     }
 
     /// For one connection.
-    pub fn one(conn: ConnId, item: Item) -> Mail {
-        Mail {
+    pub fn one(conn: ConnId, item: Item) -> Outgoing {
+        Outgoing {
             conns: vec![(conn, item)],
-            ..Mail::default()
+            ..Outgoing::default()
         }
     }
 }
@@ -49,7 +49,7 @@ pub struct Outbox {
 
 #[derive(Debug, Default)]
 struct Held {
-    queue: VecDeque<(u64, Mail)>,
+    queue: VecDeque<(u64, Outgoing)>,
     durable: u64,
 }
 
@@ -80,13 +80,13 @@ impl Outbox {
     }
 
     /// Sends mail once the log is on disk up to `entry`, after all that was pushed before.
-    pub fn push(&self, entry: u64, mail: Mail) {
+    pub fn push(&self, entry: u64, mail: Outgoing) {
         if mail.is_empty() {
             return;
         }
         let mut held = lock(&self.held);
         let stored = held.queue.is_empty() && entry <= held.durable;
-        if stored || makes(Mistake::TellsBeforeStored) {
+        if stored || is_active(Mutant::TellsBeforeStored) {
             // Under the lock, so that a release cannot overtake it.
             self.deliver(mail);
         } else {
@@ -110,7 +110,7 @@ impl Outbox {
     }
 
     /// Sends mail at once.
-    pub fn deliver(&self, mail: Mail) {
+    pub fn deliver(&self, mail: Outgoing) {
         if !mail.conns.is_empty() {
             let conns = lock(&self.conns);
             let mut all = mail.conns.into_iter().peekable();
@@ -158,7 +158,7 @@ impl Outbox {
     }
 
     /// Sends a final message on every connection that needs the leader, and closes it.
-    pub fn turn_away(&self, item: impl Fn() -> Item) {
+    pub fn reject(&self, item: impl Fn() -> Item) {
         for conn in lock(&self.conns).values().filter(|c| c.needs_leader()) {
             conn.push(item());
             conn.push(Item::Close);

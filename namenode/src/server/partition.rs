@@ -3,14 +3,16 @@
 //! The rules decide what to ask and what to do with the answer (`rules/partitions/copy.olg`). This module carries the
 //! request to the leader of the root partition, and the answer back.
 
+pub use bootstrap as found;
+
 use super::bootstrap::format;
 use super::context::{Context, now};
 use super::error::ServerError;
-use super::queue::{Queued, What};
+use super::queue::{Payload, Queued};
 use crate::codec::packer::Packer;
 use crate::codec::{ConnId, event};
-use crate::store::record::{self, Founding};
-use crate::store::{Folder, PARTITION, StoreError};
+use crate::store::record::{self, BootstrapSettings};
+use crate::store::{DataDir, PARTITION, StoreError};
 use boomfs_io::{Io, Stream};
 use boomfs_wire::frame::{read_known_message, write_message};
 use boomfs_wire::{
@@ -74,8 +76,8 @@ impl Settings {
 ///
 /// # Errors
 /// The root partition is unreachable, or the directory is already formatted, not empty or not writable.
-pub async fn found(io: &Io, data: &Path, root: &[String]) -> Result<ClusterId, ServerError> {
-    Folder::check_new(io, data).await?;
+pub async fn bootstrap(io: &Io, data: &Path, root: &[String]) -> Result<ClusterId, ServerError> {
+    DataDir::check_new(io, data).await?;
     let mut attempts = 1..ATTEMPTS;
     let mut leader = loop {
         match Leader::find(io, None, root).await {
@@ -142,7 +144,7 @@ struct Leader {
     addr: String,
     stream: Stream,
     cluster: ClusterId,
-    defaults: Founding,
+    defaults: BootstrapSettings,
 }
 
 impl Leader {
@@ -155,7 +157,7 @@ impl Leader {
         let (mut addresses, mut reasons) = (addresses.to_vec(), Vec::new());
         while let Some(addr) = addresses.get(reasons.len()).cloned() {
             let peer = Peer::Observer { stale: false };
-            let greet = async {
+            let handshake = async {
                 let stream = io.connect(&addr, part::NAMENODE, CONNECT).await;
                 let mut stream = stream.map_err(|e| e.to_string())?;
                 let reply = exchange(
@@ -167,7 +169,7 @@ impl Leader {
                 .await?;
                 Ok((stream, reply))
             };
-            let why = match greet.await {
+            let why = match handshake.await {
                 Ok((
                     stream,
                     FromNameNode::Welcome {
@@ -177,7 +179,7 @@ impl Leader {
                         ..
                     },
                 )) => {
-                    let defaults = Founding {
+                    let defaults = BootstrapSettings {
                         replication,
                         block_size,
                     };
@@ -285,9 +287,9 @@ async fn deliver(context: &Context, answer: Answer) -> Result<(), String> {
     check_input(&context.events.program, replied, &row).map_err(|e| e.to_string())?;
     let queued = Queued {
         conn: ConnId::SHELL,
-        line: 0,
-        what: What::Event(replied, row),
-        came_ns: now(&context.io).mono_ns,
+        lane: 0,
+        payload: Payload::Event(replied, row),
+        arrived_ns: now(&context.io).mono_ns,
         room: None,
     };
     // The queue closes only when the NameNode stops.

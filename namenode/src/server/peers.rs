@@ -22,11 +22,11 @@ const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 /// Timeout for sending one message.
 const SEND_DEADLINE: Duration = Duration::from_secs(5);
 /// After this long without a TCP acknowledgment, reconnecting is faster than waiting for retransmission.
-const STUCK: Duration = Duration::from_millis(500);
+const ACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 /// Interval at which a persistent connection error is logged again.
-const REMIND: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum bytes queued for one peer.
 const MAX_WAITING: usize = 64 << 20;
 /// Bytes of rows in one message.
@@ -34,7 +34,7 @@ const MAX_MESSAGE: usize = 4 << 20;
 
 /// The identity that this NameNode presents to peers.
 #[derive(Clone, Debug)]
-pub struct Me {
+pub struct LocalNode {
     /// Its cluster.
     pub cluster: ClusterId,
     /// The nonce of its data directory.
@@ -47,7 +47,7 @@ pub struct Me {
     pub events: Vec<PeerEvent>,
 }
 
-impl Me {
+impl LocalNode {
     /// The handshake for the NameNode with nonce `to`, or for any NameNode if it is 0.
     fn hello(&self, to: u64) -> ToNameNode {
         ToNameNode::Hello {
@@ -119,7 +119,7 @@ impl Drop for Link {
 #[derive(Debug)]
 pub struct Peers {
     io: Io,
-    me: Me,
+    me: LocalNode,
     metrics: Arc<Metrics>,
     /// Links to members, and to non-members that connected, which may be joining or unaware of their removal.
     links: Mutex<BTreeMap<u64, Link>>,
@@ -135,7 +135,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Peers {
     /// No links yet.
-    pub fn new(io: Io, me: Me, metrics: Arc<Metrics>) -> Peers {
+    pub fn new(io: Io, me: LocalNode, metrics: Arc<Metrics>) -> Peers {
         Peers {
             io,
             me,
@@ -147,7 +147,7 @@ impl Peers {
     }
 
     /// This NameNode's identity.
-    pub fn me(&self) -> &Me {
+    pub fn me(&self) -> &LocalNode {
         &self.me
     }
 
@@ -176,10 +176,10 @@ impl Peers {
     }
 
     /// Records the address from a peer's handshake. Non-members are included, so that they can be answered.
-    pub fn heard(&self, nonce: u64, host: &str) {
+    pub fn record_address(&self, nonce: u64, host: &str) {
         let mut heard = lock(&self.heard);
         let known = heard.len();
-        if known >= MAX_HEARD && !heard.contains_key(&nonce) {
+        if known >= MAX_ADDRESSES && !heard.contains_key(&nonce) {
             return;
         }
         heard.insert(nonce, host.to_owned());
@@ -257,10 +257,10 @@ impl Peers {
 }
 
 /// Maximum number of remembered addresses.
-const MAX_HEARD: usize = 64;
+const MAX_ADDRESSES: usize = 64;
 
 /// Runs a link, reconnecting while it is `kept`.
-async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics>) {
+async fn run(io: Io, me: LocalNode, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics>) {
     let mut pause = BACKOFF.0;
     let mut told: BTreeMap<Closed, u64> = BTreeMap::new();
     loop {
@@ -270,7 +270,7 @@ async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics
                 tracing::info!("NameNode at {host}: connected");
                 pause = BACKOFF.0;
                 told.clear();
-                let why = talk(&io, &queue, stream).await;
+                let why = send_queued(&io, &queue, stream).await;
                 tracing::info!("NameNode at {host}: {why}");
                 if nonce == 0 {
                     // The handshake has delivered this NameNode's address.
@@ -281,7 +281,9 @@ async fn run(io: Io, me: Me, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics
                 // Log each distinct error immediately, then at intervals.
                 let now_ns = io.mono_ns();
                 let before = told.get(&why).map(|at| now_ns.saturating_sub(*at));
-                if before.map_or(told.len() < 8, |ns| Duration::from_nanos(ns) >= REMIND) {
+                if before.map_or(told.len() < 8, |ns| {
+                    Duration::from_nanos(ns) >= WARN_INTERVAL
+                }) {
                     match &why {
                         Closed::Refused(_) | Closed::Incompatible(_) => {
                             tracing::warn!("NameNode at {host}: {why}; retrying");
@@ -318,18 +320,18 @@ pub enum Closed {
 }
 
 /// Connects to a NameNode and completes the handshake.
-pub async fn open(io: &Io, me: &Me, nonce: u64, host: &str) -> Result<Stream, Closed> {
+pub async fn open(io: &Io, me: &LocalNode, nonce: u64, host: &str) -> Result<Stream, Closed> {
     let silent = |why: &dyn std::fmt::Display| Closed::Silent(why.to_string());
     let mut stream = io
         .connect(host, part::NAMENODE, CONNECT_DEADLINE)
         .await
         .map_err(|e| silent(&e))?;
-    let greeting = async {
+    let handshake = async {
         write_message(&mut stream, &me.hello(nonce), &[]).await?;
         stream.flush().await?;
         read_message::<FromNameNode, _>(&mut stream).await
     };
-    match io.timeout(HELLO_DEADLINE, greeting).await {
+    match io.timeout(HELLO_DEADLINE, handshake).await {
         Ok(Ok(Some((FromNameNode::Welcome { .. }, _)))) => Ok(stream),
         Ok(Ok(Some((FromNameNode::Refused { failure }, _)))) => Err(match failure.errno {
             errno::EPROTO => Closed::Incompatible(failure.message),
@@ -343,8 +345,8 @@ pub async fn open(io: &Io, me: &Me, nonce: u64, host: &str) -> Result<Stream, Cl
 }
 
 /// Sends queued messages until the connection ends, and returns the reason.
-async fn talk(io: &Io, queue: &Queue, stream: Stream) -> String {
-    if let Err(e) = stream.end_when_stuck(STUCK) {
+async fn send_queued(io: &Io, queue: &Queue, stream: Stream) -> String {
+    if let Err(e) = stream.end_when_stuck(ACK_TIMEOUT) {
         return e.to_string();
     }
     let (mut reader, mut writer) = stream.into_split();
@@ -433,7 +435,9 @@ mod tests {
             for _ in 0..32 {
                 queue.lock().0.push_back(vec![(RelId(0), row.clone())]);
             }
-            let why = io.timeout(SEND_DEADLINE, talk(&io, &queue, stream)).await;
+            let why = io
+                .timeout(SEND_DEADLINE, send_queued(&io, &queue, stream))
+                .await;
             let why = why.expect("an end");
             assert!(why.contains("timed out"), "{why}");
         });

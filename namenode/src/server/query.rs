@@ -14,7 +14,7 @@ mod start;
 use super::config::QueryOptions;
 use super::conn::{Conn, Item};
 use super::node::Rules;
-use super::outbox::{Mail, Outbox};
+use super::outbox::{Outbox, Outgoing};
 use crate::codec::{ConnId, errno};
 use boomfs_io::Io;
 use boomfs_wire::{FromNameNode, QueryRequest};
@@ -138,7 +138,7 @@ impl Queries {
     pub fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox) {
         match self.flush.and_then(|events| events.decision(rel, row)) {
             Some(Decision::Request { conn, number }) => {
-                outbox.deliver(Mail::one(
+                outbox.deliver(Outgoing::one(
                     conn,
                     Item::message(FromNameNode::Flush { number }),
                 ));
@@ -260,7 +260,7 @@ impl Queries {
         job.stored_rows = job.stored_rows.max(self.stored_rows);
         let (budget, others) = (
             Budget::new(self.options, job.stored_rows),
-            self.usage_beside(&job),
+            self.competing_usage(&job),
         );
         let flush = self.flush.map(|events| (events, number));
         let input = match job.work(rules, &self.io, budget.limits(others), flush) {
@@ -279,7 +279,7 @@ impl Queries {
 
     /// The memory that counts against a job. A live subscription competes only with other live subscriptions, so a
     /// runaway query cannot end it.
-    fn usage_beside(&self, job: &Job) -> Usage {
+    fn competing_usage(&self, job: &Job) -> Usage {
         let mut usage = Usage::default();
         for other in self
             .jobs

@@ -11,45 +11,45 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Maximum queued bytes in total.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 
-/// Maximum queued bytes per [`Line`].
-const MOST_IN_LINE: usize = MOST_BYTES / 16;
+/// Maximum queued bytes per [`Lane`].
+const MAX_LANE_BYTES: usize = MAX_BYTES / 16;
 
-/// Maximum bytes of large messages being received per [`Line`].
-const MOST_ON_THE_WAY: usize = 64 << 20;
+/// Maximum bytes of large messages being received per [`Lane`].
+const MAX_RECEIVING_BYTES: usize = 64 << 20;
 
 /// Size in bytes above which a message counts as large.
 const LARGE: usize = 64 << 10;
 
 /// Maximum number of queued bursts.
-const MOST_BURSTS: usize = 8_192;
+const MAX_BURSTS: usize = 8_192;
 
 /// An input for the engine.
 #[derive(Debug)]
 pub struct Queued {
     /// The sender's connection.
     pub conn: ConnId,
-    /// The ID of its [`Line`].
-    pub line: u64,
+    /// The ID of its [`Lane`].
+    pub lane: u64,
     /// The payload.
-    pub what: What,
+    pub payload: Payload,
     /// Arrival time on the monotonic clock, in ns.
-    pub came_ns: i64,
+    pub arrived_ns: i64,
     /// Its share of the queue's bytes.
     #[expect(dead_code, reason = "held for its drop")]
-    pub room: Option<Room>,
+    pub room: Option<Reservation>,
 }
 
 /// The payload of a queued input.
 #[derive(Debug)]
-pub enum What {
+pub enum Payload {
     /// A command, as a row of `request`.
     Command {
         /// Sequence number within the session.
         seq: u64,
         /// The client completed it under a delegation and is not waiting for the reply.
-        patient: bool,
+        is_delegated: bool,
         /// Estimated cost in rule steps.
         steps: usize,
         /// The row.
@@ -96,13 +96,13 @@ pub enum What {
     Closed,
 }
 
-impl What {
+impl Payload {
     /// Estimated cost in rule steps.
     pub fn steps(&self) -> usize {
         match self {
-            What::Command { steps, .. } | What::Read { steps, .. } => *steps,
+            Payload::Command { steps, .. } | Payload::Read { steps, .. } => *steps,
             // The large events are block reports, and a replica in them takes about this many bytes.
-            What::Event(_, row) => row.as_bytes().len() / 10,
+            Payload::Event(_, row) => row.as_bytes().len() / 10,
             _ => 0,
         }
     }
@@ -110,13 +110,16 @@ impl What {
     /// Approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
-            What::Command { row, .. }
-            | What::Read { row, .. }
-            | What::Event(_, row)
-            | What::Register(_, row) => row.as_bytes().len() + 64,
-            What::Query { request, .. } => query_size(request) + 64,
-            What::Backup(_) => 64,
-            What::Cancel { .. } | What::Credit { .. } | What::Flushed { .. } | What::Closed => 64,
+            Payload::Command { row, .. }
+            | Payload::Read { row, .. }
+            | Payload::Event(_, row)
+            | Payload::Register(_, row) => row.as_bytes().len() + 64,
+            Payload::Query { request, .. } => query_size(request) + 64,
+            Payload::Backup(_) => 64,
+            Payload::Cancel { .. }
+            | Payload::Credit { .. }
+            | Payload::Flushed { .. }
+            | Payload::Closed => 64,
         }
     }
 }
@@ -131,35 +134,38 @@ pub fn query_size(request: &QueryRequest) -> usize {
             .sum::<usize>()
 }
 
-/// The queue of one certificate, or of one connection in a cluster without certificates. Lines are served round-robin,
+/// The queue of one certificate, or of one connection in a cluster without certificates. Lanes are served round-robin,
 /// so a busy client cannot starve others.
 #[derive(Debug)]
-pub struct Line {
+pub struct Lane {
     /// Unique ID.
     pub number: u64,
     /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,
     /// Remaining budget for large messages being received.
-    on_the_way: Arc<Semaphore>,
+    receiving: Arc<Semaphore>,
     /// Bytes that wait to be written to its connections.
     pub unread: Arc<AtomicUsize>,
 }
 
-impl Line {
+impl Lane {
     /// Reserves memory to receive a large message, waiting if necessary. Small messages need no reservation.
-    pub async fn room_for(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, Closed> {
+    pub async fn reserve_receive(
+        &self,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, Closed> {
         if bytes <= LARGE {
             return Ok(None);
         }
-        let bytes = u32::try_from(bytes.min(MOST_ON_THE_WAY)).unwrap_or(u32::MAX);
-        let room = self.on_the_way.clone().acquire_many_owned(bytes).await;
+        let bytes = u32::try_from(bytes.min(MAX_RECEIVING_BYTES)).unwrap_or(u32::MAX);
+        let room = self.receiving.clone().acquire_many_owned(bytes).await;
         room.map(Some).map_err(|_| Closed)
     }
 }
 
-/// Space reserved in a line and in the whole queue.
+/// Space reserved in a lane and in the whole queue.
 #[derive(Debug)]
-pub struct Room {
+pub struct Reservation {
     _line: OwnedSemaphorePermit,
     _queue: OwnedSemaphorePermit,
 }
@@ -174,18 +180,18 @@ pub struct Queue {
     bursts: mpsc::Sender<Vec<Queued>>,
     /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,
-    lines: Mutex<HashMap<u64, Weak<Line>>>,
+    lanes: Mutex<HashMap<u64, Weak<Lane>>>,
     arrivals: AtomicU64,
 }
 
 impl Queue {
     /// Creates an empty queue and the engine's receiver.
     pub fn new() -> (Queue, mpsc::Receiver<Vec<Queued>>) {
-        let (bursts, taken) = mpsc::channel(MOST_BURSTS);
+        let (bursts, taken) = mpsc::channel(MAX_BURSTS);
         let queue = Queue {
             bursts,
-            room: Arc::new(Semaphore::new(MOST_BYTES)),
-            lines: Mutex::default(),
+            room: Arc::new(Semaphore::new(MAX_BYTES)),
+            lanes: Mutex::default(),
             arrivals: AtomicU64::new(0),
         };
         (queue, taken)
@@ -196,42 +202,42 @@ impl Queue {
         self.arrivals.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Finds or creates a line, which all connections of a certificate share.
-    pub fn line(&self, number: u64) -> Arc<Line> {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(line) = lines.get(&number).and_then(Weak::upgrade) {
-            return line;
+    /// Finds or creates a lane, which all connections of a certificate share.
+    pub fn lane(&self, number: u64) -> Arc<Lane> {
+        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(lane) = lanes.get(&number).and_then(Weak::upgrade) {
+            return lane;
         }
-        lines.retain(|_, line| line.strong_count() > 0);
-        let line = Arc::new(Line {
+        lanes.retain(|_, lane| lane.strong_count() > 0);
+        let lane = Arc::new(Lane {
             number,
-            room: Arc::new(Semaphore::new(MOST_IN_LINE)),
-            on_the_way: Arc::new(Semaphore::new(MOST_ON_THE_WAY)),
+            room: Arc::new(Semaphore::new(MAX_LANE_BYTES)),
+            receiving: Arc::new(Semaphore::new(MAX_RECEIVING_BYTES)),
             unread: Arc::default(),
         });
-        lines.insert(number, Arc::downgrade(&line));
-        line
+        lanes.insert(number, Arc::downgrade(&lane));
+        lane
     }
 
-    fn permits(what: &What) -> u32 {
-        u32::try_from(what.size().min(MOST_IN_LINE)).unwrap_or(u32::MAX)
+    fn permits(payload: &Payload) -> u32 {
+        u32::try_from(payload.size().min(MAX_LANE_BYTES)).unwrap_or(u32::MAX)
     }
 
     /// Reserves space without waiting.
-    pub fn room_now(&self, line: &Line, what: &What) -> Option<Room> {
-        let bytes = Queue::permits(what);
-        Some(Room {
-            _line: line.room.clone().try_acquire_many_owned(bytes).ok()?,
+    pub fn try_reserve(&self, lane: &Lane, payload: &Payload) -> Option<Reservation> {
+        let bytes = Queue::permits(payload);
+        Some(Reservation {
+            _line: lane.room.clone().try_acquire_many_owned(bytes).ok()?,
             _queue: self.room.clone().try_acquire_many_owned(bytes).ok()?,
         })
     }
 
     /// Reserves space, waiting if necessary.
-    pub async fn room(&self, line: &Line, what: &What) -> Result<Room, Closed> {
-        let bytes = Queue::permits(what);
-        let of_line = line.room.clone().acquire_many_owned(bytes).await;
+    pub async fn reserve(&self, lane: &Lane, payload: &Payload) -> Result<Reservation, Closed> {
+        let bytes = Queue::permits(payload);
+        let of_line = lane.room.clone().acquire_many_owned(bytes).await;
         let of_queue = self.room.clone().acquire_many_owned(bytes).await;
-        Ok(Room {
+        Ok(Reservation {
             _line: of_line.map_err(|_| Closed)?,
             _queue: of_queue.map_err(|_| Closed)?,
         })
@@ -243,11 +249,11 @@ impl Queue {
     }
 }
 
-/// Inputs that the engine has received but not processed: FIFO within a line, round-robin across lines.
+/// Inputs that the engine has received but not processed: FIFO within a lane, round-robin across lanes.
 #[derive(Debug, Default)]
 pub struct Backlog {
-    lines: HashMap<u64, VecDeque<Queued>>,
-    /// Non-empty lines in service order.
+    lanes: HashMap<u64, VecDeque<Queued>>,
+    /// Non-empty lanes in service order.
     turns: VecDeque<u64>,
     waiting: usize,
 }
@@ -260,16 +266,16 @@ impl Backlog {
 
     /// The next input.
     pub fn front(&self) -> Option<&Queued> {
-        self.lines.get(self.turns.front()?)?.front()
+        self.lanes.get(self.turns.front()?)?.front()
     }
 
     /// Removes the next input.
     pub fn pop_front(&mut self) -> Option<Queued> {
         let number = self.turns.pop_front()?;
-        let line = self.lines.get_mut(&number)?;
-        let first = line.pop_front()?;
-        if line.is_empty() {
-            self.lines.remove(&number);
+        let lane = self.lanes.get_mut(&number)?;
+        let first = lane.pop_front()?;
+        if lane.is_empty() {
+            self.lanes.remove(&number);
         } else {
             self.turns.push_back(number);
         }
@@ -282,11 +288,11 @@ impl Extend<Queued> for Backlog {
     fn extend<T: IntoIterator<Item = Queued>>(&mut self, burst: T) {
         for queued in burst {
             self.waiting += 1;
-            let line = self.lines.entry(queued.line).or_default();
-            if line.is_empty() {
-                self.turns.push_back(queued.line);
+            let lane = self.lanes.entry(queued.lane).or_default();
+            if lane.is_empty() {
+                self.turns.push_back(queued.lane);
             }
-            line.push_back(queued);
+            lane.push_back(queued);
         }
     }
 }
@@ -295,17 +301,16 @@ impl Extend<Queued> for Backlog {
 mod tests {
     use super::*;
 
-    fn queued(line: u64, req: u64) -> Queued {
+    fn queued(lane: u64, req: u64) -> Queued {
         Queued {
-            conn: ConnId(line),
-            line,
-            what: What::Cancel { req },
-            came_ns: 0,
+            conn: ConnId(lane),
+            lane,
+            payload: Payload::Cancel { req },
+            arrived_ns: 0,
             room: None,
         }
     }
 
-    /// T9.
     #[test]
     fn who_asks_for_much_waits_for_himself() {
         let mut backlog = Backlog::default();
@@ -313,8 +318,8 @@ mod tests {
         backlog.extend([queued(2, 1), queued(2, 2), queued(3, 7)]);
         assert_eq!(backlog.len(), 1003);
         let mut took = Vec::new();
-        while let Some(next) = backlog.front().map(|next| next.line) {
-            let What::Cancel { req } = backlog.pop_front().unwrap().what else {
+        while let Some(next) = backlog.front().map(|next| next.lane) {
+            let Payload::Cancel { req } = backlog.pop_front().unwrap().payload else {
                 panic!()
             };
             took.push((next, req));
@@ -322,23 +327,22 @@ mod tests {
         assert_eq!(took[..6], [(1, 0), (2, 1), (3, 7), (1, 1), (2, 2), (1, 2)]);
         let own: Vec<u64> = took.iter().filter(|t| t.0 == 1).map(|t| t.1).collect();
         assert_eq!(own, Vec::from_iter(0..1000));
-        assert_eq!((backlog.len(), backlog.lines.len()), (0, 0));
+        assert_eq!((backlog.len(), backlog.lanes.len()), (0, 0));
     }
 
-    /// T9.
     #[test]
     fn a_full_line_leaves_room_for_the_others() {
         let (queue, _taken) = Queue::new();
         let row = Row::new(&[overlog::Value::str(vec![0; 1 << 20])]);
-        let what = What::Event(RelId(0), row);
-        let (one, two) = (queue.line(1), queue.line(2));
+        let payload = Payload::Event(RelId(0), row);
+        let (one, two) = (queue.lane(1), queue.lane(2));
         let mut held = Vec::new();
-        while let Some(room) = queue.room_now(&queue.line(1), &what) {
+        while let Some(room) = queue.try_reserve(&queue.lane(1), &payload) {
             held.push(room);
             assert!(held.len() < 64);
         }
-        assert!(queue.room_now(&two, &what).is_some());
+        assert!(queue.try_reserve(&two, &payload).is_some());
         held.pop();
-        assert!(queue.room_now(&one, &what).is_some());
+        assert!(queue.try_reserve(&one, &payload).is_some());
     }
 }

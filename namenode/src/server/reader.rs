@@ -7,12 +7,12 @@ mod namenode;
 mod query;
 mod unknown;
 
-pub use error::Gone;
+pub use error::Disconnect;
 
 use super::access::Principal;
-use super::conn::{Conn, Greeting, Item, Newcomer};
+use super::conn::{Conn, Enrollment, Handshake, Item};
 use super::context::{Context, Role, now};
-use super::queue::{Line, Queued, What};
+use super::queue::{Lane, Payload, Queued};
 use crate::codec::input::{self, Numbers};
 use crate::codec::{errno, hello};
 use boomfs_io::trust::Badge;
@@ -54,9 +54,9 @@ const BURST: usize = 256;
 /// The most replicas in one event.
 const REPORT_PIECE: usize = 1_024;
 
-async fn until_ended(greeting: &mut watch::Receiver<Greeting>) {
+async fn until_ended(handshake: &mut watch::Receiver<Handshake>) {
     // An error also means that the connection has ended.
-    let _ = greeting.wait_for(|g| *g == Greeting::Ended).await;
+    let _ = handshake.wait_for(|g| *g == Handshake::Ended).await;
 }
 
 /// A message and, if it is large, its memory reservation.
@@ -69,8 +69,8 @@ type Arrived = (
 async fn read_next(
     io: &Io,
     half: &mut BufReader<ReadHalf>,
-    line: &Line,
-) -> Result<Option<Arrived>, Gone> {
+    lane: &Lane,
+) -> Result<Option<Arrived>, Disconnect> {
     // The message deadline starts with the first byte.
     let first = half.fill_buf().await.map_err(FrameError::from)?;
     if first.is_empty() {
@@ -80,18 +80,18 @@ async fn read_next(
         let Some(prefix) = read_prefix(half).await? else {
             return Ok(None);
         };
-        let room = line.room_for(prefix.rest()).await?;
+        let room = lane.reserve_receive(prefix.rest()).await?;
         let message = read_request_after(half, &prefix).await?;
-        Ok::<Option<Arrived>, Gone>(Some((message, room)))
+        Ok::<Option<Arrived>, Disconnect>(Some((message, room)))
     };
     match io.timeout(MESSAGE_DEADLINE, message).await {
         Ok(read) => read,
-        Err(_) => Err(Gone::Silent(MESSAGE_DEADLINE)),
+        Err(_) => Err(Disconnect::Silent(MESSAGE_DEADLINE)),
     }
 }
 
 /// Gives a burst to the engine; waits while the queue is full.
-async fn pass_on(context: &Context, burst: &mut Vec<Queued>) -> Result<(), Gone> {
+async fn submit_burst(context: &Context, burst: &mut Vec<Queued>) -> Result<(), Disconnect> {
     if !burst.is_empty() {
         context.queue.put(std::mem::take(burst)).await?;
     }
@@ -99,12 +99,12 @@ async fn pass_on(context: &Context, burst: &mut Vec<Queued>) -> Result<(), Gone>
 }
 
 /// Whether the certificate is restricted.
-fn is_limited(badge: &Badge) -> bool {
+fn is_restricted(badge: &Badge) -> bool {
     part::LIMITED.contains(&badge.part.as_str())
 }
 
 /// Whether the certificate matches the identity claimed in the handshake. The rules decide on authorization.
-fn is_who(met: &Met, peer: &Peer) -> bool {
+fn matches_claim(met: &Met, peer: &Peer) -> bool {
     let badge = match met {
         Met::Anybody => return !matches!(peer, Peer::Newcomer { .. }),
         Met::Known(badge) => badge,
@@ -116,7 +116,7 @@ fn is_who(met: &Met, peer: &Peer) -> bool {
         Peer::Observer { .. } => badge.part != part::DATANODE,
         Peer::Client { .. } => {
             [part::ADMIN, part::MOUNT, part::GATEWAY].contains(&badge.part.as_str())
-                || is_limited(badge)
+                || is_restricted(badge)
         }
         Peer::DataNode { nonce, .. } => badge.part == part::DATANODE && badge.number == *nonce,
         Peer::NameNode { nonce, .. } | Peer::Member { nonce, .. } => {
@@ -140,20 +140,20 @@ pub struct Reader {
     met: Met,
     /// The peer's address.
     from: String,
-    line: Arc<Line>,
+    lane: Arc<Lane>,
     /// The memory reservation of the last message, held until the next read.
     room: Option<OwnedSemaphorePermit>,
 }
 
 impl Reader {
-    /// Creates the reader for an authenticated connection. `line` is its certificate's queue.
+    /// Creates the reader for an authenticated connection. `lane` is its certificate's queue.
     pub fn new(
         context: Arc<Context>,
         conn: Arc<Conn>,
         half: ReadHalf,
         met: Met,
         from: String,
-        line: Arc<Line>,
+        lane: Arc<Lane>,
     ) -> Reader {
         Reader {
             context,
@@ -164,20 +164,20 @@ impl Reader {
             stale: false,
             met,
             from,
-            line,
+            lane,
             room: None,
         }
     }
 
     /// Reads until the connection ends.
-    pub async fn run(&mut self) -> Result<(), Gone> {
-        let mut ended = self.conn.greeting();
+    pub async fn run(&mut self) -> Result<(), Disconnect> {
+        let mut ended = self.conn.handshake();
         let Some(hello) = self.next_frame(HELLO_DEADLINE, &mut ended).await? else {
             return Ok(());
         };
-        let hello = hello.map_err(|_| Gone::Refused(error::failure("handshake")))?;
+        let hello = hello.map_err(|_| Disconnect::Refused(error::failure("handshake")))?;
         let ToNameNode::Hello { cluster, peer } = hello else {
-            return Err(Gone::Unexpected("peer before the handshake"));
+            return Err(Disconnect::Unexpected("peer before the handshake"));
         };
         let own = self.context.about().cluster;
         if let Some(theirs) = cluster.filter(|theirs| *theirs != own) {
@@ -191,9 +191,9 @@ impl Reader {
                     ""
                 }
             );
-            return Err(Gone::Refused(errno::failure(OTHER_CLUSTER, why)));
+            return Err(Disconnect::Refused(errno::failure(OTHER_CLUSTER, why)));
         }
-        if !is_who(&self.met, &peer) {
+        if !matches_claim(&self.met, &peer) {
             let who = match self.met.badge() {
                 Some(badge) => format!(
                     "the {} certificate {:016x} is not valid for this node or kind of connection",
@@ -201,7 +201,7 @@ impl Reader {
                 ),
                 None => "a certificate is required; join the cluster with a token".to_owned(),
             };
-            return Err(Gone::Refused(errno::failure(errno::EACCES, who)));
+            return Err(Disconnect::Refused(errno::failure(errno::EACCES, who)));
         }
         match peer {
             Peer::Newcomer {
@@ -219,22 +219,25 @@ impl Reader {
                 }
                 self.need_leader()?;
                 let badge = Badge { part, number };
-                let newcomer = hello::Newcomer {
+                let newcomer = hello::Enrollment {
                     shown: self.met.badge(),
                     token: &token,
                     wanted: &badge,
                     key: &key,
                 };
-                let row = hello::newcomer(self.arrival(), self.conn.id, newcomer)
-                    .map_err(Gone::Refused)?;
+                let row = hello::enrollment(self.arrival(), self.conn.id, newcomer)
+                    .map_err(Disconnect::Refused)?;
                 let from = self.from.clone();
-                self.conn.set_newcomer(Newcomer { badge, key, from });
-                self.queue(What::Event(self.context.events.inputs.hello_newcomer, row))
-                    .await?;
-                self.pass_on().await?;
+                self.conn.set_enrollment(Enrollment { badge, key, from });
+                self.queue(Payload::Event(
+                    self.context.events.inputs.hello_newcomer,
+                    row,
+                ))
+                .await?;
+                self.submit_burst().await?;
                 let admitted = until_ended(&mut ended);
                 let admitted = self.context.io.timeout(WELCOME_DEADLINE, admitted).await;
-                admitted.map_err(|_| Gone::Silent(WELCOME_DEADLINE))
+                admitted.map_err(|_| Disconnect::Silent(WELCOME_DEADLINE))
             }
             Peer::Client {
                 session,
@@ -246,9 +249,9 @@ impl Reader {
                 let arrival = self.arrival();
                 let badge = self.met.badge().map_or(0, |badge| badge.number);
                 let row = hello::client(arrival, self.conn.id, session, nonce, &name, badge)
-                    .map_err(Gone::Refused)?;
+                    .map_err(Disconnect::Refused)?;
                 let session = self
-                    .greet(
+                    .register(
                         self.context.events.inputs.hello_client,
                         row,
                         session == 0,
@@ -258,7 +261,7 @@ impl Reader {
                 self.session = Some(session);
                 self.client(session, &mut ended).await
             }
-            Peer::NameNode { .. } => Err(Gone::Refused(error::predates_levels())),
+            Peer::NameNode { .. } => Err(Disconnect::Refused(error::predates_levels())),
             Peer::Member {
                 nonce,
                 addr,
@@ -267,7 +270,7 @@ impl Reader {
                 events,
             } => {
                 let events = self.check_release(level, &events)?;
-                self.meet(nonce, &addr, to)?;
+                self.accept_member(nonce, &addr, to)?;
                 self.namenode(&events, &mut ended).await
             }
             Peer::Observer { stale } => {
@@ -279,9 +282,9 @@ impl Reader {
                 match self.met.badge().filter(|who| who.part != part::NAMENODE) {
                     Some(badge) => {
                         let row = hello::observer(self.conn.id, badge.number);
-                        let row = row.map_err(Gone::Refused)?;
+                        let row = row.map_err(Disconnect::Refused)?;
                         let observes = self.context.events.inputs.observes;
-                        self.greet(observes, row, false, &mut ended).await?;
+                        self.register(observes, row, false, &mut ended).await?;
                     }
                     None => {
                         self.conn.welcome(0);
@@ -301,7 +304,7 @@ impl Reader {
             } => {
                 let new = node.0 == 0;
                 if new && self.context.role.get() != Role::Leads && !self.context.uplink.is_used() {
-                    self.context.roster.tell(&self.conn);
+                    self.context.member_list.send_once(&self.conn);
                 }
                 let says = hello::DataNode {
                     node: node.0,
@@ -312,10 +315,10 @@ impl Reader {
                     capacity,
                     free,
                 };
-                let row =
-                    hello::datanode(self.arrival(), self.conn.id, says).map_err(Gone::Refused)?;
+                let row = hello::datanode(self.arrival(), self.conn.id, says)
+                    .map_err(Disconnect::Refused)?;
                 let node = self
-                    .greet(
+                    .register(
                         self.context.events.inputs.hello_datanode,
                         row,
                         new,
@@ -344,12 +347,12 @@ impl Reader {
     }
 
     /// Fails unless this NameNode is the leader.
-    fn need_leader(&self) -> Result<(), Gone> {
+    fn need_leader(&self) -> Result<(), Disconnect> {
         // Marked first, so that a concurrent step-down closes the connection.
         self.conn.set_needs_leader();
         match self.context.role.get() {
             Role::Leads => Ok(()),
-            Role::Follows(_) => Err(Gone::NotLeader),
+            Role::Follows(_) => Err(Disconnect::NotLeader),
         }
     }
 
@@ -357,8 +360,8 @@ impl Reader {
     async fn next(
         &mut self,
         deadline: Duration,
-        ended: &mut watch::Receiver<Greeting>,
-    ) -> Result<Option<ToNameNode>, Gone> {
+        ended: &mut watch::Receiver<Handshake>,
+    ) -> Result<Option<ToNameNode>, Disconnect> {
         loop {
             match self.next_frame(deadline, ended).await?.transpose() {
                 Ok(message) => return Ok(message),
@@ -370,11 +373,11 @@ impl Reader {
     async fn next_frame(
         &mut self,
         deadline: Duration,
-        ended: &mut watch::Receiver<Greeting>,
-    ) -> Result<Option<Result<ToNameNode, UnknownRequest>>, Gone> {
+        ended: &mut watch::Receiver<Handshake>,
+    ) -> Result<Option<Result<ToNameNode, UnknownRequest>>, Disconnect> {
         drop(self.room.take());
         let io = &self.context.io;
-        let read = io.timeout(deadline, read_next(io, &mut self.half, &self.line));
+        let read = io.timeout(deadline, read_next(io, &mut self.half, &self.lane));
         let mut read = pin!(async {
             tokio::select! {
                 biased;
@@ -386,16 +389,16 @@ impl Reader {
         let read = match at_once {
             Poll::Ready(read) => read,
             Poll::Pending => {
-                pass_on(&self.context, &mut self.burst).await?;
+                submit_burst(&self.context, &mut self.burst).await?;
                 read.await
             }
         };
         match read {
             None => Ok(None),
             Some(Ok(Ok(message))) => {
-                if !self.conn.has_room() {
-                    pass_on(&self.context, &mut self.burst).await?;
-                    self.conn.room().await;
+                if !self.conn.has_capacity() {
+                    submit_burst(&self.context, &mut self.burst).await?;
+                    self.conn.wait_for_capacity().await;
                 }
                 Ok(message.map(|(message, room)| {
                     self.room = room;
@@ -403,29 +406,29 @@ impl Reader {
                 }))
             }
             Some(Ok(Err(e))) => Err(e),
-            Some(Err(_)) => Err(Gone::Silent(deadline)),
+            Some(Err(_)) => Err(Disconnect::Silent(deadline)),
         }
     }
 
     /// Adds an item to the current burst. Waits while the queue is full.
-    async fn queue(&mut self, what: What) -> Result<(), Gone> {
-        let room = match self.context.queue.room_now(&self.line, &what) {
+    async fn queue(&mut self, payload: Payload) -> Result<(), Disconnect> {
+        let room = match self.context.queue.try_reserve(&self.lane, &payload) {
             Some(room) => room,
             None => {
                 // This reader's own burst may be what fills the queue.
-                self.pass_on().await?;
-                self.context.queue.room(&self.line, &what).await?
+                self.submit_burst().await?;
+                self.context.queue.reserve(&self.lane, &payload).await?
             }
         };
         self.burst.push(Queued {
             conn: self.conn.id,
-            line: self.line.number,
-            what,
-            came_ns: now(&self.context.io).mono_ns,
+            lane: self.lane.number,
+            payload,
+            arrived_ns: now(&self.context.io).mono_ns,
             room: Some(room),
         });
         if self.burst.len() >= BURST {
-            self.pass_on().await?;
+            self.submit_burst().await?;
             // A busy connection must not starve the others.
             tokio::task::yield_now().await;
         }
@@ -433,38 +436,38 @@ impl Reader {
     }
 
     /// Hands the current burst to the engine.
-    pub async fn pass_on(&mut self) -> Result<(), Gone> {
-        pass_on(&self.context, &mut self.burst).await
+    pub async fn submit_burst(&mut self) -> Result<(), Disconnect> {
+        submit_burst(&self.context, &mut self.burst).await
     }
 
     /// Passes a handshake to the rules and returns the session or DataNode ID.
-    async fn greet(
+    async fn register(
         &mut self,
         rel: RelId,
         row: Row,
         new: bool,
-        greeting: &mut watch::Receiver<Greeting>,
-    ) -> Result<u64, Gone> {
-        let what = if new {
-            What::Register(rel, row)
+        handshake: &mut watch::Receiver<Handshake>,
+    ) -> Result<u64, Disconnect> {
+        let payload = if new {
+            Payload::Register(rel, row)
         } else {
-            What::Event(rel, row)
+            Payload::Event(rel, row)
         };
-        self.queue(what).await?;
-        self.pass_on().await?;
-        let answer = greeting.wait_for(|g| *g != Greeting::Waiting);
+        self.queue(payload).await?;
+        self.submit_burst().await?;
+        let answer = handshake.wait_for(|g| *g != Handshake::Waiting);
         match self.context.io.timeout(WELCOME_DEADLINE, answer).await {
-            Ok(Ok(Greeting::Welcome(id))) => Ok(id),
-            Ok(_) => Err(Gone::Stopping),
-            Err(_) => Err(Gone::Silent(WELCOME_DEADLINE)),
+            Ok(Ok(Handshake::Welcome(id))) => Ok(id),
+            Ok(_) => Err(Disconnect::Stopping),
+            Err(_) => Err(Disconnect::Silent(WELCOME_DEADLINE)),
         }
     }
 
     async fn client(
         &mut self,
         session: u64,
-        ended: &mut watch::Receiver<Greeting>,
-    ) -> Result<(), Gone> {
+        ended: &mut watch::Receiver<Handshake>,
+    ) -> Result<(), Disconnect> {
         while let Some(message) = self.next(IDLE_DEADLINE, ended).await? {
             match message {
                 ToNameNode::Command {
@@ -484,22 +487,22 @@ impl Reader {
                     self.command(numbers, caller, &op, at_ns).await?;
                 }
                 ToNameNode::Renew { open, number, ends } => {
-                    let open = self.found(open);
+                    let open = self.real_inodes(open);
                     let row = input::renew(self.conn.id, session, &open, number, ends);
                     let event = self.context.events.inputs.renew;
-                    self.queue(What::Event(event, row.map_err(Gone::Refused)?))
+                    self.queue(Payload::Event(event, row.map_err(Disconnect::Refused)?))
                         .await?;
                 }
                 ToNameNode::Bringing { inodes } => {
-                    let row = input::bringing(self.conn.id, session, &self.found(inodes));
+                    let row = input::bringing(self.conn.id, session, &self.real_inodes(inodes));
                     let event = self.context.events.inputs.bringing;
-                    self.queue(What::Event(event, row.map_err(Gone::Refused)?))
+                    self.queue(Payload::Event(event, row.map_err(Disconnect::Refused)?))
                         .await?;
                 }
                 ToNameNode::Flushed { number } => {
-                    self.queue(What::Flushed { session, number }).await?
+                    self.queue(Payload::Flushed { session, number }).await?
                 }
-                other => self.reading(other, "client").await?,
+                other => self.read_message(other, "client").await?,
             }
         }
         Ok(())
@@ -518,7 +521,7 @@ impl Reader {
         mut caller: Caller,
         op: &Op,
         at_ns: Option<i64>,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnect> {
         let principal = self.principal();
         // Only delegated work carries its own time, and restricted clients get no delegations.
         let at_ns = at_ns.filter(|_| principal.restriction.is_none());
@@ -535,17 +538,17 @@ impl Reader {
             let asked = call.and_then(|call| call.request(numbers, &caller, at_ns).ok());
             let (row, call) = asked.as_ref().map_or((row, None), |asked| (asked, call));
             let (badge, now_ns) = (self.met.badge(), self.context.io.now_ns());
-            audit.asks(self.conn.id, &self.from, badge, row, call, now_ns);
+            audit.begin_command(self.conn.id, &self.from, badge, row, call, now_ns);
         }
         if is_allowed && let Op::AddNameNode { addr, nonce, .. } = op {
             self.probe(numbers.arrival, *nonce, addr).await?;
         }
-        let (seq, patient) = (numbers.seq, at_ns.is_some());
+        let (seq, is_delegated) = (numbers.seq, at_ns.is_some());
         match queued {
             Ok((row, steps)) => {
-                self.queue(What::Command {
+                self.queue(Payload::Command {
                     seq,
-                    patient,
+                    is_delegated,
                     steps,
                     row,
                 })
@@ -561,44 +564,48 @@ impl Reader {
     }
 
     /// Translates the client's inode numbers to real ones.
-    fn found(&self, mut inodes: Vec<Ino>) -> Vec<Ino> {
+    fn real_inodes(&self, mut inodes: Vec<Ino>) -> Vec<Ino> {
         if let Some(restriction) = self.conn.restriction() {
             inodes.iter_mut().for_each(|i| *i = restriction.real(*i));
         }
         inodes
     }
 
-    async fn observer(&mut self, ended: &mut watch::Receiver<Greeting>) -> Result<(), Gone> {
+    async fn observer(&mut self, ended: &mut watch::Receiver<Handshake>) -> Result<(), Disconnect> {
         while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
             match message {
                 ToNameNode::Backup { key } => self.backup(key).await?,
-                other => self.reading(other, "observer").await?,
+                other => self.read_message(other, "observer").await?,
             }
         }
         Ok(())
     }
 
     /// Handles the messages that both clients and observers may send.
-    async fn reading(&mut self, message: ToNameNode, who: &'static str) -> Result<(), Gone> {
+    async fn read_message(
+        &mut self,
+        message: ToNameNode,
+        who: &'static str,
+    ) -> Result<(), Disconnect> {
         match message {
             ToNameNode::Read { req, caller, op } => self.read(req, caller, op).await,
             ToNameNode::WatchNameNodes => {
-                self.context.roster.watch(&self.conn);
+                self.context.member_list.watch(&self.conn);
                 Ok(())
             }
             other => self.query_message(other, who).await,
         }
     }
 
-    async fn read(&mut self, req: u64, mut caller: Caller, op: ReadOp) -> Result<(), Gone> {
+    async fn read(&mut self, req: u64, mut caller: Caller, op: ReadOp) -> Result<(), Disconnect> {
         let result = if op == ReadOp::Identify {
             Ok(Answer::Identity(self.identity()))
         } else {
             let req = i64::try_from(req)
-                .map_err(|_| Gone::Unexpected("client (request ID out of range)"))?;
+                .map_err(|_| Disconnect::Unexpected("client (request ID out of range)"))?;
             let allowed = self.principal().read(&op).and_then(|call| {
                 self.principal().authorize(&call, &mut caller)?;
-                Ok(What::Read {
+                Ok(Payload::Read {
                     req,
                     stale: self.stale,
                     steps: call.cost(),
@@ -618,17 +625,17 @@ impl Reader {
     async fn datanode(
         &mut self,
         node: u64,
-        ended: &mut watch::Receiver<Greeting>,
-    ) -> Result<(), Gone> {
+        ended: &mut watch::Receiver<Handshake>,
+    ) -> Result<(), Disconnect> {
         let id = self.conn.id;
         let (mut period, mut is_watching) = (None, false);
         while let Some(message) = self.next(IDLE_DEADLINE, ended).await? {
             // Heartbeats arrive every second, so key rotation needs no timer.
-            if let Some(grants) = &self.context.grants {
+            if let Some(block_tokens) = &self.context.block_tokens {
                 let now_ns = self.context.io.now_ns();
-                let now = Some(grants.period(now_ns));
+                let now = Some(block_tokens.period(now_ns));
                 if std::mem::replace(&mut period, now) != now {
-                    let keys = grants.keys(NodeId(node), now_ns);
+                    let keys = block_tokens.keys(NodeId(node), now_ns);
                     let keys = FromNameNode::GrantKeys(keys);
                     self.conn.push(Item::message(keys));
                 }
@@ -636,12 +643,13 @@ impl Reader {
             let inputs = self.context.events.inputs;
             match message {
                 ToNameNode::Heartbeat { capacity, free } => {
-                    let row = input::heartbeat(id, node, capacity, free).map_err(Gone::Refused)?;
-                    self.queue(What::Event(inputs.heartbeat, row)).await?;
+                    let row =
+                        input::heartbeat(id, node, capacity, free).map_err(Disconnect::Refused)?;
+                    self.queue(Payload::Event(inputs.heartbeat, row)).await?;
                 }
                 ToNameNode::Disk(state) => {
-                    let row = input::disk_state(id, node, &state).map_err(Gone::Refused)?;
-                    self.queue(What::Event(inputs.disk_state, row)).await?;
+                    let row = input::disk_state(id, node, &state).map_err(Disconnect::Refused)?;
+                    self.queue(Payload::Event(inputs.disk_state, row)).await?;
                 }
                 ToNameNode::Report {
                     replicas,
@@ -651,20 +659,21 @@ impl Reader {
                 ToNameNode::Received { replicas, gone } => {
                     // Split like a full report.
                     for some in replicas.chunks(REPORT_PIECE) {
-                        let row = input::received(id, node, some, []).map_err(Gone::Refused)?;
-                        self.queue(What::Event(inputs.received, row)).await?;
+                        let row =
+                            input::received(id, node, some, []).map_err(Disconnect::Refused)?;
+                        self.queue(Payload::Event(inputs.received, row)).await?;
                     }
                     for some in gone.chunks(REPORT_PIECE) {
                         let row = input::received(id, node, &[], some.iter().map(|b| b.0))
-                            .map_err(Gone::Refused)?;
-                        self.queue(What::Event(inputs.received, row)).await?;
+                            .map_err(Disconnect::Refused)?;
+                        self.queue(Payload::Event(inputs.received, row)).await?;
                     }
                 }
                 ToNameNode::Revoked { numbers } => self.revoked(node, numbers).await?,
                 ToNameNode::Used { bytes } => {
                     // A release that sends this skips messages that it does not know.
                     if !std::mem::replace(&mut is_watching, true) {
-                        self.context.roster.watch(&self.conn);
+                        self.context.member_list.watch(&self.conn);
                     }
                     self.used(node, bytes).await?;
                 }
@@ -675,7 +684,7 @@ impl Reader {
                     durable,
                 } => self.journal_position(node, [run, opened, durable]).await?,
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
-                _ => return Err(Gone::Unexpected("DataNode")),
+                _ => return Err(Disconnect::Unexpected("DataNode")),
             }
         }
         Ok(())
@@ -700,15 +709,15 @@ impl Reader {
         replicas: &[ReplicaInfo],
         first: bool,
         last: bool,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnect> {
         let mut rest = replicas;
         let mut is_first = first;
         loop {
             let (piece, behind) = rest.split_at(rest.len().min(REPORT_PIECE));
             let is_last = last && behind.is_empty();
             let row = input::report(self.conn.id, node, is_first, is_last, piece)
-                .map_err(Gone::Refused)?;
-            self.queue(What::Event(self.context.events.inputs.report, row))
+                .map_err(Disconnect::Refused)?;
+            self.queue(Payload::Event(self.context.events.inputs.report, row))
                 .await?;
             (rest, is_first) = (behind, false);
             if rest.is_empty() {

@@ -8,7 +8,7 @@ use super::config::Config;
 use super::context::now;
 use super::error::ServerError;
 use super::node::Rules;
-use super::rulebook::Rulebook;
+use super::rule_set::RuleSet;
 use super::{boot, restore};
 use crate::store::backup::{Backup, Seed};
 use crate::store::checkpoint::Part;
@@ -58,10 +58,10 @@ fn failed(why: impl ToString) -> ServerError {
     }
 }
 
-fn options(rulebook: &Rulebook) -> Options {
+fn options(rule_set: &RuleSet) -> Options {
     Options {
         segment_bytes: FIRST_SEGMENT,
-        rules: rulebook.hash,
+        rules: rule_set.hash,
     }
 }
 
@@ -98,11 +98,11 @@ impl Metadata {
     /// # Errors
     /// The file cannot be read, or has tables that this release does not know.
     pub async fn of_backup(io: &Io, backup: &Backup) -> Result<Metadata, ServerError> {
-        let rulebook = Rulebook::own()?;
-        let mut rules = Rules::new(&rulebook.planned, 0, Arc::default())?;
+        let rule_set = RuleSet::own()?;
+        let mut rules = Rules::new(&rule_set.planned, 0, Arc::default())?;
         restore::restore_from(&mut rules, backup.checkpoint(io).await?).await?;
         rules.start(false, now(io))?;
-        Metadata::new(rules, options(&rulebook), backup.header.cluster, 0)
+        Metadata::new(rules, options(&rule_set), backup.header.cluster, 0)
     }
 
     /// Loads the slots that a stopped NameNode knows to be committed. Its other votes are ignored: if they lost, the
@@ -111,10 +111,10 @@ impl Metadata {
     /// # Errors
     /// The directory is in use or damaged.
     pub async fn of_survivor(io: &Io, data: &Path) -> Result<Metadata, ServerError> {
-        let rulebook = Rulebook::own()?;
-        let (config, options) = (Config::new(data, ""), options(&rulebook));
-        let loaded = boot::load(io, &config, &rulebook, &options, &Arc::default()).await?;
-        let identity = &loaded.folder.identity;
+        let rule_set = RuleSet::own()?;
+        let (config, options) = (Config::new(data, ""), options(&rule_set));
+        let loaded = boot::load(io, &config, &rule_set, &options, &Arc::default()).await?;
+        let identity = &loaded.data_dir.identity;
         Metadata::new(loaded.rules, options, identity.cluster, identity.nonce)
     }
 

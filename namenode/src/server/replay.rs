@@ -5,8 +5,8 @@ use super::error::ServerError;
 use super::node::Rules;
 use super::restore::Local;
 use crate::codec::input;
-use crate::planted::{Mistake, makes};
-use crate::store::Folder;
+use crate::mutant::{Mutant, is_active};
+use crate::store::DataDir;
 use crate::store::record::{Change, Entry};
 use boomfs_io::Io;
 use boomfs_wire::Blob;
@@ -87,19 +87,19 @@ fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
 /// Returns their size in bytes.
 pub fn replay(
     rules: &mut Rules,
-    folder: &Folder,
+    data_dir: &DataDir,
     local: &Local,
     mut digests: LoggedDigests,
     io: &Io,
 ) -> Result<u64, ServerError> {
-    let from = folder.checkpoint.unwrap_or(0) + 1;
-    if folder.applied < from {
+    let from = data_dir.checkpoint.unwrap_or(0) + 1;
+    if data_dir.applied < from {
         return Ok(0);
     }
     let mut replayed = 0;
     let values = values(&rules.program, local);
-    tracing::info!("replaying log slots {from} to {}", folder.applied);
-    let last = folder.applied - u64::from(makes(Mistake::ReplayLeavesOutLast));
+    tracing::info!("replaying log slots {from} to {}", data_dir.applied);
+    let last = data_dir.applied - u64::from(is_active(Mutant::ReplayLeavesOutLast));
     for (i, slot) in (from..=last).enumerate() {
         let apply = |why: String| ServerError::Apply {
             what: format!("log slot {slot}"),

@@ -2,7 +2,7 @@
 
 use super::error::ServerError;
 use super::node::{Rules, key_of};
-use crate::store::Folder;
+use crate::store::DataDir;
 use crate::store::checkpoint::{Part, Reader};
 use crate::store::record::{Checkpoint, Entry};
 use overlog::api::RunError;
@@ -106,8 +106,8 @@ pub fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(),
 }
 
 /// Loads the replicated tables from the checkpoint.
-pub async fn restore(rules: &mut Rules, folder: &Folder) -> Result<(), ServerError> {
-    match folder.read_checkpoint(Part::State).await? {
+pub async fn restore(rules: &mut Rules, data_dir: &DataDir) -> Result<(), ServerError> {
+    match data_dir.read_checkpoint(Part::State).await? {
         Some(reader) => restore_from(rules, reader).await,
         None => Ok(()),
     }
@@ -141,9 +141,9 @@ pub async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), S
 /// Rows of the local tables by key, recovered from the local checkpoint and the log.
 pub type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
 
-pub async fn local_rows(program: &Program, folder: &mut Folder) -> Result<Local, ServerError> {
+pub async fn local_rows(program: &Program, data_dir: &mut DataDir) -> Result<Local, ServerError> {
     let mut all = Local::new();
-    if let Some(mut reader) = folder.read_checkpoint(Part::Local).await? {
+    if let Some(mut reader) = data_dir.read_checkpoint(Part::Local).await? {
         while let Some((table, rows)) = reader.next().await? {
             let table = listed_table(program, reader.header(), table)?;
             let relation = program.relation(table.rel);
@@ -152,7 +152,7 @@ pub async fn local_rows(program: &Program, folder: &mut Folder) -> Result<Local,
             all.entry(table.rel).or_default().extend(keyed);
         }
     }
-    for entry in std::mem::take(&mut folder.entries) {
+    for entry in std::mem::take(&mut data_dir.entries) {
         change(program, &mut all, entry)?;
     }
     Ok(all)

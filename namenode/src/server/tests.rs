@@ -1,21 +1,20 @@
-//! The shell with toy rules, and with those of this build: a raw client on loopback and in the
-//! simulator.
+//! The server with toy rules and the built-in ones, driven by a raw client on loopback and in the simulator.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests look at real files and clocks beside the simulator"
 )]
 
 mod checkpoints;
-mod damage;
+mod corruption;
+mod faults;
 mod queries;
+mod replication;
 mod rules;
-mod several;
-mod trouble;
 mod upgrades;
 
 use super::*;
-use crate::store::Folder;
-use crate::store::record::Founding;
+use crate::store::DataDir;
+use crate::store::record::BootstrapSettings;
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_io::{Io, Stream};
 use boomfs_wire::*;
@@ -25,18 +24,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-fn toy() -> Rulebook {
+fn toy() -> RuleSet {
     toy_from(include_str!("tests/toy.olg"))
 }
 
-fn toy_from(text: &str) -> Rulebook {
+fn toy_from(text: &str) -> RuleSet {
     let mut sources = crate::rules::sources();
     let glue = include_str!("../../tests/suite/paxos_glue.olg");
     sources.add("paxos_glue.olg", glue);
     sources.add("toy.olg", text);
     let (program, _) = compile("toy.olg", &sources, &[], CompileOptions::default())
         .unwrap_or_else(|e| panic!("{e}"));
-    Rulebook::new(program, text).unwrap()
+    RuleSet::new(program, text).unwrap()
 }
 
 fn config(data: &Path, listen: &str) -> Config {
@@ -46,10 +45,12 @@ fn config(data: &Path, listen: &str) -> Config {
     }
 }
 
-/// Makes the folder of a cluster's first NameNode, unless it is there.
-async fn found(io: &Io, data: &Path) {
-    if !Folder::is_made(io, data).await {
-        format(io, data, Founding::default()).await.unwrap();
+/// Formats the data directory of a cluster's first NameNode, unless it is formatted.
+async fn bootstrap(io: &Io, data: &Path) {
+    if !DataDir::is_made(io, data).await {
+        format(io, data, BootstrapSettings::default())
+            .await
+            .unwrap();
     }
 }
 
@@ -58,7 +59,7 @@ async fn start(world: &World) -> Server {
 }
 
 async fn start_toy(io: &Io, config: Config) -> Server {
-    found(io, &config.data).await;
+    bootstrap(io, &config.data).await;
     Server::start_local_with(io.clone(), config, toy())
         .await
         .unwrap()
@@ -230,15 +231,15 @@ fn create(name: &str) -> Op {
 
 #[test]
 fn commands_and_questions_are_answered_on_a_real_network() {
-    let folder = tempfile::tempdir().unwrap();
+    let data_dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
         let io = Io::real();
-        found(&io, folder.path()).await;
-        let make = || Server::start_with(io.clone(), config(folder.path(), "127.0.0.1:0"), toy());
+        bootstrap(&io, data_dir.path()).await;
+        let make = || Server::start_with(io.clone(), config(data_dir.path(), "127.0.0.1:0"), toy());
         let server = make().await.unwrap();
         let mut raw = Raw::client(&io, server.addr(), None).await;
         let Ok(Answer::Attr(attr)) = raw.create(1, "a").await else {
@@ -285,7 +286,7 @@ fn commands_and_questions_are_answered_on_a_real_network() {
 
 #[test]
 fn an_address_in_use_is_said() {
-    let folder = tempfile::tempdir().unwrap();
+    let data_dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -293,7 +294,7 @@ fn an_address_in_use_is_said() {
     runtime.block_on(async {
         let io = Io::real();
         let taken = io.listen("127.0.0.1:0").await.unwrap();
-        let data = folder.path().join("nn");
+        let data = data_dir.path().join("nn");
         let e = Server::start_with(io.clone(), config(&data, &taken.local_addr()), toy())
             .await
             .unwrap_err();

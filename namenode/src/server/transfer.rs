@@ -1,10 +1,10 @@
 //! Transfers a checkpoint to a NameNode that is too far behind to catch up from the log.
 
 use super::conn::{Conn, Item};
-use super::peers::{self, Me};
+use super::peers::{self, LocalNode};
 use crate::store::checkpoint::{Part, Writer};
 use crate::store::record::split;
-use crate::store::{Shared as Folder, StoreError};
+use crate::store::{SharedDir, StoreError};
 use boomfs_io::Io;
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{Blob, FromNameNode, ToNameNode};
@@ -40,11 +40,11 @@ fn peer(why: impl ToString) -> TransferError {
 /// Any [`TransferError`]. The data directory is left unchanged.
 pub async fn fetch(
     io: &Io,
-    me: &Me,
+    me: &LocalNode,
     nonce: u64,
     host: &str,
     slot: u64,
-    folder: Arc<Folder>,
+    data_dir: Arc<SharedDir>,
 ) -> Result<u64, TransferError> {
     let stream = peers::open(io, me, nonce, host).await.map_err(peer)?;
     let (reader, mut writer) = stream.into_split();
@@ -97,7 +97,12 @@ pub async fn fetch(
                 // The first part lists the tables.
                 parts =
                     tables(&rows.0).ok_or_else(|| peer("the peer sent an invalid table list"))?;
-                into = Some(Writer::new(folder.clone(), Part::State, at, parts.clone()));
+                into = Some(Writer::new(
+                    data_dir.clone(),
+                    Part::State,
+                    at,
+                    parts.clone(),
+                ));
                 continue;
             }
             let known = parts.iter().position(|t| *t == (table.clone(), columns));
@@ -121,8 +126,8 @@ pub async fn fetch(
 ///
 /// # Errors
 /// No checkpoint covers `slot`, or it cannot be read.
-pub async fn send(folder: &Folder, slot: u64, conn: &Conn) -> Result<(), TransferError> {
-    let newest = folder.newest_state().await?;
+pub async fn send(data_dir: &SharedDir, slot: u64, conn: &Conn) -> Result<(), TransferError> {
+    let newest = data_dir.newest_state().await?;
     let Some(mut reader) = newest.filter(|r| r.header().slot >= slot) else {
         return Err(peer(format!("no checkpoint covers slot {slot} yet")));
     };
@@ -144,7 +149,7 @@ pub async fn send(folder: &Folder, slot: u64, conn: &Conn) -> Result<(), Transfe
         };
         let bytes = rows.iter().flat_map(Row::as_bytes).copied().collect();
         conn.push(part(name, *columns, rows.len() as u64, bytes, None));
-        conn.room().await;
+        conn.wait_for_capacity().await;
     }
     let digest = reader.digest();
     conn.push(part("", 0, 0, Vec::new(), Some((digest.rows, digest.sum))));

@@ -10,14 +10,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// The latest row of `asks_root`: the root partition's ID and addresses, and the request that has not been sent yet.
-pub(super) type Asked = (ClusterId, Vec<String>, Option<ReadOp>);
+pub(super) type RootRequest = (ClusterId, Vec<String>, Option<ReadOp>);
 
 /// The link to the root partition. It is idle in the root partition itself.
 #[derive(Debug)]
 pub(super) struct Uplink {
     /// `asks_root` and `root_replied`, unless the server runs other rules than the filesystem's.
     pub(super) events: Option<(RelId, RelId)>,
-    asked: Mutex<Asked>,
+    asked: Mutex<RootRequest>,
     pub(super) wake: Notify,
 }
 
@@ -32,7 +32,7 @@ impl Uplink {
         }
     }
 
-    pub fn asked(&self) -> MutexGuard<'_, Asked> {
+    pub fn asked(&self) -> MutexGuard<'_, RootRequest> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

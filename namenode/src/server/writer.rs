@@ -1,9 +1,9 @@
 //! Encodes and writes a connection's queued messages.
 
 use super::access::Restriction;
+use super::block_tokens::Recipient;
 use super::conn::{Conn, Item};
 use super::context::Context;
-use super::grants::Holder;
 use crate::codec::errno;
 use crate::codec::output::{self, Sent};
 use crate::metrics::Metrics;
@@ -99,16 +99,16 @@ impl Encoder {
             Item::Close => None,
         };
         let Some(mut message) = message else { return };
-        if let Some(grants) = &self.context.grants {
+        if let Some(block_tokens) = &self.context.block_tokens {
             let now_ns = self.context.io.now_ns();
             if let FromNameNode::Welcome { node, .. } = &message
                 && node.0 != 0
             {
-                let keys = grants.keys(*node, now_ns);
+                let keys = block_tokens.keys(*node, now_ns);
                 self.frame(&FromNameNode::GrantKeys(keys), buffer);
             }
             let number = self.met.badge().map_or(0, |badge| badge.number);
-            grants.add_to(Holder { number, now_ns }, &mut message);
+            block_tokens.add_to(Recipient { number, now_ns }, &mut message);
         }
         if let Some(restriction) = self.conn.restriction() {
             restriction.hide_parent(&mut message);
@@ -116,9 +116,9 @@ impl Encoder {
         if let Some(audit) = &self.context.audit {
             let now_ns = self.context.io.now_ns();
             if let FromNameNode::Answered { seq, result } = &message {
-                audit.answers(self.conn.id, *seq, result, now_ns);
-            } else if let Some(new) = self.conn.newcomer() {
-                audit.admits(new, self.met.badge(), &message, now_ns);
+                audit.finish_command(self.conn.id, *seq, result, now_ns);
+            } else if let Some(new) = self.conn.enrollment() {
+                audit.log_enrollment(new, self.met.badge(), &message, now_ns);
             }
         }
         self.frame(&message, buffer);
@@ -217,7 +217,7 @@ impl Encoder {
     /// Issues a certificate to a peer that the rules admitted.
     fn certify(&self) -> FromNameNode {
         self.conn.push(Item::Close);
-        let made = self.conn.newcomer().zip(self.context.authority.as_ref());
+        let made = self.conn.enrollment().zip(self.context.authority.as_ref());
         let made =
             made.ok_or_else(|| "no certificate request is pending on this connection".to_owned());
         let made = made.and_then(|(new, authority)| {

@@ -5,9 +5,9 @@ pub use super::layout::{REPLACED, STAGE};
 
 use super::checkpoint::{Reader, Writer};
 use super::error::StoreError;
-use super::layout::{Layout, Options, Part, Shared};
-use super::record::{self, Bad, Checkpoint, Footer, Rows, encode};
-use super::{Folder, Purpose};
+use super::layout::{Layout, Options, Part, SharedDir};
+use super::record::{self, BadRecord, Checkpoint, Footer, Rows, encode};
+use super::{DataDir, FormatPurpose};
 use boomfs_io::trust::Fingerprint;
 use boomfs_io::{Io, Open};
 use boomfs_wire::{Blob, ClusterId};
@@ -55,7 +55,7 @@ impl Header {
         let start = file.read_at(0, HEADER_BYTES).await;
         let start = start.map_err(StoreError::io("read", path))?;
         let first = record::slice_at(&start, 0);
-        let first = first.map_err(|Bad(why)| StoreError::corrupt(path, 0, why))?;
+        let first = first.map_err(|BadRecord(why)| StoreError::corrupt(path, 0, why))?;
         Ok((
             record::decode_file(BACKUP, path, first)?,
             first.len() as u64,
@@ -186,7 +186,7 @@ fn encoded<T: Serialize>(kind: u16, value: &T) -> Result<Vec<u8>, StoreError> {
 }
 
 /// A newly formatted data directory that is given its first checkpoints.
-pub(crate) struct Seed(Arc<Shared>);
+pub(crate) struct Seed(Arc<SharedDir>);
 
 impl Seed {
     /// Formats an empty directory for a cluster. Returns it and its nonce.
@@ -196,8 +196,8 @@ impl Seed {
         cluster: ClusterId,
         options: Options,
     ) -> Result<(Seed, u64), StoreError> {
-        let identity = Folder::make(io, root, Purpose::Join(cluster), &options).await?;
-        let shared = Shared {
+        let identity = DataDir::make(io, root, FormatPurpose::Join(cluster), &options).await?;
+        let shared = SharedDir {
             io: io.clone(),
             layout: Layout {
                 root: root.to_owned(),
@@ -214,7 +214,7 @@ impl Seed {
     }
 }
 
-impl Folder {
+impl DataDir {
     /// The cluster of a formatted directory. Does not take its lock.
     ///
     /// # Errors

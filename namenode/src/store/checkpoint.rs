@@ -3,8 +3,8 @@
 pub use super::layout::Part;
 
 use super::error::StoreError;
-use super::layout::{Shared, numbered};
-use super::record::{self, Bad, Checkpoint, Footer, Rows, encode, split};
+use super::layout::{SharedDir, numbered};
+use super::record::{self, BadRecord, Checkpoint, Footer, Rows, encode, split};
 use boomfs_io::{File, Io, Open};
 use boomfs_wire::{Blob, ClusterId, MAX_HEADER};
 use overlog::digest::seed;
@@ -26,7 +26,7 @@ const READ: usize = 1 << 20;
 /// removes.
 #[derive(Debug)]
 pub struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDir>,
     part: Part,
     slot: u64,
     tables: Vec<(String, u32)>,
@@ -36,7 +36,7 @@ pub struct Writer {
 
 impl Writer {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<SharedDir>,
         part: Part,
         slot: u64,
         tables: Vec<(String, u32)>,
@@ -200,7 +200,7 @@ impl Writer {
 
 /// Removes all but the two newest checkpoints of each part, and the segments that the older local one covers. Returns
 /// the slot of the older replicated checkpoint, or 0 if there is none.
-pub(super) async fn prune(shared: &Shared) -> Result<u64, StoreError> {
+pub(super) async fn prune(shared: &SharedDir) -> Result<u64, StoreError> {
     let (io, layout) = (&shared.io, &shared.layout);
     let remove = async |path: PathBuf| {
         io.remove_file(&path)
@@ -415,12 +415,12 @@ impl Reader {
                 self.at += len as u64;
                 Ok(value)
             }
-            Err(Bad(why)) => Err(StoreError::corrupt(&self.path, self.at, why)),
+            Err(BadRecord(why)) => Err(StoreError::corrupt(&self.path, self.at, why)),
         }
     }
 }
 
-impl Shared {
+impl SharedDir {
     /// Opens the newest checkpoint of the state, if there is one.
     ///
     /// # Errors

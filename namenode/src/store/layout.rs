@@ -53,7 +53,7 @@ impl Layout {
     pub(super) fn segment(&self, first: u64) -> PathBuf {
         self.root.join(format!("log/{first:020}.log"))
     }
-    pub(super) fn folders(&self) -> [PathBuf; 3] {
+    pub(super) fn subdirectories(&self) -> [PathBuf; 3] {
         let [state, local] = [Part::State, Part::Local].map(|part| self.checkpoints(part));
         [self.log(), state, local]
     }
@@ -68,7 +68,7 @@ impl Layout {
     }
 
     /// Takes the lock.
-    pub(super) async fn hold(&self, io: &Io) -> Result<LockGuard, StoreError> {
+    pub(super) async fn acquire_lock(&self, io: &Io) -> Result<LockGuard, StoreError> {
         io.lock(&self.lock()).await.map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => StoreError::InUse {
                 folder: self.root.display().to_string(),
@@ -89,7 +89,7 @@ impl Layout {
 
 /// State shared by the log and checkpoint writers.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedDir {
     pub(super) io: Io,
     pub(super) layout: Layout,
     pub(super) options: Options,
@@ -98,7 +98,7 @@ pub(crate) struct Shared {
 }
 
 /// Allocates and zero-fills a segment, so that later writes neither run out of space nor change file metadata.
-pub(super) async fn prepare(file: &File, path: &Path, len: u64) -> Result<(), StoreError> {
+pub(super) async fn preallocate(file: &File, path: &Path, len: u64) -> Result<(), StoreError> {
     const PIECE: u64 = 1 << 20;
     file.allocate(0, len)
         .await
@@ -148,7 +148,7 @@ pub const REPLACED: &str = "replaced-";
 pub const STAGE: &str = "restore.tmp";
 
 /// The error for a directory without an identity file.
-pub(super) async fn unmade(io: &Io, layout: &Layout) -> StoreError {
+pub(super) async fn unformatted_error(io: &Io, layout: &Layout) -> StoreError {
     let why = match io.exists(&layout.root).await {
         true => match check_empty(io, layout).await {
             Ok(()) => "is empty",

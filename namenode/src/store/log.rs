@@ -3,7 +3,7 @@
 //! A full-size spare segment is preallocated, so a full disk is detected while one segment of space is still left.
 
 use super::error::StoreError;
-use super::layout::{Shared, prepare};
+use super::layout::{SharedDir, preallocate};
 use super::record::{self, Entry, Group, MARK, Mark, SEGMENT, Segment, encode};
 use boomfs_io::{File, Open, watch};
 use std::collections::VecDeque;
@@ -74,7 +74,7 @@ impl std::fmt::Debug for Log {
 }
 
 struct Inner {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDir>,
     /// The runtime for tasks that must not block the writer.
     others: Handle,
     state: Mutex<State>,
@@ -171,7 +171,7 @@ impl Inner {
     }
 }
 
-async fn new_spare(shared: &Shared) -> Result<File, StoreError> {
+async fn new_spare(shared: &SharedDir) -> Result<File, StoreError> {
     let path = shared.layout.spare();
     let how = Open {
         truncate: true,
@@ -182,7 +182,7 @@ async fn new_spare(shared: &Shared) -> Result<File, StoreError> {
         .open(&path, how)
         .await
         .map_err(StoreError::io("create", &path))?;
-    if let Err(e) = prepare(&file, &path, shared.options.segment_bytes).await {
+    if let Err(e) = preallocate(&file, &path, shared.options.segment_bytes).await {
         // A partial spare would waste scarce space.
         let _ = shared.io.remove_file(&path).await;
         return Err(e);
@@ -196,7 +196,7 @@ impl Log {
     /// # Errors
     /// Its thread cannot be started.
     pub(super) fn start(
-        shared: Arc<Shared>,
+        shared: Arc<SharedDir>,
         on_durable: OnDurable,
         start: Start,
     ) -> Result<Log, StoreError> {

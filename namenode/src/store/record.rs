@@ -1,7 +1,9 @@
 //! The record types stored in a NameNode's data directory.
 
+pub use self::{BadRecord as Bad, BootstrapSettings as Founding};
+
 use super::error::StoreError;
-use crate::planted::next_level;
+use crate::mutant::next_level;
 use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, encode_record, record_len};
 use overlog::Row;
 use serde::de::DeserializeOwned;
@@ -60,21 +62,21 @@ pub struct Identity {
     /// A random number that identifies the directory, and with it the NameNode.
     pub nonce: u64,
     /// The bootstrap settings, or `None` if this NameNode joined an existing cluster.
-    pub founding: Option<Founding>,
+    pub founding: Option<BootstrapSettings>,
 }
 
 /// A new cluster's settings, which its first leader commits to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founding {
+pub struct BootstrapSettings {
     /// Default replication factor.
     pub replication: u32,
     /// Default block size in bytes.
     pub block_size: u64,
 }
 
-impl Default for Founding {
-    fn default() -> Founding {
-        Founding {
+impl Default for BootstrapSettings {
+    fn default() -> BootstrapSettings {
+        BootstrapSettings {
             replication: 3,
             block_size: 64 << 20,
         }
@@ -174,11 +176,11 @@ pub struct Footer {
 
 /// Why a record is invalid.
 #[derive(Debug)]
-pub struct Bad(pub String);
+pub struct BadRecord(pub String);
 
-impl From<FrameError> for Bad {
-    fn from(e: FrameError) -> Bad {
-        Bad(e.to_string())
+impl From<FrameError> for BadRecord {
+    fn from(e: FrameError) -> BadRecord {
+        BadRecord(e.to_string())
     }
 }
 
@@ -191,11 +193,11 @@ pub fn kind_of(bytes: &[u8]) -> Option<u16> {
 }
 
 /// The bytes of the record that starts at `at`.
-pub fn slice_at(bytes: &[u8], at: usize) -> Result<&[u8], Bad> {
+pub fn slice_at(bytes: &[u8], at: usize) -> Result<&[u8], BadRecord> {
     let rest = bytes.get(at..).unwrap_or_default();
     let len = record_len(FORMAT, rest)?;
     rest.get(..len).ok_or_else(|| {
-        Bad(format!(
+        BadRecord(format!(
             "a record of {len} bytes extends past the end of the data ({} bytes)",
             bytes.len()
         ))
@@ -203,7 +205,11 @@ pub fn slice_at(bytes: &[u8], at: usize) -> Result<&[u8], Bad> {
 }
 
 /// Decodes the record at `at` and returns it with the offset of the next one.
-pub fn read_at<T: DeserializeOwned>(kind: u16, bytes: &[u8], at: usize) -> Result<(T, usize), Bad> {
+pub fn read_at<T: DeserializeOwned>(
+    kind: u16,
+    bytes: &[u8],
+    at: usize,
+) -> Result<(T, usize), BadRecord> {
     let record = slice_at(bytes, at)?;
     Ok((decode_record(kind, FORMAT, record)?, at + record.len()))
 }
@@ -239,7 +245,7 @@ pub fn decode_identity(file: &Path, bytes: &[u8]) -> Result<Identity, StoreError
         cluster: old.cluster,
         created_ns: old.created_ns,
         nonce: old.nonce,
-        founding: old.founder.then(Founding::default),
+        founding: old.founder.then(BootstrapSettings::default),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Reads a log segment and distinguishes torn writes from corruption.
 
 use super::error::StoreError;
-use super::record::{self, Bad, Entry, Group, Mark, Segment};
+use super::record::{self, BadRecord, Entry, Group, Mark, Segment};
 use boomfs_wire::ClusterId;
 use std::path::Path;
 
@@ -46,7 +46,7 @@ pub fn scan(
 ) -> Result<Scan, StoreError> {
     let (header, mut at) = match record::read_at::<Segment>(record::SEGMENT, bytes, 0) {
         Ok(read) => read,
-        Err(Bad(why)) => return Err(StoreError::corrupt(file, 0, why)),
+        Err(BadRecord(why)) => return Err(StoreError::corrupt(file, 0, why)),
     };
     if header.cluster != cluster {
         let file = file.display().to_string();
@@ -83,7 +83,7 @@ pub fn scan(
         }
         match read_next(&mut scan, bytes, at) {
             Ok(next) => at = next,
-            Err(Bad(why)) => match next_valid(bytes, at + 1) {
+            Err(BadRecord(why)) => match next_valid(bytes, at + 1) {
                 Some((behind, record)) if record.continues_at(scan.next) => {
                     tracing::warn!(
                         "{}: skipped a damaged sync mark at byte {at}; no log entries were lost: {why}",
@@ -102,12 +102,12 @@ pub fn scan(
 }
 
 /// Reads one record and returns the offset of the next.
-fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, Bad> {
+fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, BadRecord> {
     let expected = scan.next;
     if record::kind_of(record::slice_at(bytes, at)?) == Some(record::MARK) {
         let (mark, next) = record::read_at::<Mark>(record::MARK, bytes, at)?;
         if mark.last + 1 != expected {
-            return Err(Bad(format!(
+            return Err(BadRecord(format!(
                 "a sync mark refers to entry {}, but the last entry is {}",
                 mark.last,
                 expected - 1
@@ -120,7 +120,7 @@ fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, Bad> {
     }
     let (group, next) = record::read_at::<Group>(record::GROUP, bytes, at)?;
     if group.first != expected {
-        return Err(Bad(format!(
+        return Err(BadRecord(format!(
             "a record starts at entry {}, but entry {expected} was expected",
             group.first
         )));
@@ -136,30 +136,31 @@ fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, Bad> {
 }
 
 /// A valid record that follows an invalid one.
-enum Behind {
+enum LaterRecord {
     Group(Group),
     Mark(Mark),
 }
 
-impl Behind {
+impl LaterRecord {
     /// Whether the record continues the log at entry `next` without a gap.
     fn continues_at(&self, next: u64) -> bool {
         match self {
-            Behind::Group(group) => group.first == next,
-            Behind::Mark(mark) => mark.last.checked_add(1) == Some(next),
+            LaterRecord::Group(group) => group.first == next,
+            LaterRecord::Mark(mark) => mark.last.checked_add(1) == Some(next),
         }
     }
 }
 
 /// The first valid record at or after `from`, with its offset.
-fn next_valid(bytes: &[u8], from: usize) -> Option<(usize, Behind)> {
+fn next_valid(bytes: &[u8], from: usize) -> Option<(usize, LaterRecord)> {
     let rest = bytes.get(from..).unwrap_or_default();
     let starts = rest.windows(MAGIC.len()).enumerate();
     let starts = starts.filter(|(_, w)| *w == MAGIC).map(|(i, _)| from + i);
     let read = |at| {
         let group =
-            record::read_at(record::GROUP, bytes, at).map(|(group, _)| Behind::Group(group));
-        let mark = || record::read_at(record::MARK, bytes, at).map(|(mark, _)| Behind::Mark(mark));
+            record::read_at(record::GROUP, bytes, at).map(|(group, _)| LaterRecord::Group(group));
+        let mark =
+            || record::read_at(record::MARK, bytes, at).map(|(mark, _)| LaterRecord::Mark(mark));
         Some((at, group.or_else(|_| mark()).ok()?))
     };
     starts.filter_map(read).next()

@@ -1,17 +1,17 @@
-//! The data folder on a simulated disk: restarts, crashes, full disks.
+//! The data directory on a simulated disk: restarts, crashes, full disks.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests look at real files and clocks beside the simulator"
 )]
 
-mod damage;
+mod corruption;
 
 use super::*;
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_wire::{Blob, encode_record};
 use overlog::{Row, Value};
 use proptest::prelude::*;
-use record::Founding;
+use record::BootstrapSettings;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
@@ -29,12 +29,12 @@ fn root() -> PathBuf {
 }
 
 /// Makes it where it is missing.
-async fn open(io: &Io) -> Result<Folder, StoreError> {
-    if !Folder::is_made(io, &root()).await {
-        let purpose = Purpose::Found(Founding::default());
-        Folder::make(io, &root(), purpose, &options()).await?;
+async fn open(io: &Io) -> Result<DataDir, StoreError> {
+    if !DataDir::is_made(io, &root()).await {
+        let purpose = FormatPurpose::Found(BootstrapSettings::default());
+        DataDir::make(io, &root(), purpose, &options()).await?;
     }
-    Folder::open(io, &root(), options(), &[]).await
+    DataDir::open(io, &root(), options(), &[]).await
 }
 
 async fn start(io: &Io) -> Store {
@@ -105,19 +105,19 @@ fn a_new_folder_has_no_entries_and_keeps_what_it_is() {
     let world = World::new(1);
     world.run(async {
         let io = world.node("nn");
-        let folder = open(&io).await.unwrap();
+        let data_dir = open(&io).await.unwrap();
         assert_eq!(
-            (folder.next, folder.checkpoint, folder.local),
+            (data_dir.next, data_dir.checkpoint, data_dir.local),
             (1, None, None)
         );
-        let identity = folder.identity.clone();
+        let identity = data_dir.identity.clone();
         assert!(identity.founding.is_some() && identity.nonce > 0);
-        drop(folder);
+        drop(data_dir);
         write(&io, 3, 10).await;
-        let folder = open(&io).await.unwrap();
-        assert_eq!(folder.identity, identity);
-        assert_eq!(folder.entries, expect(1, 3, 10));
-        assert_eq!(folder.next, 4);
+        let data_dir = open(&io).await.unwrap();
+        assert_eq!(data_dir.identity, identity);
+        assert_eq!(data_dir.entries, expect(1, 3, 10));
+        assert_eq!(data_dir.next, 4);
     });
 }
 
@@ -127,9 +127,9 @@ fn the_log_goes_on_over_segments_and_restarts() {
     world.run(async {
         let io = world.node("nn");
         for round in 0..5 {
-            let folder = open(&io).await.unwrap();
-            assert_eq!(folder.entries, expect(1, round * 20, 300));
-            drop(folder);
+            let data_dir = open(&io).await.unwrap();
+            assert_eq!(data_dir.entries, expect(1, round * 20, 300));
+            drop(data_dir);
             let store = start(&io).await;
             for slot in round * 20 + 1..=round * 20 + 20 {
                 append(&store, 1, 300).await;
@@ -204,7 +204,7 @@ fn a_folder_that_nobody_made_is_refused_and_nothing_is_made_there() {
     world.run(async {
         let io = world.node("nn");
         for why in ["does not exist", "is empty"] {
-            let e = Folder::open(&io, &root(), options(), &[])
+            let e = DataDir::open(&io, &root(), options(), &[])
                 .await
                 .unwrap_err();
             assert!(matches!(e, StoreError::Unmade { .. }), "{e}");
@@ -227,8 +227,8 @@ fn a_folder_is_made_once() {
         let io = world.node("nn");
         write(&io, 2, 10).await;
         let before = files(&io).await;
-        let purpose = Purpose::Found(Founding::default());
-        let e = Folder::make(&io, &root(), purpose, &options())
+        let purpose = FormatPurpose::Found(BootstrapSettings::default());
+        let e = DataDir::make(&io, &root(), purpose, &options())
             .await
             .unwrap_err();
         assert!(matches!(e, StoreError::Made { .. }), "{e}");
@@ -246,7 +246,7 @@ fn an_identity_of_format_2_is_read() {
             cluster: ClusterId(7),
             created_ns: 8,
             nonce: 9,
-            founding: founder.then(Founding::default),
+            founding: founder.then(BootstrapSettings::default),
         };
         assert_eq!(identity, same);
     }
@@ -480,9 +480,9 @@ async fn checkpoint(store: &Store, slot: u64, n: i64) -> overlog::Digest {
     digest
 }
 
-async fn read(folder: &Folder) -> Result<Vec<(u32, Row)>, StoreError> {
+async fn read(data_dir: &DataDir) -> Result<Vec<(u32, Row)>, StoreError> {
     let mut all = Vec::new();
-    if let Some(mut reader) = folder.read_checkpoint(Part::State).await? {
+    if let Some(mut reader) = data_dir.read_checkpoint(Part::State).await? {
         assert_eq!(reader.header().tables, tables());
         while let Some((table, rows)) = reader.next().await? {
             all.extend(rows.into_iter().map(|row| (table, row)));
@@ -513,22 +513,25 @@ fn a_start_reads_the_newest_checkpoint_and_the_log_after_it() {
         assert_eq!(kept, [20, 30]);
         let segments = numbered(&io, &root().join("log"), "log").await.unwrap();
         assert!(segments[0] <= 21 && segments[1] > 21, "{segments:?}");
-        let folder = open(&io).await.unwrap();
-        assert_eq!((folder.checkpoint, folder.local), (Some(30), Some(30)));
-        assert_eq!(folder.entries, expect(31, 32, 500));
-        let all = read(&folder).await.unwrap();
+        let data_dir = open(&io).await.unwrap();
+        assert_eq!((data_dir.checkpoint, data_dir.local), (Some(30), Some(30)));
+        assert_eq!(data_dir.entries, expect(31, 32, 500));
+        let all = read(&data_dir).await.unwrap();
         assert_eq!(all.len(), 20_031);
         assert_eq!(all[20_029], (0, rows(20_030)[20_029].clone()));
         assert_eq!(all[20_030], (1, Row::new(&[Value::Int(30)])));
-        drop(folder);
+        drop(data_dir);
         // The older ones serve when the newest are moved away.
         for part in ["checkpoints", "local"] {
             let newest = root().join(part).join("00000000000000000030.ckpt");
             io.remove_file(&newest).await.unwrap();
         }
-        let folder = open(&io).await.unwrap();
-        assert_eq!((folder.checkpoint, folder.entries.len()), (Some(20), 12));
-        assert_eq!(read(&folder).await.unwrap().len(), 20_021);
+        let data_dir = open(&io).await.unwrap();
+        assert_eq!(
+            (data_dir.checkpoint, data_dir.entries.len()),
+            (Some(20), 12)
+        );
+        assert_eq!(read(&data_dir).await.unwrap().len(), 20_021);
     });
 }
 
@@ -631,31 +634,31 @@ proptest! {
                 drop(store);
             }
             let io = world.node("nn");
-            let folder = open(&io).await.unwrap();
-            let last = folder.next - 1;
+            let data_dir = open(&io).await.unwrap();
+            let last = data_dir.next - 1;
             assert!(last >= floor, "slots after {last} are lost, {floor} was acknowledged");
-            let first = folder.local.unwrap_or(0) + 1;
-            assert_eq!(folder.entries.len() as u64, last + 1 - first);
-            for (number, entry) in (first..).zip(&folder.entries) {
+            let first = data_dir.local.unwrap_or(0) + 1;
+            assert_eq!(data_dir.entries.len() as u64, last + 1 - first);
+            for (number, entry) in (first..).zip(&data_dir.entries) {
                 let fill = u8::try_from(number % 251).unwrap();
                 assert!(entry[0].row.0.iter().all(|b| *b == fill));
             }
-            read(&folder).await.unwrap();
+            read(&data_dir).await.unwrap();
         });
     }
 }
 
 #[tokio::test]
 async fn the_writer_ends_when_nobody_has_the_log_any_more() {
-    let folder = tempfile::tempdir().unwrap();
+    let data_dir = tempfile::tempdir().unwrap();
     let io = Io::real();
     let held = Arc::new(());
     let by_writer = held.clone();
-    let purpose = Purpose::Found(Founding::default());
-    Folder::make(&io, folder.path(), purpose, &options())
+    let purpose = FormatPurpose::Found(BootstrapSettings::default());
+    DataDir::make(&io, data_dir.path(), purpose, &options())
         .await
         .unwrap();
-    let store = Folder::open(&io, folder.path(), options(), &[])
+    let store = DataDir::open(&io, data_dir.path(), options(), &[])
         .await
         .unwrap()
         .start(Arc::default(), Arc::new(move |_| drop(by_writer.clone())))

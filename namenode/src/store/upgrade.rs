@@ -1,8 +1,8 @@
 //! Upgrades a data directory from an earlier format.
 
-use super::Folder;
+use super::DataDir;
 use super::error::StoreError;
-use super::layout::{Layout, Part, Shared, numbered};
+use super::layout::{Layout, Part, SharedDir, numbered};
 use super::record::{self, encode_as};
 use boomfs_io::Io;
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
@@ -45,7 +45,7 @@ impl Layout {
     }
 }
 
-impl Shared {
+impl SharedDir {
     /// Marks the directory durably, so that releases without this rule level refuse it.
     ///
     /// # Errors
@@ -56,7 +56,7 @@ impl Shared {
     }
 }
 
-impl Folder {
+impl DataDir {
     /// Copies the newest checkpoint among a cluster's stopped NameNodes into those that still have format 2. Columns
     /// added since then are padded in a checkpoint but computed in a replay, so the NameNodes reach the same digest
     /// only if they all replay the same slots.
@@ -66,9 +66,9 @@ impl Folder {
     pub async fn align_checkpoints(io: &Io, roots: &[PathBuf]) -> Result<(), StoreError> {
         let mut all = Vec::new();
         for root in roots {
-            if Folder::is_made(io, root).await {
+            if DataDir::is_made(io, root).await {
                 let layout = Layout { root: root.clone() };
-                let lock = layout.hold(io).await?;
+                let lock = layout.acquire_lock(io).await?;
                 let slots = numbered(io, &layout.checkpoints(Part::State), "ckpt").await?;
                 all.push((slots.last().copied().unwrap_or(0), layout, lock));
             }
@@ -97,7 +97,7 @@ impl Folder {
     /// Its identity cannot be read.
     pub async fn predates_certificates(io: &Io, root: &Path) -> Result<bool, StoreError> {
         let has = async |name| io.exists(&root.join(name)).await;
-        if !Folder::is_made(io, root).await || has(AUTHORITY).await || has(CERTIFICATE).await {
+        if !DataDir::is_made(io, root).await || has(AUTHORITY).await || has(CERTIFICATE).await {
             return Ok(false);
         }
         let layout = Layout {

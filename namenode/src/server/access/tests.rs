@@ -135,7 +135,6 @@ fn each_operation_needs_its_privilege() {
     assert_eq!(guest(&analyst).authorize_query(), Ok(()));
 }
 
-/// T13.
 #[test]
 fn a_gateway_sets_quotas_as_root_but_administers_nothing_else() {
     let gateway = Principal {

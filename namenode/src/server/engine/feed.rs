@@ -3,12 +3,12 @@
 use super::{Engine, Feed};
 use crate::codec::{errno, input, steps};
 use crate::metrics::Metrics;
-use crate::planted::{Mistake, makes};
+use crate::mutant::{Mutant, is_active};
 use crate::server::config::Reads;
 use crate::server::conn::Item;
 use crate::server::context::now;
-use crate::server::outbox::Mail;
-use crate::server::queue::{Queued, What};
+use crate::server::outbox::Outgoing;
+use crate::server::queue::{Payload, Queued};
 use crate::store::log::Room;
 use boomfs_wire::FromNameNode;
 use overlog::Row;
@@ -25,7 +25,7 @@ const MAX_READS: usize = 1_024;
 const MAX_RUN_BYTES: usize = 384 << 10;
 
 /// Minimum number of waiting requests that a run takes.
-const LEAST_SHARE: usize = 16;
+const MIN_SHARE: usize = 16;
 
 impl Engine {
     /// Collects due timers, Paxos messages and one run's share of the backlog.
@@ -40,9 +40,9 @@ impl Engine {
             }
         }
         let full = room != Room::Plenty;
-        if self.standing.full != full {
-            self.standing.full = full;
-            self.standing.refuses = false;
+        if self.leadership.full != full {
+            self.leadership.full = full;
+            self.leadership.refuses = false;
             feed.inputs
                 .push((self.rules.inputs.space, input::space(full)));
         }
@@ -50,7 +50,7 @@ impl Engine {
         let before = feed.inputs.len();
         // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
         // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
-        let share = self.backlog.len().div_ceil(2).max(LEAST_SHARE);
+        let share = self.backlog.len().div_ceil(2).max(MIN_SHARE);
         while let Some(queued) = self.backlog.front() {
             let others = feed.inputs.len() - before - feed.commands.len();
             let enough = feed.awaited >= share
@@ -66,17 +66,17 @@ impl Engine {
             if enough {
                 break;
             }
-            feed.bytes += queued.what.size();
-            feed.steps += queued.what.steps();
+            feed.bytes += queued.payload.size();
+            feed.steps += queued.payload.steps();
             if let Some(queued) = self.backlog.pop_front() {
                 self.admit(queued, room, &mut feed);
             }
         }
         if let Some(audit) = &self.context.audit {
-            let starts = audit.starts(&feed.commands);
-            audit.places(&feed.commands, self.rules.paths(&starts));
+            let starts = audit.base_inodes(&feed.commands);
+            audit.resolve_paths(&feed.commands, self.rules.paths(&starts));
         }
-        feed.inputs.extend(self.ask_to_confirm(time));
+        feed.inputs.extend(self.request_confirmation(time));
         // Digests ride along with other input instead of causing a run.
         if !feed.inputs.is_empty() {
             let state = self.rules.inputs.state;
@@ -89,29 +89,33 @@ impl Engine {
     /// Reads wait for the lease or a confirmation, and commands for a free slot. On a full disk, commands wait until
     /// the rules have decided whether to transfer leadership.
     fn has_to_wait(&self, queued: &Queued, time: Time) -> bool {
-        let governs = self.standing.ballot.is_some();
+        let is_leader = self.leadership.ballot.is_some();
         let leased =
-            self.context.config.reads == Reads::Lease && self.standing.until_ns > time.mono_ns;
+            self.context.config.reads == Reads::Lease && self.leadership.until_ns > time.mono_ns;
         // Under load, acknowledgments may arrive too late to renew the lease, but they still confirm leadership.
-        let confirmed = queued.came_ns <= self.standing.confirmed_ns;
-        let leads = leased || confirmed || makes(Mistake::ReadsWithoutLease);
-        match &queued.what {
+        let confirmed = queued.arrived_ns <= self.leadership.confirmed_ns;
+        let leads = leased || confirmed || is_active(Mutant::ReadsWithoutLease);
+        match &queued.payload {
             // On a full disk slots may stay open for long.
-            What::Command { .. } if self.standing.full => governs && !self.standing.refuses,
-            What::Register(..) if self.standing.full && !self.standing.refuses => governs,
-            What::Command { .. } | What::Register(..) => governs && self.standing.room <= 0,
-            what => governs && !leads && self.rests_on_lead(what),
+            Payload::Command { .. } if self.leadership.full => {
+                is_leader && !self.leadership.refuses
+            }
+            Payload::Register(..) if self.leadership.full && !self.leadership.refuses => is_leader,
+            Payload::Command { .. } | Payload::Register(..) => {
+                is_leader && self.leadership.room <= 0
+            }
+            payload => is_leader && !leads && self.needs_leadership(payload),
         }
     }
 
     /// Whether the reply requires current state. A deposed leader in a partition could otherwise misreport whether a
     /// session or a join token exists.
-    fn rests_on_lead(&self, what: &What) -> bool {
+    fn needs_leadership(&self, payload: &Payload) -> bool {
         let inputs = &self.rules.inputs;
-        match what {
-            What::Read { stale, .. } | What::Query { stale, .. } => !stale,
-            What::Backup(_) => true,
-            What::Event(event, _) => {
+        match payload {
+            Payload::Read { stale, .. } | Payload::Query { stale, .. } => !stale,
+            Payload::Backup(_) => true,
+            Payload::Event(event, _) => {
                 [inputs.hello_client, inputs.hello_newcomer, inputs.renew].contains(event)
             }
             _ => false,
@@ -120,16 +124,16 @@ impl Engine {
 
     /// Requests confirmation of leadership if the head of the backlog needs it. One request covers all waiting reads.
     /// If it is lost, the next heartbeat serves instead.
-    fn ask_to_confirm(&mut self, time: Time) -> Option<(RelId, Row)> {
+    fn request_confirmation(&mut self, time: Time) -> Option<(RelId, Row)> {
         let first = self.backlog.front()?;
-        let standing = &self.standing;
+        let leadership = &self.leadership;
         let wanted = self.context.config.reads == Reads::Confirm
-            && self.rests_on_lead(&first.what)
-            && standing.ballot.is_some()
-            && first.came_ns > standing.confirmed_ns
-            && standing.asked_ns <= standing.confirmed_ns;
+            && self.needs_leadership(&first.payload)
+            && leadership.ballot.is_some()
+            && first.arrived_ns > leadership.confirmed_ns
+            && leadership.asked_ns <= leadership.confirmed_ns;
         wanted.then(|| {
-            self.standing.asked_ns = time.mono_ns;
+            self.leadership.asked_ns = time.mono_ns;
             (
                 self.rules.inputs.confirm,
                 input::confirm(self.backlog.len()),
@@ -138,47 +142,53 @@ impl Engine {
     }
 
     fn admit(&mut self, queued: Queued, room: Room, feed: &mut Feed) {
-        let Queued { conn, what, .. } = queued;
+        let Queued { conn, payload, .. } = queued;
         let inputs = self.rules.inputs;
-        let governs = self.standing.ballot.is_some();
-        match what {
+        let is_leader = self.leadership.ballot.is_some();
+        match payload {
             // The connection was redirected when this NameNode stepped down.
-            What::Command { .. } | What::Backup(_) if !governs => {}
-            What::Read { stale: false, .. } | What::Query { stale: false, .. } if !governs => {}
-            What::Event(rel, _) | What::Register(rel, _)
-                if [inputs.hello_client, inputs.hello_newcomer].contains(&rel) && !governs =>
+            Payload::Command { .. } | Payload::Backup(_) if !is_leader => {}
+            Payload::Read { stale: false, .. } | Payload::Query { stale: false, .. }
+                if !is_leader => {}
+            Payload::Event(rel, _) | Payload::Register(rel, _)
+                if [inputs.hello_client, inputs.hello_newcomer].contains(&rel) && !is_leader =>
             {
                 let item = self.context.not_leader();
-                self.context.outbox.deliver(Mail {
+                self.context.outbox.deliver(Outgoing {
                     conns: vec![(conn, item), (conn, Item::Close)],
-                    ..Mail::default()
+                    ..Outgoing::default()
                 });
             }
-            What::Command { seq, .. } if room != Room::Plenty => {
+            Payload::Command { seq, .. } if room != Room::Plenty => {
                 Metrics::add(&self.metrics.commands_no_space, 1);
                 let result = Err(no_space());
                 self.send(conn, FromNameNode::Answered { seq, result });
             }
-            What::Register(..) if governs && room == Room::None => {
+            Payload::Register(..) if is_leader && room == Room::None => {
                 let failure = no_space();
                 self.send(conn, FromNameNode::Refused { failure });
-                self.context.outbox.deliver(Mail::one(conn, Item::Close));
+                self.context
+                    .outbox
+                    .deliver(Outgoing::one(conn, Item::Close));
             }
-            What::Command {
-                seq, patient, row, ..
+            Payload::Command {
+                seq,
+                is_delegated,
+                row,
+                ..
             } => {
                 Metrics::add(&self.metrics.commands, 1);
-                feed.awaited += usize::from(!patient);
+                feed.awaited += usize::from(!is_delegated);
                 feed.inputs.push((inputs.request, row));
                 feed.commands.push((conn, seq));
             }
-            What::Read { req, row, .. } => {
+            Payload::Read { req, row, .. } => {
                 Metrics::add(&self.metrics.reads, 1);
                 feed.inputs.push((inputs.ask, row));
                 feed.reads.push((conn, req));
             }
-            What::Event(rel, row) | What::Register(rel, row) => feed.inputs.push((rel, row)),
-            What::Query {
+            Payload::Event(rel, row) | Payload::Register(rel, row) => feed.inputs.push((rel, row)),
+            Payload::Query {
                 req,
                 request,
                 protocol,
@@ -189,13 +199,13 @@ impl Engine {
                     self.queries.open(conn, req, *request, protocol);
                 }
             }
-            What::Backup(request) => request.serve(&self.rules, self.applied),
-            What::Credit { req, credit } => self.queries.grant(conn, req, credit),
-            What::Flushed { session, number } => feed
+            Payload::Backup(request) => request.serve(&self.rules, self.applied),
+            Payload::Credit { req, credit } => self.queries.grant(conn, req, credit),
+            Payload::Flushed { session, number } => feed
                 .inputs
                 .extend(self.queries.flushed(conn, session, number)),
-            What::Cancel { req } => self.queries.cancel(conn, Some(req)),
-            What::Closed => {
+            Payload::Cancel { req } => self.queries.cancel(conn, Some(req)),
+            Payload::Closed => {
                 self.queries.cancel(conn, None);
                 feed.inputs.push((inputs.closed, input::closed(conn)));
             }

@@ -1,12 +1,12 @@
 //! The messages of backup and restore: an administrator's request for a backup, and a DataNode's revocations.
 
 use super::Reader;
-use super::error::Gone;
+use super::error::Disconnect;
 use crate::codec::packer::Packer;
 use crate::codec::{errno, event};
 use crate::server::backup::{Request, Source};
 use crate::server::conn::Item;
-use crate::server::queue::What;
+use crate::server::queue::Payload;
 use crate::store::StoreError;
 use crate::store::backup::{Encoder, Header};
 use boomfs_io::trust::Authority;
@@ -18,19 +18,19 @@ const MAX_REVOKED: usize = 1 << 18;
 
 impl Reader {
     /// Sends a backup file. With `key`, it includes the CA's private key.
-    pub(super) async fn backup(&mut self, key: bool) -> Result<(), Gone> {
+    pub(super) async fn backup(&mut self, key: bool) -> Result<(), Disconnect> {
         let context = self.context.clone();
         let allowed = self.principal().authorize_admin();
         if let Some(audit) = &context.audit {
             let now_ns = context.io.now_ns();
-            audit.backs_up(&self.from, self.met.badge(), key, &allowed, now_ns);
+            audit.log_backup(&self.from, self.met.badge(), key, &allowed, now_ns);
         }
-        allowed.map_err(Gone::Refused)?;
+        allowed.map_err(Disconnect::Refused)?;
         self.need_leader()?;
         let (request, source) = oneshot::channel();
-        self.queue(What::Backup(Request(request))).await?;
-        self.pass_on().await?;
-        let source = source.await.map_err(|_| Gone::NotLeader)?;
+        self.queue(Payload::Backup(Request(request))).await?;
+        self.submit_burst().await?;
+        let source = source.await.map_err(|_| Disconnect::NotLeader)?;
         let authority = context.authority.as_ref();
         let header = Header {
             cluster: context.about().cluster,
@@ -40,7 +40,7 @@ impl Reader {
             key: authority.filter(|_| key).map(Authority::to_pem),
         };
         let sent = self.send_backup(&header, source).await;
-        sent.map_err(|why| Gone::Refused(errno::failure(errno::EIO, why.to_string())))
+        sent.map_err(|why| Disconnect::Refused(errno::failure(errno::EIO, why.to_string())))
     }
 
     async fn send_backup(&self, header: &Header, mut source: Source) -> Result<(), StoreError> {
@@ -58,7 +58,7 @@ impl Reader {
                 send(encoder.rows(table, &mut rows)?);
                 // Other connections share this thread.
                 tokio::task::yield_now().await;
-                self.conn.room().await;
+                self.conn.wait_for_capacity().await;
             }
             if self.conn.has_ended() {
                 return Ok(());
@@ -70,13 +70,13 @@ impl Reader {
     }
 
     /// Passes a DataNode's stored revocations to the rules.
-    pub(super) async fn revoked(&mut self, node: u64, numbers: Vec<u64>) -> Result<(), Gone> {
+    pub(super) async fn revoked(&mut self, node: u64, numbers: Vec<u64>) -> Result<(), Disconnect> {
         let event = event(&self.context.events.program, "lists_revoked", 3).ok();
         let event = event.filter(|_| numbers.len() <= MAX_REVOKED);
-        let event = event.ok_or(Gone::Unexpected("DataNode (list of revocations)"))?;
+        let event = event.ok_or(Disconnect::Unexpected("DataNode (list of revocations)"))?;
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).ints(numbers);
-        let row = row.row().map_err(Gone::Refused)?;
-        self.queue(What::Event(event, row)).await
+        let row = row.row().map_err(Disconnect::Refused)?;
+        self.queue(Payload::Event(event, row)).await
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Why reading ended.
 #[derive(Debug, thiserror::Error)]
-pub enum Gone {
+pub enum Disconnect {
     #[error("{0}")]
     Frame(#[from] FrameError),
     #[error("timed out after {0:?}")]
@@ -22,9 +22,9 @@ pub enum Gone {
     NotLeader,
 }
 
-impl From<Closed> for Gone {
-    fn from(_: Closed) -> Gone {
-        Gone::Stopping
+impl From<Closed> for Disconnect {
+    fn from(_: Closed) -> Disconnect {
+        Disconnect::Stopping
     }
 }
 

@@ -1,17 +1,17 @@
 //! A DataNode's reports of its used space, read rates and journal position (`rules/datanodes`).
 
 use super::Reader;
-use super::error::Gone;
+use super::error::Disconnect;
 use crate::codec::event;
 use crate::codec::packer::Packer;
-use crate::server::queue::What;
+use crate::server::queue::Payload;
 use boomfs_wire::{BlockId, ClusterId, MAX_READ_RATES};
 
 /// A cluster has no more partition numbers than this.
 const MAX_PARTITIONS: usize = 1000;
 
 impl Reader {
-    pub(super) async fn used(&mut self, node: u64, bytes: u64) -> Result<(), Gone> {
+    pub(super) async fn used(&mut self, node: u64, bytes: u64) -> Result<(), Disconnect> {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).size(bytes);
         self.queue_load("reports_used", row).await
@@ -21,7 +21,7 @@ impl Reader {
         &mut self,
         node: u64,
         rates: &[(BlockId, u64)],
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnect> {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).open();
         for (block, rate) in rates.iter().take(MAX_READ_RATES) {
@@ -35,7 +35,7 @@ impl Reader {
         &mut self,
         node: u64,
         report: [u64; 3],
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnect> {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).ints(report);
         self.queue_load("reports_position", row).await
@@ -45,7 +45,7 @@ impl Reader {
         &mut self,
         node: u64,
         partitions: &[(u32, ClusterId, bool)],
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnect> {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).open();
         for (number, cluster, has_replicas) in partitions.iter().take(MAX_PARTITIONS) {
@@ -57,10 +57,10 @@ impl Reader {
     }
 
     /// A server can run other rules than the filesystem's, so the event is optional.
-    async fn queue_load(&mut self, name: &str, row: Packer) -> Result<(), Gone> {
+    async fn queue_load(&mut self, name: &str, row: Packer) -> Result<(), Disconnect> {
         match event(&self.context.events.program, name, 3) {
             Ok(rel) => {
-                self.queue(What::Event(rel, row.row().map_err(Gone::Refused)?))
+                self.queue(Payload::Event(rel, row.row().map_err(Disconnect::Refused)?))
                     .await
             }
             Err(_) => Ok(()),

@@ -1,13 +1,13 @@
 //! Serves the connection of another NameNode, which may run another release, and probes one that is to be added.
 
-use super::error::Gone;
+use super::error::Disconnect;
 use super::{OBSERVER_DEADLINE, Reader};
 use crate::codec::packer::Packer;
 use crate::codec::{errno, event, input};
 use crate::metrics::Metrics;
-use crate::server::conn::{Greeting, Item};
+use crate::server::conn::{Handshake, Item};
 use crate::server::inbox::Rows;
-use crate::server::queue::What;
+use crate::server::queue::Payload;
 use crate::server::{peers, transfer};
 use boomfs_io::watch;
 use boomfs_wire::{FromNameNode, PeerEvent, PeerRow, ToNameNode};
@@ -18,15 +18,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 /// The most bytes accepted from one run of another NameNode.
-const MAX_TOLD: usize = 256 << 20;
+const MAX_PEER_RUN_BYTES: usize = 256 << 20;
 
 /// The local event for each of the peer's event numbers, if there is one.
 type Events = BTreeMap<u32, Option<RelId>>;
 
 impl Reader {
     /// Checks that the peer's release supports the active rule level, and matches its events with the local ones.
-    pub(super) fn check_release(&self, level: u32, events: &[PeerEvent]) -> Result<Events, Gone> {
-        let refused = |why: String| Gone::Refused(errno::failure(errno::EPROTO, why));
+    pub(super) fn check_release(
+        &self,
+        level: u32,
+        events: &[PeerEvent],
+    ) -> Result<Events, Disconnect> {
+        let refused = |why: String| Disconnect::Refused(errno::failure(errno::EPROTO, why));
         let active = self.context.level.load(Ordering::Relaxed);
         if i64::from(level) < active {
             return Err(refused(format!(
@@ -39,18 +43,18 @@ impl Reader {
     }
 
     /// Completes the handshake. `to` is the nonce that the peer expects here, or 0.
-    pub(super) fn meet(&self, nonce: u64, addr: &str, to: u64) -> Result<(), Gone> {
+    pub(super) fn accept_member(&self, nonce: u64, addr: &str, to: u64) -> Result<(), Disconnect> {
         let me = self.context.peers.me();
         if to != 0 && to != me.nonce {
             let why = format!(
                 "the NameNode at {} has a new data directory; it must be added as a replacement for the old one",
                 me.addr
             );
-            return Err(Gone::Refused(errno::failure(errno::EINVAL, why)));
+            return Err(Disconnect::Refused(errno::failure(errno::EINVAL, why)));
         }
         if !addr.is_empty() {
-            self.context.peers.heard(nonce, addr);
-            self.context.refresh_roster();
+            self.context.peers.record_address(nonce, addr);
+            self.context.refresh_members();
         }
         self.conn.welcome(0);
         self.conn.push(Item::message(self.welcome()));
@@ -58,7 +62,12 @@ impl Reader {
     }
 
     /// Tells the rules if the NameNode that a request would add cannot be reached (`rules/leader/live_majority.olg`).
-    pub(super) async fn probe(&mut self, arrival: u64, nonce: u64, addr: &str) -> Result<(), Gone> {
+    pub(super) async fn probe(
+        &mut self,
+        arrival: u64,
+        nonce: u64,
+        addr: &str,
+    ) -> Result<(), Disconnect> {
         let context = self.context.clone();
         let (me, event) = (
             context.peers.me(),
@@ -69,23 +78,26 @@ impl Reader {
             return Ok(());
         };
         let host = context.peers.host(nonce).unwrap_or_else(|| addr.to_owned());
-        self.pass_on().await?;
+        self.submit_burst().await?;
         let Err(why) = peers::open(&context.io, me, nonce, &host).await else {
             return Ok(());
         };
         let why = format!("the leader cannot reach the new NameNode at {host} ({why})");
         let mut row = Packer::new();
         row.uint(arrival).text(why.as_bytes());
-        self.queue(What::Event(event, row.row().map_err(Gone::Refused)?))
-            .await
+        self.queue(Payload::Event(
+            event,
+            row.row().map_err(Disconnect::Refused)?,
+        ))
+        .await
     }
 
     /// Reads the peer's messages until the connection ends.
     pub(super) async fn namenode(
         &mut self,
         events: &Events,
-        ended: &mut watch::Receiver<Greeting>,
-    ) -> Result<(), Gone> {
+        ended: &mut watch::Receiver<Handshake>,
+    ) -> Result<(), Disconnect> {
         let (mut told, mut bytes) = (Rows::new(), 0);
         while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
             match message {
@@ -94,26 +106,26 @@ impl Reader {
                         bytes += row.row.0.len();
                         told.extend(self.peer_row(events, row)?);
                     }
-                    if bytes > MAX_TOLD {
-                        return Err(Gone::Unexpected("NameNode (over the size limit)"));
+                    if bytes > MAX_PEER_RUN_BYTES {
+                        return Err(Disconnect::Unexpected("NameNode (over the size limit)"));
                     }
                     if !more {
                         Metrics::add(&self.context.metrics.peer_messages, told.len() as u64);
                         self.context.inbox.push(std::mem::take(&mut told));
                         bytes = 0;
-                        self.context.inbox.room().await;
+                        self.context.inbox.wait_for_capacity().await;
                     }
                 }
                 ToNameNode::FetchState { slot } => self.send_state(slot).await,
-                _ => return Err(Gone::Unexpected("NameNode")),
+                _ => return Err(Disconnect::Unexpected("NameNode")),
             }
         }
         Ok(())
     }
 
     /// Validates a message. `None` if only the peer's release has its event.
-    fn peer_row(&self, events: &Events, sent: PeerRow) -> Result<Option<(RelId, Row)>, Gone> {
-        let unexpected = || Gone::Unexpected("NameNode (invalid event)");
+    fn peer_row(&self, events: &Events, sent: PeerRow) -> Result<Option<(RelId, Row)>, Disconnect> {
+        let unexpected = || Disconnect::Unexpected("NameNode (invalid event)");
         let Some(rel) = *events.get(&sent.event).ok_or_else(unexpected)? else {
             return Ok(None);
         };
@@ -132,7 +144,7 @@ impl Reader {
 
     async fn send_state(&self, slot: u64) {
         let context = &self.context;
-        let sent = transfer::send(&context.folder, slot, &self.conn).await;
+        let sent = transfer::send(&context.data_dir, slot, &self.conn).await;
         if let Err(e) = sent {
             tracing::warn!("cannot send a checkpoint to another NameNode: {e}");
             let failure = errno::failure(errno::EAGAIN, e.to_string());

@@ -1,10 +1,10 @@
 //! The messages that open, pace and cancel queries.
 
 use super::Reader;
-use super::error::Gone;
+use super::error::Disconnect;
 use crate::codec::errno;
 use crate::server::query::{Protocol, failed};
-use crate::server::queue::{What, query_size};
+use crate::server::queue::{Payload, query_size};
 use boomfs_wire::{Failure, QueryMode, QueryRequest, ToNameNode};
 
 /// The longest query, in bytes.
@@ -16,7 +16,7 @@ impl Reader {
         &mut self,
         message: ToNameNode,
         who: &'static str,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnect> {
         let (req, mut request, protocol) = match message {
             ToNameNode::OpenQuery {
                 req,
@@ -51,17 +51,17 @@ impl Reader {
                 (req, request, Protocol::Rows { limit })
             }
             ToNameNode::QueryCredit { req, credit } => {
-                return self.queue(What::Credit { req, credit }).await;
+                return self.queue(Payload::Credit { req, credit }).await;
             }
-            ToNameNode::Cancel { req } => return self.queue(What::Cancel { req }).await,
-            _ => return Err(Gone::Unexpected(who)),
+            ToNameNode::Cancel { req } => return self.queue(Payload::Cancel { req }).await,
+            _ => return Err(Disconnect::Unexpected(who)),
         };
         if let Err(failure) = self.check_query(&request) {
             self.conn.push(failed(req, failure));
             return Ok(());
         }
         request.flush &= !self.stale && request.mode != QueryMode::Explain;
-        self.queue(What::Query {
+        self.queue(Payload::Query {
             req,
             request: Box::new(request),
             protocol,

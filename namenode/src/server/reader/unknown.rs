@@ -1,16 +1,16 @@
 //! Declines the requests of a later release, and keeps their connection.
 
 use super::Reader;
-use super::error::{Gone, failure};
+use super::error::{Disconnect, failure};
 use crate::codec::input::{self, Numbers};
 use crate::server::conn::Item;
-use crate::server::queue::What;
+use crate::server::queue::Payload;
 use boomfs_wire::FromNameNode;
 use boomfs_wire::frame::UnknownRequest;
 
 impl Reader {
     /// Answers a request with EOPNOTSUPP, and ignores a message that expects no answer.
-    pub(super) async fn decline(&mut self, request: UnknownRequest) -> Result<(), Gone> {
+    pub(super) async fn decline(&mut self, request: UnknownRequest) -> Result<(), Disconnect> {
         let answer = match request {
             UnknownRequest::Command { seq, ack } => return self.decline_command(seq, ack).await,
             UnknownRequest::Read(req) => FromNameNode::ReadAnswered {
@@ -36,19 +36,19 @@ impl Reader {
     }
 
     /// The refusal goes through the log, so that the session's sequence has no gap.
-    async fn decline_command(&mut self, seq: u64, ack: u64) -> Result<(), Gone> {
+    async fn decline_command(&mut self, seq: u64, ack: u64) -> Result<(), Disconnect> {
         let session = self.session;
         let numbers = Numbers {
             arrival: self.arrival(),
             conn: self.conn.id,
-            session: session.ok_or(Gone::Unexpected("peer without a session"))?,
+            session: session.ok_or(Disconnect::Unexpected("peer without a session"))?,
             seq,
             ack,
         };
-        let row = input::refused(numbers, &failure("operation")).map_err(Gone::Refused)?;
-        self.queue(What::Command {
+        let row = input::refused(numbers, &failure("operation")).map_err(Disconnect::Refused)?;
+        self.queue(Payload::Command {
             seq,
-            patient: false,
+            is_delegated: false,
             steps: 0,
             row,
         })

@@ -50,11 +50,11 @@ fn a_checkpoint_keeps_pace_with_a_busy_engine() {
             checkpoint_slots: 400,
             ..config(Path::new("/nn"), "nn:9000")
         };
-        found(&io, &config.data).await;
-        let folder = Folder::open(&io, &config.data, Options::default(), &[])
+        bootstrap(&io, &config.data).await;
+        let data_dir = DataDir::open(&io, &config.data, Options::default(), &[])
             .await
             .unwrap();
-        let store = folder
+        let store = data_dir
             .start(metrics.clone(), Arc::new(|_| {}))
             .await
             .unwrap();

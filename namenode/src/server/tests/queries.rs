@@ -1,4 +1,4 @@
-//! Queries, and what DataNodes send and get.
+//! Queries, block reports and orders to DataNodes.
 
 use super::*;
 use std::collections::BTreeSet;
@@ -23,7 +23,6 @@ fn replica(block: u64) -> ReplicaInfo {
     }
 }
 
-/// T9.
 #[test]
 fn long_lists_of_changes_come_in_pieces() {
     let world = World::new(27);
@@ -286,7 +285,6 @@ fn query(req: u64, text: &str, watch: bool) -> ToNameNode {
     }
 }
 
-/// T10.
 #[test]
 fn queries_of_one_keep_no_more_together_than_one_may() {
     let world = World::new(24);
@@ -314,7 +312,6 @@ fn queries_of_one_keep_no_more_together_than_one_may() {
     });
 }
 
-/// T10.
 #[test]
 fn what_was_sent_of_an_answer_takes_no_room() {
     let world = World::new(25);
@@ -338,7 +335,7 @@ fn what_was_sent_of_an_answer_takes_no_room() {
             rows += added.len();
         }
         raw.send(query(2, PAIRS, false)).await;
-        // The second is worked out while nobody reads.
+        // The second is computed while the client does not read.
         io.sleep(Duration::from_secs(1)).await;
         let failure = loop {
             let answer = raw.receive().await;
@@ -353,7 +350,6 @@ fn what_was_sent_of_an_answer_takes_no_room() {
     });
 }
 
-/// T10.
 #[test]
 fn what_is_watched_takes_room_from_other_queries_and_stays() {
     let world = World::new(26);

@@ -1,6 +1,6 @@
-//! The shell with the rules of this build.
+//! The server with the built-in rules.
 
-use super::{Config, Founding, Raw, Server, Unsynced, World, format, found};
+use super::{BootstrapSettings, Config, Raw, Server, Unsynced, World, bootstrap, format};
 use boomfs_wire::*;
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ async fn start(world: &World) -> Server {
         ..Config::new("/nn", "nn:9000")
     };
     let io = world.node("nn");
-    found(&io, &config.data).await;
+    bootstrap(&io, &config.data).await;
     Server::start_local(io, config).await.unwrap()
 }
 
@@ -158,7 +158,7 @@ fn a_session_goes_on_behind_commands_that_the_shell_refused() {
 fn defaults_are_decided_once() {
     let world = World::new(3);
     world.run(async {
-        let founding = Founding {
+        let founding = BootstrapSettings {
             replication: 2,
             block_size: 1 << 20,
         };

@@ -41,7 +41,7 @@ fn a_checkpoint_may_list_an_unknown_table_only_if_it_is_empty() {
             + "table later(Name: string) replicated by decided; later(N) :- run(_, _, _, _, _, N), N == \"b\";";
         let start_with = async |rules| {
             let (io, config) = (world.node("nn"), config(Path::new("/nn"), "nn:9000"));
-            found(&io, &config.data).await;
+            bootstrap(&io, &config.data).await;
             Server::start_local_with(io, config, rules).await
         };
         let create_with_next = async |name| {
@@ -152,7 +152,7 @@ fn a_peer_needs_the_active_level_and_may_have_more_events() {
     let world = World::new(1);
     world.run(async {
         let (io, config) = (world.node("nn"), config(Path::new("/nn"), "nn:9000"));
-        found(&io, &config.data).await;
+        bootstrap(&io, &config.data).await;
         let _server = Server::start_local(io, config).await.unwrap();
         let greet = async |peer| {
             let mut raw = Raw::connect(&world.node("peer"), "nn:9000").await;
@@ -206,7 +206,7 @@ fn a_namenode_stops_at_a_level_that_it_lacks() {
     let world = World::new(1);
     world.run(async {
         let (io, config) = (world.node("nn"), config(Path::new("/nn"), "nn:9000"));
-        found(&io, &config.data).await;
+        bootstrap(&io, &config.data).await;
         let mut sources = overlog::Sources::new();
         for (name, text) in crate::rules::FILES {
             sources.add(
@@ -216,10 +216,7 @@ fn a_namenode_stops_at_a_level_that_it_lacks() {
         }
         let (program, _) =
             compile("namenode.olg", &sources, &[], CompileOptions::default()).unwrap();
-        for rules in [
-            Rulebook::new(program, "").unwrap(),
-            Rulebook::own().unwrap(),
-        ] {
+        for rules in [RuleSet::new(program, "").unwrap(), RuleSet::own().unwrap()] {
             let started = Server::start_local_with(io.clone(), config.clone(), rules).await;
             let refusal = started.err().unwrap().to_string();
             assert!(

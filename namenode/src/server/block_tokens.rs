@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Issues block access tokens.
 #[derive(Debug)]
-pub struct Grants {
+pub struct BlockTokens {
     root: SealingKey,
     period_ns: u64,
     /// A period and its cached keys.
@@ -25,17 +25,17 @@ pub struct Grants {
 
 /// The recipient and issue time of a token.
 #[derive(Clone, Copy, Debug)]
-pub struct Holder {
+pub struct Recipient {
     /// Certificate ID.
     pub number: u64,
     /// Wall clock, ns.
     pub now_ns: i64,
 }
 
-impl Grants {
+impl BlockTokens {
     /// Derives keys from the cluster's CA, rotating them every `period`.
-    pub fn new(authority: &Authority, period: Duration) -> Grants {
-        Grants {
+    pub fn new(authority: &Authority, period: Duration) -> BlockTokens {
+        BlockTokens {
             root: authority.secret_for("grants"),
             period_ns: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX).max(1),
             keys: Mutex::default(),
@@ -66,7 +66,7 @@ impl Grants {
 
     fn grant(
         &self,
-        holder: Holder,
+        holder: Recipient,
         block: BlockId,
         generation: Generation,
         writes: bool,
@@ -94,7 +94,7 @@ impl Grants {
         grant
     }
 
-    fn add(&self, holder: Holder, at: &mut LocatedBlock, writes: bool) {
+    fn add(&self, holder: Recipient, at: &mut LocatedBlock, writes: bool) {
         let grant = self.grant(holder, at.block, at.generation, writes, &at.nodes);
         at.grant = Some(grant);
     }
@@ -109,7 +109,7 @@ impl Grants {
     }
 
     /// Attaches a token to every block location in a message, and the secrets to a credential.
-    pub fn add_to(&self, holder: Holder, message: &mut FromNameNode) {
+    pub fn add_to(&self, holder: Recipient, message: &mut FromNameNode) {
         match message {
             FromNameNode::Answered { result, .. } | FromNameNode::ReadAnswered { result, .. } => {
                 match result {

@@ -1,4 +1,4 @@
-//! Files of the data folder that rotted, are cut short, or are gone.
+//! Corrupt, truncated and missing files in the data directory.
 
 use super::*;
 
@@ -220,10 +220,10 @@ fn what_a_start_has_read_is_on_disk() {
             world.crash_with("nn", Unsynced::Kept);
             world.mend_disk("nn");
             let io = world.node("nn");
-            let folder = open(&io).await.unwrap();
-            assert_eq!(folder.entries, expect(1, 2, 10));
+            let data_dir = open(&io).await.unwrap();
+            assert_eq!(data_dir.entries, expect(1, 2, 10));
             drop(
-                folder
+                data_dir
                     .start(Arc::default(), Arc::new(|_| {}))
                     .await
                     .unwrap(),
@@ -259,20 +259,20 @@ fn a_rotten_or_cut_checkpoint_is_refused() {
             assert!(matches!(e, StoreError::Corrupt { .. }), "cut at {at}: {e}");
         }
         // It is named, done without, and put aside.
-        let folder = open(&io).await.unwrap();
-        let e = read(&folder).await.unwrap_err();
-        let damaged = folder.damaged(&e).unwrap();
+        let data_dir = open(&io).await.unwrap();
+        let e = read(&data_dir).await.unwrap_err();
+        let damaged = data_dir.damaged(&e).unwrap();
         assert_eq!(damaged, (Part::State, 1));
-        drop(folder);
-        let folder = Folder::open(&io, &root(), options(), &[damaged])
+        drop(data_dir);
+        let data_dir = DataDir::open(&io, &root(), options(), &[damaged])
             .await
             .unwrap();
-        assert_eq!(folder.checkpoint, None);
+        assert_eq!(data_dir.checkpoint, None);
         assert!(
             io.exists(&path).await,
             "nothing is changed before the start"
         );
-        let started = folder
+        let started = data_dir
             .start(Arc::default(), Arc::new(|_| {}))
             .await
             .unwrap();

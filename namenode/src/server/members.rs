@@ -1,4 +1,4 @@
-//! Tells clients and DataNodes where the NameNodes of this group are, now and after each change.
+//! Sends the member addresses to clients and DataNodes, now and after each change.
 
 use super::conn::{Conn, Item};
 use super::peers::Peers;
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The members, and the connections that follow them.
 #[derive(Debug, Default)]
-pub struct Roster(Mutex<State>);
+pub struct Members(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -18,13 +18,13 @@ struct State {
     watchers: Vec<Weak<Conn>>,
 }
 
-impl Roster {
+impl Members {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends the members once.
-    pub fn tell(&self, conn: &Conn) {
+    pub fn send_once(&self, conn: &Conn) {
         if let Some(message) = self.state().message.clone() {
             conn.push(Item::message(message));
         }
@@ -47,7 +47,7 @@ impl Roster {
         self.state().members = nonces;
     }
 
-    /// Tells the watchers if an address or this NameNode's ballot has changed.
+    /// Notifies the watchers if an address or this NameNode's ballot has changed.
     pub fn refresh(&self, peers: &Peers, ballot: impl FnOnce() -> u64) {
         let mut state = self.state();
         let located = |nonce: &u64| Some((*nonce, peers.host(*nonce)?));

@@ -1,7 +1,7 @@
 //! Handles events from the Paxos rules: leadership changes, membership changes and checkpoint transfers.
 
 use super::Engine;
-use crate::codec::{ConnId, Said, input, output};
+use crate::codec::{ConnId, Observation, input, output};
 use crate::metrics::Metrics;
 use crate::server::context::{Role, now};
 use crate::server::error::ServerError;
@@ -18,36 +18,36 @@ const FETCH_PAUSE: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Handles one observed event.
-    pub(super) fn heed(&mut self, said: Said, row: Row) {
-        let values = match said {
+    pub(super) fn handle_observed(&mut self, observation: Observation, row: Row) {
+        let values = match observation {
             // Its columns are those of `decided`.
-            Said::Chosen => return self.decisions.push_back(row),
+            Observation::Chosen => return self.decisions.push_back(row),
             _ => row.values(),
         };
-        match (said, values.as_slice()) {
-            (Said::Begins, [ballot]) => self.begin(ballot_number(ballot)),
-            (Said::Leads, [ballot, Value::Int(until)]) => match ballot_number(ballot) {
-                0 => self.cease(),
-                _ => self.standing.until_ns = *until,
+        match (observation, values.as_slice()) {
+            (Observation::Begins, [ballot]) => self.begin(ballot_number(ballot)),
+            (Observation::Leads, [ballot, Value::Int(until)]) => match ballot_number(ballot) {
+                0 => self.step_down(),
+                _ => self.leadership.until_ns = *until,
             },
-            (Said::Confirmed, [_, Value::Int(at)]) => {
-                self.standing.confirmed_ns = self.standing.confirmed_ns.max(*at);
+            (Observation::Confirmed, [_, Value::Int(at)]) => {
+                self.leadership.confirmed_ns = self.leadership.confirmed_ns.max(*at);
             }
-            (Said::Room, [Value::Int(room)]) => self.standing.room = *room,
-            (Said::Refuses, _) => self.standing.refuses = true,
-            (Said::Follows, [Value::Addr(leader)]) => {
+            (Observation::Room, [Value::Int(room)]) => self.leadership.room = *room,
+            (Observation::Refuses, _) => self.leadership.refuses = true,
+            (Observation::Follows, [Value::Addr(leader)]) => {
                 let nonce = input::peer_nonce(leader);
                 let leader = nonce.and_then(|nonce| self.context.peers.host(nonce));
-                if self.standing.ballot.is_none() {
+                if self.leadership.ballot.is_none() {
                     self.context.role.set(Role::Follows(leader));
                 }
             }
-            (Said::Behind, [Value::Addr(from), Value::Int(slot)]) => {
+            (Observation::Behind, [Value::Addr(from), Value::Int(slot)]) => {
                 if let Some(nonce) = input::peer_nonce(from) {
                     self.fetch(nonce, u64::try_from(*slot).unwrap_or(0));
                 }
             }
-            (Said::Neighbours, [Value::List(all)]) => {
+            (Observation::Neighbours, [Value::List(all)]) => {
                 let me = self.context.peers.me().nonce;
                 let mut hosts = BTreeMap::new();
                 for one in all.iter().filter_map(Value::as_list) {
@@ -72,25 +72,25 @@ impl Engine {
                 }
                 let node = self.context.about().node;
                 self.metrics.node.store(node, Ordering::Relaxed);
-                self.standing.others = hosts.keys().any(|nonce| *nonce != me);
+                self.leadership.others = hosts.keys().any(|nonce| *nonce != me);
                 self.context.peers.set(&hosts);
                 let members = hosts.into_keys().collect();
-                self.context.roster.set_members(members);
-                self.context.refresh_roster();
+                self.context.member_list.set_members(members);
+                self.context.refresh_members();
             }
-            (Said::Differs, [Value::Int(slot), Value::Int(mine), Value::Int(leaders)]) => {
+            (Observation::Differs, [Value::Int(slot), Value::Int(mine), Value::Int(leaders)]) => {
                 self.fault = Some(ServerError::Differs {
                     slot: slot.cast_unsigned(),
                     mine: mine.cast_unsigned(),
                     leaders: leaders.cast_unsigned(),
                 });
             }
-            (Said::Loses, [ino, offset, length]) => tracing::warn!(
+            (Observation::Loses, [ino, offset, length]) => tracing::warn!(
                 "{length} bytes of inode {ino} at offset {offset} were lost in a crash: no DataNode has them; \
                  run `boomfs lost` to see the file's path"
             ),
-            (said, values) => {
-                tracing::error!("the rules produced a malformed {said:?} event: {values:?}")
+            (observation, values) => {
+                tracing::error!("the rules produced a malformed {observation:?} event: {values:?}")
             }
         }
     }
@@ -98,26 +98,26 @@ impl Engine {
     fn begin(&mut self, ballot: u64) {
         Metrics::add(&self.metrics.elections, 1);
         tracing::info!("this NameNode is now the active leader (ballot {ballot})");
-        self.standing.ballot = Some(ballot);
+        self.leadership.ballot = Some(ballot);
         self.context.about().ballot = ballot;
-        self.context.refresh_roster();
+        self.context.refresh_members();
         self.look_up_defaults();
     }
 
-    fn cease(&mut self) {
-        if self.standing.ballot.take().is_none() {
+    fn step_down(&mut self) {
+        if self.leadership.ballot.take().is_none() {
             return;
         }
         tracing::info!("this NameNode is no longer the leader");
-        self.standing.until_ns = 0;
-        self.standing.confirmed_ns = 0;
-        self.standing.asked_ns = 0;
-        self.standing.refuses = false;
+        self.leadership.until_ns = 0;
+        self.leadership.confirmed_ns = 0;
+        self.leadership.asked_ns = 0;
+        self.leadership.refuses = false;
         self.context.about().ballot = 0;
-        self.context.refresh_roster();
+        self.context.refresh_members();
         self.context.role.set(Role::Follows(None));
         let context = self.context.clone();
-        self.context.outbox.turn_away(|| context.not_leader());
+        self.context.outbox.reject(|| context.not_leader());
     }
 
     /// The leader serves clients once it knows the default block size and replication, which a new cluster commits
@@ -161,9 +161,9 @@ impl Engine {
                         {host}"
         );
         let (io, me) = (self.io.clone(), self.context.peers.me().clone());
-        let folder = self.store.shared();
+        let data_dir = self.store.shared();
         self.transfer = Some(boomfs_io::spawn(async move {
-            let fetched = transfer::fetch(&io, &me, nonce, &host, slot, folder).await;
+            let fetched = transfer::fetch(&io, &me, nonce, &host, slot, data_dir).await;
             if fetched.is_err() {
                 // Throttle retries, which the rules request on every heartbeat.
                 io.sleep(FETCH_PAUSE).await;
@@ -196,10 +196,10 @@ impl Engine {
         }
     }
 
-    pub(super) fn tell_ready(&mut self) {
+    pub(super) fn signal_ready(&mut self) {
         let serves = self.context.role.get() == Role::Leads
-            && self.standing.until_ns > now(&self.io).mono_ns;
-        if (serves || self.standing.others || !self.context.founder)
+            && self.leadership.until_ns > now(&self.io).mono_ns;
+        if (serves || self.leadership.others || !self.context.founder)
             && let Some(ready) = self.ready.take()
         {
             // The receiver may have been dropped.

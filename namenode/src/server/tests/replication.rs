@@ -78,7 +78,7 @@ impl Group {
         };
         let io = self.world.node(&host(number));
         if number == 1 {
-            found(&io, &config.data).await;
+            bootstrap(&io, &config.data).await;
         }
         self.servers[number - 1] = Some(Server::start_local(io, config).await.unwrap());
     }
@@ -399,7 +399,7 @@ fn one_that_lost_its_disk_has_no_vote_until_it_is_admitted_in_its_own_place() {
                 io.remove_file(&dir.join(item.name)).await.unwrap();
             }
         }
-        // With a majority of its own it starts; it knows nobody, and nobody counts on it.
+        // It starts, but knows no member and counts toward no quorum.
         group.start_one(lost).await;
         assert_eq!(group.identity(lost).await.unwrap().node.0, 0);
         let node = group.admit(lost, lost as u64).await.unwrap();
@@ -507,7 +507,7 @@ fn one_whose_start_is_given_up_stops() {
         world.run(async {
             let io = world.node("nn1");
             let config = || config(Path::new("/nn"), "nn1:9000");
-            found(&io, Path::new("/nn")).await;
+            bootstrap(&io, Path::new("/nn")).await;
             let start = Server::start_local(io.clone(), config());
             // Given up at any time.
             let _ = io.timeout(Duration::from_millis(ms), start).await;

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 /// The rules that a NameNode runs.
 #[derive(Clone)]
-pub(crate) struct Rulebook {
+pub(crate) struct RuleSet {
     pub(super) planned: Planned,
     /// Hash of the rule text.
     pub(super) hash: u64,
@@ -22,9 +22,9 @@ pub(super) fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-impl Rulebook {
-    pub(super) fn new(program: Program, text: &str) -> Result<Rulebook, ServerError> {
-        Ok(Rulebook {
+impl RuleSet {
+    pub(super) fn new(program: Program, text: &str) -> Result<RuleSet, ServerError> {
+        Ok(RuleSet {
             planned: rules::planned(program).map_err(|e| ServerError::Rules(e.to_string()))?,
             hash: hash(text),
             queries: QueryOptions::default(),
@@ -32,11 +32,11 @@ impl Rulebook {
     }
 
     /// The built-in rules, planned once per process.
-    pub(super) fn own() -> Result<Rulebook, ServerError> {
-        static OWN: OnceLock<Rulebook> = OnceLock::new();
+    pub(super) fn own() -> Result<RuleSet, ServerError> {
+        static OWN: OnceLock<RuleSet> = OnceLock::new();
         let read = || {
             let program = rules::program().map_err(|e| ServerError::Rules(e.render()))?;
-            Rulebook::new(program, &rules::text())
+            RuleSet::new(program, &rules::text())
         };
         if rules::are_changed() {
             return read();

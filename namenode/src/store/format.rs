@@ -1,25 +1,25 @@
 //! Formats a data directory. This must be requested explicitly, because an empty directory may be the mount point of an
 //! unmounted disk.
 
-use super::Folder;
+use super::DataDir;
 use super::error::StoreError;
-use super::layout::{Layout, Options, check_empty, prepare};
-use super::record::{self, Founding, Identity, Segment, encode};
-use crate::planted::{Mistake, planted};
+use super::layout::{Layout, Options, check_empty, preallocate};
+use super::record::{self, BootstrapSettings, Identity, Segment, encode};
+use crate::mutant::{Mutant, active_mutant};
 use boomfs_io::{Io, Open};
 use boomfs_wire::ClusterId;
 use std::path::Path;
 
 /// Why a data directory is being formatted.
 #[derive(Clone, Copy, Debug)]
-pub enum Purpose {
+pub enum FormatPurpose {
     /// To bootstrap a new cluster.
-    Found(Founding),
+    Found(BootstrapSettings),
     /// To join an existing cluster.
     Join(ClusterId),
 }
 
-impl Folder {
+impl DataDir {
     /// Formats an empty or missing directory.
     ///
     /// # Errors
@@ -27,7 +27,7 @@ impl Folder {
     pub async fn make(
         io: &Io,
         root: &Path,
-        purpose: Purpose,
+        purpose: FormatPurpose,
         options: &Options,
     ) -> Result<Identity, StoreError> {
         let layout = Layout {
@@ -39,14 +39,14 @@ impl Folder {
         if !io.exists(&layout.identity()).await {
             check_empty(io, &layout).await?;
         }
-        let _lock = layout.hold(io).await?;
+        let _lock = layout.acquire_lock(io).await?;
         if io.exists(&layout.identity()).await {
-            return Err(made(io, &layout).await?);
+            return Err(formatted_error(io, &layout).await?);
         }
         create(io, &layout, purpose, options).await
     }
 
-    /// Checks that [`Folder::make`] would accept the directory's contents.
+    /// Checks that [`DataDir::make`] would accept the directory's contents.
     ///
     /// # Errors
     /// The directory is already formatted or not empty.
@@ -55,7 +55,7 @@ impl Folder {
             root: root.to_owned(),
         };
         if io.exists(&layout.identity()).await {
-            return Err(made(io, &layout).await?);
+            return Err(formatted_error(io, &layout).await?);
         }
         match io.exists(root).await {
             true => check_empty(io, &layout).await,
@@ -73,7 +73,7 @@ impl Folder {
 }
 
 /// The error for a directory that is already formatted.
-async fn made(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
+async fn formatted_error(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
     Ok(StoreError::Made {
         folder: layout.root.display().to_string(),
         cluster: layout.read_identity(io).await?.cluster,
@@ -84,14 +84,16 @@ async fn made(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
 async fn create(
     io: &Io,
     layout: &Layout,
-    purpose: Purpose,
+    purpose: FormatPurpose,
     options: &Options,
 ) -> Result<Identity, StoreError> {
     let (cluster, founding) = match purpose {
-        Purpose::Found(founding) => (ClusterId((io.random_u64() >> 1).max(1)), Some(founding)),
-        Purpose::Join(cluster) => (cluster, None),
+        FormatPurpose::Found(founding) => {
+            (ClusterId((io.random_u64() >> 1).max(1)), Some(founding))
+        }
+        FormatPurpose::Join(cluster) => (cluster, None),
     };
-    for dir in layout.folders() {
+    for dir in layout.subdirectories() {
         io.create_dir_all(&dir)
             .await
             .map_err(StoreError::io("create", &dir))?;
@@ -105,7 +107,7 @@ async fn create(
         .open(&path, how)
         .await
         .map_err(StoreError::io("create", &path))?;
-    prepare(&file, &path, options.segment_bytes).await?;
+    preallocate(&file, &path, options.segment_bytes).await?;
     let header = encode(
         &path,
         record::SEGMENT,
@@ -122,8 +124,8 @@ async fn create(
     io.sync_dir(&layout.log())
         .await
         .map_err(StoreError::sync(&layout.log()))?;
-    let nonce = match planted() {
-        Some(Mistake::MadeAgainAs(nonce)) => nonce,
+    let nonce = match active_mutant() {
+        Some(Mutant::MadeAgainAs(nonce)) => nonce,
         // The nonce equals the certificate ID.
         _ => io.number().unwrap_or_else(|| (io.random_u64() >> 1).max(1)),
     };

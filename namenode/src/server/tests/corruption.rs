@@ -1,4 +1,4 @@
-//! Checkpoints that rotted: the start uses the one before, and the log.
+//! Corrupt checkpoints: startup uses the previous one and the log.
 
 use super::*;
 use crate::store::checkpoint::Part;
@@ -15,12 +15,12 @@ fn short() -> Config {
 
 /// The files of a part's checkpoints, the newest last.
 async fn checkpoints(io: &Io, part: Part) -> Vec<PathBuf> {
-    let folder = Path::new("/nn").join(match part {
+    let data_dir = Path::new("/nn").join(match part {
         Part::State => "checkpoints",
         Part::Local => "local",
     });
-    let items = io.read_dir(&folder).await.unwrap();
-    let names = items.iter().map(|item| folder.join(&item.name));
+    let items = io.read_dir(&data_dir).await.unwrap();
+    let names = items.iter().map(|item| data_dir.join(&item.name));
     let mut all: Vec<PathBuf> = names
         .filter(|p| p.extension().is_some_and(|e| e == "ckpt"))
         .collect();

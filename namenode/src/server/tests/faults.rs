@@ -1,4 +1,4 @@
-//! What bad peers, full and failing disks and endless rules get.
+//! Misbehaving peers, full and failing disks, and rules that do not terminate.
 
 use super::*;
 use std::sync::atomic::AtomicU64;
@@ -352,15 +352,14 @@ fn what_was_stopped_cleanly_needs_no_replay() {
     });
 }
 
-/// T9.
 #[test]
 fn who_asks_much_keeps_nobody_waiting() {
-    let folder = tempfile::tempdir().unwrap();
+    let data_dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let io = Io::real();
-        found(&io, folder.path()).await;
-        let config = config(folder.path(), "127.0.0.1:0");
+        bootstrap(&io, data_dir.path()).await;
+        let config = config(data_dir.path(), "127.0.0.1:0");
         let server = Server::start_with(io.clone(), config, toy()).await.unwrap();
         let greedy = Raw::observer(&io, server.addr()).await;
         let (read, mut write) = greedy.stream.into_split();
@@ -409,7 +408,6 @@ fn who_asks_much_keeps_nobody_waiting() {
     });
 }
 
-/// T9.
 #[test]
 fn a_message_that_has_begun_has_to_end_soon() {
     let world = World::new(23);

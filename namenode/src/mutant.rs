@@ -6,9 +6,11 @@
 //! The same feature lets a process stand in for the next release, to test upgrades without a second build.
 //! `BOOMFS_PLANTED_LEVEL` holds additional rules, and raises the supported rule level and directory format by one.
 
+pub use Mutant as Mistake;
+
 /// A mutation of the server or the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum Mutant {
     /// Promises and votes are sent before they are durable.
     TellsBeforeStored,
     /// A checkpoint says that it holds one slot more than it does.
@@ -35,7 +37,7 @@ pub enum Mistake {
 
 #[cfg(feature = "planted")]
 mod thread {
-    use super::Mistake;
+    use super::Mutant;
     use std::cell::Cell;
     use std::sync::LazyLock;
 
@@ -46,18 +48,18 @@ mod thread {
         LazyLock::new(|| std::env::var("BOOMFS_PLANTED_LEVEL").ok());
 
     thread_local! {
-        static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
+        static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
     /// Activates a mutant for this thread's NameNodes, replacing any previous one.
-    pub fn plant(mistake: Option<Mistake>) {
-        PLANTED.set(mistake);
+    pub fn activate(mutant: Option<Mutant>) {
+        ACTIVE.set(mutant);
     }
 
-    pub(crate) fn planted() -> Option<Mistake> {
-        PLANTED.get().or_else(|| {
+    pub(crate) fn active_mutant() -> Option<Mutant> {
+        ACTIVE.get().or_else(|| {
             let (from, to) = INHERITED.as_ref()?.split_once("=>")?;
-            Some(Mistake::Rule(from, to))
+            Some(Mutant::Rule(from, to))
         })
     }
 
@@ -68,13 +70,13 @@ mod thread {
 }
 
 #[cfg(feature = "planted")]
-pub use thread::plant;
+pub use thread::{activate, activate as plant};
 #[cfg(feature = "planted")]
-pub(crate) use thread::{next_level, planted};
+pub(crate) use thread::{active_mutant, next_level};
 
 /// Always `None` without the feature.
 #[cfg(not(feature = "planted"))]
-pub(crate) const fn planted() -> Option<Mistake> {
+pub(crate) const fn active_mutant() -> Option<Mutant> {
     None
 }
 
@@ -85,6 +87,6 @@ pub(crate) const fn next_level() -> Option<&'static str> {
 }
 
 /// Whether this mutant is active.
-pub(crate) fn makes(mistake: Mistake) -> bool {
-    planted() == Some(mistake)
+pub(crate) fn is_active(mutant: Mutant) -> bool {
+    active_mutant() == Some(mutant)
 }
