@@ -101,7 +101,7 @@ pub(crate) fn set_time(time: TimeOrNow) -> SetTime {
 
 /// The flags of `open` that matter here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Opened {
+pub(crate) struct OpenMode {
     /// `O_WRONLY` or `O_RDWR`.
     pub write: bool,
     pub append: bool,
@@ -113,10 +113,10 @@ pub(crate) struct Opened {
     pub sync_time: bool,
 }
 
-impl Opened {
-    pub(crate) fn new(flags: OpenFlags) -> Opened {
+impl OpenMode {
+    pub(crate) fn new(flags: OpenFlags) -> OpenMode {
         let set = |flag: OFlags| flags.0.cast_unsigned() & flag.bits() != 0;
-        Opened {
+        OpenMode {
             write: flags.acc_mode() != OpenAccMode::O_RDONLY,
             append: set(OFlags::APPEND),
             truncate: set(OFlags::TRUNC),
@@ -219,23 +219,23 @@ mod tests {
 
     #[test]
     fn open_flags_convert() {
-        let open = |flags: OFlags| Opened::new(OpenFlags(flags.bits().cast_signed()));
-        assert_eq!(open(OFlags::RDONLY), Opened::default());
+        let open = |flags: OFlags| OpenMode::new(OpenFlags(flags.bits().cast_signed()));
+        assert_eq!(open(OFlags::RDONLY), OpenMode::default());
         assert_eq!(
             open(OFlags::RDWR),
-            Opened {
+            OpenMode {
                 write: true,
-                ..Opened::default()
+                ..OpenMode::default()
             }
         );
         assert_eq!(
             open(OFlags::WRONLY | OFlags::APPEND | OFlags::SYNC),
-            Opened {
+            OpenMode {
                 write: true,
                 append: true,
                 sync: true,
                 sync_time: true,
-                ..Opened::default()
+                ..OpenMode::default()
             }
         );
         assert_eq!(
@@ -246,15 +246,15 @@ mod tests {
                     | OFlags::TRUNC
                     | OFlags::from_bits_retain(libc::O_DSYNC.cast_unsigned())
             ),
-            Opened {
+            OpenMode {
                 write: true,
                 truncate: true,
                 exclusive: true,
                 sync: true,
-                ..Opened::default()
+                ..OpenMode::default()
             }
         );
-        assert_eq!(open(OFlags::RDONLY | OFlags::DIRECT), Opened::default());
+        assert_eq!(open(OFlags::RDONLY | OFlags::DIRECT), OpenMode::default());
     }
 
     #[test]

@@ -116,7 +116,7 @@ impl Dentries {
 
     /// Records what the kernel is told about a name; `None` if it does not exist. Returns the inode that the name led
     /// to before, if that was another one.
-    pub(crate) fn told(&self, dir: Ino, name: &[u8], target: Option<Ino>) -> Option<Ino> {
+    pub(crate) fn record_reply(&self, dir: Ino, name: &[u8], target: Option<Ino>) -> Option<Ino> {
         if self.ttl.is_zero() || matches!(name, b"." | b"..") {
             return None;
         }
@@ -208,9 +208,9 @@ mod tests {
     #[test]
     fn a_path_extends_through_cached_directories() {
         let dentries = Dentries::new(TTL);
-        dentries.told(Ino::ROOT, b"d", Some(DIR));
-        dentries.told(DIR, b"f", Some(OLD));
-        dentries.told(DIR, b".", Some(DIR));
+        dentries.record_reply(Ino::ROOT, b"d", Some(DIR));
+        dentries.record_reply(DIR, b"f", Some(OLD));
+        dentries.record_reply(DIR, b".", Some(DIR));
         assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
         assert_eq!(dentries.paths(OLD, |_, _| true), [at(Ino::ROOT, "d/f")]);
     }
@@ -218,9 +218,9 @@ mod tests {
     #[test]
     fn a_name_that_changed_elsewhere_stays_for_requests_in_flight() {
         let dentries = Dentries::new(TTL);
-        assert_eq!(dentries.told(DIR, b"f", Some(OLD)), None);
-        assert_eq!(dentries.told(DIR, b"f", Some(OLD)), None);
-        assert_eq!(dentries.told(DIR, b"f", Some(NEW)), Some(OLD));
+        assert_eq!(dentries.record_reply(DIR, b"f", Some(OLD)), None);
+        assert_eq!(dentries.record_reply(DIR, b"f", Some(OLD)), None);
+        assert_eq!(dentries.record_reply(DIR, b"f", Some(NEW)), Some(OLD));
         assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
         let later = Instant::now() + GRACE;
         let mut table = dentries.table();
@@ -236,8 +236,8 @@ mod tests {
     fn own_renames_and_removals_leave_no_outdated_name() {
         let dentries = Dentries::new(TTL);
         let (a, b) = (at(DIR, "a"), at(DIR, "b"));
-        dentries.told(DIR, b"a", Some(OLD));
-        dentries.told(DIR, b"b", Some(NEW));
+        dentries.record_reply(DIR, b"a", Some(OLD));
+        dentries.record_reply(DIR, b"b", Some(NEW));
         dentries.renamed(&a, &b, true);
         assert_eq!(names(&dentries, OLD), [at(DIR, "b")]);
         assert_eq!(names(&dentries, NEW), [at(DIR, "a")]);

@@ -1,11 +1,11 @@
 //! FUSE request handlers, which decode the arguments and dispatch to [`State`].
 
 use crate::caller::Requester;
-use crate::convert::{self, Opened};
+use crate::convert::{self, OpenMode};
+use crate::counters::Call;
 use crate::handles::OpenFile;
 use crate::ops::locks::LockRequest;
 use crate::requests::Ticket;
-use crate::running::Call;
 use crate::state::{State, name_at};
 use boomfs_client::{Ino, Locker, Mode, SetAttr};
 use bytes::Bytes;
@@ -41,7 +41,7 @@ const GENERATION: Generation = Generation(0);
 ///
 /// POSIX_ACL needs DONT_MASK, since a default ACL replaces the umask. HANDLE_KILLPRIV_V2 makes the mount clear set-id
 /// bits and capabilities, which saves a getxattr request before every write.
-const WANTED: [InitFlags; 12] = [
+const INIT_FLAGS: [InitFlags; 12] = [
     InitFlags::FUSE_EXPORT_SUPPORT,
     InitFlags::FUSE_ATOMIC_O_TRUNC,
     InitFlags::FUSE_ASYNC_DIO,
@@ -70,11 +70,11 @@ fn reply_entry(reply: ReplyEntry, ttl: Duration, attr: &FileAttr) {
 }
 
 /// The filesystem that fuser serves.
-pub(crate) struct Kernel {
+pub(crate) struct FuseHandler {
     pub state: Arc<State>,
 }
 
-impl Kernel {
+impl FuseHandler {
     /// Serves a request on the FUSE thread if it completes without waiting, and on the runtime otherwise.
     fn serve<F: Future<Output = ()> + Send + 'static>(&self, call: Call, work: F) {
         let serving = self.state.running.enter(call);
@@ -153,9 +153,9 @@ fn ino(number: INodeNo) -> Ino {
     Ino(number.0)
 }
 
-impl Filesystem for Kernel {
+impl Filesystem for FuseHandler {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        for flag in WANTED {
+        for flag in INIT_FLAGS {
             // All of these are optional on older kernels.
             let _ = config.add_capabilities(flag);
         }
@@ -372,8 +372,8 @@ impl Filesystem for Kernel {
         let who = Requester::of(request);
         let ticket = self
             .begin(Call::Open, request, number)
-            .truncating(Opened::new(flags).truncate);
-        answer!(self, ticket, reply, |state| state.open(&ticket, &who, ino(number), Opened::new(flags), kill_set_id),
+            .truncating(OpenMode::new(flags).truncate);
+        answer!(self, ticket, reply, |state| state.open(&ticket, &who, ino(number), OpenMode::new(flags), kill_set_id),
             (handle, flags) => reply.opened(FileHandle(handle), flags),
             else (handle, _) => state.release(handle).await);
     }
@@ -392,7 +392,7 @@ impl Filesystem for Kernel {
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let who = Requester::of(request);
-        let opened = Opened::new(OpenFlags(flags));
+        let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Create, request, parent);
         answer!(self, ticket, reply, |state| state.create(&who, at, new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
@@ -412,7 +412,7 @@ impl Filesystem for Kernel {
     ) {
         let who = Requester::of(request);
         let caller = self.state.creator(&who, ino(parent), mode);
-        let opened = Opened::new(OpenFlags(flags));
+        let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Tmpfile, request, parent);
         answer!(self, ticket, reply, |state| state.tmpfile(caller, ino(parent), new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
@@ -459,7 +459,7 @@ impl Filesystem for Kernel {
             .direct(is_direct(flags));
         answer!(self, ticket, reply, |state| async {
             state.written_by(&who, file.ino, Some(set_id)).await?;
-            state.write(&file, offset, data, Opened::new(flags), who.thread, from_pages).await
+            state.write(&file, offset, data, OpenMode::new(flags), who.thread, from_pages).await
         },
             written => reply.written(written));
     }
@@ -637,7 +637,7 @@ impl Filesystem for Kernel {
         let file = or_reply!(self.file(handle), reply);
         let wanted_lock = or_reply!(LockRequest::new(start, end, kind), reply);
         let ticket = self.begin(Call::Getlk, request, number);
-        answer!(self, ticket, reply, |state| state.lock_in_the_way(&file, lock_owner.0, wanted_lock), (lock, kind, pid) =>
+        answer!(self, ticket, reply, |state| state.conflicting_lock(&file, lock_owner.0, wanted_lock), (lock, kind, pid) =>
             reply.locked(lock.first, lock.last, kind, pid));
     }
 

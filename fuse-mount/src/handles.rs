@@ -1,6 +1,6 @@
 //! Open file and directory handles.
 
-use crate::convert::Opened;
+use crate::convert::OpenMode;
 use boomfs_client::{Closing, FileReader, FileWriter, Ino, Turn};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,7 +50,7 @@ impl<T> Handles<T> {
 /// An open file description.
 pub(crate) struct OpenFile {
     pub ino: Ino,
-    pub opened: Opened,
+    pub opened: OpenMode,
     pub reader: FileReader,
     /// This handle's share of the write lease. Set by the first write, or by an open that creates or truncates.
     pub writer: OnceCell<FileWriter>,

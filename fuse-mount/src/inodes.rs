@@ -42,7 +42,7 @@ struct Inode {
     opens: u64,
     told: Option<Version>,
     data: Option<u64>,
-    /// The kernel has read or written since [`Inodes::told`] last had its pages dropped.
+    /// The kernel has read or written since [`Inodes::record_reply`] last had its pages dropped.
     has_pages: bool,
     /// The size from the last attributes or write. Unlike `told`, it is unaffected by invalidations.
     kernel_size: u64,
@@ -111,7 +111,7 @@ impl Inodes {
 
     /// Records attributes that are about to be sent to the kernel. `looked_up` increments the lookup count, and `turn`
     /// is this mount's current write lease. Returns true if the page cache must be invalidated.
-    pub(crate) fn told(&self, attr: &Attr, looked_up: bool, turn: Option<Turn>) -> bool {
+    pub(crate) fn record_reply(&self, attr: &Attr, looked_up: bool, turn: Option<Turn>) -> bool {
         let (ino, version) = (attr.ino, Version::of(attr));
         self.with(|table| {
             if !looked_up && !table.contains_key(&ino) {
@@ -166,7 +166,7 @@ impl Inodes {
     }
 
     /// The size in the attributes that the kernel was given last.
-    pub(crate) fn told_size(&self, ino: Ino) -> Option<u64> {
+    pub(crate) fn last_reported_size(&self, ino: Ino) -> Option<u64> {
         self.with(|table| Some(table.get(&ino)?.told?.size))
     }
 
@@ -478,22 +478,22 @@ mod tests {
     #[test]
     fn an_inode_goes_when_forgotten_and_closed() {
         let inodes = Inodes::default();
-        inodes.told(&attr(1, 1), true, None);
-        inodes.told(&attr(1, 1), true, None);
+        inodes.record_reply(&attr(1, 1), true, None);
+        inodes.record_reply(&attr(1, 1), true, None);
         open(&inodes, version(1, 1), false);
         inodes.forget(INO, 2);
         assert_eq!(inodes.len(), 1);
         inodes.closed(INO);
         assert_eq!(inodes.len(), 0);
         inodes.forget(INO, 5);
-        inodes.told(&attr(1, 1), false, None);
+        inodes.record_reply(&attr(1, 1), false, None);
         assert_eq!(inodes.len(), 0);
     }
 
     #[test]
     fn pages_are_kept_only_over_opens_of_one_version() {
         let inodes = Inodes::default();
-        inodes.told(&attr(1, 1), true, None);
+        inodes.record_reply(&attr(1, 1), true, None);
         assert_eq!(open(&inodes, version(1, 1), false), advice(false, false));
         inodes.closed(INO);
         assert_eq!(open(&inodes, version(1, 1), false), advice(true, false));
@@ -518,11 +518,11 @@ mod tests {
     #[test]
     fn own_writes_keep_their_pages() {
         let inodes = Inodes::default();
-        inodes.told(&attr(1, 0), true, None);
+        inodes.record_reply(&attr(1, 0), true, None);
         assert_eq!(open(&inodes, version(1, 0), true), advice(true, false));
         assert!(!inodes.wrote(INO, &wrote(turn(1, 1), 100)));
-        assert!(!inodes.told(&attr(6, 100), false, Some(turn(1, 6))));
-        assert!(!inodes.told(&attr(5, 100), false, Some(turn(1, 6))));
+        assert!(!inodes.record_reply(&attr(6, 100), false, Some(turn(1, 6))));
+        assert!(!inodes.record_reply(&attr(5, 100), false, Some(turn(1, 6))));
         inodes.committed(INO, turn(1, 9));
         inodes.closed(INO);
         assert_eq!(open(&inodes, version(9, 100), false), advice(true, false));
@@ -561,26 +561,26 @@ mod tests {
         open(&inodes, version(1, 0), true);
         inodes.wrote(INO, &wrote(turn(1, 1), 10));
         inodes.committed(INO, turn(1, 2));
-        assert!(inodes.told(&attr(3, 20), false, None));
+        assert!(inodes.record_reply(&attr(3, 20), false, None));
         open(&inodes, version(3, 20), false);
-        assert!(inodes.told(&attr(4, 30), false, Some(turn(4, 4))));
+        assert!(inodes.record_reply(&attr(4, 30), false, Some(turn(4, 4))));
     }
 
     #[test]
     fn attributes_of_another_version_drop_the_pages_of_an_open_file() {
         let inodes = Inodes::default();
-        inodes.told(&attr(1, 10), true, None);
+        inodes.record_reply(&attr(1, 10), true, None);
         open(&inodes, version(1, 10), false);
-        assert!(inodes.told(&attr(2, 10), false, None));
+        assert!(inodes.record_reply(&attr(2, 10), false, None));
         assert!(
-            !inodes.told(&attr(3, 10), false, None),
+            !inodes.record_reply(&attr(3, 10), false, None),
             "they are being dropped already"
         );
         inodes.closed(INO);
         open(&inodes, version(3, 10), false);
         inodes.closed(INO);
         assert!(
-            !inodes.told(&attr(4, 10), false, None),
+            !inodes.record_reply(&attr(4, 10), false, None),
             "nobody has it open: the next open drops them"
         );
         assert_eq!(open(&inodes, version(4, 10), false), advice(false, false));
@@ -604,7 +604,7 @@ mod tests {
     #[test]
     fn a_directory_or_pipe_that_is_removed_keeps_its_attributes() {
         let inodes = Inodes::default();
-        inodes.told(&attr(1, 0), true, None);
+        inodes.record_reply(&attr(1, 0), true, None);
         assert_eq!(inodes.removed(INO), None, "a file has none");
         for kind in [Kind::Dir, Kind::Fifo] {
             let used = Attr {
@@ -612,7 +612,7 @@ mod tests {
                 nlink: 2,
                 ..attr(1, 64)
             };
-            inodes.told(&used, true, None);
+            inodes.record_reply(&used, true, None);
             let removed = inodes.removed(INO).unwrap();
             assert_eq!((removed.kind, removed.nlink, removed.size), (kind, 0, 0));
         }

@@ -5,7 +5,7 @@
 )]
 
 use crate::Error;
-use crate::filesystem::Kernel;
+use crate::filesystem::FuseHandler;
 use crate::flags::{self, Flags};
 use crate::preflight::{self, FSTYPE, detach, is_root};
 use crate::state::State;
@@ -147,7 +147,7 @@ impl Mount {
             options.attr_timeout,
             options.sync,
         ));
-        let kernel = Kernel {
+        let kernel = FuseHandler {
             state: state.clone(),
         };
         let session = attach(kernel, &path, &options, flags).map_err(|why| refused(&path, why))?;
@@ -276,7 +276,7 @@ impl Drop for Mount {
 /// Closes all handles, or waits for a concurrent call to do so.
 async fn close_all(state: &Arc<State>) {
     let _closing = state.closing.lock().await;
-    if tokio::time::timeout(DRAIN_DEADLINE, state.running.none_left())
+    if tokio::time::timeout(DRAIN_DEADLINE, state.running.wait_idle())
         .await
         .is_err()
     {
@@ -293,7 +293,7 @@ async fn close_all(state: &Arc<State>) {
 /// Mounts the filesystem. Root calls mount(2) directly, so that fuser does not unmount the path again when the session
 /// ends, by which time it may hold another filesystem. Other users go through `fusermount3`.
 fn attach(
-    kernel: Kernel,
+    kernel: FuseHandler,
     path: &Path,
     options: &Options,
     flags: &Flags,
@@ -488,7 +488,7 @@ pub fn remount_flags(mountpoint: &Path, flags: &Flags) -> Result<(), Error> {
         path: mountpoint.to_path_buf(),
         why,
     };
-    let path = ours(mountpoint, fail)?;
+    let path = check_boomfs_mount(mountpoint, fail)?;
     let before = flags::shown(&mountinfo::options_at(&path).map_err(fail)?);
     let after = flags.apply(before);
     if (before ^ after).contains(MountFlags::DIRSYNC) {
@@ -508,7 +508,7 @@ fn unmount_with(mountpoint: &Path, flags: UnmountFlags) -> Result<(), Error> {
         path: mountpoint.to_path_buf(),
         why,
     };
-    let path = ours(mountpoint, fail)?;
+    let path = check_boomfs_mount(mountpoint, fail)?;
     let detached = if flags.contains(UnmountFlags::FORCE) {
         detach(&path, flags)
     } else {
@@ -521,7 +521,10 @@ fn unmount_with(mountpoint: &Path, flags: UnmountFlags) -> Result<(), Error> {
 }
 
 /// Checks that the path is a boomfs mount point and returns its canonical form.
-fn ours(mountpoint: &Path, fail: impl Fn(io::Error) -> Error) -> Result<PathBuf, Error> {
+fn check_boomfs_mount(
+    mountpoint: &Path,
+    fail: impl Fn(io::Error) -> Error,
+) -> Result<PathBuf, Error> {
     let path = preflight::canonical_parent(mountpoint).map_err(|why| match why.kind() {
         io::ErrorKind::NotFound => Error::NotMounted(mountpoint.to_path_buf()),
         _ => fail(why),
@@ -579,13 +582,13 @@ mod tests {
 
     #[test]
     fn only_a_boomfs_is_unmounted() {
-        let folder = tempfile::tempdir().unwrap();
-        assert!(matches!(unmount(folder.path()), Err(Error::NotMounted(_))));
+        let dir = tempfile::tempdir().unwrap();
+        assert!(matches!(unmount(dir.path()), Err(Error::NotMounted(_))));
         assert!(matches!(
-            unmount(&folder.path().join("missing")),
+            unmount(&dir.path().join("missing")),
             Err(Error::NotMounted(_))
         ));
-        assert!(remount(folder.path(), &Options::default()).is_err());
+        assert!(remount(dir.path(), &Options::default()).is_err());
         assert!(matches!(
             unmount(Path::new("/proc")),
             Err(Error::NotOurs { .. })

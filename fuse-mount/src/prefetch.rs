@@ -103,7 +103,12 @@ impl Prefetched {
 
     /// Records that a file was looked up at the NameNode. Returns the cookie and size of a page to read ahead, which
     /// must be reported with [`Prefetched::advance`].
-    pub(crate) fn missed(&mut self, dir: Ino, now: Instant, ttl: Duration) -> Option<(u64, u32)> {
+    pub(crate) fn record_miss(
+        &mut self,
+        dir: Ino,
+        now: Instant,
+        ttl: Duration,
+    ) -> Option<(u64, u32)> {
         let within = |since: Instant, span| now.saturating_duration_since(since) < span;
         let continues = self.burst.1.is_some_and(|last| within(last, BURST_GAP));
         self.burst = (
@@ -171,7 +176,7 @@ mod tests {
                 continue;
             }
             trips += 1;
-            if let Some((after, limit)) = cache.missed(DIR, now.at, TTL) {
+            if let Some((after, limit)) = cache.record_miss(DIR, now.at, TTL) {
                 let page: Vec<Entry> = (after + 1..=entries)
                     .take(limit as usize)
                     .map(entry)

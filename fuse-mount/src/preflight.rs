@@ -95,7 +95,7 @@ fn helper() -> Option<PathBuf> {
         .collect();
     ["fusermount3", "fusermount"]
         .iter()
-        .flat_map(|name| folders.iter().map(move |folder| folder.join(name)))
+        .flat_map(|name| folders.iter().map(move |dir| dir.join(name)))
         .find(|candidate| candidate.is_file())
 }
 
@@ -171,9 +171,9 @@ mod tests {
 
     #[test]
     fn a_missing_folder_and_a_file_are_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = folder.path().join("missing");
-        let file = folder.path().join("file");
+        let dir = tempfile::tempdir().unwrap();
+        let missing = dir.path().join("missing");
+        let file = dir.path().join("file");
         std::fs::write(&file, b"x").unwrap();
         let missing_error = explain(&missing, std::fs::metadata(&missing).unwrap_err());
         assert!(
@@ -212,8 +212,8 @@ mod tests {
     /// The shell stands in for the helper: it takes `-u`, too, and runs the file that it is given.
     #[test]
     fn the_helper_tells_that_a_mount_is_in_use() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("mnt");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("mnt");
         let script = "echo failed to unmount $0: Device or resource busy >&2; exit 1";
         std::fs::write(&path, script).unwrap();
         let left = detach_by_helper(Path::new("/bin/sh"), &path, UnmountFlags::empty());

@@ -13,9 +13,9 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::counters::Call;
 use crate::procfs;
 use crate::retries::{Retry, Subject};
-use crate::running::Call;
 use boomfs_client::Ino;
 use fuser::{INodeNo, Request, RequestId};
 use std::collections::{HashMap, VecDeque};

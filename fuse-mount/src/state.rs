@@ -5,16 +5,16 @@
 )]
 
 use crate::convert;
+use crate::counters::Counters;
 use crate::dentries::Dentries;
 use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
-use crate::lingering::Lingering;
 use crate::notify::Notify;
 use crate::prefetch::{Fetched, Prefetched};
 use crate::requests::Requests;
 use crate::retries::Retries;
-use crate::running::Running;
+use crate::unreleased::Unreleased;
 use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
@@ -43,13 +43,13 @@ pub(crate) struct State {
     pub dirs: Handles<OpenDir>,
     pub listings: Listings,
     prefetched: std::sync::Mutex<Prefetched>,
-    pub lingering: Lingering,
+    pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
     pub retries: Retries,
     /// The parent of each directory at the last search for a file handle. These are hints, verified before use.
     pub parents: Mutex<HashMap<Ino, Ino>>,
     pub notify: Notify,
-    pub running: Arc<Running>,
+    pub running: Arc<Counters>,
     /// Held while closing all handles at unmount.
     pub closing: Mutex<()>,
     changes: AtomicU64,
@@ -71,7 +71,7 @@ impl State {
             dirs: Handles::default(),
             listings: Listings::default(),
             prefetched: std::sync::Mutex::default(),
-            lingering: Lingering::default(),
+            unreleased: Unreleased::default(),
             requests: Arc::default(),
             retries: Retries::default(),
             parents: Mutex::default(),
@@ -124,7 +124,7 @@ impl State {
 
     /// Applies uncommitted local writes to `attr`, since the kernel rereads the size right after a write. Returns this
     /// mount's write lease, if any.
-    pub(crate) fn lay_over(&self, attr: &mut Attr) -> Option<Turn> {
+    pub(crate) fn apply_uncommitted(&self, attr: &mut Attr) -> Option<Turn> {
         if attr.kind != Kind::File {
             return None;
         }
@@ -148,7 +148,7 @@ impl State {
     /// As [`State::present`], for a name that this mount has just created.
     pub(crate) fn present_entry(&self, at: &At, attr: Attr) -> FileAttr {
         if let Some(name) = at.path.first() {
-            self.dentries.told(at.base, name, Some(attr.ino));
+            self.dentries.record_reply(at.base, name, Some(attr.ino));
         }
         self.present(attr, true)
     }
@@ -162,7 +162,7 @@ impl State {
 
     /// As [`State::present`], for `getattr`: stale pages are gone before the caller sees the new attributes.
     pub(crate) async fn present_revalidated(&self, mut attr: Attr) -> FileAttr {
-        if self.inodes.told_size(attr.ino) != Some(attr.size) {
+        if self.inodes.last_reported_size(attr.ino) != Some(attr.size) {
             // The kernel drops its pages when it learns a new size, and an invalidation now would make it ignore that
             // size.
             return self.present(attr, false);
@@ -175,8 +175,8 @@ impl State {
 
     /// Records attributes as given to the kernel. True if its pages must be dropped.
     fn outdates_pages(&self, attr: &mut Attr, looked_up: bool) -> bool {
-        let turn = self.lay_over(attr);
-        let stale = self.inodes.told(attr, looked_up, turn);
+        let turn = self.apply_uncommitted(attr);
+        let stale = self.inodes.record_reply(attr, looked_up, turn);
         if stale {
             self.client.forget_places(attr.ino);
         }

@@ -1,7 +1,7 @@
 //! Mount statistics, exposed as an extended attribute of every file in the mount.
 
 use crate::Error;
-use crate::running::{Call, Served};
+use crate::counters::{Call, RequestStats};
 use crate::state::State;
 use boomfs_client::Traffic;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub(crate) const NAME: &str = "boomfs.stats";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
     /// FUSE requests by type.
-    pub calls: BTreeMap<Call, Served>,
+    pub calls: BTreeMap<Call, RequestStats>,
     /// Traffic to and from NameNodes and DataNodes.
     pub traffic: Traffic,
 }

@@ -5,7 +5,7 @@
 )]
 
 use crate::caller::Requester;
-use crate::convert::Opened;
+use crate::convert::OpenMode;
 use crate::handles::OpenFile;
 use crate::inodes::Version;
 use crate::procfs;
@@ -47,7 +47,7 @@ impl State {
         ticket: &Ticket,
         who: &Requester,
         ino: Ino,
-        opened: Opened,
+        opened: OpenMode,
         kill_set_id: bool,
     ) -> Result<(u64, FopenFlags), Errno> {
         let file = self.begin_open(ino, opened).await?;
@@ -61,7 +61,7 @@ impl State {
     }
 
     /// Registers the open first, so that the inode survives a concurrent unlink.
-    async fn begin_open(&self, ino: Ino, opened: Opened) -> Result<OpenFile, Errno> {
+    async fn begin_open(&self, ino: Ino, opened: OpenMode) -> Result<OpenFile, Errno> {
         self.client.note_open(ino);
         self.inodes.opening(ino);
         match self.client.open_read(ino).await {
@@ -96,7 +96,7 @@ impl State {
             }
             false => self.check_open(ticket, file.ino).await?,
         };
-        let turn = self.lay_over(&mut attr);
+        let turn = self.apply_uncommitted(&mut attr);
         if truncate {
             self.inodes.kernel_resized(file.ino, None);
         } else {
@@ -174,7 +174,7 @@ impl State {
         who: &Requester,
         at: At,
         mode: Mode,
-        opened: Opened,
+        opened: OpenMode,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
         let what = |exclusive| CreateFile {
             exclusive,
@@ -206,9 +206,9 @@ impl State {
             return Err(Errno::ESTALE);
         }
         if let Some(name) = at.path.first() {
-            self.dentries.told(at.base, name, Some(attr.ino));
+            self.dentries.record_reply(at.base, name, Some(attr.ino));
         }
-        self.open_made(&caller, attr, opened).await
+        self.open_created(&caller, attr, opened).await
     }
 
     /// Creates and opens an unnamed file (`O_TMPFILE`).
@@ -217,24 +217,24 @@ impl State {
         caller: Caller,
         dir: Ino,
         mode: Mode,
-        opened: Opened,
+        opened: OpenMode,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
         let made = self.client.tmpfile(&caller, dir, mode).await;
         self.changed();
         let attr = made.map_err(|error| failed("open with O_TMPFILE", &error))?;
         let ino = attr.ino;
-        let made = self.open_made(&caller, attr, opened).await?;
+        let made = self.open_created(&caller, attr, opened).await?;
         if self.inodes.has_no_permissions(dir) {
             self.inodes.mark_copy_up(ino);
         }
         Ok(made)
     }
 
-    async fn open_made(
+    async fn open_created(
         &self,
         caller: &Caller,
         attr: Attr,
-        opened: Opened,
+        opened: OpenMode,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
         let file = self.begin_open(attr.ino, opened).await?;
         match self.finish_create(caller, &file, attr).await {
@@ -293,7 +293,7 @@ impl State {
         file: &OpenFile,
         offset: u64,
         data: Bytes,
-        flags: Opened,
+        flags: OpenMode,
         thread: u32,
         from_pages: bool,
     ) -> Result<u32, Errno> {
@@ -323,7 +323,7 @@ impl State {
         if stale || wrote.offset != offset {
             self.distrust_pages(file.ino);
         }
-        if from_pages && self.lingering.may_be_mapped(file.ino) {
+        if from_pages && self.unreleased.may_be_mapped(file.ino) {
             // No `close` may follow, and `munmap` waits for this reply but not for RELEASE.
             self.flush_now(writer).await?;
         }
@@ -335,7 +335,7 @@ impl State {
         writer: &FileWriter,
         offset: u64,
         data: Bytes,
-        flags: Opened,
+        flags: OpenMode,
     ) -> Result<Wrote, Error> {
         let wrote = writer.write_at(offset, data).await?;
         if flags.sync_time || self.sync {
@@ -370,13 +370,13 @@ impl State {
         let (ino, writable) = (file.ino, file.opened.write);
         let unlocks = self.client.has_locks(ino, lock_owner);
         // Before the flush, too: pages written back meanwhile may miss it.
-        self.lingering.closed(ino, handle, writable, false);
+        self.unreleased.closed(ino, handle, writable, false);
         let result = self.flush_on_close(file, !unlocks).await;
         if unlocks {
             self.unlock_all(ino, lock_owner).await;
         }
         if self.client.handle_has_locks(ino, handle) {
-            self.lingering.closed(ino, handle, writable, true);
+            self.unreleased.closed(ino, handle, writable, true);
         }
         result
     }
@@ -582,7 +582,7 @@ impl State {
     pub(crate) async fn release(&self, number: u64) {
         if let Some(file) = self.files.remove(number) {
             self.client.unlock_handle(file.ino, number).await;
-            self.lingering.released(file.ino, number);
+            self.unreleased.released(file.ino, number);
             self.end_open(&file).await;
         }
     }

@@ -228,7 +228,7 @@ impl State {
     /// Reads a page of a directory after a lookup in it, if more lookups are likely to follow.
     pub(super) async fn read_ahead(&self, dir: Ino) {
         let now = self.now();
-        let Some((cookie, limit)) = self.prefetched().missed(dir, now.at, self.ttl) else {
+        let Some((cookie, limit)) = self.prefetched().record_miss(dir, now.at, self.ttl) else {
             return;
         };
         // With a restricted certificate, a directory can be searchable but not readable.
@@ -256,7 +256,7 @@ impl State {
         let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
         let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
         self.dentries
-            .told(dir, row.name.as_bytes(), Some(row.attr.ino));
+            .record_reply(dir, row.name.as_bytes(), Some(row.attr.ino));
         let ttl = if is_outdated {
             Duration::ZERO
         } else {

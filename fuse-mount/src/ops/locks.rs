@@ -92,10 +92,10 @@ impl State {
             }
             Some(ticket) => wait(ticket).await,
             None => {
-                let may_unlock = self.lingering.may_unlock(ino);
+                let may_unlock = self.unreleased.may_unlock(ino);
                 match attempt().await {
                     Ok(Locking::Barred) if may_unlock => {
-                        self.lingering.unlocked(ino).await;
+                        self.unreleased.unlocked(ino).await;
                         attempt().await
                     }
                     locking => locking,
@@ -135,7 +135,7 @@ impl State {
     }
 
     pub(super) async fn drop_old(&self, mut attr: Attr) {
-        let turn = self.lay_over(&mut attr);
+        let turn = self.apply_uncommitted(&mut attr);
         if self.inodes.locked(&attr, turn) {
             self.client.forget_places(attr.ino);
             self.notify.drop_pages_first(attr.ino).await;
@@ -143,13 +143,13 @@ impl State {
     }
 
     /// `F_GETLK`: returns a conflicting lock, its type and its PID, which is 0 for another mount.
-    pub(crate) async fn lock_in_the_way(
+    pub(crate) async fn conflicting_lock(
         &self,
         file: &OpenFile,
         owner: u64,
         wanted_lock: LockRequest,
     ) -> Result<(FileLock, i32, u32), Errno> {
-        self.lingering.unlocked(file.ino).await;
+        self.unreleased.unlocked(file.ino).await;
         let found = self
             .client
             .lock_in_the_way(file.ino, owner, wanted_lock.lock);

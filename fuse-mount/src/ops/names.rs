@@ -22,7 +22,7 @@ impl State {
         let result = self.find(ticket, &at, name).await;
         let found = result.as_ref().ok().map(|(attr, _)| Ino(attr.ino.0));
         let displaced = match result {
-            Ok(_) | Err(Errno::ENOENT) => self.dentries.told(at.base, name, found),
+            Ok(_) | Err(Errno::ENOENT) => self.dentries.record_reply(at.base, name, found),
             Err(_) => None,
         };
         self.retries.looked_up(ticket.thread, found, displaced);

@@ -3,10 +3,10 @@
 //! Such a request fails with ESTALE, and the kernel resolves the path again. Calls on descriptors are not retried, so
 //! they must not be refused.
 
+use crate::counters::Call;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::retries::Retry;
-use crate::running::Call;
 use crate::state::{State, failed, failed_inode};
 use crate::system_call::{Purpose, SystemCall};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
@@ -31,7 +31,7 @@ fn changes_entries(call: Call) -> bool {
 }
 
 /// Whether a request carries out a call, after the kernel has resolved its path.
-fn acts(call: Call) -> bool {
+fn is_operation(call: Call) -> bool {
     use Call::{Open, Removexattr, Setattr, Setxattr};
     changes_entries(call) || matches!(call, Open | Removexattr | Setattr | Setxattr)
 }
@@ -62,7 +62,7 @@ async fn may_be_bind(ticket: &Ticket) -> bool {
 impl State {
     /// Notes in the ticket whether its request completes a retry, and checks the names before a change of entries.
     pub(crate) async fn admit(&self, ticket: &Ticket) -> Result<(), Errno> {
-        if acts(ticket.call)
+        if is_operation(ticket.call)
             && let Some(retry) = self.retry_of(ticket).await
         {
             let _ = ticket.retry.set(retry);
@@ -94,7 +94,7 @@ impl State {
     }
 
     async fn retry_of(&self, ticket: &Ticket) -> Option<Retry> {
-        let (thread, last) = (ticket.thread, acts(ticket.call));
+        let (thread, last) = (ticket.thread, is_operation(ticket.call));
         let retry = self.retries.get(thread, ticket.inodes, last)?;
         (retry.call.is_none() || retry.call == SystemCall::of(thread).await).then_some(retry)
     }
@@ -109,9 +109,9 @@ impl State {
         }
         // The repeated lookup must not find the same inode among prefetched ones.
         self.changed();
-        if (acts(ticket.call) || resolves(ticket.call)) && !is_retry(ticket) {
+        if (is_operation(ticket.call) || resolves(ticket.call)) && !is_retry(ticket) {
             let call = SystemCall::of(ticket.thread).await;
-            let follow = acts(ticket.call) || call.is_some();
+            let follow = is_operation(ticket.call) || call.is_some();
             self.retries
                 .expect(ticket.thread, ticket.inodes, call, follow);
         }
@@ -301,12 +301,12 @@ impl State {
             return Err(Errno::ESTALE);
         }
         // If the name is missing there too, a request that creates it follows and can be refused.
-        let found = self.look_up_anew(at).await?;
+        let found = self.lookup_by_cached_path(at).await?;
         cannot_retry.then_some(found).ok_or(Errno::ESTALE)
     }
 
     /// Looks a name up in the directory that has the cached path of `at.base` now.
-    async fn look_up_anew(&self, at: &At) -> Result<Attr, Errno> {
+    async fn lookup_by_cached_path(&self, at: &At) -> Result<Attr, Errno> {
         let way = self.dentries.paths(at.base, |_, _| true).pop();
         let At { mut base, path } = way.ok_or(Errno::ENOENT)?;
         let fail = |error: Error| failed("lookup", &error);

@@ -23,9 +23,9 @@ struct Closed {
 
 /// The handles, by inode and handle number.
 #[derive(Default)]
-pub(crate) struct Lingering(Mutex<BTreeMap<(Ino, u64), Closed>>);
+pub(crate) struct Unreleased(Mutex<BTreeMap<(Ino, u64), Closed>>);
 
-impl Lingering {
+impl Unreleased {
     fn table(&self) -> MutexGuard<'_, BTreeMap<(Ino, u64), Closed>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

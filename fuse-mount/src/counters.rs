@@ -32,18 +32,18 @@ calls! {
 
 const KINDS: usize = ALL.len();
 /// Number of power-of-two histogram buckets. The last bound, 2^31 microseconds, is 36 minutes.
-const SPANS: usize = 32;
+const BUCKETS: usize = 32;
 
 /// Statistics for one request type since the mount started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Served {
+pub struct RequestStats {
     /// Requests received.
     pub begun: u64,
     /// Latency histogram: bucket n counts the requests that took 2^(n-1) to 2^n microseconds.
     pub spans: Vec<u64>,
 }
 
-impl Served {
+impl RequestStats {
     /// Requests completed.
     pub fn answered(&self) -> u64 {
         self.spans.iter().sum()
@@ -55,10 +55,10 @@ impl Served {
     }
 
     /// The difference from an earlier sample.
-    pub fn since(&self, before: &Served) -> Served {
+    pub fn since(&self, before: &RequestStats) -> RequestStats {
         let at = |spans: &[u64], n: usize| spans.get(n).copied().unwrap_or(0);
         let less = |n| at(&self.spans, n).saturating_sub(at(&before.spans, n));
-        Served {
+        RequestStats {
             begun: self.begun.saturating_sub(before.begun),
             spans: (0..self.spans.len()).map(less).collect(),
         }
@@ -81,12 +81,12 @@ impl Served {
 #[derive(Debug, Default)]
 struct Counter {
     begun: AtomicU64,
-    spans: [AtomicU64; SPANS],
+    spans: [AtomicU64; BUCKETS],
     total_us: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Running {
+pub(crate) struct Counters {
     count: AtomicUsize,
     fewer: Notify,
     counters: [Counter; KINDS],
@@ -94,11 +94,11 @@ pub(crate) struct Running {
 
 /// Reads a mount's request counters without going through the kernel, so it works while the mount hangs.
 #[derive(Clone, Debug)]
-pub struct Monitor(pub(crate) Arc<Running>);
+pub struct Monitor(pub(crate) Arc<Counters>);
 
 impl Monitor {
     /// The counts for each kind of request that has occurred.
-    pub fn calls(&self) -> BTreeMap<Call, Served> {
+    pub fn calls(&self) -> BTreeMap<Call, RequestStats> {
         self.0.served()
     }
 
@@ -110,19 +110,19 @@ impl Monitor {
 }
 
 /// One request that is being served, until dropped.
-pub(crate) struct Serving {
-    running: Arc<Running>,
+pub(crate) struct RequestTimer {
+    running: Arc<Counters>,
     call: Call,
     since: Instant,
 }
 
-impl Running {
-    pub(crate) fn enter(self: &Arc<Running>, call: Call) -> Serving {
+impl Counters {
+    pub(crate) fn enter(self: &Arc<Counters>, call: Call) -> RequestTimer {
         self.count.fetch_add(1, Ordering::SeqCst);
         if let Some(counter) = self.counters.get(call as usize) {
             counter.begun.fetch_add(1, Ordering::Relaxed);
         }
-        Serving {
+        RequestTimer {
             running: self.clone(),
             call,
             since: Instant::now(),
@@ -133,20 +133,20 @@ impl Running {
         self.count.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn served(&self) -> BTreeMap<Call, Served> {
+    pub(crate) fn served(&self) -> BTreeMap<Call, RequestStats> {
         let all = ALL.iter().zip(&self.counters);
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let served = all.map(|(call, counter)| {
             // Read completions first, so that they never exceed the requests received.
             let spans = counter.spans.iter().map(load).collect();
             let begun = load(&counter.begun);
-            (*call, Served { begun, spans })
+            (*call, RequestStats { begun, spans })
         });
         served.filter(|(_, served)| served.begun > 0).collect()
     }
 
     /// Waits until no request is in progress.
-    pub(crate) async fn none_left(&self) {
+    pub(crate) async fn wait_idle(&self) {
         loop {
             let fewer = self.fewer.notified();
             tokio::pin!(fewer);
@@ -160,7 +160,7 @@ impl Running {
     }
 }
 
-impl Drop for Serving {
+impl Drop for RequestTimer {
     fn drop(&mut self) {
         let us = u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX);
         let slot = (u64::BITS - us.leading_zeros()) as usize;
@@ -168,7 +168,7 @@ impl Drop for Serving {
         if let Some(counter) = counter {
             counter.total_us.fetch_add(us, Ordering::Relaxed);
         }
-        if let Some(span) = counter.and_then(|counter| counter.spans.get(slot.min(SPANS - 1))) {
+        if let Some(span) = counter.and_then(|counter| counter.spans.get(slot.min(BUCKETS - 1))) {
             span.fetch_add(1, Ordering::Relaxed);
         }
         if self.running.count.fetch_sub(1, Ordering::SeqCst) == 1 {
@@ -183,13 +183,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_request_to_end_wakes_who_waits() {
-        let running = Arc::new(Running::default());
+        let running = Arc::new(Counters::default());
         let first = running.enter(Call::Read);
         let second = running.enter(Call::Read);
         assert_eq!(running.count(), 2);
         let waiter = tokio::spawn({
             let running = running.clone();
-            async move { running.none_left().await }
+            async move { running.wait_idle().await }
         });
         drop(first);
         tokio::task::yield_now().await;
@@ -201,12 +201,12 @@ mod tests {
             .await
             .unwrap()
             .unwrap();
-        running.none_left().await;
+        running.wait_idle().await;
     }
 
     #[test]
     fn spans_tell_how_long_most_requests_took() {
-        let served = Served {
+        let served = RequestStats {
             begun: 101,
             spans: vec![0, 50, 0, 49, 0, 0, 1],
         };
@@ -214,12 +214,12 @@ mod tests {
         assert_eq!(served.within_us(0.5), Some(2));
         assert_eq!(served.within_us(0.99), Some(8));
         assert_eq!(served.within_us(1.0), Some(64));
-        let before = Served {
+        let before = RequestStats {
             begun: 52,
             spans: vec![0, 50],
         };
         let since = served.since(&before);
         assert_eq!((since.begun, since.within_us(0.5)), (49, Some(8)));
-        assert_eq!(Served::default().within_us(0.5), None);
+        assert_eq!(RequestStats::default().within_us(0.5), None);
     }
 }
