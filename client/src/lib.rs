@@ -31,20 +31,28 @@ pub use client::namespace::CreateFile;
 pub use client::query::{Change, Rows, Watch};
 pub use config::Config;
 pub use error::Error;
-pub use files::closing::Closing;
-pub use files::handle::{FileWriter, StillComes};
-pub use files::locks::manager::{IsMapped, Locking};
-pub use files::locks::ranges::{Held, Locker};
-pub use files::opens::Turn;
+pub use files::closing::BackgroundClose;
+pub use files::handle::{FileWriter, HasMoreParts};
+pub use files::locks::manager::{IsMapped, LockOutcome};
+pub use files::locks::ranges::{HeldLock, LockOwner};
+pub use files::opens::LeasePeriod;
 pub use files::read::FileReader;
-pub use files::writer::copy::Original;
-pub use files::writer::shared::Wrote;
+pub use files::writer::copy::CopySource;
+pub use files::writer::shared::WriteOutcome;
 pub use metadata::query::QueryStream;
 pub use metadata::setattr::SetAttr;
 pub use partitions::union::UnionStream;
-pub use session::admission::{Admission, ask_admission};
+pub use session::admission::{Admission, request_certificate};
 pub use session::backup::BackupStream;
 pub use traffic::Traffic;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    BackgroundClose as Closing, CopySource as Original, HasMoreParts as StillComes,
+    HeldLock as Held, LeasePeriod as Turn, LockOutcome as Locking, LockOwner as Locker,
+    WriteOutcome as Wrote, request_certificate as ask_admission,
+};
 
 pub use boomfs_wire::text::unescape;
 pub use boomfs_wire::{

@@ -25,7 +25,7 @@ pub const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// If a connection lasted this long, the client reconnects without backoff.
 pub const STABLE_CONNECTION: Duration = Duration::from_secs(1);
 /// Maximum number of NameNode addresses learned from redirects, and from the leader's list of members.
-pub const LEARNED: usize = 16;
+pub const MAX_LEARNED_ADDRESSES: usize = 16;
 /// Maximum length of a learned address, in bytes.
 pub const ADDRESS: usize = 300;
 /// Commands that are queued, in flight, or answered ahead of an earlier command. Those that overtake a held command may
@@ -211,7 +211,7 @@ pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// When a closed file is checked to be on disk. DataNodes sync by themselves within 5 s.
 pub const UNSYNCED_AGE: Duration = Duration::from_secs(7);
 /// When a failed check is repeated.
-pub const UNSYNCED_AGAIN: Duration = Duration::from_secs(30);
+pub const UNSYNCED_RETRY: Duration = Duration::from_secs(30);
 /// Maximum number of closed files tracked as unsynced. Further files are synced on close.
 pub const UNSYNCED_FILES: usize = 65_536;
 
@@ -238,10 +238,10 @@ pub const MAP_TTL: Duration = Duration::from_secs(1);
 /// The map is fetched again after each [`MAP_TTL`], and after one more for every so many partitions in it.
 pub const PARTITIONS_PER_MAP_TTL: usize = 16;
 /// How long a listing waits for the attributes of a partition's top directory.
-pub const JUNCTION_TIMEOUT: Duration = Duration::from_secs(1);
+pub const MOUNT_POINT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the renewal of streams waits for each partition.
 pub const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a path may cross between partitions. Each symbolic link can cause two crossings.
-pub const CROSSINGS: usize = 82;
+pub const MAX_CROSSINGS: usize = 82;
 /// A restricted client remembers the partition of at least this many inodes, besides the open ones.
 pub const REMEMBERED_INODES: usize = 1 << 20;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 /// The parameters of a new pipeline.
 #[derive(Clone, Debug)]
-pub struct Opening {
+pub struct PipelineParams {
     pub block: BlockId,
     pub generation: Generation,
     /// The generation and length that existing replicas must have; `None` for a new block.
@@ -20,7 +20,7 @@ pub struct Opening {
     pub grant: Option<Grant>,
 }
 
-impl Opening {
+impl PipelineParams {
     fn request(&self, pool: &Pool, head: &NodeAddr, rest: &[NodeAddr]) -> ToDataNode {
         ToDataNode::OpenPipeline {
             cluster: pool.cluster,
@@ -78,7 +78,7 @@ impl Pipeline {
     /// Opens a pipeline through all working `targets`, and reports those that failed.
     pub async fn open(
         pool: &Pool,
-        opening: &Opening,
+        opening: &PipelineParams,
         block_start: u64,
         targets: &[NodeAddr],
         deadline: Deadline,
@@ -118,7 +118,7 @@ impl Pipeline {
     pub async fn reopen(
         &mut self,
         pool: &Pool,
-        opening: &Opening,
+        opening: &PipelineParams,
         deadline: Deadline,
     ) -> Result<(), Failed> {
         let (head, rest) = self.members.split_first().ok_or_else(Failed::new)?;

@@ -31,7 +31,7 @@ impl Client {
             cluster: self.cluster(),
         };
         match self
-            .ask_datanode(addr, &what, &message, limits::READ_DEADLINE)
+            .request_datanode(addr, &what, &message, limits::READ_DEADLINE)
             .await?
         {
             FromDataNode::Scrubs => Ok(()),
@@ -55,7 +55,7 @@ impl Client {
             replicas: replicas.to_vec(),
         };
         match self
-            .ask_datanode(addr, &what, &message, limits::RECOVERY_DEADLINE)
+            .request_datanode(addr, &what, &message, limits::RECOVERY_DEADLINE)
             .await?
         {
             FromDataNode::Recovered { blocks, failed } => Ok((blocks, failed)),
@@ -63,7 +63,7 @@ impl Client {
         }
     }
 
-    async fn ask_datanode(
+    async fn request_datanode(
         &self,
         addr: &str,
         what: &str,

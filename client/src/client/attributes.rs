@@ -4,7 +4,7 @@ use crate::blocks::layout::check_range;
 use crate::client::layer::Client;
 use crate::describe::at_inode;
 use crate::error::{Error, expect_attr, expect_done, unexpected};
-use crate::files::opens::Turn;
+use crate::files::opens::LeasePeriod;
 use crate::files::table::Slot;
 use crate::files::tasks::run_detached;
 use crate::metadata::setattr::SetAttr;
@@ -184,7 +184,7 @@ impl Client {
     }
 
     /// Applies this client's uncommitted size and mtime to `attr`. Returns the same as [`Client::turn`].
-    pub fn lay_over(&self, attr: &mut Attr) -> Option<Turn> {
+    pub fn lay_over(&self, attr: &mut Attr) -> Option<LeasePeriod> {
         let writer = self
             .router
             .known(attr.ino)

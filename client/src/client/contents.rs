@@ -4,7 +4,7 @@ use crate::blocks::fetch::{Fetch, LocalBlocks};
 use crate::client::layer::Client;
 use crate::error::Error;
 use crate::files::handle::FileWriter;
-use crate::files::opens::Turn;
+use crate::files::opens::LeasePeriod;
 use crate::files::read::FileReader;
 use crate::files::tasks::flush_many;
 use boomfs_wire::{Caller, Ino, NodeId, Seek};
@@ -62,7 +62,7 @@ impl Client {
     }
 
     /// The current lease period, if this client holds the file's write lease.
-    pub fn turn(&self, ino: Ino) -> Option<Turn> {
+    pub fn turn(&self, ino: Ino) -> Option<LeasePeriod> {
         Some(self.router.known(ino).files.table.lease_holder(ino)?.turn())
     }
 

@@ -2,7 +2,7 @@
 
 use crate::client::layer::Client;
 use crate::error::Error;
-use crate::files::closing::Closing;
+use crate::files::closing::BackgroundClose;
 use boomfs_wire::Ino;
 
 impl Client {
@@ -85,7 +85,7 @@ impl Client {
     /// Returns a guard if the file may be closed in the background: it must be small and in a delegated directory.
     /// The caller must then flush or close the file promptly, because later renames and links are committed only after
     /// its data. Recalls wait until the guard is dropped. This call waits while too many closes are in progress.
-    pub async fn close_behind(&self, ino: Ino) -> Option<Closing> {
+    pub async fn close_behind(&self, ino: Ino) -> Option<BackgroundClose> {
         let layers = self.router.known(ino);
         layers.files.closings.start(&layers.files.table, ino).await
     }

@@ -2,8 +2,8 @@
 
 use crate::client::layer::Client;
 use crate::error::Error;
-use crate::files::locks::manager::{IsMapped, Locking};
-use crate::files::locks::ranges::{Held, Locker};
+use crate::files::locks::manager::{IsMapped, LockOutcome};
+use crate::files::locks::ranges::{HeldLock, LockOwner};
 use crate::limits;
 use boomfs_wire::{FileLock, Ino};
 use std::pin::pin;
@@ -22,10 +22,10 @@ impl Client {
     pub async fn lock(
         &self,
         ino: Ino,
-        by: Locker,
+        by: LockOwner,
         lock: FileLock,
         waits: Option<&(dyn Fn() -> bool + Send + Sync)>,
-    ) -> Result<Locking, Error> {
+    ) -> Result<LockOutcome, Error> {
         let Some(is_wanted) = waits else {
             return self
                 .router
@@ -59,10 +59,10 @@ impl Client {
         &self,
         ino: Ino,
         handle: u64,
-        by: Locker,
+        by: LockOwner,
         lock: FileLock,
         cancel: impl Future<Output = ()> + Send,
-    ) -> Result<Locking, Error> {
+    ) -> Result<LockOutcome, Error> {
         let cancel = pin!(cancel);
         self.router
             .of(ino)
@@ -78,9 +78,9 @@ impl Client {
         &self,
         ino: Ino,
         handle: u64,
-        by: Locker,
+        by: LockOwner,
         lock: FileLock,
-    ) -> Result<Locking, Error> {
+    ) -> Result<LockOutcome, Error> {
         self.router
             .of(ino)
             .await?
@@ -122,19 +122,29 @@ impl Client {
 
     /// Finds a conflicting lock, like `F_GETLK`. Locks of other clients have owner and PID 0. Fails like
     /// [`Client::lock`].
-    pub async fn lock_in_the_way(
+    pub async fn conflicting_lock(
         &self,
         ino: Ino,
         owner: u64,
         lock: FileLock,
-    ) -> Result<Option<Held>, Error> {
+    ) -> Result<Option<HeldLock>, Error> {
         self.router
             .of(ino)
             .await?
             .files
             .locks
-            .lock_in_the_way(ino, owner, lock)
+            .conflicting_lock(ino, owner, lock)
             .await
+    }
+
+    #[doc(hidden)]
+    pub async fn lock_in_the_way(
+        &self,
+        ino: Ino,
+        owner: u64,
+        lock: FileLock,
+    ) -> Result<Option<HeldLock>, Error> {
+        self.conflicting_lock(ino, owner, lock).await
     }
 
     /// Whether an owner may hold locks on a file.

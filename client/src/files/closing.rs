@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-pub struct Closings {
+pub struct BackgroundCloses {
     meta: Arc<Metadata>,
     state: Mutex<Progress>,
     /// Notified when a background close ends.
@@ -33,7 +33,7 @@ struct Progress {
 }
 
 /// Whether a background close may start.
-enum Begun {
+enum CloseStart {
     Yes(u64),
     No,
     /// Too many are in progress.
@@ -41,13 +41,13 @@ enum Begun {
 }
 
 /// A background close, which is in progress until this guard is dropped.
-pub struct Closing {
-    closings: Arc<Closings>,
+pub struct BackgroundClose {
+    closings: Arc<BackgroundCloses>,
     ino: Ino,
     number: u64,
 }
 
-impl Closing {
+impl BackgroundClose {
     /// Records that the close lost data. The next sync reports the error, as does a rename or link of the file, and
     /// closes are synchronous for a while.
     pub fn failed(&self) {
@@ -57,16 +57,16 @@ impl Closing {
     }
 }
 
-impl Drop for Closing {
+impl Drop for BackgroundClose {
     fn drop(&mut self) {
         self.closings.state.lock().in_flight.remove(&self.number);
         self.closings.finished.notify_waiters();
     }
 }
 
-impl Closings {
-    pub fn new(meta: Arc<Metadata>) -> Closings {
-        Closings {
+impl BackgroundCloses {
+    pub fn new(meta: Arc<Metadata>) -> BackgroundCloses {
+        BackgroundCloses {
             meta,
             state: Mutex::default(),
             finished: Notify::new(),
@@ -79,18 +79,18 @@ impl Closings {
         state.pause_until_ns = state.pause_until_ns.max(until_ns);
     }
 
-    fn begin(&self, now_ns: u64) -> Begun {
+    fn begin(&self, now_ns: u64) -> CloseStart {
         let mut state = self.state.lock();
         if now_ns < state.pause_until_ns || state.flushes > 0 {
-            return Begun::No;
+            return CloseStart::No;
         }
         if state.in_flight.len() >= limits::CLOSING {
-            return Begun::Later;
+            return CloseStart::Later;
         }
         state.last += 1;
         let number = state.last;
         state.in_flight.insert(number);
-        Begun::Yes(number)
+        CloseStart::Yes(number)
     }
 
     /// Waits for the closes that are in progress now.
@@ -113,7 +113,7 @@ impl Closings {
     }
 
     /// Starts a background close, if the file qualifies.
-    pub async fn start(self: &Arc<Self>, table: &FileTable, ino: Ino) -> Option<Closing> {
+    pub async fn start(self: &Arc<Self>, table: &FileTable, ino: Ino) -> Option<BackgroundClose> {
         loop {
             let finished = self.finished.notified();
             let (_, writer) = table.writer(ino)?;
@@ -123,8 +123,8 @@ impl Closings {
                 return None;
             }
             match self.begin(self.meta.io.mono_ns()) {
-                Begun::Yes(number) => {
-                    let closing = Closing {
+                CloseStart::Yes(number) => {
+                    let closing = BackgroundClose {
                         closings: Arc::clone(self),
                         ino,
                         number,
@@ -133,8 +133,8 @@ impl Closings {
                     self.meta.cached_attr(ino)?;
                     return writer.close_in_background().then_some(closing);
                 }
-                Begun::No => return None,
-                Begun::Later => {
+                CloseStart::No => return None,
+                CloseStart::Later => {
                     let _urgent = self.meta.urgently();
                     finished.await;
                 }

@@ -43,7 +43,7 @@ pub(super) struct OpenWriter {
 }
 
 /// Tells whether another part of a multipart append may follow.
-pub type StillComes = Box<dyn Fn() -> bool + Send>;
+pub type HasMoreParts = Box<dyn Fn() -> bool + Send>;
 
 /// A lease that cannot be recalled until a multipart append ends.
 struct PinnedLease {
@@ -103,7 +103,7 @@ impl FileWriter {
     }
 
     /// Pins the lease for a limited time. A busy machine may delay the application between two parts.
-    pub(super) fn pin_lease(&self, writer: Arc<Writer>, gate: Gate, comes: StillComes) {
+    pub(super) fn pin_lease(&self, writer: Arc<Writer>, gate: Gate, comes: HasMoreParts) {
         let io = self.open.files.meta.io.clone();
         let since_ns = io.mono_ns();
         let pinned = PinnedLease {

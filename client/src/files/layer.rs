@@ -1,8 +1,8 @@
 //! The state of the file layer, and its background tasks.
 
 use crate::blocks::layer::Blocks;
-use crate::files::closing::Closings;
-use crate::files::locks::manager::{Locks, SharedLocking};
+use crate::files::closing::BackgroundCloses;
+use crate::files::locks::manager::{Locks, SharedLockState};
 use crate::files::table::FileTable;
 use crate::files::writeback::Writeback;
 use crate::limits;
@@ -22,17 +22,17 @@ pub struct Files {
     pub blocks: Arc<Blocks>,
     pub table: Arc<FileTable>,
     pub writeback: Arc<Writeback>,
-    pub closings: Arc<Closings>,
+    pub closings: Arc<BackgroundCloses>,
     pub locks: Arc<Locks>,
     /// The number of writers that were finished by a recall.
     recalled: AtomicU64,
 }
 
 impl Files {
-    pub fn start(blocks: &Arc<Blocks>, shared: &Arc<SharedLocking>) -> Arc<Files> {
+    pub fn start(blocks: &Arc<Blocks>, shared: &Arc<SharedLockState>) -> Arc<Files> {
         let Blocks { meta, pool, .. } = &**blocks;
         let table = Arc::new(FileTable::new(Arc::clone(pool)));
-        let closings = Arc::new(Closings::new(Arc::clone(meta)));
+        let closings = Arc::new(BackgroundCloses::new(Arc::clone(meta)));
         let files = Arc::new(Files {
             meta: Arc::clone(meta),
             blocks: Arc::clone(blocks),
@@ -97,7 +97,7 @@ async fn maintain(files: Weak<Files>, io: Io) {
         files.table.prune();
         boomfs_io::spawn(Arc::clone(&files.locks).maintain());
         let now_ns = io.mono_ns();
-        let again_ns = now_ns + nanos(limits::UNSYNCED_AGAIN);
+        let again_ns = now_ns + nanos(limits::UNSYNCED_RETRY);
         let due = files.blocks.closed.lock().due(now_ns, again_ns);
         if !due.is_empty() {
             boomfs_io::spawn(Arc::clone(&files.blocks).forget_synced(due));

@@ -5,7 +5,7 @@ use crate::sync::Mutex;
 
 /// A period in which this client held a file's write lease. No other client changed the file between the two versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Turn {
+pub struct LeasePeriod {
     /// The file's `Attr::contents` version when the lease was acquired.
     pub begun: u64,
     /// The version after the last commit.
@@ -25,7 +25,7 @@ pub(super) struct OpenState {
     /// The lease was lost or all opens were closed, so the next open starts a new group.
     pub retired: bool,
     /// The last finished lease period.
-    turn: Turn,
+    turn: LeasePeriod,
     /// The epoch of the HDFS stream that these opens write.
     pub stream: Option<u64>,
 }
@@ -55,11 +55,11 @@ impl Opens {
         failed.map_or(Ok(()), Err)
     }
 
-    pub fn note(&self, turn: Turn) {
+    pub fn note(&self, turn: LeasePeriod) {
         self.0.lock().turn = turn;
     }
 
-    pub fn last_turn(&self) -> Turn {
+    pub fn last_turn(&self) -> LeasePeriod {
         self.0.lock().turn
     }
 

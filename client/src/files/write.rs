@@ -2,13 +2,13 @@
 
 use crate::blocks::layout::check_written;
 use crate::error::Error;
-use crate::files::handle::{FileWriter, StillComes};
-use crate::files::opens::Turn;
+use crate::files::handle::{FileWriter, HasMoreParts};
+use crate::files::opens::LeasePeriod;
 use crate::files::read::FileReader;
 use crate::files::tasks::run_detached;
-use crate::files::writer::copy::Original;
+use crate::files::writer::copy::CopySource;
 use crate::files::writer::flush::Flush;
-use crate::files::writer::shared::Wrote;
+use crate::files::writer::shared::WriteOutcome;
 use crate::metadata::setattr::SetAttr;
 use boomfs_io::Boxed;
 use boomfs_wire::Ino;
@@ -23,7 +23,7 @@ impl FileWriter {
     }
 
     /// The current lease period, or the last one of this open.
-    pub fn last_turn(&self) -> Turn {
+    pub fn last_turn(&self) -> LeasePeriod {
         let now = self.open.slot.current();
         now.map_or_else(|| self.open.opens.last_turn(), |writer| writer.turn())
     }
@@ -40,7 +40,7 @@ impl FileWriter {
     /// # Errors
     /// EFBIG beyond the maximum number of blocks; a sticky error such as EIO or ENOSPC; ETIMEDOUT if the buffer stays
     /// full; EBUSY if another client does not release the lease.
-    pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<Wrote, Error> {
+    pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<WriteOutcome, Error> {
         let (writer, _gate) = self.acquire().await?;
         check_written("write", writer.ino, writer.block_size, offset, data.len())?;
         writer.put(offset, &data, || self.reclaim()).await?;
@@ -48,7 +48,7 @@ impl FileWriter {
     }
 
     /// Appends at the end of the file, as determined under the lease.
-    pub async fn append(&self, data: Bytes) -> Result<Wrote, Error> {
+    pub async fn append(&self, data: Bytes) -> Result<WriteOutcome, Error> {
         self.append_part(data, false, None).await
     }
 
@@ -60,8 +60,8 @@ impl FileWriter {
         &self,
         data: Bytes,
         sync: bool,
-        rest: Option<StillComes>,
-    ) -> Result<Wrote, Error> {
+        rest: Option<HasMoreParts>,
+    ) -> Result<WriteOutcome, Error> {
         let (writer, gate) = match self.unpin_lease() {
             Some(turn) => turn,
             None => self.acquire().await?,
@@ -124,7 +124,7 @@ impl FileWriter {
 
     /// Has the DataNodes copy whole blocks of another file to offset `to`, as far as this file has no blocks there.
     /// Returns the length of the copied prefix; the caller must copy the rest.
-    pub fn copy_blocks(&self, from: Original, to: u64) -> Boxed<'static, Result<u64, Error>> {
+    pub fn copy_blocks(&self, from: CopySource, to: u64) -> Boxed<'static, Result<u64, Error>> {
         self.detach("copy", |this| async move {
             let size = this.acquire().await?.0.block_size;
             let is_aligned = from.offset.is_multiple_of(size) && to.is_multiple_of(size);

@@ -3,7 +3,7 @@
 use crate::describe::{Subject, at_inode};
 use crate::metadata::closes::{Closes, is_barrier, precedes_data, stores_data};
 use crate::metadata::delegations::Delegations;
-use crate::metadata::first_blocks::{First, may_drop_block};
+use crate::metadata::first_blocks::{FirstBlock, may_drop_block};
 use crate::metadata::flushes::Flushes;
 use crate::metadata::leases::Leases;
 use crate::metadata::local_ops::Local;
@@ -509,7 +509,7 @@ impl State<Cache> {
         if let Some(Op::Create { block, .. }) = last.map(|next| &mut next.op) {
             *block = true;
             let first_blocks = &mut self.hooks.delegations.first_blocks;
-            first_blocks.0.insert(ino, First::Requested);
+            first_blocks.0.insert(ino, FirstBlock::Requested);
             return true;
         }
         false

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use tokio::sync::oneshot;
 
 #[derive(Debug)]
-pub enum First {
+pub enum FirstBlock {
     Requested,
     Awaited(oneshot::Sender<LocatedBlock>),
     Allocated(LocatedBlock),
@@ -26,7 +26,7 @@ pub fn may_drop_block(op: &Op, file: Ino) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub struct FirstBlocks(pub HashMap<Ino, First>);
+pub struct FirstBlocks(pub HashMap<Ino, FirstBlock>);
 
 impl FirstBlocks {
     /// Forgets the blocks that a command may free.
@@ -49,9 +49,9 @@ impl FirstBlocks {
     pub fn take(&mut self, ino: Ino) -> Option<oneshot::Receiver<LocatedBlock>> {
         let (sender, receiver) = oneshot::channel();
         match self.0.remove(&ino)? {
-            First::Allocated(block) => drop(sender.send(block)),
-            First::Requested | First::Awaited(_) => {
-                self.0.insert(ino, First::Awaited(sender));
+            FirstBlock::Allocated(block) => drop(sender.send(block)),
+            FirstBlock::Requested | FirstBlock::Awaited(_) => {
+                self.0.insert(ino, FirstBlock::Awaited(sender));
             }
         }
         Some(receiver)
@@ -75,8 +75,8 @@ impl FirstBlocks {
             return result;
         };
         match first {
-            Some(First::Awaited(waits)) => drop(waits.send(block)),
-            Some(_) => drop(self.0.insert(*ino, First::Allocated(block))),
+            Some(FirstBlock::Awaited(waits)) => drop(waits.send(block)),
+            Some(_) => drop(self.0.insert(*ino, FirstBlock::Allocated(block))),
             // The file was closed without using the block.
             None => {}
         }

@@ -57,7 +57,7 @@ impl Drop for Urgent<'_> {
 }
 
 /// The error for a recall that did not finish within the deadline.
-fn still_busy(subject: &Subject, deadline: Deadline, busy: &Failure) -> Error {
+fn recall_timeout(subject: &Subject, deadline: Deadline, busy: &Failure) -> Error {
     let within = deadline.span().as_secs_f64();
     let why = format!("still busy after {within} s: {}", busy.message);
     Error::data(errno::EBUSY, subject, why)
@@ -71,8 +71,8 @@ impl Metadata {
     }
 
     /// The same layer for another partition. It connects in the background.
-    pub fn beside(&self, partition: &Partition) -> Metadata {
-        let session = Session::start_beside(&self.session, partition);
+    pub fn for_partition(&self, partition: &Partition) -> Metadata {
+        let session = Session::start_for_partition(&self.session, partition);
         let shared_ns = Arc::clone(&self.state().hooks.delegations.clock.shared_ns);
         session.state().hooks.delegations.clock.shared_ns = shared_ns;
         Metadata::new(self.io.clone(), session, self.timeout)
@@ -164,7 +164,7 @@ impl Metadata {
                 answer => return answer,
             };
             if !pause.wait_within(&self.io, deadline).await {
-                return Err(still_busy(&subject, deadline, &busy));
+                return Err(recall_timeout(&subject, deadline, &busy));
             }
         }
     }
@@ -232,7 +232,7 @@ impl Metadata {
                 Err(Error::Refused(failure)) if failure.errno == errno::EAGAIN => {
                     if !pause.wait_within(&self.io, deadline).await {
                         let subject = Subject::of_read(&op);
-                        return Err(still_busy(&subject, deadline, &failure));
+                        return Err(recall_timeout(&subject, deadline, &failure));
                     }
                 }
                 Ok(mut answer) => {

@@ -67,7 +67,7 @@ fn may_search(caller: &Caller, dir: &Attr) -> bool {
 }
 
 /// The inode to create.
-struct New<'a> {
+struct NewInode<'a> {
     kind: Kind,
     mode: u32,
     rdev: u64,
@@ -131,7 +131,7 @@ impl Delegations {
         }
         let done = match op {
             Op::Mkdir { at, mode, ino, .. } if *ino == Ino(0) => {
-                let new = New {
+                let new = NewInode {
                     kind: Kind::Dir,
                     mode: mode.masked(),
                     rdev: 0,
@@ -142,7 +142,7 @@ impl Delegations {
             Op::Symlink { at, target, ino }
                 if *ino == Ino(0) && (1..=limits::TARGET).contains(&target.len()) =>
             {
-                let new = New {
+                let new = NewInode {
                     kind: Kind::Symlink,
                     mode: 0o777,
                     rdev: 0,
@@ -164,7 +164,7 @@ impl Delegations {
                 if self.entry(at) != Some(None) && !exclusive {
                     return Local::Remote;
                 }
-                let new = New {
+                let new = NewInode {
                     kind: *kind,
                     mode: mode.masked(),
                     rdev: *rdev,
@@ -238,7 +238,7 @@ impl Delegations {
         &mut self,
         caller: &Caller,
         at: &At,
-        new: &New<'_>,
+        new: &NewInode<'_>,
         op: &Op,
         mono_ns: u64,
     ) -> Option<Local> {

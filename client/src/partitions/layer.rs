@@ -4,7 +4,7 @@ use crate::blocks::layer::{Blocks, Reclaim};
 use crate::config::Config;
 use crate::error::{Error, unexpected};
 use crate::files::layer::Files;
-use crate::files::locks::manager::SharedLocking;
+use crate::files::locks::manager::SharedLockState;
 use crate::limits;
 use crate::metadata::layer::Metadata;
 use crate::partitions::map::Map;
@@ -33,7 +33,7 @@ impl Layers {
         meta: Metadata,
         data_io: Io,
         cluster: ClusterId,
-        locking: &Arc<SharedLocking>,
+        locking: &Arc<SharedLockState>,
         router: Weak<Router>,
     ) -> Layers {
         let meta = Arc::new(meta);
@@ -66,7 +66,7 @@ pub(super) struct State {
 pub struct Router {
     /// The session with the configured NameNodes.
     pub first: Layers,
-    pub locking: Arc<SharedLocking>,
+    pub locking: Arc<SharedLockState>,
     /// The certificate sees opaque inode numbers.
     pub(crate) is_restricted: bool,
     /// False until the client has met another partition. Until then, routing takes no lock.
@@ -176,7 +176,7 @@ impl Router {
                 state.map.partitions.get(&number)?,
                 state.map.partitions.get(&0)?,
             );
-            let meta = self.first.meta.beside(partition);
+            let meta = self.first.meta.for_partition(partition);
             let layers = Layers::start(
                 number,
                 meta,

@@ -97,7 +97,7 @@ impl Router {
                 let mut answer = result?;
                 self.note_owners(&layers, &mut answer);
                 if matches!(answer, Answer::Entries { .. } | Answer::Names { .. }) {
-                    Box::pin(self.replace_junctions(caller, &mut answer)).await;
+                    Box::pin(self.replace_mount_points(caller, &mut answer)).await;
                 }
                 return Ok(answer);
             }
@@ -196,7 +196,7 @@ impl Router {
     /// Asks one partition after another, until the path stays in one. Makes the path relative to that partition.
     async fn resolve(&self, caller: &Caller, at: &mut At, follow: bool) -> Routed<'_> {
         let mut layers = self.of(at.base).await?;
-        for _ in 0..limits::CROSSINGS {
+        for _ in 0..limits::MAX_CROSSINGS {
             let op = ReadOp::Resolve {
                 at: at.clone(),
                 follow,
@@ -251,7 +251,7 @@ impl Router {
 
     /// Replaces the placeholders in a listing by the attributes of the partitions' top directories. That of a partition
     /// that does not respond stays, as a directory that has entries and permits nothing.
-    async fn replace_junctions(&self, caller: &Caller, answer: &mut Answer) {
+    async fn replace_mount_points(&self, caller: &Caller, answer: &mut Answer) {
         let io = &self.first.meta.io;
         let mut asked = Vec::new();
         for attr in attributes(answer) {
@@ -273,7 +273,7 @@ impl Router {
                 let lookup = layers
                     .meta
                     .read(&caller, ReadOp::Lookup { at, follow: false });
-                io.timeout(limits::JUNCTION_TIMEOUT, lookup).await
+                io.timeout(limits::MOUNT_POINT_TIMEOUT, lookup).await
             };
             asked.push((attr, number, boomfs_io::spawn(lookup)));
         }

@@ -41,7 +41,7 @@ impl Addresses {
     /// Replaces the members, and forgets former leaders.
     pub fn set_members(&mut self, members: impl Iterator<Item = String>) {
         let valid = members.filter(|addr| is_valid(addr));
-        self.members = valid.take(limits::LEARNED).collect();
+        self.members = valid.take(limits::MAX_LEARNED_ADDRESSES).collect();
         self.learned
             .retain(|addr| self.connected.as_ref() == Some(addr));
         let known = self.candidates();
@@ -58,7 +58,7 @@ impl Addresses {
         }
         self.learned.retain(|known| known != addr);
         self.learned.push_back(addr.to_owned());
-        if self.learned.len() > limits::LEARNED
+        if self.learned.len() > limits::MAX_LEARNED_ADDRESSES
             && let Some(oldest) = self.learned.pop_front()
         {
             self.errors.remove(&oldest);
@@ -104,11 +104,11 @@ mod tests {
         }
         assert!(state.learn("b:1"));
         assert_eq!(state.candidates(), configured);
-        for n in 0..=limits::LEARNED {
+        for n in 0..=limits::MAX_LEARNED_ADDRESSES {
             assert!(state.learn(&format!("c{n}:1")));
         }
         let all = state.candidates();
-        assert_eq!(all.len(), 2 + limits::LEARNED);
+        assert_eq!(all.len(), 2 + limits::MAX_LEARNED_ADDRESSES);
         assert_eq!(all[2], "c1:1");
     }
 }

@@ -25,7 +25,7 @@ pub struct Admission {
 ///
 /// # Errors
 /// EACCES if the token is invalid; ETIMEDOUT if no leader responds within the deadline.
-pub async fn ask_admission(
+pub async fn request_certificate(
     io: &Io,
     namenodes: &[String],
     badge: &Badge,
@@ -50,7 +50,7 @@ pub async fn ask_admission(
         let (mut asked, mut untrusted) = (0, 0);
         while let Some(addr) = next.get(asked).cloned() {
             asked += 1;
-            match say_hello(io, &addr, &hello, limits::HELLO_DEADLINE * 2).await {
+            match send_hello(io, &addr, &hello, limits::HELLO_DEADLINE * 2).await {
                 Ok(FromNameNode::Admitted {
                     certificate,
                     authority,
@@ -86,7 +86,7 @@ pub async fn ask_admission(
 }
 
 /// Sends `hello` on a new connection and returns the first reply.
-async fn say_hello(
+async fn send_hello(
     io: &Io,
     addr: &str,
     hello: &ToNameNode,

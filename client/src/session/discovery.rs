@@ -27,7 +27,7 @@ pub struct CurrentLeader {
 
 /// A NameNode's last reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Last {
+enum LastReply {
     NotYet,
     NotLeader,
     Refused(Failure),
@@ -40,7 +40,7 @@ struct Candidate {
     wake: Arc<Notify>,
     /// When the last attempt ended.
     ended_ns: u64,
-    last: Last,
+    last: LastReply,
 }
 
 /// The session's handshake in flight.
@@ -63,7 +63,7 @@ enum Purpose {
 }
 
 /// A finished attempt.
-struct Tried {
+struct AttemptResult {
     addr: String,
     purpose: Purpose,
     reply: Handshake,
@@ -72,7 +72,7 @@ struct Tried {
 /// A search for the leader. Dropping it cancels all attempts.
 pub struct Discovery<H: Hooks> {
     session: Arc<Session<H>>,
-    tries: JoinSet<Tried>,
+    tries: JoinSet<AttemptResult>,
     candidates: BTreeMap<String, Candidate>,
     attaching: Option<Attaching>,
     /// Numbers the `AttachToLeader` attempts.
@@ -116,7 +116,7 @@ impl<H: Hooks> Discovery<H> {
                 backoff: Backoff::slow(),
                 wake: Arc::new(Notify::new()),
                 ended_ns: 0,
-                last: Last::NotYet,
+                last: LastReply::NotYet,
             },
         );
         true
@@ -152,7 +152,7 @@ impl<H: Hooks> Discovery<H> {
                 || session.note_error(&addr, "connected, but no handshake reply yet"),
             )
             .await;
-            Tried {
+            AttemptResult {
                 addr,
                 purpose,
                 reply,
@@ -176,8 +176,8 @@ impl<H: Hooks> Discovery<H> {
         }
     }
 
-    fn take(&mut self, tried: Tried) -> Option<Result<Connection, Failure>> {
-        let Tried {
+    fn take(&mut self, tried: AttemptResult) -> Option<Result<Connection, Failure>> {
+        let AttemptResult {
             addr,
             purpose,
             reply,
@@ -200,7 +200,7 @@ impl<H: Hooks> Discovery<H> {
         let (last, why) = match reply {
             Handshake::Welcome(connection) if self.is_superseded(&connection) => {
                 let why = "claims to be the leader, but has been superseded";
-                (Last::NotLeader, why.to_owned())
+                (LastReply::NotLeader, why.to_owned())
             }
             Handshake::Welcome(connection) if attached => return Some(Ok(*connection)),
             Handshake::Welcome(connection) => {
@@ -217,7 +217,7 @@ impl<H: Hooks> Discovery<H> {
                 if failure.errno == OTHER_CLUSTER {
                     self.session.warn_of_other_cluster(&addr, &why);
                 }
-                (Last::Refused(failure), why)
+                (LastReply::Refused(failure), why)
             }
             Handshake::NotLeader(leader) => {
                 let why = match &leader {
@@ -227,9 +227,9 @@ impl<H: Hooks> Discovery<H> {
                 if let Some(leader) = leader {
                     self.follow(&leader);
                 }
-                (Last::NotLeader, why)
+                (LastReply::NotLeader, why)
             }
-            Handshake::Unreachable(why) => (Last::Unreachable, why),
+            Handshake::Unreachable(why) => (LastReply::Unreachable, why),
         };
         tracing::debug!(namenode = addr, "no connection: {why}");
         self.session.note_error(&addr, &why);
@@ -315,7 +315,7 @@ impl<H: Hooks> Discovery<H> {
         for (addr, candidate) in &self.candidates {
             match &candidate.last {
                 // These errors are transient.
-                Last::Refused(failure)
+                LastReply::Refused(failure)
                     if !matches!(failure.errno, errno::EAGAIN | errno::EBUSY | errno::ESTALE) =>
                 {
                     errno = errno.or(Some(failure.errno));
@@ -324,14 +324,14 @@ impl<H: Hooks> Discovery<H> {
                         failure.message
                     ));
                 }
-                Last::NotLeader => reply.push(format!("NameNode {addr} is not the leader")),
+                LastReply::NotLeader => reply.push(format!("NameNode {addr} is not the leader")),
                 _ => return None,
             }
         }
         let errno = errno?;
         let message = match self.candidates.values().next() {
             Some(Candidate {
-                last: Last::Refused(failure),
+                last: LastReply::Refused(failure),
                 ..
             }) if self.candidates.len() == 1 => failure.message.clone(),
             _ => reply.join("; "),

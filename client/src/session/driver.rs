@@ -72,7 +72,7 @@ impl<H: Hooks> Session<H> {
 
     /// Starts a session with the NameNodes of a partition, without waiting for a connection. `like` is a session with
     /// another partition, which has the same defaults.
-    pub fn start_beside(like: &Self, partition: &Partition) -> Arc<Self> {
+    pub fn start_for_partition(like: &Self, partition: &Partition) -> Arc<Self> {
         let config = Config {
             namenodes: partition.namenodes.clone(),
             ..like.config.clone()

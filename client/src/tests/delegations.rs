@@ -1,11 +1,11 @@
 //! Directory delegations.
 
 use super::*;
-use crate::{Closing, FileLock, Locker, Locking};
+use crate::{BackgroundClose, FileLock, LockOutcome, LockOwner};
 use std::time::Duration;
 
 /// A file in a delegated directory whose `close` has returned but whose data is unsent.
-async fn closed_behind(client: &Client) -> (At, FileWriter, Closing) {
+async fn closed_behind(client: &Client) -> (At, FileWriter, BackgroundClose) {
     let dir = client.mkdir(&root(), &named("dir"), 0o755).await.unwrap();
     let place = At {
         base: dir.ino,
@@ -84,14 +84,14 @@ fn an_unlock_waits_for_background_closes() {
         fake.start().await;
         let client = fake.client().await;
         let locked = create(&client, "lock").await.ino;
-        let by = Locker { owner: 1, pid: 1 };
+        let by = LockOwner { owner: 1, pid: 1 };
         let lock = FileLock {
             first: 0,
             last: 9,
             exclusive: true,
         };
         let locking = client.lock(locked, by, lock, None).await.unwrap();
-        assert!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+        assert!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         client.borrow_directories();
         let (_, writer, closing) = closed_behind(&client).await;
         let unlocking = client.unlock(locked, by.owner, 0, 9);

@@ -1,7 +1,7 @@
 //! Clients that write one file.
 
 use super::*;
-use crate::{Error, FileLock, Locker, Locking, SetAttr, StillComes, errno};
+use crate::{Error, FileLock, HasMoreParts, LockOutcome, LockOwner, SetAttr, errno};
 use std::time::Duration;
 
 /// A file that one client has open and has written to, and another client that opens it for writing.
@@ -77,14 +77,14 @@ fn writers_that_do_not_pause_leave_one_another_their_turns() {
 fn what_was_written_to_other_files_is_there_when_a_lock_is_let_go() {
     sharing(38, async |_, [one, _], [first, second]| {
         let locked = create(one, "lock").await.ino;
-        let by = Locker { owner: 1, pid: 1 };
+        let by = LockOwner { owner: 1, pid: 1 };
         let lock = FileLock {
             first: 0,
             last: 9,
             exclusive: true,
         };
         let locking = one.lock(locked, by, lock, None).await.unwrap();
-        assert!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+        assert!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         assert_eq!(append(&first, 2).await, 100);
         one.unlock(locked, by.owner, lock.first, lock.last).await;
         assert_eq!(second.read_at(100, 200).await.unwrap(), pattern(2, 100));
@@ -158,7 +158,7 @@ fn parts_stay_together(sync: bool) {
     sharing(37, async |fake, _, [first, second]| {
         let io = fake.world.node("client");
         let part = |comes: Option<fn() -> bool>| {
-            let rest = comes.map(|comes| Box::new(comes) as StillComes);
+            let rest = comes.map(|comes| Box::new(comes) as HasMoreParts);
             first.append_part(pattern(1, 100), sync, rest)
         };
         assert_eq!(part(Some(|| true)).await.unwrap().offset, 100);

@@ -3,8 +3,8 @@
 use crate::blocks::layer::Blocks;
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
-use crate::files::closing::Closings;
-use crate::files::locks::ranges::{Held, Locker, Table, exclude};
+use crate::files::closing::BackgroundCloses;
+use crate::files::locks::ranges::{HeldLock, LockOwner, Table, exclude};
 use crate::files::locks::state::{LockState, LockedFile};
 use crate::files::table::FileTable;
 use crate::files::tasks::{flush_before, flush_many};
@@ -26,7 +26,7 @@ const WHOLE: FileLock = FileLock {
 
 /// The result of a lock request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Locking {
+pub enum LockOutcome {
     /// The lock was granted. Carries fresh attributes if another client may have written since this one last locked.
     Taken(Option<Attr>),
     /// A conflicting lock exists.
@@ -40,9 +40,9 @@ pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 
 /// What the locks in all partitions of a client share.
 #[derive(Default)]
-pub struct SharedLocking {
+pub struct SharedLockState {
     /// The open files and background closes of each partition.
-    partitions: Mutex<Vec<(Arc<FileTable>, Arc<Closings>)>>,
+    partitions: Mutex<Vec<(Arc<FileTable>, Arc<BackgroundCloses>)>>,
     pub is_mapped: OnceLock<IsMapped>,
 }
 
@@ -51,15 +51,15 @@ pub struct Locks {
     blocks: Arc<Blocks>,
     /// Files that are locked or were locked recently.
     files: Mutex<HashMap<Ino, Arc<LockedFile>>>,
-    shared: Arc<SharedLocking>,
+    shared: Arc<SharedLockState>,
 }
 
 impl Locks {
     pub fn new(
         blocks: Arc<Blocks>,
         table: Arc<FileTable>,
-        closings: Arc<Closings>,
-        shared: Arc<SharedLocking>,
+        closings: Arc<BackgroundCloses>,
+        shared: Arc<SharedLockState>,
     ) -> Locks {
         shared.partitions.lock().push((table, closings));
         Locks {
@@ -99,10 +99,10 @@ impl Locks {
         &self,
         ino: Ino,
         handle: Option<u64>,
-        by: Locker,
+        by: LockOwner,
         lock: FileLock,
         mut cancel: Option<Pin<&mut (dyn Future<Output = ()> + Send + '_)>>,
-    ) -> Result<Locking, Error> {
+    ) -> Result<LockOutcome, Error> {
         let io = &self.meta.io;
         let file = Arc::clone(self.files.lock().entry(ino).or_default());
         loop {
@@ -118,12 +118,12 @@ impl Locks {
             let locking = self
                 .try_lock(&file, ino, handle, by, lock, cancel.is_some())
                 .await?;
-            let Some(cancel) = cancel.as_mut().filter(|_| locking == Locking::Barred) else {
+            let Some(cancel) = cancel.as_mut().filter(|_| locking == LockOutcome::Barred) else {
                 return Ok(locking);
             };
             tokio::select! {
                 biased;
-                () = cancel => return Ok(Locking::GivenUp),
+                () = cancel => return Ok(LockOutcome::GivenUp),
                 _ = io.timeout(limits::LOCK_RETRY, freed) => {}
             }
         }
@@ -134,13 +134,13 @@ impl Locks {
         file: &LockedFile,
         ino: Ino,
         handle: Option<u64>,
-        by: Locker,
+        by: LockOwner,
         lock: FileLock,
         waits: bool,
-    ) -> Result<Locking, Error> {
+    ) -> Result<LockOutcome, Error> {
         let mut state = self.state(file, ino).await?;
         if state.table.conflict(by.owner, &lock).is_some() {
-            return Ok(Locking::Barred);
+            return Ok(LockOutcome::Barred);
         }
         let mut table = state.table.clone();
         table.lock(by, lock);
@@ -155,7 +155,7 @@ impl Locks {
                 let keep = file.fairness.lock().is_uncontended(self.meta.io.mono_ns());
                 let (taken, _, attr) = self.publish(&mut state, ino, locks, keep, waits).await?;
                 if !taken {
-                    return Ok(Locking::Barred);
+                    return Ok(LockOutcome::Barred);
                 }
                 published = Some(attr);
             }
@@ -166,7 +166,7 @@ impl Locks {
         if downgrades {
             file.freed.notify_waiters();
         }
-        Ok(Locking::Taken(published))
+        Ok(LockOutcome::Taken(published))
     }
 
     /// Locks a file's state. Fails if its locks were lost with the session.
@@ -259,7 +259,7 @@ impl Locks {
             return;
         };
         let mut state = file.state.lock().await;
-        for Held { by, lock } in state.origins.take(handle) {
+        for HeldLock { by, lock } in state.origins.take(handle) {
             state.table.unlock(by.owner, lock.first, lock.last);
         }
         self.publish_unlock(&file, state, ino).await;
@@ -323,12 +323,12 @@ impl Locks {
         }
     }
 
-    pub async fn lock_in_the_way(
+    pub async fn conflicting_lock(
         &self,
         ino: Ino,
         owner: u64,
         lock: FileLock,
-    ) -> Result<Option<Held>, Error> {
+    ) -> Result<Option<HeldLock>, Error> {
         let file = Arc::clone(self.files.lock().entry(ino).or_default());
         let mut state = self.state(&file, ino).await?;
         let here = state.table.conflict(owner, &lock);
@@ -338,8 +338,8 @@ impl Locks {
         let locks = self.claim(ino, &state.table);
         let (_, others, _) = self.publish(&mut state, ino, locks, false, false).await?;
         let other = others.into_iter().find(|other| exclude(other, &lock));
-        let by = Locker { owner: 0, pid: 0 };
-        Ok(other.map(|lock| Held { by, lock }))
+        let by = LockOwner { owner: 0, pid: 0 };
+        Ok(other.map(|lock| HeldLock { by, lock }))
     }
 
     pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner of a lock: a process for `fcntl`, an open file for `flock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Locker {
+pub struct LockOwner {
     /// An ID that is unique within the client.
     pub owner: u64,
     /// The process ID.
@@ -14,9 +14,9 @@ pub struct Locker {
 
 /// A lock and its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldLock {
     /// The owner.
-    pub by: Locker,
+    pub by: LockOwner,
     /// The range and mode.
     pub lock: FileLock,
 }
@@ -35,7 +35,7 @@ pub fn exclude(a: &FileLock, b: &FileLock) -> bool {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Table(Vec<Held>);
+pub struct Table(Vec<HeldLock>);
 
 impl Table {
     pub fn is_empty(&self) -> bool {
@@ -55,7 +55,7 @@ impl Table {
     }
 
     /// Finds a conflicting lock of another owner.
-    pub fn conflict(&self, owner: u64, lock: &FileLock) -> Option<Held> {
+    pub fn conflict(&self, owner: u64, lock: &FileLock) -> Option<HeldLock> {
         let others = self.0.iter().filter(|held| held.by.owner != owner);
         others.copied().find(|held| exclude(&held.lock, lock))
     }
@@ -67,7 +67,7 @@ impl Table {
     }
 
     /// Replaces the owner's locks in the range, merging adjacent locks of the same mode.
-    pub fn lock(&mut self, by: Locker, lock: FileLock) {
+    pub fn lock(&mut self, by: LockOwner, lock: FileLock) {
         let mut new = lock;
         self.0.retain(|held| {
             let joins = held.by.owner == by.owner
@@ -80,12 +80,12 @@ impl Table {
             !joins
         });
         self.unlock(by.owner, lock.first, lock.last);
-        self.0.push(Held { by, lock: new });
+        self.0.push(HeldLock { by, lock: new });
     }
 
     /// Releases the owner's locks on `first..=last`.
     pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
-        let cut = |held: Held| {
+        let cut = |held: HeldLock| {
             let FileLock {
                 first: from,
                 last: to,
@@ -94,7 +94,7 @@ impl Table {
             if held.by.owner != owner || to < first || from > last {
                 return [Some(held), None];
             }
-            let part = |first: u64, last: u64| Held {
+            let part = |first: u64, last: u64| HeldLock {
                 lock: FileLock {
                     first,
                     last,
@@ -133,7 +133,7 @@ pub struct Origins(BTreeMap<u64, Table>);
 
 impl Origins {
     /// Records a lock; `None` if it belongs to no handle.
-    pub fn lock(&mut self, handle: Option<u64>, by: Locker, lock: FileLock) {
+    pub fn lock(&mut self, handle: Option<u64>, by: LockOwner, lock: FileLock) {
         self.unlock(by.owner, lock.first, lock.last);
         if let Some(handle) = handle {
             self.0.entry(handle).or_default().lock(by, lock);
@@ -156,7 +156,7 @@ impl Origins {
     }
 
     /// Removes and returns the locks of a handle.
-    pub fn take(&mut self, handle: u64) -> Vec<Held> {
+    pub fn take(&mut self, handle: u64) -> Vec<HeldLock> {
         self.0.remove(&handle).unwrap_or_default().0
     }
 }
@@ -192,7 +192,7 @@ mod tests {
                     if barred {
                         continue;
                     }
-                    table.lock(Locker { owner, pid: 1 }, lock);
+                    table.lock(LockOwner { owner, pid: 1 }, lock);
                 } else {
                     table.unlock(owner, first, last);
                 }
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn locks_of_one_kind_that_touch_are_one() {
-        let by = Locker { owner: 1, pid: 7 };
+        let by = LockOwner { owner: 1, pid: 7 };
         let mut table = Table::default();
         for first in [0, 20, 10] {
             let last = first + 9;
@@ -238,7 +238,7 @@ mod tests {
             last: 29,
             exclusive: true,
         };
-        assert_eq!(table.0, [Held { by, lock: whole }]);
+        assert_eq!(table.0, [HeldLock { by, lock: whole }]);
         table.unlock(1, 0, i64::MAX as u64);
         assert!(table.is_empty());
     }

@@ -3,7 +3,7 @@
 use crate::blocks::connection::NodeError;
 use crate::error::{Error, expect_attr};
 use crate::files::writer::shared::Writer;
-use crate::files::writer::state::ToCommit;
+use crate::files::writer::state::CommitArgs;
 use crate::limits;
 use crate::retry::Deadline;
 use crate::session::layer::Pending;
@@ -38,7 +38,7 @@ impl Writer {
     pub(super) async fn submit_commit(
         &self,
         release: bool,
-    ) -> Result<Option<(ToCommit, Pending)>, Error> {
+    ) -> Result<Option<(CommitArgs, Pending)>, Error> {
         let (commit, sent_close) = {
             let state = self.state();
             (state.to_commit(), state.sent_close)
@@ -79,7 +79,7 @@ impl Writer {
     /// Waits for a commit. An error is sticky.
     pub(super) async fn committed(
         &self,
-        submitted: Option<(ToCommit, Pending)>,
+        submitted: Option<(CommitArgs, Pending)>,
     ) -> Result<(), Error> {
         let Some((commit, pending)) = submitted else {
             return Ok(());
@@ -100,7 +100,7 @@ impl Writer {
 
     /// Adds the blocks whose holes may have changed to a commit, and returns the holes of all its blocks, so that they
     /// are not charged as data. The caller must hold the sender lock.
-    async fn count_holes(&self, commit: &mut ToCommit) -> Vec<(BlockId, u64)> {
+    async fn count_holes(&self, commit: &mut CommitArgs) -> Vec<(BlockId, u64)> {
         let mut named: BTreeSet<BlockId> = commit.blocks.iter().map(|(id, ..)| *id).collect();
         let changed: Vec<u64> = {
             let state = self.state();
@@ -108,9 +108,9 @@ impl Writer {
             changed.map(|(start, _)| *start).collect()
         };
         for start in changed {
-            let mut counted = self.ask_for_holes(start).await;
+            let mut counted = self.query_holes(start).await;
             if counted.is_none() && self.renew_token(start).await.is_ok() {
-                counted = self.ask_for_holes(start).await;
+                counted = self.query_holes(start).await;
             }
             // Accounting must not fail a write. Without an answer the whole block counts as data.
             let holes = counted.unwrap_or(0);
@@ -135,7 +135,7 @@ impl Writer {
     }
 
     /// Asks the block's responsive DataNodes in turn.
-    async fn ask_for_holes(&self, start: u64) -> Option<u64> {
+    async fn query_holes(&self, start: u64) -> Option<u64> {
         let at = self.state().blocks.get(&start)?.at.clone();
         let request = ToDataNode::CountHoles {
             cluster: self.pool.cluster,

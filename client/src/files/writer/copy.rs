@@ -12,7 +12,7 @@ const MAX_COPY_BYTES: u64 = 256 << 20;
 
 /// The source range of a copy.
 #[derive(Clone, Copy, Debug)]
-pub struct Original {
+pub struct CopySource {
     /// The source file.
     pub ino: Ino,
     /// The offset in bytes.
@@ -24,7 +24,7 @@ pub struct Original {
 impl Writer {
     /// Returns the number of bytes copied. Both offsets must be block-aligned, and the caller must hold the gate
     /// exclusively.
-    pub async fn copy_blocks(self: &Arc<Writer>, from: Original, to: u64) -> Result<u64, Error> {
+    pub async fn copy_blocks(self: &Arc<Writer>, from: CopySource, to: u64) -> Result<u64, Error> {
         let size = self.block_size;
         self.flush().await?;
         let length = from.length.min(MAX_COPY_BYTES.max(size));

@@ -5,7 +5,7 @@
 //! that was started on a disk snapshot. The new generation makes it stale.
 
 use crate::blocks::connection::Failed;
-use crate::blocks::pipeline::{Opening, PacketFlags, Pipeline};
+use crate::blocks::pipeline::{PacketFlags, Pipeline, PipelineParams};
 use crate::error::Error;
 use crate::files::writer::shared::Writer;
 use crate::limits;
@@ -64,7 +64,7 @@ impl Writer {
             .await?;
         let ends = packet.iter().map(|(at, bytes)| at + bytes.len() as u64);
         at.length = ends.fold(at.length, u64::max);
-        let opening = Opening {
+        let opening = PipelineParams {
             generation: next.generation,
             grant: next.grant.clone(),
             ..self.opening(&at, Some((at.generation, at.length)))

@@ -6,7 +6,7 @@
 
 use crate::blocks::connection::{Failed, NodeError, has_failed};
 use crate::blocks::fetch::read_replica;
-use crate::blocks::pipeline::{Opening, Pipeline};
+use crate::blocks::pipeline::{Pipeline, PipelineParams};
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
 use crate::files::writer::attempt::{Attempt, Route};
@@ -98,12 +98,12 @@ impl Writer {
                 Opened::Full => self.cluster_is_full(block_start, attempt).await?,
                 Opened::Wait => {
                     if !attempt.back_off(&self.pool).await {
-                        return Err(self.gave_up(block_start, attempt));
+                        return Err(self.retries_exhausted(block_start, attempt));
                     }
                 }
             }
             if attempt.deadline.left(&self.io).is_none() {
-                return Err(self.gave_up(block_start, attempt));
+                return Err(self.retries_exhausted(block_start, attempt));
             }
         }
     }
@@ -112,7 +112,7 @@ impl Writer {
         format!("write of inode {}, block at offset {block_start}", self.ino)
     }
 
-    fn gave_up(&self, block_start: u64, attempt: &Attempt) -> Error {
+    fn retries_exhausted(&self, block_start: u64, attempt: &Attempt) -> Error {
         let what = self.writing(block_start);
         let reasons = attempt.reasons.join("; ");
         let within = attempt.deadline.span().as_secs_f64();
@@ -334,7 +334,7 @@ impl Writer {
             .reserve_generation(at.block, &targets, deadline)
             .await?;
         let existing = Some((at.generation, at.length));
-        let opening = Opening {
+        let opening = PipelineParams {
             generation: reserved.generation,
             grant: reserved.grant.clone(),
             ..self.opening(&at, existing)
@@ -430,8 +430,8 @@ impl Writer {
         &self,
         at: &LocatedBlock,
         existing: Option<(Generation, u64)>,
-    ) -> Opening {
-        Opening {
+    ) -> PipelineParams {
+        PipelineParams {
             block: at.block,
             generation: at.generation,
             existing,

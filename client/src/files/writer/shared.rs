@@ -7,7 +7,7 @@ use crate::blocks::pipeline::Pipeline;
 use crate::blocks::pool::Pool;
 use crate::describe::Subject;
 use crate::error::Error;
-use crate::files::opens::{Opens, Turn};
+use crate::files::opens::{LeasePeriod, Opens};
 use crate::files::writer::state::WriterState;
 use crate::limits;
 use crate::metadata::layer::Metadata;
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 /// The result of a write, and the file's state when the data was buffered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wrote {
+pub struct WriteOutcome {
     /// The offset of the data.
     pub offset: u64,
     /// The file's length in bytes.
@@ -29,7 +29,7 @@ pub struct Wrote {
     /// The time of the last write, in nanoseconds since the Unix epoch.
     pub mtime_ns: i64,
     /// The lease period of the write.
-    pub turn: Turn,
+    pub turn: LeasePeriod,
 }
 
 /// An open pipeline with no packet in flight.
@@ -231,21 +231,21 @@ impl Writer {
         self.in_background.load(Ordering::Relaxed)
     }
 
-    pub fn wrote(&self, offset: u64) -> Wrote {
+    pub fn wrote(&self, offset: u64) -> WriteOutcome {
         let state = self.state();
-        Wrote {
+        WriteOutcome {
             offset,
             size: state.size,
             mtime_ns: state.wrote_ns,
-            turn: Turn {
+            turn: LeasePeriod {
                 begun: self.begun,
                 contents: state.contents,
             },
         }
     }
 
-    pub fn turn(&self) -> Turn {
-        Turn {
+    pub fn turn(&self) -> LeasePeriod {
+        LeasePeriod {
             begun: self.begun,
             contents: self.state().contents,
         }

@@ -116,7 +116,7 @@ pub struct WriterState {
 
 /// The arguments of [`Op::Commit`](boomfs_wire::Op::Commit).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ToCommit {
+pub struct CommitArgs {
     pub size: u64,
     pub blocks: Vec<(BlockId, Generation, u64)>,
     pub mtime_ns: Option<i64>,
@@ -187,7 +187,7 @@ impl WriterState {
             vec![full?]
         } else {
             let first = self.dirty.take_next(cursor)?;
-            self.with_next_ones(first)
+            self.fill_packet(first)
         };
         if self.dirty.is_empty() {
             self.dirty_since_ns = None;
@@ -197,7 +197,7 @@ impl WriterState {
     }
 
     /// Fills a packet with further extents of the same block.
-    fn with_next_ones(&mut self, first: (u64, Bytes)) -> Packet {
+    fn fill_packet(&mut self, first: (u64, Bytes)) -> Packet {
         let block_end = self.block_start(first.0).saturating_add(self.block_size);
         let mut buffer_space = usize::try_from(PACKET).unwrap_or(usize::MAX) - first.1.len();
         let mut end = first.0 + first.1.len() as u64;
@@ -282,7 +282,7 @@ impl WriterState {
     }
 
     /// The uncommitted changes, if any.
-    pub fn to_commit(&self) -> Option<ToCommit> {
+    pub fn to_commit(&self) -> Option<CommitArgs> {
         let changed = self
             .blocks
             .values()
@@ -297,7 +297,7 @@ impl WriterState {
         if blocks.is_empty() && self.acked_size == self.committed_size && !is_changed {
             return None;
         }
-        Some(ToCommit {
+        Some(CommitArgs {
             size: self.acked_size,
             blocks,
             mtime_ns,
@@ -321,7 +321,7 @@ impl WriterState {
     }
 
     /// Records a successful commit.
-    pub fn committed(&mut self, done: &ToCommit, contents: u64) {
+    pub fn committed(&mut self, done: &CommitArgs, contents: u64) {
         self.committed_size = done.size;
         self.contents = contents;
         for (id, _, length) in &done.blocks {
