@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn deadline_that_passed_has_nothing_left() {
+    fn expired_deadline_has_no_time_left() {
         let io = Io::real();
         assert_eq!(Deadline::after(&io, Duration::ZERO).left(&io), None);
         let left = Deadline::after(&io, Duration::from_secs(60))

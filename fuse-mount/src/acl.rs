@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_comes_and_goes_as_linux_has_it() {
+    fn acl_round_trips_in_linux_encoding() {
         let acl = Acl {
             mode: 0o750,
             group: 5,
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_is_refused() {
+    fn malformed_acl_is_refused() {
         let good = bytes(LISTED);
         let with = |at: usize, byte: u8| {
             let mut bad = good.clone();

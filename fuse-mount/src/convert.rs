@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn times_before_the_epoch_come_back_right() {
+    fn times_before_the_epoch_round_trip() {
         // Seconds, mostly before the epoch, and nanoseconds after them, as the kernel has it.
         let at = |secs: i64, nanos: u32| -> TimeOrNow {
             let after = Duration::from_nanos(nanos.into());
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_what_the_client_says_or_eio() {
+    fn errors_keep_client_errno_or_become_eio() {
         assert_eq!(errno(2).code(), 2);
         assert_eq!(errno(110).code(), 110);
         assert_eq!(errno(38).code(), Errno::EIO.code());

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_request_to_end_wakes_who_waits() {
+    async fn last_completed_request_wakes_waiters() {
         let running = Arc::new(Counters::default());
         let first = running.enter(Call::Read);
         let second = running.enter(Call::Read);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_tell_how_long_most_requests_took() {
+    fn histogram_bounds_latency_quantiles() {
         let served = RequestStats {
             begun: 101,
             spans: vec![0, 50, 0, 49, 0, 0, 1],

@@ -250,7 +250,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn positions_leave_room_for_the_dots() {
+    fn offsets_reserve_dot_and_dot_dot() {
         assert_eq!(Position::from_offset(0), Position::Start);
         assert_eq!(Position::from_offset(1), Position::Parent);
         assert_eq!(Position::from_offset(2), Position::After(0));
@@ -260,7 +260,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_page_serves_what_it_has() {
+    fn page_serves_buffered_entries() {
         let now = Fetched {
             at: Instant::now(),
             changes: 5,

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_found_removed_and_not_used_again() {
+    fn handle_numbers_are_not_reused() {
         let handles = Handles::default();
         let (a, b) = (handles.add('a'), handles.add('b'));
         assert_eq!(handles.get(a).as_deref(), Some(&'a'));

@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inode_goes_when_forgotten_and_closed() {
+    fn inode_is_dropped_when_forgotten_and_closed() {
         let inodes = Inodes::default();
         inodes.record_reply(&attr(1, 1), true, None);
         inodes.record_reply(&attr(1, 1), true, None);
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_between_two_turns_drops_the_pages() {
+    fn change_between_lease_periods_drops_pages() {
         let inodes = Inodes::default();
         open(&inodes, version(1, 10), false);
         assert!(inodes.wrote(INO, &wrote(turn(2, 2), 30)));
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_after_the_turn_is_of_another_mount() {
+    fn change_after_lease_period_counts_as_remote() {
         let inodes = Inodes::default();
         open(&inodes, version(1, 0), true);
         inodes.wrote(INO, &wrote(turn(1, 1), 10));
@@ -587,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_from_pages_are_noted_until_they_are_brought() {
+    fn page_writes_are_tracked_until_flushed() {
         let inodes = Inodes::default();
         inodes.opening(INO);
         assert_eq!(inodes.unflushed_pages(INO), None);

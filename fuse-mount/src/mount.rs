@@ -546,7 +546,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_is_told_who_mounts_and_who_checks() {
+    fn kernel_options_set_owner_and_permission_checks() {
         let uid = rustix::process::getuid().as_raw();
         let gid = rustix::process::getgid().as_raw();
         assert_eq!(

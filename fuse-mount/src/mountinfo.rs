@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_mount_on_a_path_is_the_one_seen() {
+    fn topmost_mount_on_a_path_is_found() {
         assert_eq!(
             topmost(TEXT, Path::new("/mnt/x")).map(|entry| entry.device),
             Some("0:53".into())
@@ -127,12 +127,12 @@ mod tests {
     }
 
     #[test]
-    fn where_autofs_waits_nothing_is_mounted() {
+    fn autofs_trigger_is_not_a_mount() {
         assert_eq!(topmost(TEXT, Path::new("/mnt/auto")), None);
     }
 
     #[test]
-    fn bytes_that_are_no_escape_stay() {
+    fn invalid_escapes_are_kept() {
         assert_eq!(unescape(b"a\\"), b"a\\");
         assert_eq!(unescape(b"a\\04"), b"a\\04");
         assert_eq!(unescape(b"a\\999b"), b"a\\999b");
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_line_is_passed_over() {
+    fn malformed_line_is_skipped() {
         assert_eq!(parse_line(b""), None);
         assert_eq!(parse_line(b"1 2 3:4 / /mnt rw no separator"), None);
         assert_eq!(parse_line(b"1 2 3:4 / /mnt rw - tmpfs"), None);

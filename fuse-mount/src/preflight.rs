@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_folder_and_a_file_are_named() {
+    fn missing_or_non_directory_mount_point_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let missing = dir.path().join("missing");
         let file = dir.path().join("file");
@@ -191,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn other_users_are_let_in_where_a_line_says_so() {
+    fn allow_other_follows_fuse_conf() {
         assert!(allows_other("mount_max = 9\n user_allow_other # all\n"));
         assert!(!allows_other("#user_allow_other\nmount_max = 9\n"));
         assert!(!allows_other(""));
     }
 
     #[test]
-    fn the_root_folder_is_busy() {
+    fn root_directory_is_busy() {
         let error = check(Path::new("/")).unwrap_err();
         assert!(
             matches!(
@@ -211,7 +211,7 @@ mod tests {
 
     /// The shell stands in for the helper: it takes `-u`, too, and runs the file that it is given.
     #[test]
-    fn the_helper_tells_that_a_mount_is_in_use() {
+    fn unmount_helper_reports_busy_mount() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("mnt");
         let script = "echo failed to unmount $0: Device or resource busy >&2; exit 1";

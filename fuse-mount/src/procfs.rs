@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_mapped_where_others_see_what_is_written() {
+    fn only_shared_writable_mappings_count() {
         let maps = b"7f01-7f02 r-xp 00000000 fd:01 41 /bin/sh\n\
             7f02-7f03 rw-s 00008000 00:2f 42 /mnt/a b\n7f03-7f04 r--s 00000000 00:2f 43 /mnt/c\n";
         assert!(parse_mapped(maps, Ino(42)));

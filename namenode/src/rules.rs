@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_are_laid_out_in_one_way() {
+    fn rule_files_are_formatted() {
         for (name, text) in super::FILES {
             let laid_out = overlog::format::format(text).unwrap();
             assert!(laid_out == *text, "boomfs olg fmt namenode/rules/{name}");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_compiled_rules_are_these() {
+    fn compiled_rules_match_rule_files() {
         assert!(super::planned(program().unwrap()).unwrap().is_compiled());
     }
 

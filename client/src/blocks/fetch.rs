@@ -348,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wanted_part_of_right_chunks() {
+    fn verified_chunks_are_sliced_to_requested_range() {
         let body = Bytes::from((0..5000_u32).map(|n| n as u8).collect::<Vec<_>>());
         let sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
         assert_eq!(
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_chunks_are_named() {
+    fn checksum_error_identifies_corrupt_chunk() {
         let body = Bytes::from(vec![3; 5000]);
         let mut sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
         assert_eq!(

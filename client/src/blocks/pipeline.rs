@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_end_where_chunks_end() {
+    fn pieces_align_with_checksum_chunks() {
         let bytes: Vec<u8> = (0..9000_u32).map(|n| (n % 251) as u8).collect();
         let sums = |parts: &[&[u8]]| {
             parts

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_page_is_kept_as_it_was_written() {
+    fn tail_cache_keeps_last_partial_page() {
         for (writes, kept) in [
             (&[(0, 10)][..], Some(0)),
             (&[(0, 5000)], Some(4096)),

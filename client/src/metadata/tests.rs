@@ -54,7 +54,7 @@ fn done(seq: u64) -> FromNameNode {
 }
 
 #[test]
-fn ack_is_the_last_number_without_a_gap_before_it() {
+fn ack_is_highest_contiguous_sequence_number() {
     let mut state = State::new(1);
     let _answers: Vec<_> = (1..=3).map(|ino| command(&mut state, ino)).collect();
     assert_eq!(sent(&mut state), [(1, 0, 1), (2, 0, 2), (3, 0, 3)]);
@@ -70,7 +70,7 @@ fn ack_is_the_last_number_without_a_gap_before_it() {
 }
 
 #[test]
-fn unanswered_commands_leave_again_in_order_under_their_numbers() {
+fn unanswered_commands_are_resent_in_order_with_same_numbers() {
     let mut state = State::new(1);
     state.welcome(SessionId(5));
     let _answers: Vec<_> = (1..=3).map(|ino| command(&mut state, ino)).collect();
@@ -86,7 +86,7 @@ fn unanswered_commands_leave_again_in_order_under_their_numbers() {
 }
 
 #[test]
-fn command_that_nobody_waits_for_any_more_is_sent_only_when_it_was_before() {
+fn abandoned_command_is_resent_only_if_already_sent() {
     let mut state = State::new(1);
     state.welcome(SessionId(5));
     let first = command(&mut state, 1);
@@ -99,7 +99,7 @@ fn command_that_nobody_waits_for_any_more_is_sent_only_when_it_was_before() {
 }
 
 #[test]
-fn lost_session_fails_what_was_sent_and_moves_the_rest_to_the_next() {
+fn session_loss_fails_sent_commands_and_requeues_unsent_ones() {
     let mut state = State::new(1);
     state.welcome(SessionId(5));
     let mut first = command(&mut state, 1);
@@ -119,7 +119,7 @@ fn lost_session_fails_what_was_sent_and_moves_the_rest_to_the_next() {
 }
 
 #[test]
-fn an_answer_is_owed_until_it_comes() {
+fn reply_is_outstanding_until_received() {
     let mut state = State::new(1);
     assert!(!state.awaits_reply());
     let _answer = command(&mut state, 1);
@@ -253,7 +253,7 @@ fn apply(state: &mut State, op: &Op, mono_ns: u64) -> (Attr, bool) {
 }
 
 #[test]
-fn attributes_that_are_set_one_after_the_other_are_one_command() {
+fn consecutive_setattrs_merge_into_one_command() {
     let mut state = answering();
     apply(&mut state, &new_file("f"), 0);
     let set = |mode, uid, mtime| Op::SetAttr {
@@ -286,7 +286,7 @@ fn attributes_that_are_set_one_after_the_other_are_one_command() {
 }
 
 #[test]
-fn a_new_file_brings_its_first_block_if_it_has_not_left() {
+fn unsent_create_also_allocates_first_block() {
     let mut state = answering();
     apply(&mut state, &new_file("f"), 0);
     apply(&mut state, &new_file("g"), 0);
@@ -314,7 +314,7 @@ fn a_new_file_brings_its_first_block_if_it_has_not_left() {
 }
 
 #[test]
-fn what_was_answered_is_sent_again_until_the_namenode_takes_it() {
+fn delegated_command_is_resent_until_accepted() {
     let mut state = delegated(false);
     let create = new_file("f");
     let caller = Caller::default();

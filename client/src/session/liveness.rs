@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_counted_from_what_is_owed_or_was_heard_last() {
+    fn silence_counts_from_pending_request_or_last_message() {
         let mut silence = Silence::default();
         assert_eq!(silence.look(false, 900 * MS, 0), Liveness::Fine(8_000 * MS));
         assert_eq!(silence.look(true, 1_000 * MS, 0), Liveness::Fine(100 * MS));

@@ -82,7 +82,7 @@ fn small_file_takes_three_commands() {
 }
 
 #[test]
-fn the_lease_goes_back_even_if_the_last_commit_is_refused() {
+fn lease_is_released_even_if_last_commit_is_refused() {
     writing(13, 3, 1 << 20, async |fake, _, writer| {
         // A full block is sent without a flush.
         writer.write_at(0, pattern(1, 1 << 20)).await.unwrap();
@@ -106,7 +106,7 @@ fn the_lease_goes_back_even_if_the_last_commit_is_refused() {
 }
 
 #[test]
-fn opens_share_a_writer_and_the_last_close_gives_the_lease_back() {
+fn opens_share_a_writer_and_last_close_releases_lease() {
     writing(12, 3, 1 << 20, async |fake, client, one| {
         let two = client.open_write(&root(), one.ino()).await.unwrap();
         one.append(pattern(1, 10)).await.unwrap();
@@ -156,12 +156,12 @@ fn member_dies(seed: u64, victim: u64) {
 }
 
 #[test]
-fn writer_goes_on_without_the_first_member() {
+fn pipeline_recovers_from_loss_of_first_member() {
     member_dies(13, 1);
 }
 
 #[test]
-fn writer_goes_on_without_a_later_member() {
+fn pipeline_recovers_from_loss_of_later_member() {
     member_dies(14, 3);
 }
 
@@ -208,7 +208,7 @@ fn fill(fake: &Fake, full: bool) {
 }
 
 #[test]
-fn full_disks_are_no_space_soon() {
+fn full_disks_fail_quickly_with_enospc() {
     writing(16, 3, 8192, async |fake, client, writer| {
         let io = fake.world.node("client");
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
@@ -233,7 +233,7 @@ fn full_disks_are_no_space_soon() {
 }
 
 #[test]
-fn a_full_disk_among_others_is_left_out() {
+fn full_datanode_is_excluded_from_pipeline() {
     writing(16, 3, 8192, async |fake, _, writer| {
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.flush().await.unwrap();
@@ -247,7 +247,7 @@ fn a_full_disk_among_others_is_left_out() {
 }
 
 #[test]
-fn a_full_disk_beside_dead_ones_is_no_lack_of_space() {
+fn write_waits_for_dead_datanodes_instead_of_enospc() {
     writing(16, 3, 8192, async |fake, client, _| {
         let set = |dead| {
             let mut state = fake.state();
@@ -270,7 +270,7 @@ fn a_full_disk_beside_dead_ones_is_no_lack_of_space() {
 }
 
 #[test]
-fn space_that_is_on_its_way_back_is_waited_for() {
+fn write_waits_for_space_being_reclaimed() {
     writing(16, 3, 8192, async |fake, _, writer| {
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.flush().await.unwrap();
@@ -346,7 +346,7 @@ fn after_a_power_cut(
 }
 
 #[test]
-fn writer_whose_members_all_lost_bytes_waits_for_nobody() {
+fn write_fails_at_once_if_all_replicas_lost_data() {
     after_a_power_cut(41, None, |_, _, flushed| {
         let error = flushed.unwrap_err();
         assert_eq!(error.errno(), errno::EIO);
@@ -360,7 +360,7 @@ fn writer_whose_members_all_lost_bytes_waits_for_nobody() {
 }
 
 #[test]
-fn writer_waits_for_a_member_that_lost_nothing() {
+fn writer_waits_for_member_with_complete_replica() {
     after_a_power_cut(42, Some(NodeId(2)), |fake, ino, flushed| {
         flushed.unwrap();
         assert_eq!(
@@ -371,7 +371,7 @@ fn writer_waits_for_a_member_that_lost_nothing() {
 }
 
 #[test]
-fn writer_waits_for_whoever_has_a_block_that_nobody_had_when_it_asked() {
+fn writer_waits_for_block_without_known_locations() {
     writing(43, 1, 4096, async |fake, client, writer| {
         writer.write_at(0, pattern(1, 100)).await.unwrap();
         writer.close().await.unwrap();
@@ -432,7 +432,7 @@ fn fsync_covers_blocks_whose_pipelines_are_closed() {
 }
 
 #[test]
-fn time_that_is_set_on_an_open_file_stays() {
+fn time_set_on_open_file_is_preserved() {
     writing(22, 3, 4096, async |fake, client, writer| {
         writer.write_at(0, pattern(1, 10)).await.unwrap();
         let written = client
@@ -461,7 +461,7 @@ fn time_that_is_set_on_an_open_file_stays() {
 }
 
 #[test]
-fn bytes_that_nobody_flushes_leave_after_a_while() {
+fn dirty_data_is_written_back_after_a_delay() {
     writing(23, 3, 4096, async |fake, _, writer| {
         writer.write_at(0, pattern(1, 10)).await.unwrap();
         let ino = writer.ino();
@@ -485,7 +485,7 @@ fn bytes_that_nobody_flushes_leave_after_a_while() {
 }
 
 #[test]
-fn silly_offsets_are_refused() {
+fn out_of_range_offsets_are_refused() {
     writing(24, 3, 4096, async |_, _, writer| {
         let blocks = 4096 * limits::FILE_BLOCKS;
         writer.write_at(blocks - 1, pattern(1, 1)).await.unwrap();
@@ -532,7 +532,7 @@ fn lose_power(fake: &Fake, nodes: &[u64]) {
 }
 
 #[test]
-fn fsync_of_old_bytes_asks_the_replicas() {
+fn fsync_after_pipeline_close_verifies_replicas() {
     writing(19, 3, 1 << 20, async |fake, _, writer| {
         let io = fake.world.node("client");
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
@@ -554,7 +554,7 @@ fn fsync_of_old_bytes_asks_the_replicas() {
 }
 
 #[test]
-fn fsync_of_a_file_that_was_closed_long_ago_asks_the_replicas() {
+fn fsync_of_long_closed_file_verifies_replicas() {
     writing(20, 3, 1 << 20, async |fake, client, writer| {
         let io = fake.world.node("client");
         fake.state().nodes.get_mut(&NodeId(3)).unwrap().mute = true;
@@ -569,7 +569,7 @@ fn fsync_of_a_file_that_was_closed_long_ago_asks_the_replicas() {
 
 /// S27.
 #[test]
-fn fsync_that_lost_nothing_is_tried_again_when_the_replicas_are_back() {
+fn fsync_without_data_loss_is_retried_when_replicas_return() {
     writing(20, 3, 1 << 20, async |fake, client, writer| {
         let ino = writer.ino();
         // Like an fsync through a descriptor that has not written.
@@ -593,7 +593,7 @@ fn fsync_that_lost_nothing_is_tried_again_when_the_replicas_are_back() {
 
 /// S28.
 #[test]
-fn who_was_silent_is_asked_again_when_the_others_fail() {
+fn excluded_datanode_is_retried_when_others_fail() {
     writing(28, 2, 1 << 20, async |fake, _, writer| {
         let ino = writer.ino();
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
@@ -627,7 +627,7 @@ fn who_was_silent_is_asked_again_when_the_others_fail() {
 }
 
 #[test]
-fn what_replicas_have_on_disk_is_forgotten_without_a_command() {
+fn synced_blocks_are_untracked_without_a_command() {
     writing(21, 3, 1 << 20, async |fake, client, writer| {
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.close().await.unwrap();
@@ -679,7 +679,7 @@ fn writes_do_not_wait_for_a_timer_however_many_files_are_open() {
 }
 
 #[test]
-fn nobody_waits_for_the_bytes_of_removed_files() {
+fn unsynced_data_of_removed_files_is_not_awaited() {
     writing(23, 3, 4096, async |fake, client, writer| {
         let cut = create_open(client, "cut").await;
         for writer in [&writer, &cut] {

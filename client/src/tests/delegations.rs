@@ -24,7 +24,7 @@ async fn closed_behind(client: &Client) -> (At, FileWriter, BackgroundClose) {
 
 /// S11, S31. After `close` returns, any reader sees the data, even through a name outside the delegated directory.
 #[test]
-fn a_closed_file_that_leaves_a_lent_directory_has_its_bytes() {
+fn closed_file_is_stored_before_leaving_delegated_directory() {
     let fake = Fake::new(51, 3, 4096);
     fake.world.run(async {
         fake.start().await;
@@ -55,7 +55,7 @@ fn a_closed_file_that_leaves_a_lent_directory_has_its_bytes() {
 
 /// S31. The sync of a directory waits for the bytes of closed files.
 #[test]
-fn settling_waits_for_files_that_were_closed() {
+fn flush_waits_for_background_closes() {
     let fake = Fake::new(54, 3, 4096);
     fake.world.run(async {
         fake.start().await;

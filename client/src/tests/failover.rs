@@ -30,7 +30,7 @@ async fn timed(fake: &Fake, client: &Client, name: &str) -> u128 {
 }
 
 #[test]
-fn followers_name_the_leader_also_where_the_client_was_not_told_of_it() {
+fn client_follows_redirect_to_unconfigured_leader() {
     let fake = Fake::new(21, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -48,7 +48,7 @@ fn followers_name_the_leader_also_where_the_client_was_not_told_of_it() {
 }
 
 #[test]
-fn a_mute_namenode_and_one_that_is_cut_off_do_not_hold_up_the_others() {
+fn unresponsive_and_partitioned_namenodes_do_not_delay_discovery() {
     let fake = Fake::new(22, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -65,7 +65,7 @@ fn a_mute_namenode_and_one_that_is_cut_off_do_not_hold_up_the_others() {
 }
 
 #[test]
-fn a_leader_that_dies_under_commands_is_followed_by_the_next_and_each_is_run_once() {
+fn commands_run_exactly_once_across_leader_crash() {
     let fake = Fake::new(23, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -124,7 +124,7 @@ fn a_command_that_the_old_leader_ran_is_answered_by_the_new_one() {
 }
 
 #[test]
-fn a_leader_that_steps_down_is_left_at_once() {
+fn client_leaves_leader_immediately_after_step_down() {
     let fake = Fake::new(25, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -145,7 +145,7 @@ fn a_leader_that_steps_down_is_left_at_once() {
 }
 
 #[test]
-fn a_leader_that_is_stopped_is_left_within_half_a_second_once_another_leads() {
+fn client_leaves_paused_leader_within_500_ms_of_election() {
     let fake = Fake::new(26, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -170,7 +170,7 @@ fn a_leader_that_is_stopped_is_left_within_half_a_second_once_another_leads() {
 }
 
 #[test]
-fn a_slow_leader_is_not_left_while_nobody_else_leads() {
+fn client_keeps_slow_leader_without_a_successor() {
     let fake = Fake::new(27, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -198,7 +198,7 @@ fn a_slow_leader_is_not_left_while_nobody_else_leads() {
 }
 
 #[test]
-fn a_leader_that_has_two_addresses_gets_one_hello_of_the_session() {
+fn leader_with_two_addresses_gets_one_session_handshake() {
     let fake = Fake::new(28, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -240,7 +240,7 @@ fn a_watched_query_starts_again_at_the_next_leader() {
 }
 
 #[test]
-fn what_each_namenode_said_is_named_when_the_deadline_passes() {
+fn timeout_error_lists_each_namenodes_reply() {
     let fake = Fake::new(30, 0, 4096);
     fake.world.run(async {
         fake.start_namenode(NAMENODE).await;
@@ -276,7 +276,7 @@ fn what_each_namenode_said_is_named_when_the_deadline_passes() {
 }
 
 #[test]
-fn refusals_of_all_end_the_wait_and_are_named() {
+fn refusal_by_all_namenodes_ends_discovery_with_reasons() {
     let fake = Fake::new(31, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -306,7 +306,7 @@ fn refusals_of_all_end_the_wait_and_are_named() {
 }
 
 #[test]
-fn a_session_that_the_next_leader_does_not_know_is_followed_by_a_new_one() {
+fn session_unknown_to_new_leader_is_replaced() {
     let fake = Fake::new(32, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -323,7 +323,7 @@ fn a_session_that_the_next_leader_does_not_know_is_followed_by_a_new_one() {
 }
 
 #[test]
-fn stale_observers_are_served_by_any_and_others_by_the_leader() {
+fn only_stale_observers_are_served_by_followers() {
     let fake = Fake::new(33, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;
@@ -349,7 +349,7 @@ fn stale_observers_are_served_by_any_and_others_by_the_leader() {
 }
 
 #[test]
-fn membership_commands_are_sent_as_they_are() {
+fn membership_commands_are_sent_unchanged() {
     let fake = Fake::new(34, 0, 4096);
     fake.world.run(async {
         start_three(&fake).await;

@@ -150,7 +150,7 @@ proptest! {
 }
 
 #[test]
-fn one_seed_is_one_trace() {
+fn same_seed_gives_same_trace() {
     let steps = [
         Step::Write(5000, 30_000),
         Step::Kill(2, 1),

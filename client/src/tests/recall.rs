@@ -23,7 +23,7 @@ async fn append(writer: &FileWriter, seed: u64) -> u64 {
 }
 
 #[test]
-fn open_writers_take_turns_and_append_behind_one_another() {
+fn writers_alternate_the_lease_and_append_in_order() {
     sharing(31, async |fake, [one, _], [first, second]| {
         let mut expected = pattern(1, 100).to_vec();
         for turn in 0..50 {
@@ -45,7 +45,7 @@ fn open_writers_take_turns_and_append_behind_one_another() {
 }
 
 #[test]
-fn writers_that_do_not_pause_leave_one_another_their_turns() {
+fn busy_writers_do_not_starve_each_other() {
     sharing(32, async |fake, _, writers| {
         let loops = writers.map(|writer| {
             tokio::spawn(async move {
@@ -74,7 +74,7 @@ fn writers_that_do_not_pause_leave_one_another_their_turns() {
 
 /// S25. A new lock holder sees earlier writes, both in the locked file and in other open files.
 #[test]
-fn what_was_written_to_other_files_is_there_when_a_lock_is_let_go() {
+fn unlock_publishes_writes_to_other_files() {
     sharing(38, async |_, [one, _], [first, second]| {
         let locked = create(one, "lock").await.ino;
         let by = LockOwner { owner: 1, pid: 1 };
@@ -95,7 +95,7 @@ fn what_was_written_to_other_files_is_there_when_a_lock_is_let_go() {
 
 /// S27. Nothing that failed to reach its replicas is reported as written.
 #[test]
-fn what_could_not_be_brought_is_told_to_those_that_have_the_file_open() {
+fn failed_flush_on_recall_is_reported_to_all_opens() {
     sharing(33, async |fake, [one, two], [first, second]| {
         append(&first, 2).await;
         for node in fake.state().nodes.values_mut() {
@@ -124,7 +124,7 @@ fn what_could_not_be_brought_is_told_to_those_that_have_the_file_open() {
 }
 
 #[test]
-fn a_length_is_changed_between_the_turns_of_others() {
+fn truncate_runs_between_other_clients_leases() {
     sharing(34, async |fake, [one, two], [first, second]| {
         append(&second, 2).await;
         let at = At {
@@ -145,12 +145,12 @@ fn a_length_is_changed_between_the_turns_of_others() {
 }
 
 #[test]
-fn a_write_that_comes_in_parts_stays_together() {
+fn multipart_append_is_contiguous() {
     parts_stay_together(false);
 }
 
 #[test]
-fn a_write_that_is_synced_in_parts_stays_together() {
+fn synced_multipart_append_is_contiguous() {
     parts_stay_together(true);
 }
 
@@ -183,7 +183,7 @@ fn parts_stay_together(sync: bool) {
 }
 
 #[test]
-fn a_lease_that_was_given_twice_goes_back_once() {
+fn lease_granted_twice_is_released_once() {
     sharing(36, async |_, [one, _], [first, second]| {
         assert_eq!(append(&first, 2).await, 100);
         // Like two programs that both just found the name missing.
@@ -196,7 +196,7 @@ fn a_lease_that_was_given_twice_goes_back_once() {
 }
 
 #[test]
-fn a_lease_that_nobody_uses_is_given_back() {
+fn unused_lease_is_released() {
     sharing(35, async |fake, [one, two], writers| {
         let ino = create(one, "made").await.ino;
         let writer = two.open_write(&root(), ino).await.unwrap();

@@ -21,7 +21,7 @@ fn command_whose_answer_is_lost_is_answered_after_the_reconnect_and_not_repeated
 }
 
 #[test]
-fn many_commands_over_many_cuts_are_each_run_once() {
+fn commands_run_exactly_once_across_many_disconnects() {
     let fake = Fake::new(2, 0, 4096);
     fake.world.run(async {
         fake.start().await;
@@ -131,7 +131,7 @@ fn lost_session_fails_its_writers_and_is_followed_by_a_new_one() {
 /// S3, S27. An `fsync` that returns 0 has brought all bytes of the file that this mount wrote, through whatever
 /// descriptor.
 #[test]
-fn lost_bytes_are_told_to_who_did_not_write_them_until_the_file_is_written_anew() {
+fn data_loss_is_reported_to_other_opens_until_file_is_rewritten() {
     let fake = Fake::new(11, 3, 4096);
     fake.world.run(async {
         fake.start().await;
@@ -165,7 +165,7 @@ fn lost_bytes_are_told_to_who_did_not_write_them_until_the_file_is_written_anew(
 
 /// S27.
 #[test]
-fn a_lost_session_loses_nothing_that_had_arrived() {
+fn session_loss_keeps_stored_data() {
     let fake = Fake::new(12, 3, 4096);
     fake.world.run(async {
         fake.start().await;
@@ -190,7 +190,7 @@ fn a_lost_session_loses_nothing_that_had_arrived() {
 }
 
 #[test]
-fn session_whose_end_was_not_answered_has_ended() {
+fn close_succeeds_if_its_reply_is_lost() {
     let fake = Fake::new(10, 0, 4096);
     fake.world.run(async {
         fake.start().await;

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn taking_off_set_id_bits_is_told_from_chmod() {
+    fn clearing_set_id_bits_is_distinguished_from_chmod() {
         assert!(only_strips_set_id(0o4755, 0o755));
         assert!(only_strips_set_id(0o6755, 0o2755));
         assert!(only_strips_set_id(0o755, 0o755));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn space_is_what_files_can_take() {
+    fn statfs_reports_space_after_replication() {
         let answer = StatFs {
             capacity: 3 << 30,
             free: 3 << 20,

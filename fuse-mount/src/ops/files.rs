@@ -639,7 +639,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_is_parted_where_a_page_ends_that_it_does_not_fill() {
+    fn write_ending_a_partial_page_may_be_a_first_part() {
         assert!(is_first_part(3 * PAGE - 10, 10));
         assert!(!is_first_part(3 * PAGE - 10, 9));
         assert!(!is_first_part(3 * PAGE, PAGE), "a whole page");

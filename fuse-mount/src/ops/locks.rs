@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locks_are_taken_from_the_kernel_and_nonsense_is_refused() {
+    fn lock_requests_are_decoded_and_invalid_ones_refused() {
         let read = FlockType::ReadLock as i32;
         let wanted_lock = LockRequest::new(3, u64::MAX, read).unwrap();
         assert_eq!((wanted_lock.lock.first, wanted_lock.lock.last), (3, END));

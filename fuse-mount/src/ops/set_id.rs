@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_takes_set_id_bits_as_on_a_local_disk() {
+    fn write_clears_set_id_bits_as_on_a_local_disk() {
         assert_eq!(without_set_id(0o6755), 0o755);
         assert_eq!(without_set_id(0o6745), 0o2745);
         assert_eq!(without_set_id(0o1644), 0o1644);

@@ -97,7 +97,7 @@ fn site() -> Site {
 }
 
 #[test]
-fn the_other_events() {
+fn non_request_events_are_encoded() {
     let shown = |row: Row| format!("{row:?}");
     assert_eq!(
         shown(hello::client(1, CONN, 0, 9, "tar", 0).unwrap()),
@@ -187,7 +187,7 @@ fn the_other_events() {
 }
 
 #[test]
-fn nobody_gets_a_certificate_with_the_number_of_nobody() {
+fn certificate_id_zero_is_refused() {
     let asks = |number| {
         let part = part::MOUNT.to_owned();
         let new = hello::Enrollment {
@@ -203,7 +203,7 @@ fn nobody_gets_a_certificate_with_the_number_of_nobody() {
 }
 
 #[test]
-fn what_may_take_long_leaves_less_room_in_a_run() {
+fn expensive_requests_use_more_of_the_run_budget() {
     let locate = |length| {
         let (ino, offset) = (Ino(1), 0);
         steps::of_read(&ReadOp::Locate {
@@ -240,7 +240,7 @@ fn what_may_take_long_leaves_less_room_in_a_run() {
 
 /// The rules count on from what others say.
 #[test]
-fn other_namenodes_name_no_slot_or_round_at_the_end_of_numbers() {
+fn peer_slots_and_rounds_near_overflow_are_refused() {
     let program = crate::rules::program().unwrap();
     let fits = |event: &str, payload: Value| {
         let event = program.relation(program.find(event).unwrap());
@@ -255,7 +255,7 @@ fn other_namenodes_name_no_slot_or_round_at_the_end_of_numbers() {
 }
 
 #[test]
-fn what_no_row_can_hold_is_refused() {
+fn unencodable_requests_are_refused() {
     let errno = |op: Op| {
         let refused = input::request(numbers(), &caller(), &op, None);
         refused.unwrap_err().errno
@@ -310,7 +310,7 @@ fn what_no_row_can_hold_is_refused() {
 }
 
 #[test]
-fn a_command_that_was_answered_already_carries_its_time() {
+fn delegated_command_carries_its_timestamp() {
     let rmdir = Op::Rmdir { at: at(3, &["d"]) };
     let row = input::request(numbers(), &caller(), &rmdir, Some(77)).unwrap();
     let shown: Vec<String> = row.values()[8..].iter().map(Value::to_string).collect();
@@ -337,7 +337,7 @@ fn names_are_bytes() {
 
 /// Builds rows directly; the same as packing values.
 #[test]
-fn rows_are_packed_as_values_are() {
+fn packer_matches_value_encoding() {
     let row = input::bringing(CONN, 20, &[0, 1, 255, 256, i64::MAX as u64].map(Ino)).unwrap();
     let list = [0, 1, 255, 256, i64::MAX].map(Value::Int);
     assert_eq!(
@@ -400,7 +400,7 @@ fn attr() -> Attr {
 }
 
 #[test]
-fn greetings_and_orders() {
+fn handshake_replies_and_orders_are_decoded() {
     let welcome = |session, node| FromNameNode::Welcome {
         cluster: ClusterId(5),
         session: SessionId(session),
@@ -647,7 +647,7 @@ fn payloads_become_answers() {
 }
 
 #[test]
-fn failures_keep_their_errno_and_their_words() {
+fn failures_keep_errno_and_message() {
     let payload = Value::list(["/a: no such directory".into()]);
     let reply = message(Sent::Reply, &[Value::Int(3), "ENOENT".into(), payload]);
     let failure = Failure {
@@ -664,7 +664,7 @@ fn failures_keep_their_errno_and_their_words() {
 }
 
 #[test]
-fn a_payload_that_is_none_is_an_internal_error() {
+fn malformed_payload_is_an_internal_error() {
     for payload in [
         ints(&[1]),
         Value::list(["attr".into()]),
@@ -699,7 +699,7 @@ fn a_payload_that_is_none_is_an_internal_error() {
 }
 
 #[test]
-fn connections_have_names() {
+fn connection_ids_round_trip_as_addresses() {
     assert_eq!(ConnId(17).to_string(), "c11");
     assert_eq!(ConnId::parse(b"c11"), Some(ConnId(17)));
     for bad in [

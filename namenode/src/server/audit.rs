@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_whom_it_is_about_and_no_secret() {
+    fn record_names_its_subject_and_omits_secrets() {
         let (audit, mut lines) = audit();
         let conn = ConnId(1);
         let make_token = Op::MakeToken {
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gets_a_certificate_is_noted_and_who_does_not() {
+    fn issued_and_refused_certificates_are_logged() {
         let (audit, mut lines) = audit();
         let part = part::MOUNT.to_owned();
         let new = Enrollment {
@@ -497,7 +497,7 @@ mod tests {
 
     /// A repeat of an acknowledged command is never answered.
     #[test]
-    fn what_is_never_answered_takes_little_room() {
+    fn unanswered_commands_use_bounded_memory() {
         let (audit, mut lines) = audit();
         let conn = ConnId(1);
         for seq in 1..=MAX_PENDING as u64 + 1 {
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_do_not_fill_the_disk() {
+    fn unauthenticated_rejections_are_rate_limited() {
         let (sender, mut lines) = mpsc::channel(MAX_QUEUED);
         let audit = Audit::new(sender);
         let new = Enrollment {
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_path_the_end_is_said() {
+    fn long_path_is_shortened_to_its_suffix() {
         assert_eq!(path_suffix("/a/b".to_owned()), "/a/b");
         let long = path_suffix(format!("/{}/end", "\u{e9}".repeat(MAX_PATH_BYTES)));
         assert!(

@@ -287,7 +287,7 @@ mod tests {
     use overlog::Value;
 
     #[test]
-    fn what_waits_for_one_certificate_is_bounded() {
+    fn queued_output_per_certificate_is_bounded() {
         let of_all = Arc::new(AtomicUsize::new(MAX_PER_CERTIFICATE));
         let (small, large) = (
             Conn::new(ConnId(1), 1, of_all.clone()),

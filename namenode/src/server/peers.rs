@@ -417,7 +417,7 @@ mod tests {
 
     /// As [`Stream::end_when_stuck`] promises, and sooner than a message may take.
     #[test]
-    fn a_link_on_which_nothing_is_taken_ends() {
+    fn link_closes_when_peer_stops_reading() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

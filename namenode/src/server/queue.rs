@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_much_waits_for_himself() {
+    fn busy_lane_does_not_delay_other_lanes() {
         let mut backlog = Backlog::default();
         backlog.extend((0..1000).map(|req| queued(1, req)));
         backlog.extend([queued(2, 1), queued(2, 2), queued(3, 7)]);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_line_leaves_room_for_the_others() {
+    fn full_lane_does_not_block_other_lanes() {
         let (queue, _taken) = Queue::new();
         let row = Row::new(&[overlog::Value::str(vec![0; 1 << 20])]);
         let payload = Payload::Event(RelId(0), row);

@@ -230,7 +230,7 @@ fn create(name: &str) -> Op {
 }
 
 #[test]
-fn commands_and_questions_are_answered_on_a_real_network() {
+fn commands_and_reads_are_answered_on_a_real_network() {
     let data_dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -285,7 +285,7 @@ fn commands_and_questions_are_answered_on_a_real_network() {
 }
 
 #[test]
-fn an_address_in_use_is_said() {
+fn address_in_use_is_reported() {
     let data_dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -308,7 +308,7 @@ fn an_address_in_use_is_said() {
 }
 
 #[test]
-fn commands_of_one_write_are_few_batches() {
+fn commands_sent_together_are_batched() {
     let world = World::new(1);
     world.run(async {
         let server = start(&world).await;
@@ -360,7 +360,7 @@ fn a_client_that_sends_many_commands_at_once_gets_all_answers_in_order() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_crashes() {
+fn acknowledged_commands_survive_crashes() {
     for seed in 0..20 {
         let world = World::new(seed);
         world.run(async {
@@ -420,7 +420,7 @@ fn two_runs_with_one_seed_are_equal() {
 }
 
 #[test]
-fn checkpoints_are_made_on_the_way_and_the_log_stays_short() {
+fn periodic_checkpoints_keep_the_log_short() {
     let world = World::new(3);
     world.run(async {
         let io = world.node("nn");

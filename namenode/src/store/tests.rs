@@ -101,7 +101,7 @@ async fn files(io: &Io) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn a_new_folder_has_no_entries_and_keeps_what_it_is() {
+fn new_directory_is_empty_and_keeps_its_identity() {
     let world = World::new(1);
     world.run(async {
         let io = world.node("nn");
@@ -122,7 +122,7 @@ fn a_new_folder_has_no_entries_and_keeps_what_it_is() {
 }
 
 #[test]
-fn the_log_goes_on_over_segments_and_restarts() {
+fn log_continues_across_segments_and_restarts() {
     let world = World::new(2);
     world.run(async {
         let io = world.node("nn");
@@ -183,7 +183,7 @@ fn a_batch_longer_than_a_segment_gets_a_longer_one() {
 }
 
 #[test]
-fn a_folder_in_use_is_refused() {
+fn directory_in_use_is_refused() {
     let world = World::new(5);
     world.run(async {
         let io = world.node("nn");
@@ -199,7 +199,7 @@ fn a_folder_in_use_is_refused() {
 
 /// It may be where a disk is not mounted.
 #[test]
-fn a_folder_that_nobody_made_is_refused_and_nothing_is_made_there() {
+fn unformatted_directory_is_refused_and_unchanged() {
     let world = World::new(30);
     world.run(async {
         let io = world.node("nn");
@@ -221,7 +221,7 @@ fn a_folder_that_nobody_made_is_refused_and_nothing_is_made_there() {
 }
 
 #[test]
-fn a_folder_is_made_once() {
+fn directory_cannot_be_formatted_twice() {
     let world = World::new(31);
     world.run(async {
         let io = world.node("nn");
@@ -253,7 +253,7 @@ fn an_identity_of_format_2_is_read() {
 }
 
 #[test]
-fn a_folder_of_another_release_is_refused_and_stays_as_it_was() {
+fn directory_of_unsupported_format_is_refused_and_unchanged() {
     let world = World::new(6);
     world.run(async {
         let io = world.node("nn");
@@ -280,7 +280,7 @@ fn a_folder_of_another_release_is_refused_and_stays_as_it_was() {
 }
 
 #[test]
-fn a_folder_of_somebody_else_is_refused() {
+fn foreign_directory_is_refused() {
     let world = World::new(7);
     world.run(async {
         let io = world.node("nn");
@@ -299,7 +299,7 @@ fn a_folder_of_somebody_else_is_refused() {
 }
 
 #[test]
-fn a_folder_that_lost_its_identity_is_refused() {
+fn directory_without_identity_is_refused() {
     let world = World::new(8);
     world.run(async {
         let io = world.node("nn");
@@ -318,7 +318,7 @@ async fn open_cluster(io: &Io) -> ClusterId {
 }
 
 #[test]
-fn slots_that_are_known_to_be_decided_are_noted_with_entries_and_when_the_log_is_quiet() {
+fn commit_index_is_logged_with_entries_and_when_idle() {
     let world = World::new(19);
     world.run(async {
         let io = world.node("nn");
@@ -348,7 +348,7 @@ fn slots_that_are_known_to_be_decided_are_noted_with_entries_and_when_the_log_is
 }
 
 #[test]
-fn a_failed_sync_ends_the_log_for_good() {
+fn failed_sync_stops_the_log_permanently() {
     let world = World::new(13);
     world.run(async {
         let io = world.node("nn");
@@ -388,7 +388,7 @@ fn a_slow_disk_is_not_a_full_one() {
 }
 
 #[test]
-fn a_full_disk_is_noticed_with_room_to_spare_and_is_got_over() {
+fn full_disk_is_detected_early_and_recovered_from() {
     let world = World::new(14);
     world.run(async {
         let io = world.node("nn");
@@ -420,7 +420,7 @@ fn a_full_disk_is_noticed_with_room_to_spare_and_is_got_over() {
 }
 
 #[test]
-fn a_full_disk_is_tried_again_now_and_then() {
+fn full_disk_is_retried_periodically() {
     let world = World::new(16);
     world.run(async {
         let io = world.node("nn");
@@ -561,7 +561,7 @@ fn a_checkpoint_of_equal_rows_has_an_equal_digest_in_any_order() {
 }
 
 #[test]
-fn an_unfinished_checkpoint_is_no_checkpoint() {
+fn unfinished_checkpoint_is_ignored() {
     let world = World::new(18);
     world.run(async {
         let io = world.node("nn");
@@ -597,7 +597,7 @@ proptest! {
     /// Power cuts at random moments, one after the other: what was reported durable is there,
     /// in order, and what else is there was appended.
     #[test]
-    fn what_was_acknowledged_survives_power_cuts(
+    fn acknowledged_entries_survive_power_loss(
         seed in any::<u64>(),
         lives in prop::collection::vec((1_u64..40, 1_usize..900, 0_u64..120), 1..5),
         checkpoints in any::<bool>(),
@@ -649,7 +649,7 @@ proptest! {
 }
 
 #[tokio::test]
-async fn the_writer_ends_when_nobody_has_the_log_any_more() {
+async fn writer_stops_when_last_log_handle_is_dropped() {
     let data_dir = tempfile::tempdir().unwrap();
     let io = Io::real();
     let held = Arc::new(());

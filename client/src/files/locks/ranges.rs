@@ -178,7 +178,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn locks_are_as_if_each_byte_had_its_own(steps in proptest::collection::vec(step(), 1..40)) {
+        fn range_locks_match_per_byte_model(steps in proptest::collection::vec(step(), 1..40)) {
             let mut table = Table::default();
             let mut model: Model = Default::default();
             for (owner, first, last, kind) in steps {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn locks_of_one_kind_that_touch_are_one() {
+    fn adjacent_locks_of_same_type_merge() {
         let by = LockOwner { owner: 1, pid: 7 };
         let mut table = Table::default();
         for first in [0, 20, 10] {

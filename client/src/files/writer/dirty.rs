@@ -319,7 +319,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn buffer_holds_what_was_written_last(block_size in prop_oneof![Just(4096_u64), Just(12_288)], steps in proptest::collection::vec(step(), 1..60)) {
+        fn later_writes_overwrite_buffered_bytes(block_size in prop_oneof![Just(4096_u64), Just(12_288)], steps in proptest::collection::vec(step(), 1..60)) {
             let mut dirty = Dirty::new(block_size);
             let mut model: Vec<Option<u8>> = vec![None; 64_000];
             for step in steps {

@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_committed_lies_over_what_is() {
+    fn uncommitted_state_overrides_committed_state() {
         let attr = attr();
         let mut state = WriterState::new(&attr, BTreeMap::new());
         let mut clean = attr.clone();
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn scattered_bytes_of_a_block_go_together() {
+    fn scattered_extents_of_a_block_share_a_packet() {
         let mut state = WriterState::new(&attr(), BTreeMap::new());
         let block = state.block_size;
         let all: Vec<u64> = (0..300).map(|n| 1000 * n).chain([block + 7]).collect();

@@ -4,7 +4,7 @@ use super::*;
 
 /// S15.
 #[test]
-fn reader_takes_another_replica_when_a_chunk_is_rotten() {
+fn reader_uses_another_replica_for_corrupt_chunk() {
     writing(19, 3, 1 << 20, async |fake, client, writer| {
         let bytes = pattern(1, 3_000_000);
         writer.write_at(0, bytes.clone()).await.unwrap();
@@ -38,7 +38,7 @@ fn reader_takes_another_replica_when_a_chunk_is_rotten() {
 }
 
 #[test]
-fn lost_bytes_are_not_read_and_those_around_them_are() {
+fn lost_range_is_unreadable_but_adjacent_data_is_readable() {
     writing(22, 3, 1 << 20, async |fake, client, writer| {
         let bytes = pattern(1, 300_000);
         writer.write_at(0, bytes.clone()).await.unwrap();
@@ -60,7 +60,7 @@ fn lost_bytes_are_not_read_and_those_around_them_are() {
 }
 
 #[test]
-fn reader_passes_a_dead_and_a_silent_replica() {
+fn reader_skips_dead_and_unresponsive_replicas() {
     writing(20, 3, 1 << 20, async |fake, client, writer| {
         let bytes = pattern(1, 100_000);
         writer.write_at(0, bytes.clone()).await.unwrap();

@@ -211,7 +211,7 @@ fn only_a_certificate_for_all_users_authorizes_calls() {
 }
 
 #[test]
-fn nothing_leads_out_of_an_exported_directory() {
+fn paths_cannot_escape_an_exported_directory() {
     let export = restricted(Whom::Everybody, 44, false);
     let row = |json: &str| send(guest(&export), Caller::default(), json).map(|(_, row)| row);
     let lookup = |path: &[&str], follow| {

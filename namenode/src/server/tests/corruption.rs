@@ -47,7 +47,7 @@ async fn filled(world: &World) -> u64 {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_done_without_and_put_aside() {
+fn damaged_checkpoint_is_skipped_and_renamed() {
     for parts in [
         &[Part::State][..],
         &[Part::Local],

@@ -4,7 +4,7 @@ use super::*;
 use std::sync::atomic::AtomicU64;
 
 #[test]
-fn strangers_are_refused_and_malformed_frames_close_their_connection() {
+fn foreign_peers_are_refused_and_malformed_frames_disconnect() {
     let world = World::new(4);
     world.run(async {
         let server = start(&world).await;
@@ -81,7 +81,7 @@ fn strangers_are_refused_and_malformed_frames_close_their_connection() {
 }
 
 #[test]
-fn one_connection_too_many_is_told_so() {
+fn connection_over_the_limit_is_refused_with_a_reason() {
     let world = World::new(5);
     world.run(async {
         let few = Config {
@@ -106,7 +106,7 @@ fn one_connection_too_many_is_told_so() {
 }
 
 #[test]
-fn commands_that_make_no_sense_are_answered_and_the_session_goes_on() {
+fn invalid_commands_fail_and_the_session_continues() {
     let world = World::new(6);
     world.run(async {
         let server = start(&world).await;
@@ -178,7 +178,7 @@ fn a_failed_sync_stops_the_namenode_and_nothing_is_acknowledged() {
 }
 
 #[test]
-fn a_question_that_the_engine_drops_does_not_take_others_with_it() {
+fn failing_read_does_not_affect_others_in_its_run() {
     let world = World::new(12);
     world.run(async {
         let server = start(&world).await;
@@ -221,7 +221,7 @@ fn a_question_that_the_engine_drops_does_not_take_others_with_it() {
 }
 
 #[test]
-fn a_batch_that_the_engine_drops_is_answered_and_dropped_again_in_a_replay() {
+fn rolled_back_batch_is_answered_and_rolled_back_in_replay() {
     let world = World::new(13);
     world.run(async {
         let server = start(&world).await;
@@ -241,7 +241,7 @@ fn a_batch_that_the_engine_drops_is_answered_and_dropped_again_in_a_replay() {
 }
 
 #[test]
-fn who_does_not_read_is_not_read_from_and_others_are_served() {
+fn slow_reader_is_throttled_while_others_are_served() {
     let world = World::new(14);
     world.run(async {
         let server = start(&world).await;
@@ -303,7 +303,7 @@ fn who_does_not_read_is_not_read_from_and_others_are_served() {
 }
 
 #[test]
-fn who_did_what_is_noted() {
+fn audit_log_records_caller_and_operation() {
     let world = World::new(21);
     world.run(async {
         let io = world.node("nn");
@@ -335,7 +335,7 @@ fn who_did_what_is_noted() {
 }
 
 #[test]
-fn what_was_stopped_cleanly_needs_no_replay() {
+fn clean_shutdown_needs_no_replay() {
     let world = World::new(22);
     world.run(async {
         let io = world.node("nn");
@@ -353,7 +353,7 @@ fn what_was_stopped_cleanly_needs_no_replay() {
 }
 
 #[test]
-fn who_asks_much_keeps_nobody_waiting() {
+fn busy_client_does_not_starve_others() {
     let data_dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
@@ -409,7 +409,7 @@ fn who_asks_much_keeps_nobody_waiting() {
 }
 
 #[test]
-fn a_message_that_has_begun_has_to_end_soon() {
+fn partial_message_times_out() {
     let world = World::new(23);
     world.run(async {
         let server = start(&world).await;

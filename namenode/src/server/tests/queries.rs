@@ -286,7 +286,7 @@ fn query(req: u64, text: &str, watch: bool) -> ToNameNode {
 }
 
 #[test]
-fn queries_of_one_keep_no_more_together_than_one_may() {
+fn queries_of_one_certificate_share_a_memory_budget() {
     let world = World::new(24);
     world.run(async {
         let server = start(&world).await;
@@ -313,7 +313,7 @@ fn queries_of_one_keep_no_more_together_than_one_may() {
 }
 
 #[test]
-fn what_was_sent_of_an_answer_takes_no_room() {
+fn sent_rows_do_not_count_against_memory_budget() {
     let world = World::new(25);
     world.run(async {
         let server = start(&world).await;
@@ -351,7 +351,7 @@ fn what_was_sent_of_an_answer_takes_no_room() {
 }
 
 #[test]
-fn what_is_watched_takes_room_from_other_queries_and_stays() {
+fn subscription_counts_against_other_queries_and_survives() {
     let world = World::new(26);
     world.run(async {
         let server = start(&world).await;

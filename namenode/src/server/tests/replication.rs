@@ -249,7 +249,7 @@ fn mkdir(name: &str) -> Op {
 }
 
 #[test]
-fn others_are_admitted_and_learn_what_was_decided() {
+fn added_members_learn_committed_slots() {
     let world = World::new(41);
     world.run(async {
         let mut group = Group::start(&world, 3).await;
@@ -283,7 +283,7 @@ fn others_are_admitted_and_learn_what_was_decided() {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_the_leader_died() {
+fn acknowledged_commands_survive_leader_crash() {
     for seed in 50..56 {
         let world = World::new(seed);
         world.run(async {
@@ -322,7 +322,7 @@ fn what_was_acknowledged_is_there_after_the_leader_died() {
 }
 
 #[test]
-fn another_leads_as_soon_as_the_leader_is_told_to_stop() {
+fn clean_shutdown_transfers_leadership() {
     let world = World::new(56);
     world.run(async {
         let mut group = Group::start(&world, 3).await;
@@ -344,7 +344,7 @@ fn another_leads_as_soon_as_the_leader_is_told_to_stop() {
 }
 
 #[test]
-fn one_that_was_away_for_long_takes_the_state_as_a_whole() {
+fn lagging_member_fetches_a_checkpoint() {
     let world = World::new(42);
     world.run(async {
         let mut group = Group::start(&world, 3).await;
@@ -379,7 +379,7 @@ fn one_that_was_away_for_long_takes_the_state_as_a_whole() {
 }
 
 #[test]
-fn one_that_lost_its_disk_has_no_vote_until_it_is_admitted_in_its_own_place() {
+fn member_with_lost_disk_cannot_vote_until_replaced() {
     let world = World::new(43);
     world.run(async {
         let mut group = Group::start(&world, 3).await;
@@ -438,7 +438,7 @@ fn commands_of_a_session_that_has_ended_do_not_use_up_slots() {
 }
 
 #[test]
-fn one_that_moved_is_found_where_it_says_it_is() {
+fn moved_member_is_reached_at_its_advertised_address() {
     let world = World::new(45);
     world.run(async {
         let mut group = Group::start(&world, 3).await;
@@ -461,7 +461,7 @@ fn one_that_moved_is_found_where_it_says_it_is() {
 }
 
 #[test]
-fn one_that_has_left_and_does_not_know_it_is_told_and_keeps_nobody_from_leading() {
+fn removed_member_is_notified_and_does_not_disrupt_elections() {
     let world = World::new(46);
     world.run(async {
         let group = Group::start(&world, 3).await;
@@ -501,7 +501,7 @@ fn one_that_has_left_and_does_not_know_it_is_told_and_keeps_nobody_from_leading(
 }
 
 #[test]
-fn one_whose_start_is_given_up_stops() {
+fn namenode_stops_if_its_start_is_cancelled() {
     for ms in 1..30 {
         let world = World::new(47);
         world.run(async {

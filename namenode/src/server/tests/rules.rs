@@ -66,7 +66,7 @@ fn healthy(server: &Server) {
 }
 
 #[test]
-fn files_are_made_listed_and_there_after_a_crash() {
+fn created_files_are_listed_and_survive_a_crash() {
     let world = World::new(1);
     world.run(async {
         let server = start(&world).await;
@@ -121,7 +121,7 @@ fn files_are_made_listed_and_there_after_a_crash() {
 }
 
 #[test]
-fn a_session_goes_on_behind_commands_that_the_shell_refused() {
+fn session_continues_after_commands_refused_by_server() {
     let world = World::new(2);
     world.run(async {
         let server = start(&world).await;

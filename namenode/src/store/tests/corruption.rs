@@ -96,7 +96,7 @@ fn flipped_bits_are_refused_or_cost_only_a_tail() {
 }
 
 #[test]
-fn a_rotten_record_names_the_file_and_the_place_and_nothing_changes() {
+fn corrupt_record_reports_file_and_offset_and_changes_nothing() {
     let world = World::new(11);
     world.run(async {
         let io = world.node("nn");
@@ -119,7 +119,7 @@ fn a_rotten_record_names_the_file_and_the_place_and_nothing_changes() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_the_log_goes_on() {
+fn torn_tail_is_truncated_and_log_continues() {
     let world = World::new(12);
     world.run(async {
         let io = world.node("nn");
@@ -154,7 +154,7 @@ async fn segment_end(io: &Io) -> u64 {
 
 /// A power cut may take sectors of what was not synced in any order: marks, and a group that was never acknowledged.
 #[test]
-fn a_mark_that_was_lost_is_no_lost_entry() {
+fn lost_mark_is_not_treated_as_lost_entry() {
     let world = World::new(27);
     world.run(async {
         let io = world.node("nn");
@@ -194,7 +194,7 @@ fn a_mark_that_was_lost_is_no_lost_entry() {
 /// What a killed process left to the system, or had failed to sync, may be gone after a power cut: a start says
 /// nothing of it before it is on disk.
 #[test]
-fn what_a_start_has_read_is_on_disk() {
+fn recovered_log_is_made_durable_at_startup() {
     for failed in [false, true] {
         let world = World::new(28);
         world.run(async {
@@ -236,7 +236,7 @@ fn what_a_start_has_read_is_on_disk() {
 }
 
 #[test]
-fn a_rotten_or_cut_checkpoint_is_refused() {
+fn corrupt_or_truncated_checkpoint_is_refused() {
     let world = World::new(17);
     world.run(async {
         let io = world.node("nn");
