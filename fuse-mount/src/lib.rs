@@ -1,6 +1,7 @@
-//! The FUSE mount of boomfs. `docs/SEMANTICS.md` lists its guarantees.
+//! The FUSE mount of boomfs. `docs/SEMANTICS.md` lists its guarantees. This crate is internal to boomfs and has no
+//! supported API.
 //!
-//! [`Mount::new`] checks the mount point, mounts, and reads requests on several threads. A request that must wait, for
+//! `Mount::new` checks the mount point, mounts, and reads requests on several threads. A request that must wait, for
 //! example for a NameNode failover, continues as a tokio task and does not block other requests.
 //!
 //! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks the kernel's inode
@@ -34,10 +35,13 @@ mod stats;
 mod system_call;
 mod unreleased;
 
-pub use counters::{Call, Monitor, RequestStats, RequestStats as Served};
-pub use error::Error;
-pub use flags::Flags;
-pub use flush::return_delegations;
-pub use mount::{Mount, Options, remount, remount_flags, unmount, unmount_force, unmount_lazy};
-pub use preflight::check as check_mountpoint;
-pub use stats::{Stats, stats};
+#[doc(hidden)]
+pub use self::{
+    counters::{Call, Monitor, RequestStats, RequestStats as Served},
+    error::Error,
+    flags::Flags,
+    flush::return_delegations,
+    mount::{Mount, Options, remount, remount_flags, unmount, unmount_force, unmount_lazy},
+    preflight::check as check_mountpoint,
+    stats::{Stats, stats},
+};

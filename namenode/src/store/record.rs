@@ -21,12 +21,13 @@ const LEVEL_0_FORMAT: u16 = 3;
 /// because the previous release must be able to read whatever is written before an upgrade is finished.
 pub(crate) const BASE_FORMAT: u16 = 4;
 
-fn newest_format() -> u16 {
+/// The newest directory format that this process opens.
+pub fn newest_format() -> u16 {
     FORMAT + u16::from(next_level().is_some())
 }
 
 /// The newest rule level of this release. A test checks that the rules agree.
-pub(crate) fn supported_level() -> u16 {
+pub fn supported_level() -> u16 {
     newest_format() - LEVEL_0_FORMAT
 }
 
