@@ -1,8 +1,16 @@
 //! The boomfs client library.
 //!
 //! A [`Client`] has a session with the leader of each partition that it uses, and follows it across failovers.
-//! Namespace operations are its methods. Files are read through a [`FileReader`] and written through a [`FileWriter`].
-//! Every [`Error`] carries a POSIX errno.
+//! Every [`Error`] carries a POSIX errno. `examples/write_read_query.rs` is a complete program.
+//!
+//! The supported API is what this reference shows. Hidden items serve the other crates of boomfs.
+//!
+//! - **Connecting:** [`Client::connect`] takes a [`Config`] and an [`Io`], which holds the [`Keys`] for [`Credentials`].
+//! - **Namespace:** [`Client::lookup`], [`Client::create`], [`Client::readdir`], [`Client::rename`] and the like.
+//! - **File I/O:** [`Client::open_read`] returns a [`FileReader`], and [`Client::open_write`] a [`FileWriter`].
+//! - **Attributes:** [`Client::getattr`], [`Client::setattr`], [`Client::xattrs`] and [`Client::set_xattr`].
+//! - **Locks:** [`Client::lock`], [`Client::unlock`] and [`Client::conflicting_lock`].
+//! - **Queries:** [`Client::query`], [`Client::open_query`] and [`Client::watch`].
 //!
 //! A call fails if the cluster does not respond within [`Config::deadline`]. Time spent queued behind the client's
 //! other files, or waiting for descriptors or memory, does not count.
@@ -31,20 +39,35 @@ pub use client::namespace::CreateFile;
 pub use client::query::{Change, Rows, Watch};
 pub use config::Config;
 pub use error::Error;
-pub use files::closing::BackgroundClose;
-pub use files::handle::{FileWriter, HasMoreParts};
-pub use files::locks::manager::{IsMapped, LockOutcome};
+pub use files::handle::FileWriter;
+pub use files::locks::manager::LockOutcome;
 pub use files::locks::ranges::{HeldLock, LockOwner};
 pub use files::opens::LeasePeriod;
 pub use files::read::FileReader;
-pub use files::writer::copy::CopySource;
 pub use files::writer::shared::WriteOutcome;
 pub use metadata::query::QueryStream;
 pub use metadata::setattr::SetAttr;
-pub use partitions::union::UnionStream;
-pub use session::admission::{Admission, request_certificate};
-pub use session::backup::BackupStream;
-pub use traffic::Traffic;
+
+pub use boomfs_io::trust::{Credentials, Keys};
+pub use boomfs_io::{Boxed, Io};
+pub use boomfs_wire::{
+    Acl, At, Attr, Caller, ClusterId, Entry, Failure, FileLock, Ino, Kind, Mode, Name, QueryMode,
+    QueryPage, QueryRequest, Seek, SetTime, StatFs, Xattr, errno,
+};
+pub use bytes::Bytes;
+
+// For the other crates of boomfs.
+#[doc(hidden)]
+pub use self::{
+    files::closing::BackgroundClose, files::handle::HasMoreParts, files::locks::manager::IsMapped,
+    files::writer::copy::CopySource, partitions::union::UnionStream, session::admission::Admission,
+    session::admission::request_certificate, session::backup::BackupStream, traffic::Traffic,
+};
+#[doc(hidden)]
+pub use boomfs_wire::{
+    Account, Answer, Identity, NameNodeStatus, NodeId, NodeStatus, Op, Partition, ReadOp,
+    SessionId, Status, text::unescape,
+};
 
 // Released names.
 #[doc(hidden)]
@@ -52,13 +75,6 @@ pub use self::{
     BackgroundClose as Closing, CopySource as Original, HasMoreParts as StillComes,
     HeldLock as Held, LeasePeriod as Turn, LockOutcome as Locking, LockOwner as Locker,
     WriteOutcome as Wrote, request_certificate as ask_admission,
-};
-
-pub use boomfs_wire::text::unescape;
-pub use boomfs_wire::{
-    Account, Acl, Answer, At, Attr, Caller, ClusterId, Entry, FileLock, Identity, Ino, Kind, Mode,
-    Name, NameNodeStatus, NodeId, NodeStatus, Op, Partition, QueryMode, QueryPage, QueryRequest,
-    ReadOp, Seek, SessionId, SetTime, StatFs, Status, Xattr, errno,
 };
 
 #[cfg(test)]

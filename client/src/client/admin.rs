@@ -20,6 +20,8 @@ fn unexpected_from_datanode(what: String, answer: &FromDataNode) -> Error {
     }
 }
 
+/// Commands that administer the cluster require UID 0 and otherwise fail with EPERM.
+#[doc(hidden)]
 impl Client {
     /// Starts a scrub of all replicas on a DataNode. [`Client::status`] shows progress and results.
     ///

@@ -184,6 +184,7 @@ impl Client {
     }
 
     /// Applies this client's uncommitted size and mtime to `attr`. Returns the same as [`Client::turn`].
+    #[doc(hidden)]
     pub fn lay_over(&self, attr: &mut Attr) -> Option<LeasePeriod> {
         let writer = self
             .router

@@ -37,6 +37,7 @@ impl Client {
     ///
     /// # Errors
     /// ENOLCK if the epoch has ended.
+    #[doc(hidden)]
     pub async fn open_stream(&self, ino: Ino, epoch: u64) -> Result<FileWriter, Error> {
         FileWriter::open(
             &self.router.of(ino).await?.files,
@@ -50,11 +51,13 @@ impl Client {
     /// Like [`Client::forget_places`], unless this client has already seen the file with this [`Attr::contents`].
     ///
     /// [`Attr::contents`]: boomfs_wire::Attr::contents
+    #[doc(hidden)]
     pub fn note_contents(&self, ino: Ino, contents: u64) {
         self.router.known(ino).blocks.observed(ino, contents);
     }
 
     /// Names the DataNodes on this machine, which reads then try first.
+    #[doc(hidden)]
     pub fn set_local_nodes(&self, nodes: BTreeSet<NodeId>) {
         self.router.configure("local nodes", move |layers| {
             layers.blocks.pool.local.lock().clone_from(&nodes)
@@ -62,11 +65,13 @@ impl Client {
     }
 
     /// The current lease period, if this client holds the file's write lease.
+    #[doc(hidden)]
     pub fn turn(&self, ino: Ino) -> Option<LeasePeriod> {
         Some(self.router.known(ino).files.table.lease_holder(ino)?.turn())
     }
 
     /// A handle to this client's writer of a file, if there is one. It does not count as an open.
+    #[doc(hidden)]
     pub fn writer(&self, ino: Ino) -> Option<FileWriter> {
         let files = &self.router.known(ino).files;
         Some(FileWriter::of(files, files.table.writer(ino)?))

@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::files::closing::BackgroundClose;
 use boomfs_wire::Ino;
 
+#[doc(hidden)]
 impl Client {
     /// Requests a delegation for each directory that this client creates from now on. Operations in such a directory
     /// complete locally and are committed shortly afterwards, in order; see [`Client::settle`]. Access by another

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 /// A session with the NameNodes, and one with each further partition that it uses. Clones share them.
 ///
 /// # Errors
-/// Methods that send requests can fail like [`Client::command`] or [`Client::read`]; their documentation lists only
-/// additional errors. Commands that administer the cluster require UID 0 and otherwise fail with EPERM.
+/// A method that sends a request can fail with the NameNode's error or ETIMEDOUT, and one that changes metadata also with
+/// [`Error::SessionLost`]. After the last two, the change may or may not have been made. Methods list only other errors.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) router: Arc<Router>,
@@ -50,11 +50,13 @@ impl Client {
     }
 
     /// The current session ID, which changes if the session expires. 0 for an observer.
+    #[doc(hidden)]
     pub fn session(&self) -> SessionId {
         self.own.meta.session.id()
     }
 
     /// Whether the client's certificate is restricted, so that it sees opaque inode numbers.
+    #[doc(hidden)]
     pub fn is_restricted(&self) -> bool {
         self.router.is_restricted
     }
@@ -90,6 +92,7 @@ impl Client {
     /// # Errors
     /// The NameNode's error, ETIMEDOUT or [`Error::SessionLost`]. After the last two, the command may or may not have
     /// run.
+    #[doc(hidden)]
     pub async fn command(&self, caller: &Caller, op: Op) -> Result<Answer, Error> {
         boomfs_io::boxed(self.router.command(&self.own, caller, op)).await
     }
@@ -98,11 +101,13 @@ impl Client {
     ///
     /// # Errors
     /// The NameNode's error, or ETIMEDOUT.
+    #[doc(hidden)]
     pub async fn read(&self, caller: &Caller, op: ReadOp) -> Result<Answer, Error> {
         boomfs_io::boxed(self.router.read(&self.own, caller, op)).await
     }
 
     /// The client's request and byte counters.
+    #[doc(hidden)]
     pub fn traffic(&self) -> Traffic {
         let mut sum = Traffic::default();
         for layers in self.router.all() {

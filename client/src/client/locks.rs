@@ -10,6 +10,7 @@ use std::pin::pin;
 
 impl Client {
     /// Sets the function that detects writable mappings. Other clients see a locked and mapped file as locked in full.
+    #[doc(hidden)]
     pub fn see_mappings(&self, is_mapped: IsMapped) {
         // Only the first call has an effect.
         let _ = self.router.locking.is_mapped.set(is_mapped);
@@ -55,6 +56,7 @@ impl Client {
 
     /// Like [`Client::lock`], on behalf of an open file that the caller identifies by `handle`; see
     /// [`Client::unlock_handle`]. Waits for conflicting locks until `cancel` completes.
+    #[doc(hidden)]
     pub async fn lock_handle(
         &self,
         ino: Ino,
@@ -74,6 +76,7 @@ impl Client {
     }
 
     /// Like [`Client::lock_handle`], but does not wait for conflicting locks.
+    #[doc(hidden)]
     pub async fn try_lock_handle(
         &self,
         ino: Ino,
@@ -102,6 +105,7 @@ impl Client {
     }
 
     /// Releases the locks taken through a handle, except ranges that their owner has since locked through another one.
+    #[doc(hidden)]
     pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
         self.router
             .known(ino)
@@ -112,6 +116,7 @@ impl Client {
     }
 
     /// Whether [`Client::unlock_handle`] has anything to release.
+    #[doc(hidden)]
     pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
         self.router
             .known(ino)

@@ -140,6 +140,7 @@ impl Client {
     }
 
     /// The cookie at which a listing that starts now can stop: entries from there on are created later.
+    #[doc(hidden)]
     pub async fn next_cookie(&self, caller: &Caller, ino: Ino) -> Result<u64, Error> {
         match self.read(caller, ReadOp::NextCookie { ino }).await? {
             Answer::Cookie(cookie) => Ok(cookie),

@@ -8,6 +8,7 @@ use crate::retry::nanos;
 use boomfs_wire::{Caller, ClusterId, Ino, Op, Partition, QueryRequest};
 use std::sync::Arc;
 
+#[doc(hidden)]
 impl Client {
     /// All partitions by number. An unpartitioned cluster has only the root partition.
     pub async fn partitions(&self) -> Result<Vec<Partition>, Error> {

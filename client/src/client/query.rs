@@ -52,7 +52,7 @@ impl Change {
 impl Client {
     /// Starts a query whose result is read page by page. Errors in its text are reported by [`QueryStream::next`].
     ///
-    /// Like [`Client::query`] and [`Client::watch`], it covers one partition; see [`Client::open_union`].
+    /// Like [`Client::query`] and [`Client::watch`], it covers one partition.
     ///
     /// # Errors
     /// ENOTCONN if the client is closed; ETIMEDOUT if too many of its requests stay open.

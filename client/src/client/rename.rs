@@ -34,6 +34,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::rename`]; EINVAL while the cluster is at rule level 0.
+    #[doc(hidden)]
     pub async fn rename_whiteout(
         &self,
         caller: &Caller,

@@ -5,6 +5,7 @@ use crate::error::{Error, expect_attr, expect_done};
 use boomfs_wire::{At, Attr, Caller, Ino, Op, QueryRequest};
 use std::time::Duration;
 
+#[doc(hidden)]
 impl Client {
     /// Sets whether deletions go to the trash, how long they stay, and the percentage of free space below which the
     /// oldest go earlier. Requires an administrator.

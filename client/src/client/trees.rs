@@ -48,6 +48,7 @@ impl Client {
     ///
     /// # Errors
     /// EACCES or EPERM for the first directory that the caller may not empty.
+    #[doc(hidden)]
     pub async fn check_removable(&self, caller: &Caller, dir: Ino) -> Result<(), Error> {
         let has_entries = |attr: &Attr| attr.kind == Kind::Dir && attr.size > 0;
         let mut left = Vec::from_iter((caller.uid != 0).then_some((dir, Vec::new())));
@@ -72,7 +73,7 @@ impl Client {
     /// in the background. Removes nothing unless the caller may remove everything.
     ///
     /// # Errors
-    /// As [`Client::check_removable`]; EPERM with a restricted certificate.
+    /// EACCES or EPERM if the caller may not remove an entry below it; EPERM with a restricted certificate.
     pub async fn remove_tree(&self, caller: &Caller, at: &At) -> Result<(), Error> {
         let attr = self.lookup(caller, at, false).await?;
         if attr.kind == Kind::Dir {

@@ -195,6 +195,7 @@ impl FileWriter {
 
     /// Like [`close`](FileWriter::close), but if only the lease remains to be released, that command joins the next batch
     /// and is not awaited. This saves a log entry for each file.
+    #[doc(hidden)]
     pub fn close_lazily(&self) -> Boxed<'static, Result<(), Error>> {
         if let Some(writer) = self.open.slot.current() {
             writer.releases_lazily.store(true, Ordering::Relaxed);

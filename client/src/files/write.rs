@@ -23,6 +23,7 @@ impl FileWriter {
     }
 
     /// The current lease period, or the last one of this open.
+    #[doc(hidden)]
     pub fn last_turn(&self) -> LeasePeriod {
         let now = self.open.slot.current();
         now.map_or_else(|| self.open.opens.last_turn(), |writer| writer.turn())
@@ -56,6 +57,7 @@ impl FileWriter {
     ///
     /// With `rest`, the lease stays pinned until the next write, sync or close of this open, so no other client can
     /// append between the parts. The function is polled every second; the pin ends when it returns false, or after 5 s.
+    #[doc(hidden)]
     pub async fn append_part(
         &self,
         data: Bytes,
@@ -124,6 +126,7 @@ impl FileWriter {
 
     /// Has the DataNodes copy whole blocks of another file to offset `to`, as far as this file has no blocks there.
     /// Returns the length of the copied prefix; the caller must copy the rest.
+    #[doc(hidden)]
     pub fn copy_blocks(&self, from: CopySource, to: u64) -> Boxed<'static, Result<u64, Error>> {
         self.detach("copy", |this| async move {
             let size = this.acquire().await?.0.block_size;
