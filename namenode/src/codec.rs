@@ -36,11 +36,8 @@ pub struct Inputs {
     pub observes: RelId,
     /// A peer requests a certificate.
     pub hello_newcomer: RelId,
-    /// A command.
     pub request: RelId,
-    /// A read request.
     pub ask: RelId,
-    /// A session renewal.
     pub renew: RelId,
     /// A client is still flushing in response to a recall.
     pub bringing: RelId,
@@ -125,7 +122,6 @@ pub enum Observation {
     Follows,
     /// This NameNode must fetch a checkpoint from a peer.
     Behind,
-    /// The other NameNodes.
     Neighbours,
     /// The local state differs from the leader's.
     Differs,
@@ -163,7 +159,6 @@ impl Observed {
             .map(Observed)
     }
 
-    /// The events.
     pub fn all(&self) -> Vec<RelId> {
         self.0.iter().map(|(rel, _)| *rel).collect()
     }

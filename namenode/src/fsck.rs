@@ -9,7 +9,6 @@ const HEADING: &str = "\n// Check ";
 /// One check.
 #[derive(Clone, Copy, Debug)]
 pub struct Check {
-    /// Its name.
     pub name: &'static str,
     rules: &'static str,
 }

@@ -160,7 +160,6 @@ impl Server {
         &self.addr
     }
 
-    /// Its cluster.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -170,7 +169,6 @@ impl Server {
         self.nonce
     }
 
-    /// Its metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }

@@ -281,7 +281,6 @@ impl DataDir {
 /// A data directory that is open for writing.
 #[derive(Debug)]
 pub struct Store {
-    /// The log.
     pub log: log::Log,
     pub(crate) shared: Arc<SharedDir>,
     /// Slot of the newest checkpoint, 0 if there is none.
@@ -290,7 +289,6 @@ pub struct Store {
 }
 
 impl Store {
-    /// The NameNode's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.shared.metrics
     }

@@ -33,9 +33,7 @@ pub fn kind_name(kind: Kind) -> &'static str {
 pub struct Numbers {
     /// The arrival order among all connections.
     pub arrival: u64,
-    /// The connection.
     pub conn: ConnId,
-    /// The session.
     pub session: u64,
     /// The command's number.
     pub seq: u64,
@@ -137,7 +135,6 @@ pub fn bringing(conn: ConnId, session: u64, inodes: &[Ino]) -> Result<Row, Failu
     bounded(p)
 }
 
-/// The event `closed`.
 pub fn closed(conn: ConnId) -> Row {
     Row::new(&[Value::addr(conn.to_string())])
 }
@@ -209,7 +206,6 @@ pub fn received(
     p.row()
 }
 
-/// The event of a timer.
 pub fn timer(wall_ns: i64) -> Row {
     Row::new(&[Value::Int(wall_ns)])
 }
@@ -270,7 +266,6 @@ pub fn is_in_range(message: &Relation, row: &Row) -> bool {
     })
 }
 
-/// The event `be`.
 pub fn be(nonce: u64, founder: bool) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce)), Value::Bool(founder)])
 }
@@ -282,12 +277,10 @@ pub fn nothing(slot: u64) -> Row {
     Row::new(&[Value::Int(slot), batch])
 }
 
-/// The event `confirm`.
 pub fn confirm(reads: usize) -> Row {
     Row::new(&[Value::Int(i64::try_from(reads).unwrap_or(i64::MAX))])
 }
 
-/// The event `space`.
 pub fn space(full: bool) -> Row {
     Row::new(&[Value::Bool(full)])
 }
@@ -305,7 +298,6 @@ pub fn quits(nonce: u64) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce))])
 }
 
-/// The event `truncate`.
 pub fn truncate(slot: u64) -> Row {
     Row::new(&[Value::Int(i64::try_from(slot).unwrap_or(i64::MAX))])
 }

@@ -119,7 +119,6 @@ fn decode<T: serde::de::DeserializeOwned>(value: &[u8]) -> Result<T, BadRow> {
 /// Values that the server adds to the rules' messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cluster {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The leader's ballot.
     pub ballot: u64,

@@ -125,7 +125,6 @@ impl Packer {
         self.int(-1).close()
     }
 
-    /// The row.
     pub fn row(self) -> Result<Row, Failure> {
         if self.overflow {
             return Err(out_of_range());

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// NameNode settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The data directory.

@@ -38,7 +38,6 @@ pub enum Item {
 }
 
 impl Item {
-    /// A message.
     pub fn message(message: FromNameNode) -> Item {
         Item::Message(Box::new(message))
     }
@@ -91,7 +90,6 @@ pub struct Enrollment {
 /// A connection, shared by its reader, its writer and the outbox.
 #[derive(Debug)]
 pub struct Conn {
-    /// Its ID.
     pub id: ConnId,
     /// Its input queue, shared by all connections of one certificate.
     pub line: u64,

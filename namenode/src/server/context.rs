@@ -42,7 +42,6 @@ pub enum Role {
 /// The input events of the rules.
 #[derive(Debug)]
 pub struct Events {
-    /// The rules' events.
     pub inputs: Inputs,
     /// Messages of other NameNodes.
     pub peers: PeerEvents,
@@ -53,11 +52,8 @@ pub struct Events {
 /// State shared by readers, writers and the engine.
 #[derive(Debug)]
 pub struct Context {
-    /// Clocks, sockets, files.
     pub io: Io,
-    /// Settings.
     pub config: Config,
-    /// Counters.
     pub metrics: Arc<Metrics>,
     /// The input events of the rules.
     pub events: Events,
@@ -69,11 +65,9 @@ pub struct Context {
     pub level: AtomicI64,
     /// Leader or follower.
     pub role: watch::Sender<Role>,
-    /// Outgoing messages.
     pub outbox: Arc<Outbox>,
     /// Incoming Paxos messages.
     pub inbox: Arc<Inbox>,
-    /// The other NameNodes.
     pub peers: Arc<Peers>,
     /// The member addresses, and the connections that watch them.
     pub(super) member_list: Members,
@@ -81,7 +75,6 @@ pub struct Context {
     pub(super) uplink: Uplink,
     /// The data directory, for checkpoint transfers.
     pub data_dir: Arc<store::SharedDir>,
-    /// The engine's input queue.
     pub queue: Queue,
     /// The cluster's CA, or `None` without authentication.
     pub authority: Option<Authority>,

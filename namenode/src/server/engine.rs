@@ -100,7 +100,6 @@ pub enum Exit {
     Reboot,
 }
 
-/// The engine.
 pub struct Engine {
     io: Io,
     pub(super) rules: Rules,

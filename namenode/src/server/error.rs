@@ -31,7 +31,6 @@ pub enum ServerError {
     Apply {
         /// A checkpoint's table, or a slot of the log.
         what: String,
-        /// The cause.
         why: String,
     },
     /// The local state has diverged from the leader's.
@@ -41,7 +40,6 @@ pub enum ServerError {
          (`boomfs namenode replace`); please report this error"
     )]
     Differs {
-        /// The slot.
         slot: u64,
         /// The local digest.
         mine: u64,

@@ -37,7 +37,6 @@ pub fn size(rows: &Rows) -> usize {
 }
 
 impl Inbox {
-    /// An empty one.
     pub fn new() -> Arc<Inbox> {
         Arc::default()
     }

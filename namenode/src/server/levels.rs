@@ -40,7 +40,6 @@ fn check(active: i64) -> Result<i64, ServerError> {
 }
 
 impl Levels {
-    /// Finds the relations.
     pub fn new(program: &Program) -> Levels {
         let find = || {
             Some(Relations {

@@ -57,9 +57,7 @@ impl Limiter {
 
 /// The rules and the node that runs them.
 pub struct Rules {
-    /// The node.
     pub node: Node,
-    /// The program.
     pub program: Arc<Program>,
     /// Events that the server supplies.
     pub inputs: Inputs,
@@ -73,7 +71,6 @@ pub struct Rules {
     pub levels: Levels,
     /// Timers and their periods, ns.
     pub timers: Vec<(RelId, i64)>,
-    /// Counters.
     pub metrics: Arc<Metrics>,
     /// Rate limit for rule errors.
     pub limiter: Limiter,

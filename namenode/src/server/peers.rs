@@ -35,7 +35,6 @@ const MAX_MESSAGE: usize = 4 << 20;
 /// The identity that this NameNode presents to peers.
 #[derive(Clone, Debug)]
 pub struct LocalNode {
-    /// Its cluster.
     pub cluster: ClusterId,
     /// The nonce of its data directory.
     pub nonce: u64,

@@ -32,7 +32,6 @@ pub struct Queued {
     pub conn: ConnId,
     /// The ID of its [`Lane`].
     pub lane: u64,
-    /// The payload.
     pub payload: Payload,
     /// Arrival time on the monotonic clock, in ns.
     pub arrived_ns: i64,
@@ -52,31 +51,24 @@ pub enum Payload {
         is_delegated: bool,
         /// Estimated cost in rule steps.
         steps: usize,
-        /// The row.
         row: Row,
     },
     /// A read request, as a row of `ask`.
     Read {
-        /// Request ID.
         req: i64,
         /// The client accepts stale data.
         stale: bool,
         /// Estimated cost in rule steps.
         steps: usize,
-        /// The row.
         row: Row,
     },
     /// Some other event.
     Event(RelId, Row),
     /// The handshake of a new session or DataNode, which must be committed to the log.
     Register(RelId, Row),
-    /// A query.
     Query {
-        /// Request ID.
         req: u64,
-        /// Its text and options.
         request: Box<QueryRequest>,
-        /// How it is answered.
         protocol: Protocol,
         /// The client accepts stale data.
         stale: bool,
@@ -86,10 +78,7 @@ pub enum Payload {
     /// A session has flushed its delegated work for the queries up to a number.
     Flushed { session: u64, number: u64 },
     /// Ends a query.
-    Cancel {
-        /// Request ID.
-        req: u64,
-    },
+    Cancel { req: u64 },
     /// A request for a snapshot of the replicated tables.
     Backup(super::backup::Request),
     /// The connection is gone.
@@ -138,7 +127,6 @@ pub fn query_size(request: &QueryRequest) -> usize {
 /// so a busy client cannot starve others.
 #[derive(Debug)]
 pub struct Lane {
-    /// Unique ID.
     pub number: u64,
     /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,

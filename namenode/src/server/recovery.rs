@@ -29,7 +29,6 @@ const ROUNDS_PER_SECOND: i64 = 1 << 16;
 pub struct Metadata {
     rules: Rules,
     options: Options,
-    /// The cluster.
     pub cluster: ClusterId,
     /// The last applied slot.
     pub slot: u64,

@@ -27,7 +27,6 @@ const PIECE: usize = 256 << 10;
 /// Starts a backup.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Header {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The last slot whose effects it holds.
     pub slot: u64,
@@ -71,7 +70,6 @@ pub enum BackupError {
         "{file} is not a complete boomfs backup: at byte {offset}: {why}; nothing was changed; use another copy"
     )]
     Invalid {
-        /// The file.
         file: String,
         /// Byte offset of the record.
         offset: u64,

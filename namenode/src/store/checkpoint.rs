@@ -304,7 +304,6 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The header.
     pub fn header(&self) -> &Checkpoint {
         &self.header
     }

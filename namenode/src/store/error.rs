@@ -12,17 +12,13 @@ pub enum StoreError {
     #[error(
         "data directory {folder} is in use by another NameNode; stop that NameNode or use another directory"
     )]
-    InUse {
-        /// The directory.
-        folder: String,
-    },
+    InUse { folder: String },
     /// Written by a newer release.
     #[error(
         "{file} has format {got}, but this release supports only formats up to {max}; use the release that wrote \
          it, or a newer one"
     )]
     NewerFormat {
-        /// The file.
         file: String,
         /// Its format.
         got: u16,
@@ -35,7 +31,6 @@ pub enum StoreError {
         got.0, want.0
     )]
     OtherCluster {
-        /// The file.
         file: String,
         /// The cluster recorded in the file.
         got: ClusterId,
@@ -47,7 +42,6 @@ pub enum StoreError {
         "{folder} is not a NameNode data directory: {why}; use an empty directory or one that a NameNode created"
     )]
     Foreign {
-        /// The directory.
         folder: String,
         /// The unexpected contents.
         why: String,
@@ -58,7 +52,6 @@ pub enum StoreError {
          cluster, run `boomfs namenode format --data {folder}`; to join an existing cluster, pass --join ADDR"
     )]
     Unmade {
-        /// The directory.
         folder: String,
         /// "is empty" or "does not exist".
         why: &'static str,
@@ -69,7 +62,6 @@ pub enum StoreError {
          --data {folder}`, or use another directory for a new cluster", cluster.0
     )]
     Made {
-        /// The directory.
         folder: String,
         /// The cluster it belongs to.
         cluster: ClusterId,
@@ -77,13 +69,11 @@ pub enum StoreError {
     /// A record is corrupt.
     #[error("{file} is corrupt at byte {offset}: {why}; nothing was changed; {hint}")]
     Corrupt {
-        /// The file.
         file: String,
         /// Byte offset of the record.
         offset: u64,
         /// The failed check.
         why: String,
-        /// The remedy.
         hint: &'static str,
     },
     /// The rows of a new checkpoint do not match the engine's digest.
@@ -93,7 +83,6 @@ pub enum StoreError {
          and report this error"
     )]
     Differs {
-        /// The slot.
         slot: u64,
         /// Row count of the checkpoint.
         rows: u64,
@@ -110,7 +99,6 @@ pub enum StoreError {
          this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
     )]
     Missing {
-        /// The directory.
         folder: String,
         /// The missing entries.
         why: String,
@@ -118,11 +106,8 @@ pub enum StoreError {
     /// A system call failed.
     #[error("cannot {what} {file}: {source}")]
     Io {
-        /// The operation.
         what: &'static str,
-        /// The file.
         file: String,
-        /// The cause.
         source: io::Error,
     },
     /// A sync failed, so the disk's contents are unknown until they are read again.
@@ -130,20 +115,10 @@ pub enum StoreError {
         "cannot sync {file}: {source}; the NameNode is stopping because writes may have been lost; \
          check the disk, then restart"
     )]
-    Sync {
-        /// The file.
-        file: String,
-        /// The cause.
-        source: io::Error,
-    },
+    Sync { file: String, source: io::Error },
     /// A value is too large for a record.
     #[error("cannot encode a record of {file}: {why}")]
-    Encode {
-        /// The file.
-        file: String,
-        /// The cause.
-        why: String,
-    },
+    Encode { file: String, why: String },
 }
 
 impl StoreError {

@@ -13,7 +13,6 @@ use std::sync::Arc;
 /// The file that says where the root partition is.
 pub const PARTITION: &str = "partition";
 
-/// Store settings.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Size of a log segment, bytes.

@@ -56,7 +56,6 @@ pub const PARTITION: u16 = 0x0218;
 /// Identifies a NameNode's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
     /// Creation time, in ns since the epoch.
     pub created_ns: i64,
@@ -96,7 +95,6 @@ struct Identity2 {
 /// Starts a log segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
-    /// The cluster.
     pub cluster: ClusterId,
     /// Number of its first entry.
     pub first: u64,
@@ -125,7 +123,6 @@ pub struct Group {
     pub first: u64,
     /// Slots up to this one are known to be committed, and their values are in this log or in a checkpoint.
     pub applied: u64,
-    /// The entries.
     pub entries: Vec<Entry>,
 }
 
@@ -143,7 +140,6 @@ pub struct Mark {
 /// Starts a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The last slot whose effects it holds; for local tables, the last log entry.
     pub slot: u64,
@@ -160,7 +156,6 @@ pub struct Rows {
     pub table: u32,
     /// Row count.
     pub count: u64,
-    /// The rows.
     pub rows: Blob,
 }
 
