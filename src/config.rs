@@ -8,8 +8,9 @@
 mod file;
 mod setting;
 
-use crate::failure::usage;
-use crate::{cluster, mountpoint};
+use crate::discovery::CLUSTER_FILE;
+use crate::errors::usage;
+use crate::host::mountpoint;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use setting::Setting;
@@ -147,7 +148,7 @@ impl<'a> Target<'a> {
 
     /// Whether the default data directory belongs to a `boomfs up`.
     fn has_local_cluster(&self) -> bool {
-        is_client(self.command) && self.data_contains(cluster::FILE)
+        is_client(self.command) && self.data_contains(CLUSTER_FILE)
     }
 
     fn data_contains(&self, name: &str) -> bool {
@@ -161,7 +162,7 @@ fn accepts(command: &Command, id: &str) -> bool {
     command.get_arguments().any(|arg| arg.get_id() == id)
 }
 
-/// Whether the command has the options of [`crate::cli::Find`].
+/// Whether the command has the options of [`crate::options::ClusterOptions`].
 fn is_client(command: &Command) -> bool {
     accepts(command, "namenodes") && accepts(command, "timeout")
 }

@@ -2,7 +2,8 @@
 
 pub mod metrics;
 
-use crate::{cli, cluster, failure};
+use crate::options::parse;
+use crate::{errors, host};
 use boomfs_console::metrics::Source;
 use boomfs_console::{Certificate, Cluster, Config, Server};
 use boomfs_io::address;
@@ -42,7 +43,7 @@ pub struct Console {
     #[arg(long, value_name = "DIR", requires = "http", help_heading = HEADING)]
     metrics_queries: Option<PathBuf>,
     /// Pause between evaluations of those queries
-    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = cli::seconds, requires = "metrics_queries", help_heading = HEADING)]
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = parse::seconds, requires = "metrics_queries", help_heading = HEADING)]
     metrics_interval: Duration,
 }
 
@@ -61,7 +62,7 @@ impl Endpoint {
 
     fn config(&self, listen: &str, data: &Path, sources: Vec<Source>) -> Config {
         let mut config = Config::new(listen.to_owned(), data.join("http"));
-        config.host_name = cluster::host_name();
+        config.host_name = host::name();
         config.certificate = self.http_cert.clone().map(|chain| Certificate {
             key: self.http_key.clone().unwrap_or_else(|| chain.clone()),
             chain,
@@ -122,7 +123,7 @@ impl Console {
             .zip(Some(self.metrics_interval));
         match Server::start(config).await {
             Err(error) if asked.is_none() => {
-                failure::warn(&anyhow::Error::new(error).context("the web console is off"));
+                errors::warn(&anyhow::Error::new(error).context("the web console is off"));
                 Ok(None)
             }
             started => Ok(Some(started?)),

@@ -1,58 +1,30 @@
 //! The `boomfs` command.
 //!
-//! Each subcommand has a module that parses its arguments, calls the libraries and prints. They share [`cluster`]
-//! (connecting), [`failure`] (errors) and [`output`] (formatting).
+//! [`cli`] parses the command line, and [`commands`] has one module per subcommand. All other modules support the
+//! commands and never import them.
 //!
 //! **Invariant:** this crate contains no filesystem logic.
 #![allow(clippy::disallowed_methods)] // This crate never runs in the simulator.
 #![deny(clippy::print_stderr, clippy::print_stdout)] // They panic when the write fails: use `log` and `output`.
 
-mod account;
-mod backup;
-mod bench;
-mod check;
+mod admin;
 mod cli;
-mod cluster;
+mod commands;
 mod config;
-mod datanode;
-mod drill;
-mod failure;
-mod fs;
-mod fsck;
-mod gateway;
-mod hdfs;
-mod help;
-mod helper;
+mod connection;
+mod credentials;
+mod data_dir;
+mod discovery;
+mod errors;
+mod host;
 mod http;
-mod keys;
 mod log;
-mod lost;
-mod members;
-mod mount;
-mod mountpoint;
-mod namenode;
-mod olg;
+mod options;
 mod output;
-mod owner;
-mod partition;
-mod query;
-mod query_options;
-mod quota;
-mod replication;
-mod restore;
-mod signals;
-mod stats;
-mod status;
-mod status_query;
-mod token;
-mod trash;
-mod umount;
-mod up;
-mod upgrade;
-mod users;
+mod recovery;
 
 use clap::FromArgMatches;
-use cli::{Cli, Command};
+use cli::{Cli, Command, help, mount_helper};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::process::ExitCode;
 
@@ -64,21 +36,21 @@ fn main() -> ExitCode {
     let cli = match parse() {
         Ok(Some(cli)) => cli,
         Ok(None) => return ExitCode::SUCCESS,
-        Err(error) => return failure::report(&error),
+        Err(error) => return errors::report(&error),
     };
     log::start(cli.verbose);
-    failure::report_panics();
+    errors::report_panics();
     let result = run(cli.command, cli.verbose);
     log::flush();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failure::report(&error),
+        Err(error) => errors::report(&error),
     }
 }
 
 /// Parses the command line and the configuration. `None` if a mount helper has nothing to do.
 fn parse() -> anyhow::Result<Option<Cli>> {
-    let Some(args) = helper::arguments(std::env::args_os().collect())? else {
+    let Some(args) = mount_helper::arguments(std::env::args_os().collect())? else {
         return Ok(None);
     };
     let command = help::command();
@@ -89,13 +61,17 @@ fn parse() -> anyhow::Result<Option<Cli>> {
 
 fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
     match command {
-        Command::Check(args) => return check::run(&args),
-        Command::Olg(args) => return olg::run(&args),
-        Command::Completions { shell } => return help::completions(shell),
-        Command::Manpages { dir } => return help::manpages(&dir),
-        Command::Umount(args) => return umount::run(&args),
-        Command::Mount(args) if args.is_remount() => return mount::remount(&args),
-        Command::Mount(args) if args.background => return mount::background(&args, verbose),
+        Command::Check(args) => return commands::check::run(&args),
+        Command::Olg(args) => return commands::olg::run(&args),
+        Command::Completions { shell } => {
+            return commands::completions::run(help::command(), shell);
+        }
+        Command::Manpages { dir } => return commands::manpages::run(help::command(), &dir),
+        Command::Umount(args) => return commands::umount::run(&args),
+        Command::Mount(args) if args.is_remount() => return commands::mount::remount(&args),
+        Command::Mount(args) if args.background => {
+            return commands::mount::background(&args, verbose);
+        }
         _ => {}
     }
     if matches!(
@@ -115,32 +91,32 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
         .map_err(|why| anyhow::anyhow!("cannot start threads: {why}"))?;
     let result = runtime.block_on(async {
         match command {
-            Command::Up(args) => up::run(args).await,
-            Command::Namenode(args) => namenode::run(args).await,
-            Command::Datanode(args) => datanode::run(args).await,
-            Command::Partition(args) => partition::run(args).await,
-            Command::Gateway(args) => gateway::run(args).await,
-            Command::Hdfs(args) => hdfs::run(args).await,
-            Command::Account(args) => account::run(args).await,
-            Command::Bench(args) => bench::run(args).await,
+            Command::Up(args) => commands::up::run(args).await,
+            Command::Namenode(args) => commands::namenode::run(args).await,
+            Command::Datanode(args) => commands::datanode::run(args).await,
+            Command::Partition(args) => commands::partition::run(args).await,
+            Command::Gateway(args) => commands::gateway::run(args).await,
+            Command::Hdfs(args) => commands::hdfs::run(args).await,
+            Command::Account(args) => commands::account::run(args).await,
+            Command::Bench(args) => commands::bench::run(args).await,
             Command::Mount(args) if args.asks_for_stats() => args.show_stats().await,
-            Command::Mount(args) => mount::run(args).await,
-            Command::Fs(args) => fs::run(args).await,
-            Command::Query(args) => query::run(args).await,
-            Command::Status(args) => status::run(args).await,
-            Command::Token(args) => token::run(args).await,
-            Command::Revoke(args) => token::revoke(args).await,
-            Command::Quota(args) => quota::run(args).await,
-            Command::Trash(args) => trash::run(args).await,
-            Command::Balance(args) => replication::balance::run(args).await,
-            Command::Policy(args) => replication::policy::run(args).await,
-            Command::Lost(args) => lost::run(args).await,
-            Command::Fsck(args) => fsck::run(args).await,
-            Command::Backup(args) => backup::run(args).await,
-            Command::Restore(args) => restore::run(args).await,
-            Command::Recover(args) => restore::recover(args).await,
-            Command::Upgrade(args) => upgrade::run(args).await,
-            Command::Drill(args) => drill::run(args).await,
+            Command::Mount(args) => commands::mount::run(args).await,
+            Command::Fs(args) => commands::fs::run(args).await,
+            Command::Query(args) => commands::query::run(args).await,
+            Command::Status(args) => commands::status::run(args).await,
+            Command::Token(args) => commands::token::run(args).await,
+            Command::Revoke(args) => commands::revoke::run(args).await,
+            Command::Quota(args) => commands::quota::run(args).await,
+            Command::Trash(args) => commands::trash::run(args).await,
+            Command::Balance(args) => commands::balance::run(args).await,
+            Command::Policy(args) => commands::policy::run(args).await,
+            Command::Lost(args) => commands::lost::run(args).await,
+            Command::Fsck(args) => commands::fsck::run(args).await,
+            Command::Backup(args) => commands::backup::run(args).await,
+            Command::Restore(args) => commands::restore::run(args).await,
+            Command::Recover(args) => commands::recover::run(args).await,
+            Command::Upgrade(args) => commands::upgrade::run(args).await,
+            Command::Drill(args) => commands::drill::run(args).await,
             Command::Check(_)
             | Command::Olg(_)
             | Command::Umount(_)

@@ -1,6 +1,6 @@
 //! Writing to stdout, and formatting of tables, sizes and times.
 
-use crate::log::note;
+use crate::log::{self, note};
 use anyhow::Context;
 use comfy_table::{Table, presets};
 use jiff::Timestamp;
@@ -15,7 +15,7 @@ pub fn line(text: &str) -> anyhow::Result<()> {
 
 /// Prints the `ready` line of a server and notifies systemd. The server keeps running if either fails.
 pub fn ready(text: &str) {
-    crate::log::flush();
+    log::flush();
     if let Err(why) = line(text) {
         note!("boomfs: {why:#}; {text}");
     }

@@ -1,7 +1,7 @@
 //! Finds and reads the TOML configuration file.
 
 use super::setting::Setting;
-use crate::failure::usage;
+use crate::errors::usage;
 use boomfs_io::keyring;
 use clap::Command;
 use std::path::{Path, PathBuf};

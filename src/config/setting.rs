@@ -1,6 +1,6 @@
 //! One configured option, validated by the parser of its flag.
 
-use crate::cli::Find;
+use crate::options::ClusterOptions;
 use clap::builder::BoolishValueParser;
 use clap::{Arg, Args, Command};
 use std::error::Error;
@@ -37,7 +37,7 @@ impl Setting {
         values: &[String],
         base: &Path,
     ) -> Result<Setting, String> {
-        let connection = Find::augment_args(Command::new("connection"));
+        let connection = ClusterOptions::augment_args(Command::new("connection"));
         let arg = lookup(section.unwrap_or(&connection), key)?.clone();
         let value = join(&arg, values, base).map_err(|why| format!("{key} {why}"))?;
         let enabled = validate(&arg, &value)

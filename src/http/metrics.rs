@@ -9,7 +9,8 @@ use boomfs_io::Io;
 use boomfs_namenode::Server;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Finite latency buckets: 2 us, 8 us and so on up to 34 s.
 const BUCKETS: usize = 13;

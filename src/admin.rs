@@ -1,0 +1,56 @@
+//! Operations on a connected cluster that several commands share.
+
+pub mod attach;
+pub mod detached;
+pub mod jobs;
+pub mod members;
+pub mod partitions;
+pub mod progress;
+pub mod queries;
+pub mod state;
+pub mod trash_hints;
+
+use crate::host::users;
+use boomfs_client::{Account, Answer, Caller, Client, Op, ReadOp};
+use boomfs_wire::NameOrId;
+
+/// The identity for setting up the cluster and its accounts. What counts is the admin certificate, not the local UID.
+pub const ADMIN: Caller = Caller {
+    uid: 0,
+    gid: 0,
+    groups: Vec::new(),
+};
+
+/// Adds a user of this machine, and the names of its groups unless the cluster has them already.
+pub async fn import_account(
+    client: &Client,
+    Account { name, identity }: Account,
+) -> anyhow::Result<()> {
+    let gids = [&[identity.gid], identity.groups.as_slice()].concat();
+    client
+        .command(
+            &ADMIN,
+            Op::SetAccount {
+                name,
+                identity: Some(identity),
+            },
+        )
+        .await?;
+    for gid in gids {
+        if let Some((name, _)) = users::group(&NameOrId::Id(gid))? {
+            let by = NameOrId::Name(name.clone());
+            if client.read(&ADMIN, ReadOp::FindGroup { by }).await? == Answer::Group(None) {
+                client
+                    .command(
+                        &ADMIN,
+                        Op::SetGroup {
+                            name,
+                            gid: Some(gid),
+                        },
+                    )
+                    .await?;
+            }
+        }
+    }
+    Ok(())
+}

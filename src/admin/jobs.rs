@@ -1,0 +1,253 @@
+//! The state of drains, the balancer and replication policies.
+
+use super::queries::{errno_of, status_rows};
+use super::trash_hints;
+use crate::output;
+use anyhow::Context;
+use boomfs_client::{Client, errno};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::fmt;
+
+/// Drains, the balancer and policies, as `boomfs status` shows them.
+#[derive(Default)]
+pub struct Jobs {
+    drains: Vec<Drain>,
+    /// What the trash has to do with blocked drains.
+    hints: Vec<String>,
+    balancer: Option<Balancer>,
+    policies: Vec<PolicyStatus>,
+}
+
+impl Jobs {
+    /// Empty if the certificate allows no queries, or if the NameNode is of a release without these jobs. The drains
+    /// cover all of `partitions`, the balancer is one that runs, and the policies are those of the first.
+    pub async fn read(partitions: &[&Client]) -> anyhow::Result<Jobs> {
+        let read = async {
+            let client = partitions.first().context("no partition is available")?;
+            let mut balancer = None;
+            for partition in partitions {
+                balancer = self::balancer(partition)
+                    .await?
+                    .filter(Balancer::is_running)
+                    .or(balancer);
+            }
+            let drains = drains(partitions).await?;
+            let mut hints = Vec::new();
+            for drain in &drains {
+                hints.extend(drain.trash_cause(partitions).await);
+            }
+            anyhow::Ok(Jobs {
+                drains,
+                hints,
+                balancer: match balancer {
+                    None => self::balancer(client).await?,
+                    running => running,
+                },
+                policies: policies(client).await?,
+            })
+        };
+        match read.await {
+            Err(error) if matches!(errno_of(&error), Some(errno::EPERM | errno::EINVAL)) => {
+                Ok(Jobs::default())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// One line per job.
+    pub fn lines(&self) -> Vec<String> {
+        let drains = self.drains.iter().map(ToString::to_string);
+        let balancer = self.balancer.iter().map(ToString::to_string);
+        let policies = self.policies.iter().map(ToString::to_string);
+        let hints = self.hints.iter().map(|hint| format!("hint: {hint}"));
+        drains
+            .chain(hints)
+            .chain(balancer)
+            .chain(policies)
+            .collect()
+    }
+
+    /// Adds the jobs to the JSON object of `boomfs status`.
+    pub fn add_to(&self, status: &mut Map<String, Value>) -> serde_json::Result<()> {
+        status.insert(
+            "out_of_service".to_owned(),
+            serde_json::to_value(&self.drains)?,
+        );
+        status.insert("balancer".to_owned(), serde_json::to_value(&self.balancer)?);
+        status.insert("policies".to_owned(), serde_json::to_value(&self.policies)?);
+        Ok(())
+    }
+}
+
+/// The row of `balancer_status`.
+#[derive(Debug, PartialEq, Deserialize, Serialize)]
+pub struct Balancer {
+    pub state: String,
+    bandwidth: u64,
+    threshold_percent: u32,
+    moved_replicas: u64,
+    moved_bytes: u64,
+    excess_bytes: u64,
+    lowest_percent: f64,
+    highest_percent: f64,
+}
+
+impl Balancer {
+    pub fn is_running(&self) -> bool {
+        self.state == "running"
+    }
+}
+
+impl fmt::Display for Balancer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (moved, replicas) = (output::size(self.moved_bytes), self.moved_replicas);
+        write!(
+            f,
+            "balancer: {}; moved {moved} in {replicas} replica(s)",
+            self.state
+        )?;
+        if self.state == "running" {
+            let (left, rate) = (
+                output::size(self.excess_bytes),
+                output::size(self.bandwidth),
+            );
+            write!(f, ", up to {left} left at {rate}/s")?;
+        }
+        // A nearly empty cluster needs more digits to show the difference.
+        let digits = if self.highest_percent < 1.0 { 4 } else { 2 };
+        write!(
+            f,
+            "; DataNodes are {:.digits$}% to {:.digits$}% full",
+            self.lowest_percent, self.highest_percent
+        )
+    }
+}
+
+/// The current or latest job.
+pub async fn balancer(client: &Client) -> anyhow::Result<Option<Balancer>> {
+    Ok(status_rows(client, "? balancer_status(State);")
+        .await?
+        .pop())
+}
+
+/// A row of `drain_status`.
+#[derive(Debug, PartialEq, Deserialize, Serialize)]
+pub struct Drain {
+    pub node: u64,
+    pub mode: String,
+    pub state: String,
+    left: u64,
+    pub stuck: u64,
+    open: u64,
+    until_ns: i64,
+}
+
+impl fmt::Display for Drain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DataNode {}: ", self.node)?;
+        match (self.mode.as_str(), self.state.as_str()) {
+            ("drain", "ready") => write!(f, "drained")?,
+            ("drain", _) => write!(f, "draining")?,
+            _ => write!(
+                f,
+                "in maintenance until {} UTC",
+                output::time(self.until_ns)
+            )?,
+        }
+        match self.state.as_str() {
+            "ready" => return write!(f, "; it can be stopped"),
+            "down" => return write!(f, "; it is down"),
+            _ => write!(f, "; {} replica(s) left", self.left)?,
+        }
+        if self.stuck > 0 {
+            write!(f, ", {} with nowhere to go", self.stuck)?;
+        }
+        if self.open > 0 {
+            write!(f, ", {} of open files", self.open)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drain {
+    /// The part of the trash, if replicas have nowhere to go.
+    pub async fn trash_cause(&self, partitions: &[&Client]) -> Option<String> {
+        match self.stuck {
+            0 => None,
+            _ => trash_hints::of_drain(partitions, self.node).await,
+        }
+    }
+
+    /// Adds the progress of another partition. The state is that of the partition that is furthest from ready.
+    fn add(&mut self, other: Drain) {
+        let rank = |state: &str| {
+            ["ready", "down", "blocked"]
+                .iter()
+                .position(|known| *known == state)
+                .unwrap_or(3)
+        };
+        (self.left, self.stuck, self.open) = (
+            self.left + other.left,
+            self.stuck + other.stuck,
+            self.open + other.open,
+        );
+        if rank(&other.state) > rank(&self.state) {
+            self.state = other.state;
+        }
+    }
+}
+
+/// The DataNodes that are out of service, with the progress of all these partitions.
+pub async fn drains(partitions: &[&Client]) -> anyhow::Result<Vec<Drain>> {
+    let mut all: Vec<Drain> = Vec::new();
+    for client in partitions {
+        for row in status_rows::<Drain>(client, "? drain_status(Node);").await? {
+            match all.iter_mut().find(|known| known.node == row.node) {
+                Some(known) => known.add(row),
+                None => all.push(row),
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// A row of `policy_status`.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct PolicyStatus {
+    name: String,
+    state: String,
+    min_replication: u32,
+    files: u64,
+    evaluated_ns: i64,
+    steps: u64,
+    error: String,
+}
+
+impl fmt::Display for PolicyStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, state) = (output::plain(&self.name), &self.state);
+        write!(
+            f,
+            "policy {name}: {state}; sets {} file(s), to at least {} replica(s)",
+            self.files, self.min_replication
+        )?;
+        if self.evaluated_ns > 0 {
+            write!(
+                f,
+                "; evaluated {} UTC in {} steps",
+                output::time(self.evaluated_ns),
+                self.steps
+            )?;
+        }
+        match self.error.lines().next() {
+            Some(error) => write!(f, ": {}", output::plain(error)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The installed policies.
+pub async fn policies(client: &Client) -> anyhow::Result<Vec<PolicyStatus>> {
+    status_rows(client, "? policy_status(Name);").await
+}

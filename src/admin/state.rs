@@ -1,0 +1,46 @@
+//! Safe mode and open restores.
+
+use super::queries;
+use crate::log::note;
+use anyhow::Context;
+use boomfs_client::{Client, errno};
+use boomfs_io::Io;
+use std::time::Duration;
+
+/// Polling interval during safe mode.
+const POLL: Duration = Duration::from_millis(200);
+/// Safe mode lasts at most 30 s under one leader.
+const SAFE_MODE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Waits for safe mode to end. Before that, replicas that have not been reported would count as missing.
+pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
+    let io = Io::real();
+    let settled = async {
+        if client.status().await?.starting {
+            note!("boomfs: waiting up to 30 s for the DataNodes to report their blocks");
+        }
+        while client.status().await?.starting {
+            io.sleep(POLL).await;
+        }
+        Ok(())
+    };
+    let settled = io.timeout(SAFE_MODE_TIMEOUT, settled).await;
+    settled.context("the NameNode stays in safe mode; see `boomfs status`")?
+}
+
+/// The time of the restored state, if a partition has an open restore.
+pub async fn open_restore(client: &Client) -> anyhow::Result<Option<i64>> {
+    let rows: Vec<(i64,)> =
+        queries::status_rows(client, "? r(Since) :- restoring(Since, _);").await?;
+    Ok(rows.first().map(|(since,)| *since))
+}
+
+/// The same for `boomfs status`, which also works without the right to query and with a release without restores.
+pub async fn open_restore_if_readable(client: &Client) -> anyhow::Result<Option<i64>> {
+    match open_restore(client).await {
+        Err(why) if matches!(queries::errno_of(&why), Some(errno::EPERM | errno::EINVAL)) => {
+            Ok(None)
+        }
+        outcome => outcome,
+    }
+}

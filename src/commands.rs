@@ -1,0 +1,32 @@
+//! One module per subcommand. Each declares its arguments, calls the libraries and prints.
+
+pub mod account;
+pub mod backup;
+pub mod balance;
+pub mod bench;
+pub mod check;
+pub mod completions;
+pub mod datanode;
+pub mod drill;
+pub mod fs;
+pub mod fsck;
+pub mod gateway;
+pub mod hdfs;
+pub mod lost;
+pub mod manpages;
+pub mod mount;
+pub mod namenode;
+pub mod olg;
+pub mod partition;
+pub mod policy;
+pub mod query;
+pub mod quota;
+pub mod recover;
+pub mod restore;
+pub mod revoke;
+pub mod status;
+pub mod token;
+pub mod trash;
+pub mod umount;
+pub mod up;
+pub mod upgrade;

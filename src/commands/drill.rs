@@ -1,0 +1,299 @@
+//! `boomfs drill`: injects faults into a cluster under load and checks for data loss.
+
+use crate::errors::usage;
+use crate::host::Signals;
+use crate::log::note;
+use crate::options::{Reads, parse};
+use crate::output;
+use anyhow::{Context, bail};
+use boomfs_drill::cluster::Plan;
+use boomfs_drill::drill::{
+    self, ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, Settings,
+    UPGRADE, Upgrade,
+};
+use boomfs_drill::everything::{self, Length};
+use boomfs_drill::given::Given;
+use boomfs_drill::scenario::Scenario;
+use boomfs_drill::schedule::Course;
+use boomfs_io::{Io, keyring};
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Arguments of `boomfs drill`.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// Fault to inject; see --list
+    #[arg(value_name = "SCENARIO", default_value = "kill-leader", value_parser = scenario)]
+    scenario: Choice,
+    /// List the scenarios
+    #[arg(long)]
+    list: bool,
+    /// Number of times to inject the fault
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    rounds: u32,
+    /// For the `everything` scenario: start no further round after this time, such as 15m
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration, conflicts_with_all = ["rounds", "schedule"])]
+    duration: Option<Duration>,
+    /// For the `everything` scenario: inject only these comma-separated faults
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(everything::fault_names()), conflicts_with = "schedule")]
+    faults: Vec<String>,
+    /// Inject faults at fixed times, without waiting for recovery. Each line of FILE has a time in seconds and a
+    /// scenario
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["scenario", "rounds", "interval"])]
+    schedule: Option<PathBuf>,
+    /// Inject faults into an existing cluster. FILE lists its NameNodes and the commands that kill, start and partition
+    /// them (see docs/DRILLS.md)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["namenodes", "datanodes", "namespaces", "disks"])]
+    cluster: Option<PathBuf>,
+    /// For the `upgrade` scenario: the boomfs binary to upgrade to
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// For the `upgrade` scenario: a shell command whose output must change when the upgrade is finished, and not
+    /// before. It can run "$BOOMFS" on the test cluster
+    #[arg(long, value_name = "COMMAND", requires = "to")]
+    probe: Option<String>,
+    /// Number of NameNodes
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    namenodes: u16,
+    /// Number of DataNodes; with 0, clients perform only metadata operations
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(0..=16))]
+    datanodes: u16,
+    /// Run each NameNode in its own network namespace, so that the `random` scenario includes partitions (requires
+    /// root)
+    #[arg(long)]
+    namespaces: bool,
+    /// Give each NameNode a small tmpfs, so that the `random` scenario includes full disks (requires root)
+    #[arg(long)]
+    disks: bool,
+    /// How the leader verifies its leadership before serving a read
+    #[arg(long, value_enum, default_value_t = Reads::Lease, conflicts_with = "cluster")]
+    reads: Reads,
+    /// Number of concurrent clients, in addition to one read-only client
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=256))]
+    clients: u64,
+    /// Add a client that uses a FUSE mount
+    #[arg(long)]
+    mount: bool,
+    /// Number of empty files to create before the first fault and verify after the last
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    files: u64,
+    /// Pause between two operations of a client
+    #[arg(long, value_name = "SECONDS", default_value = "0.005", value_parser = parse::seconds)]
+    pause: Duration,
+    /// Maximum time between two faults
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = parse::seconds)]
+    interval: Duration,
+    /// Empty or new directory for the test cluster's data [default: a temporary directory, removed on success]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Write the report as a web page
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Write the report as JSON; `-` prints it instead of the text
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+}
+
+/// A fixed fault, faults that follow from the lineage of a write, the restarts of an upgrade, outages of a partition,
+/// or a mix of all features and faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Choice {
+    Fixed(Scenario),
+    Lineage,
+    Upgrade,
+    KillPartition,
+    Everything,
+}
+
+fn scenario(name: &str) -> Result<Choice, String> {
+    match Scenario::of(name) {
+        Some(scenario) => Ok(Choice::Fixed(scenario)),
+        None if name == LINEAGE => Ok(Choice::Lineage),
+        None if name == UPGRADE => Ok(Choice::Upgrade),
+        None if name == KILL_PARTITION => Ok(Choice::KillPartition),
+        None if name == everything::NAME => Ok(Choice::Everything),
+        None => Err(format!(
+            "{}, {KILL_PARTITION}, {LINEAGE}, {UPGRADE}, {}",
+            Scenario::names(),
+            everything::NAME
+        )),
+    }
+}
+
+/// Runs the drill. Fails if the cluster does not recover or a check finds a violation.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    if args.list {
+        let widest = Scenario::ALL.iter().map(|s| s.name().len()).max();
+        let widest = widest.unwrap_or(0);
+        let all = Scenario::ALL.iter().map(|s| (s.name(), s.about()));
+        return all
+            .chain([
+                (KILL_PARTITION, ABOUT_KILL_PARTITION),
+                (LINEAGE, ABOUT_LINEAGE),
+                (UPGRADE, ABOUT_UPGRADE),
+                (everything::NAME, everything::ABOUT),
+            ])
+            .try_for_each(|(name, about)| output::line(&format!("{name:widest$}  {about}")));
+    }
+    if (args.scenario == Choice::Upgrade) != args.to.is_some() {
+        return Err(usage(
+            "the upgrade scenario and --to FILE must be given together",
+        ));
+    }
+    check_everything(&args)?;
+    let course = match &args.schedule {
+        Some(path) => Course::read(path)?,
+        None => Course::Rounds {
+            scenario: match args.scenario {
+                Choice::Fixed(scenario) => scenario,
+                Choice::Lineage | Choice::Upgrade | Choice::KillPartition | Choice::Everything => {
+                    Scenario::Calm
+                }
+            },
+            rounds: args.rounds,
+            interval: args.interval,
+        },
+    };
+    let (folder, temporary) = match &args.data {
+        Some(folder) => (folder.clone(), false),
+        None => {
+            let name = format!("boomfs-drill-{}", std::process::id());
+            (std::env::temp_dir().join(name), true)
+        }
+    };
+    std::fs::create_dir_all(&folder)
+        .with_context(|| format!("cannot create directory {}", folder.display()))?;
+    let mut there =
+        std::fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
+    if there.next().is_some() {
+        bail!(
+            "{} is not empty; a drill creates its own cluster, so --data must be an empty or new directory",
+            folder.display()
+        );
+    }
+    let mut signals = Signals::install()?;
+    let stopped = Cell::new(false);
+    let stop = async {
+        let signal = signals.next().await;
+        stopped.set(true);
+        signal
+    };
+    let outcome = drill(&args, folder.clone(), course, stop).await;
+    // The data of a failed drill is kept for diagnosis.
+    if temporary && (outcome.is_ok() || stopped.get()) {
+        std::fs::remove_dir_all(&folder)
+            .with_context(|| format!("cannot remove {}", folder.display()))?;
+    } else if std::fs::remove_dir(&folder).is_err() {
+        // The directory is empty after a drill with --cluster, and has just been removed in that case.
+        note!(
+            "boomfs: the drill's data directories were kept in {}",
+            folder.display()
+        );
+    }
+    outcome
+}
+
+async fn drill(
+    args: &Args,
+    folder: PathBuf,
+    course: Course,
+    stop: impl Future<Output = &'static str>,
+) -> anyhow::Result<()> {
+    let scenarios = course.scenarios();
+    let settings = Settings {
+        plan: Plan {
+            binary: std::env::current_exe().context("cannot locate the boomfs executable")?,
+            // An existing cluster is accessed with the user's own certificates.
+            config: match &args.cluster {
+                Some(_) => keyring::folder().parent().unwrap_or(&folder).to_owned(),
+                None => folder.join("config"),
+            },
+            folder,
+            namenodes: usize::from(args.namenodes),
+            datanodes: usize::from(args.datanodes),
+            namespaces: args.namespaces || scenarios.iter().any(|s| s.needs_namespaces()),
+            reads: args.reads.name(),
+            disks: (args.disks || scenarios.iter().any(|s| s.needs_disks())).then_some(args.files),
+        },
+        given: args.cluster.as_deref().map(Given::read).transpose()?,
+        course,
+        clients: args.clients,
+        pause: args.pause,
+        mount: args.mount,
+        files: args.files,
+    };
+    if args.scenario == Choice::Everything {
+        return drill_everything(args, &settings.plan, stop).await;
+    }
+    let tell = |line: &str| note!("{line}");
+    let report = match (args.scenario, args.to.clone()) {
+        (Choice::Lineage, _) => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
+        (Choice::KillPartition, _) => {
+            drill::run_kill_partition(&settings, args.rounds, tell, stop).await?
+        }
+        (_, Some(binary)) => {
+            let probe = args.probe.clone();
+            drill::run_upgrade(&settings, &Upgrade { binary, probe }, tell, stop).await?
+        }
+        (_, None) => drill::run(&settings, tell, stop).await?,
+    };
+    if let Some(path) = &args.html {
+        std::fs::write(path, report.html())
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    print(args, serde_json::to_string_pretty(&report)?, &report.text())?;
+    if !report.is_clean() {
+        bail!("the drill failed its checks; see the report");
+    }
+    Ok(())
+}
+
+/// Prints a report, and writes its JSON if that was requested.
+fn print(args: &Args, json: String, text: &str) -> anyhow::Result<()> {
+    match &args.json {
+        Some(path) if path.as_os_str() == "-" => output::line(&json),
+        Some(path) => {
+            std::fs::write(path, json + "\n")
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            output::line(text)
+        }
+        None => output::line(text),
+    }
+}
+
+/// Refuses options that only the `everything` scenario has, or that it lacks.
+fn check_everything(args: &Args) -> anyhow::Result<()> {
+    let why = if args.scenario != Choice::Everything {
+        (args.duration.is_some() || !args.faults.is_empty())
+            .then_some("--duration and --faults require the everything scenario")
+    } else if args.cluster.is_some() || args.namespaces || args.disks || args.html.is_some() {
+        Some(
+            "the everything scenario starts its own cluster and writes no web page; omit --cluster, --namespaces, --disks and --html",
+        )
+    } else {
+        (usize::from(args.namenodes) > everything::testbed::NAMENODES)
+            .then_some("--namenodes must be at most 3 in the everything scenario")
+    };
+    why.map_or(Ok(()), |why| Err(usage(why)))
+}
+
+async fn drill_everything(
+    args: &Args,
+    plan: &Plan,
+    stop: impl Future<Output = &'static str>,
+) -> anyhow::Result<()> {
+    let length = args
+        .duration
+        .map_or(Length::Rounds(args.rounds), Length::Time);
+    let mut settings = everything::Settings::new(Io::real().random_u64(), length);
+    settings.faults.clone_from(&args.faults);
+    settings.namenodes = plan.namenodes;
+    let tell = |line: &str| note!("{line}");
+    let summary = everything::run_processes(plan, &settings, tell, stop).await?;
+    print(
+        args,
+        serde_json::to_string_pretty(&summary)?,
+        &summary.text(),
+    )
+}

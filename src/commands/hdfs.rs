@@ -1,0 +1,212 @@
+//! `boomfs hdfs`: configuration and tokens for HDFS clients.
+
+use crate::admin::{self, ADMIN};
+use crate::errors::usage;
+use crate::host::{self, users};
+use crate::options::{ClusterOptions, hdfs, parse};
+use crate::{connection, discovery, output};
+use anyhow::{Context, bail};
+use boomfs_client::{Answer, Caller, Client, Op, ReadOp};
+use boomfs_gateway::client_config::ClientConfig;
+use boomfs_wire::{Credential, NameOrId};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+/// Arguments of `boomfs hdfs`.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Command {
+    /// Write a Hadoop client's configuration and token into a directory
+    Config(Configure),
+    /// Revoke a token; gateways refuse it within seconds
+    Revoke {
+        /// Token ID, as printed by `boomfs hdfs config` and listed by `boomfs account list`
+        id: u64,
+        #[command(flatten)]
+        find: ClusterOptions,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+struct Configure {
+    /// Directory for core-site.xml, hdfs-site.xml, boomfs.token and env.sh; created if missing
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Account that the token acts as; a user of this machine is added if necessary [default: the current user]
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Days until the token expires
+    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3660))]
+    days: u64,
+    /// Name of the cluster in URLs: hdfs://NAME/path
+    #[arg(long, value_name = "NAME", default_value = "boomfs", value_parser = nameservice)]
+    nameservice: String,
+    /// Comma-separated gateway addresses [default: the running gateways]
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = hdfs::address)]
+    gateways: Vec<String>,
+    /// Replace existing files in DIR
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    find: ClusterOptions,
+}
+
+fn nameservice(text: &str) -> Result<String, String> {
+    match text
+        .chars()
+        .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
+    {
+        true => parse::name(text),
+        false => Err("must contain only lowercase letters, digits and dashes".to_owned()),
+    }
+}
+
+const FILES: [&str; 4] = ["core-site.xml", "hdfs-site.xml", "env.sh", "boomfs.token"];
+
+/// Runs a subcommand.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let (Command::Config(Configure { find, .. }) | Command::Revoke { find, .. }) = &args.command;
+    let client = connection::connect(find, "hdfs").await?;
+    let done = match &args.command {
+        Command::Config(args) => configure(&client, args).await,
+        Command::Revoke { id, .. } => revoke(&client, *id).await,
+    };
+    let closed = client.close().await;
+    done?;
+    Ok(closed?)
+}
+
+async fn revoke(client: &Client, id: u64) -> anyhow::Result<()> {
+    client.command(&ADMIN, Op::RevokeCredential { id }).await?;
+    output::line(&format!("token {id} was revoked"))
+}
+
+async fn issue(client: &Client, args: &Configure) -> anyhow::Result<Credential> {
+    let name = match &args.user {
+        Some(name) => name.clone(),
+        None => {
+            users::account(&NameOrId::Id(host::caller()?.uid))?
+                .context("the current user has no name; pass --user")?
+                .name
+        }
+    };
+    let by = NameOrId::Name(name.clone());
+    let known = client
+        .read(&ADMIN, ReadOp::FindAccount { by: by.clone() })
+        .await;
+    // A refusal is reported by the command below, which names the certificate that is needed.
+    if known == Ok(Answer::Account(None))
+        && let Some(local) = users::account(&by)?
+    {
+        admin::import_account(client, local).await?;
+    }
+    let op = Op::IssueCredential {
+        account: name,
+        life_ns: args.days * 86_400 * 1_000_000_000,
+    };
+    match client.command(&ADMIN, op).await? {
+        Answer::Credential(credential) => Ok(credential),
+        other => bail!("unexpected reply from the NameNode: {other:?}"),
+    }
+}
+
+async fn configure(client: &Client, args: &Configure) -> anyhow::Result<()> {
+    let Answer::Gateways {
+        gateways: running, ..
+    } = client.read(&Caller::CHECKED, ReadOp::Gateways).await?
+    else {
+        bail!("unexpected reply from the NameNode");
+    };
+    let mut gateways = args.gateways.clone();
+    if gateways.is_empty() {
+        gateways.extend(running.iter().map(|gateway| gateway.addr.clone()));
+        gateways.dedup();
+    }
+    if gateways.is_empty() {
+        bail!(
+            "no gateway is running; start one with `boomfs gateway` or `boomfs up --hdfs ADDR`, or pass --gateways"
+        );
+    }
+    let shown = args.dir.display();
+    if let Some(name) = FILES
+        .iter()
+        .find(|name| !args.force && args.dir.join(name).exists())
+    {
+        bail!("{shown}/{name} exists; choose another directory, or pass --force to replace it");
+    }
+    let dir = std::fs::create_dir_all(&args.dir).and_then(|()| args.dir.canonicalize());
+    let dir = dir.with_context(|| format!("cannot create directory {shown}"))?;
+    let dir = dir
+        .to_str()
+        .ok_or_else(|| usage(format!("{shown}: the path must be valid UTF-8")))?;
+    let all_simple = !running.is_empty() && running.iter().all(|gateway| gateway.simple);
+    let credential = match all_simple || discovery::is_insecure(&args.find)? {
+        true => None,
+        false => Some(issue(client, args).await?),
+    };
+    let [core, hdfs, env, token] = FILES.map(|name| format!("{dir}/{name}"));
+    let config = ClientConfig {
+        nameservice: &args.nameservice,
+        gateways: &gateways,
+        token_file: credential.as_ref().map(|_| token.as_str()),
+        replication: client.replication(),
+        block_size: client.block_size(),
+    };
+    let export = |name: &str, value: &str| format!("export {name}={}\n", quoted(value));
+    let mut exports = export("HADOOP_CONF_DIR", dir);
+    let user = credential
+        .as_ref()
+        .map(|credential| &credential.account.name)
+        .or(args.user.as_ref());
+    exports.extend(user.map(|name| export("HADOOP_USER_NAME", name)));
+    if let Some(credential) = &credential {
+        write(
+            &token,
+            &config
+                .tokens(credential)
+                .context("the cluster cannot issue tokens")?,
+            0o600,
+        )?;
+        exports += &export("HADOOP_TOKEN_FILE_LOCATION", &token);
+        let (id, name, until) = (
+            credential.id,
+            &credential.account.name,
+            output::time(credential.until_ns),
+        );
+        output::line(&format!(
+            "token {id} acts as {} until {until}",
+            output::plain(name)
+        ))?;
+    }
+    write(&core, config.core_site().as_bytes(), 0o644)?;
+    write(&hdfs, config.hdfs_site().as_bytes(), 0o644)?;
+    write(&env, exports.as_bytes(), 0o644)?;
+    output::line(&format!(
+        "to use hdfs://{}/, run: . {}",
+        args.nameservice,
+        quoted(&env)
+    ))
+}
+
+/// Quotes text for a POSIX shell.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Writes a new file, so that the mode of an earlier one does not carry over.
+fn write(path: &str, contents: &[u8], mode: u32) -> anyhow::Result<()> {
+    let _ = std::fs::remove_file(path);
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(path);
+    file.and_then(|mut file| file.write_all(contents))
+        .with_context(|| format!("cannot write {path}"))
+}

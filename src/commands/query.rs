@@ -1,0 +1,130 @@
+//! `boomfs query`: runs Overlog queries from an argument, a script or a prompt.
+
+mod cell;
+mod commands;
+mod complete;
+mod execute;
+mod layout;
+mod prompt;
+mod proof;
+mod session;
+
+use crate::connection;
+use crate::options::{ClusterOptions, parse};
+use anyhow::Context;
+use boomfs_client::QueryMode;
+use execute::Options;
+use layout::Format;
+use session::Session;
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+/// Arguments of `boomfs query`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query runs in each partition, and the result has a further column, Partition."
+)]
+pub struct Args {
+    /// `? relation(A, B);` or `? head(A, B) :- body;`, optionally after helper rules. Without it, open a prompt or
+    /// read a script from stdin
+    #[arg(value_name = "QUERY")]
+    query: Option<String>,
+    /// Run the queries in a file; - is stdin
+    #[arg(short, long, value_name = "FILE", conflicts_with = "query")]
+    file: Option<PathBuf>,
+    /// Output format
+    #[arg(long, value_enum, default_value = "table")]
+    format: Format,
+    /// Print one JSON object per row; the same as --format json
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    /// In tables, show units and dates in columns with names such as Size, Bytes and Mtime
+    #[arg(short = 'H', long)]
+    human: bool,
+    /// Sort by these columns, given by name or by position from 1: Size:desc,Path
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',', value_parser = parse::sort_key, allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["watch", "changes_only", "why", "why_not"])]
+    sort: Vec<(String, bool)>,
+    /// Print at most this many rows [default: all, or 10 with --why]
+    #[arg(long, value_name = "N", conflicts_with_all = ["watch", "changes_only"])]
+    limit: Option<u64>,
+    /// Print the result and then its changes, until interrupted
+    #[arg(long, group = "mode")]
+    watch: bool,
+    /// Like --watch, but without the initial result
+    #[arg(long, conflicts_with_all = ["explain", "why", "why_not"])]
+    changes_only: bool,
+    /// Print the plan instead of running the query
+    #[arg(long, group = "mode")]
+    explain: bool,
+    /// Print the rules and rows behind each result
+    #[arg(long, group = "mode")]
+    why: bool,
+    /// Print the first failing term of each rule that could have produced a result
+    #[arg(long, group = "mode")]
+    why_not: bool,
+    /// Accept an answer from any NameNode, which may be behind the leader
+    #[arg(long)]
+    stale: bool,
+    #[command(flatten)]
+    find: ClusterOptions,
+}
+
+impl Args {
+    fn options(&self) -> Options {
+        let modes = [
+            (self.changes_only, QueryMode::Changes),
+            (self.watch, QueryMode::Watch),
+            (self.explain, QueryMode::Explain),
+            (self.why, QueryMode::Why),
+            (self.why_not, QueryMode::WhyNot),
+        ];
+        Options {
+            mode: modes
+                .into_iter()
+                .find_map(|(given, mode)| given.then_some(mode))
+                .unwrap_or_default(),
+            format: if self.json { Format::Json } else { self.format },
+            human: self.human,
+            order: self.sort.clone(),
+            limit: self.limit,
+        }
+    }
+
+    /// The text of `--file` or of redirected stdin.
+    fn script(&self) -> anyhow::Result<Option<String>> {
+        let stdin = std::io::stdin();
+        let text = match &self.file {
+            Some(path) if path.as_os_str() != "-" => boomfs_io::text::read(path)
+                .with_context(|| format!("cannot read {}", path.display()))?,
+            None if self.query.is_some() || stdin.is_terminal() => return Ok(None),
+            _ => {
+                let mut bytes = Vec::new();
+                let read = std::io::Read::read_to_end(&mut stdin.lock(), &mut bytes);
+                read.and_then(|_| boomfs_io::text::decode(&bytes))
+                    .context("cannot read stdin")?
+            }
+        };
+        Ok(Some(text))
+    }
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// The cluster cannot be reached, or a query fails outside the prompt.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let script = args.script()?;
+    let client = connection::observe(&args.find, "query", args.stale).await?;
+    let mut session = Session::new(&client, args.options());
+    let outcome = match (&args.query, &script) {
+        (Some(query), _) => session.argument(boomfs_io::text::trim(query)).await,
+        (None, Some(script)) => session.script(script).await,
+        (None, None) => prompt::run(&mut session).await,
+    };
+    let closed = client.close().await;
+    match outcome {
+        Err(error) if !error.is::<execute::Quit>() => Err(error),
+        _ => Ok(closed?),
+    }
+}

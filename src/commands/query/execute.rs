@@ -1,0 +1,168 @@
+//! Sends one query and prints its pages as they arrive.
+
+use super::cell::{cells, sorted};
+use super::layout::{Format, Layout};
+use super::proof;
+use crate::errors::Diagnostics;
+use crate::log::note;
+use crate::output;
+use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, UnionStream};
+use std::os::fd::AsFd;
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
+
+/// A result within both bounds is sorted and aligned as a whole. A larger one is streamed.
+const BUFFERED_ROWS: usize = 100_000;
+const BUFFERED_BYTES: usize = 256 << 20;
+/// Rows per write.
+const BATCH: usize = 1000;
+/// Results that `--why` proves without `--limit`.
+const PROOFS: u64 = 10;
+
+/// Ends the command successfully: the user quit, or stdout has no reader.
+#[derive(Debug, thiserror::Error)]
+#[error("quit")]
+pub struct Quit;
+
+/// How to run a query and print it.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub mode: QueryMode,
+    pub format: Format,
+    pub human: bool,
+    pub order: Vec<(String, bool)>,
+    pub limit: Option<u64>,
+}
+
+/// Runs a query and prints its result. Dropping the future cancels the query.
+pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Result<()> {
+    let proves = matches!(options.mode, QueryMode::Why | QueryMode::WhyNot);
+    let mut request = QueryRequest::new(text);
+    request.mode = options.mode;
+    request.order.clone_from(&options.order);
+    request.limit = options.limit.or(proves.then_some(PROOFS));
+    let stream = client.open_union(request).await?;
+    match (options.mode, options.format) {
+        (QueryMode::Watch | QueryMode::Changes, _) => tokio::select! {
+            outcome = print_changes(stream, options) => outcome,
+            () = reader_gone() => Err(Quit.into()),
+        },
+        (QueryMode::Explain, Format::Table) => print_lines(&collect(stream).await?.concat()).await,
+        (_, Format::Table) if proves => print_lines(&proof::tree(&collect(stream).await?)?).await,
+        _ => print_rows(stream, options).await,
+    }
+}
+
+/// Runs a query with a small result for the tool's own use. Returns the text of each value, with the rows sorted.
+pub async fn fetch(client: &Client, text: &str) -> anyhow::Result<Vec<Vec<String>>> {
+    let mut request = QueryRequest::new(text);
+    request.order = vec![("1".to_owned(), false)];
+    request.flush = false;
+    collect(any_partition(client).await?.open_union(request).await?).await
+}
+
+/// A client for the catalog, which is the same in every partition.
+pub async fn any_partition(client: &Client) -> anyhow::Result<Client> {
+    let first = client.scope().await?.into_iter().next();
+    Ok(first.map_or_else(|| client.clone(), |(_, first)| first))
+}
+
+async fn collect(mut stream: UnionStream) -> anyhow::Result<Vec<Vec<String>>> {
+    let mut rows = Vec::new();
+    while let Some(page) = next(&mut stream).await? {
+        for row in &page.added {
+            rows.push(
+                cells(row)?
+                    .iter()
+                    .map(|cell| cell.text().into_owned())
+                    .collect(),
+            );
+        }
+    }
+    Ok(rows)
+}
+
+async fn next(stream: &mut UnionStream) -> anyhow::Result<Option<QueryPage>> {
+    stream.next().await.map_err(|error| match error {
+        Error::Refused(failure) if failure.message.contains('\n') => {
+            Diagnostics(failure.message).into()
+        }
+        other => other.into(),
+    })
+}
+
+/// Writes to stdout, and then yields so that Ctrl-C is noticed.
+pub async fn print(text: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(output::to_reader(text.as_bytes())?, Quit);
+    tokio::task::yield_now().await;
+    Ok(())
+}
+
+/// Prints lines without their control characters.
+pub async fn print_lines(lines: &[String]) -> anyhow::Result<()> {
+    print(
+        &lines
+            .iter()
+            .map(|line| output::plain(line) + "\n")
+            .collect::<String>(),
+    )
+    .await
+}
+
+async fn print_rows(mut stream: UnionStream, options: &Options) -> anyhow::Result<()> {
+    let (mut columns, mut buffered, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut complete = false;
+    while !complete && buffered.len() <= BUFFERED_ROWS && bytes <= BUFFERED_BYTES {
+        match next(&mut stream).await? {
+            Some(page) => {
+                bytes += page.added.iter().map(String::len).sum::<usize>();
+                buffered.extend(page.added);
+                columns = page.columns;
+            }
+            None => complete = true,
+        }
+    }
+    let first = match complete && options.mode == QueryMode::Rows && options.order.is_empty() {
+        true => sorted(&buffered)?,
+        false => buffered.iter().map(String::as_str).collect(),
+    };
+    let mut layout = Layout::new(options.format, options.human, &columns);
+    print(&layout.header(&first)?).await?;
+    for batch in first.chunks(BATCH) {
+        print(&layout.rows(batch)?).await?;
+    }
+    let mut count = first.len() as u64;
+    while !complete && let Some(page) = next(&mut stream).await? {
+        count += page.added.len() as u64;
+        print(&layout.rows(&page.added)?).await?;
+    }
+    print(&layout.footer(count, options.limit)).await
+}
+
+async fn print_changes(mut stream: UnionStream, options: &Options) -> anyhow::Result<()> {
+    let mut layout = None;
+    while let Some(page) = next(&mut stream).await? {
+        let first = layout.is_none();
+        if page.restarted && !first && options.mode == QueryMode::Changes {
+            note!(
+                "boomfs: the subscription resumed on a new connection; changes in between may be missing"
+            );
+        }
+        let layout =
+            layout.get_or_insert_with(|| Layout::new(options.format, options.human, &page.columns));
+        print(&layout.changes(&page, first)?).await?;
+    }
+    Ok(())
+}
+
+/// Completes when stdout is a pipe whose reader has exited, which an idle subscription would not notice otherwise.
+async fn reader_gone() {
+    // The checked constructor would make stdout nonblocking. Nothing is written through this handle.
+    let duplicate = std::io::stdout().as_fd().try_clone_to_owned();
+    if let Ok(stdout) = duplicate.and_then(Sender::from_owned_fd_unchecked)
+        && stdout.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
+}

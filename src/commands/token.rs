@@ -1,0 +1,169 @@
+//! `boomfs token`: creates a join token.
+
+use crate::errors::{Unreachable, usage};
+use crate::host::{self, users};
+use crate::options::token::{ROLES, Token};
+use crate::options::{ClusterOptions, RemotePath, parse};
+use crate::{connection, credentials, discovery, output};
+use anyhow::{Context, ensure};
+use boomfs_io::Io;
+use boomfs_io::trust::Fingerprint;
+use boomfs_wire::{Caller, Ino, Limits, Whom, part};
+use std::io::ErrorKind;
+use std::time::Duration;
+
+/// Arguments of `boomfs token`.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// Role of the new certificate: datanode or namenode for a server, mount for a client trusted to act as any user,
+    /// gateway for an HDFS gateway, guest for a restricted mount with root squash, user for a single user, admin for full control
+    #[arg(value_name = "ROLE", value_parser = ROLES)]
+    part: String,
+    /// For role user: the user name or UID, looked up on this machine
+    #[arg(value_name = "NAME", required_if_eq("part", part::USER))]
+    name: Option<String>,
+    /// For role user or guest: export only this directory, as the client's root
+    #[arg(long, value_name = "PATH")]
+    dir: Option<RemotePath>,
+    /// For role guest: allowed range of UIDs and GIDs; other IDs map to nobody [default: all except 0]
+    #[arg(long, visible_alias = "id-range", value_name = "FIRST-LAST", value_parser = users)]
+    users: Option<Whom>,
+    /// For role guest: disable root squash, so that root keeps its privileges in the exported directory
+    #[arg(long, visible_alias = "no-root-squash", conflicts_with = "users")]
+    root: bool,
+    /// For role user or guest: deny all modifications
+    #[arg(long)]
+    read_only: bool,
+    /// For role user or guest: allow queries, which reveal the names and attributes of all files
+    #[arg(long)]
+    queries: bool,
+    /// Time until the token expires
+    #[arg(
+        long,
+        visible_alias = "ttl",
+        value_name = "SECONDS",
+        default_value = "3600"
+    )]
+    #[arg(value_parser = parse::seconds)]
+    life: Duration,
+    #[command(flatten)]
+    find: ClusterOptions,
+}
+
+/// Creates a join token and prints it.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    check(&args).map_err(usage)?;
+    let io = credentials::client_io(&args.find).await?;
+    let authority = authority(&io, &args.find).await?;
+    let client = connection::connect_as(io.clone(), &args.find, "token", false).await?;
+    credentials::renew_if_due(&io, &args.find).await;
+    let made = make(&client, &args, authority).await;
+    let closed = client.close().await;
+    output::line(&made?.to_string())?;
+    Ok(closed?)
+}
+
+/// Rejects options that do not apply to the role.
+fn check(args: &Args) -> Result<(), &'static str> {
+    if args.name.is_some() && args.part != part::USER {
+        return Err("NAME applies only to role user");
+    }
+    let is_limited = args.dir.is_some() || args.read_only || args.queries;
+    if is_limited && !part::LIMITED.contains(&args.part.as_str()) {
+        return Err("--dir, --read-only and --queries apply only to the roles guest and user");
+    }
+    if (args.users.is_some() || args.root) && args.part != part::GUEST {
+        return Err("--users (--id-range) and --root (--no-root-squash) apply only to role guest");
+    }
+    Ok(())
+}
+
+/// Parses the ID range of a guest.
+fn users(text: &str) -> Result<Whom, &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse(), last.parse()) {
+        (Ok(first), Ok(last)) if first <= last && last < u32::MAX => Ok(Whom::Among(first, last)),
+        _ => Err("must be a numeric ID or an ascending range, such as 1000-1999"),
+    }
+}
+
+/// The identity for a user certificate.
+fn user(name: &str) -> anyhow::Result<Caller> {
+    let user = users::identity(name)?;
+    ensure!(
+        user.uid != 0,
+        "cannot create a user token for root; use `boomfs token mount`, which allows acting as any user"
+    );
+    Ok(user)
+}
+
+/// The restrictions of a user or guest certificate.
+async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<Option<Limits>> {
+    if !part::LIMITED.contains(&args.part.as_str()) {
+        return Ok(None);
+    }
+    let dir = match &args.dir {
+        Some(path) => {
+            let caller = host::caller()?;
+            client.lookup(&caller, &path.at(), true).await?.ino
+        }
+        None => Ino(0),
+    };
+    Ok(Some(Limits {
+        whom: match &args.name {
+            Some(name) => Whom::One(user(name)?),
+            None if args.root => Whom::Everybody,
+            None => args.users.clone().unwrap_or(Whom::Among(1, u32::MAX - 1)),
+        },
+        // Exporting the root is not a restriction.
+        dir: if dir == Ino::ROOT { Ino(0) } else { dir },
+        read_only: args.read_only,
+        queries: args.queries,
+    }))
+}
+
+/// The fingerprint of the cluster's CA.
+async fn authority(io: &Io, find: &ClusterOptions) -> anyhow::Result<Fingerprint> {
+    let (mut silent, mut denied) = (Vec::new(), Ok(()));
+    for addr in discovery::namenodes(find)? {
+        match io.connect(&addr, part::NAMENODE, find.timeout).await {
+            Ok(stream) => {
+                let authority = stream.authority();
+                return authority.context(
+                    "cannot create a token: the cluster runs without authentication (--insecure)",
+                );
+            }
+            Err(why) if why.kind() == ErrorKind::PermissionDenied => denied = Err(why),
+            Err(why) => silent.push(why.to_string()),
+        }
+    }
+    denied?;
+    let silent = silent.join("; ");
+    Err(Unreachable(format!(
+        "no NameNode is reachable: {silent}; start one, or give its address with --namenodes HOST:PORT"
+    ))
+    .into())
+}
+
+async fn make(
+    client: &boomfs_client::Client,
+    args: &Args,
+    authority: Fingerprint,
+) -> anyhow::Result<Token> {
+    let mut secret = [0; 16];
+    let random = Io::real().random_secret()?;
+    secret
+        .iter_mut()
+        .zip(random)
+        .for_each(|(to, from)| *to = from);
+    let caller = host::caller()?;
+    let limits = limits(client, args).await?;
+    client
+        .make_token(&caller, &secret, &args.part, args.life, limits)
+        .await?;
+    Ok(Token {
+        part: args.part.clone(),
+        secret,
+        authority,
+    })
+}

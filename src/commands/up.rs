@@ -1,0 +1,601 @@
+//! `boomfs up`: runs a complete cluster in one process and mounts it.
+
+mod group;
+
+use crate::admin::attach::REGISTRATION_TIMEOUT;
+use crate::admin::{ADMIN, partitions};
+use crate::credentials::{self, Issuer};
+use crate::data_dir::{self, DataDir};
+use crate::discovery::ClusterFile;
+use crate::host::{self, Signals, mountpoint, users};
+use crate::http::{self, metrics};
+use crate::log::note;
+use crate::options::{self, QueryFlags, RemotePath, hdfs, parse};
+use crate::{connection, errors, output};
+use anyhow::{Context, anyhow, bail};
+use boomfs_client::{At, Caller, Client, Config, Ino, SetAttr, Status};
+use boomfs_console::Cluster;
+use boomfs_datanode::DataNode;
+use boomfs_fuse_mount::Mount;
+use boomfs_gateway::{Auth, Gateway};
+use boomfs_io::Io;
+use boomfs_io::keyring::CERTIFICATE;
+use boomfs_namenode::store::Folder as NameNodeFolder;
+use boomfs_namenode::{Founding, Server};
+use boomfs_wire::part;
+use group::{Group, Role, Starter};
+use std::path::{Path, PathBuf};
+use std::task::Poll;
+use std::time::Duration;
+
+/// Polling interval.
+const POLL: Duration = Duration::from_millis(50);
+/// Timeout of one shutdown step.
+const STOPPING: Duration = Duration::from_secs(30);
+
+/// Bytes that DataNodes leave free. The NameNode's log shares the disk, and even removing a file needs log space.
+const RESERVE: u64 = 64 << 20;
+
+/// Where the console listens by default.
+const CONSOLE: &str = "127.0.0.1:8420";
+
+/// Arguments of `boomfs up`.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// Mount point; created if missing, but its parent must exist
+    #[arg(long, value_name = "DIR")]
+    mount: PathBuf,
+    /// Data directory; created on the first run and reused afterward
+    #[arg(long, value_name = "DIR", default_value = "./boomfs-data")]
+    data: PathBuf,
+    /// Number of DataNodes [default: as many as the data directory has, or 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    datanodes: Option<u32>,
+    /// Number of replicas of each block, for a new cluster [default: 3, at most the number of DataNodes]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16))]
+    replication: Option<u32>,
+    /// Number of NameNodes; 3 tolerate one failure, 5 tolerate two [default: as many as the data directory has, or 1]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
+    namenodes: Option<u32>,
+    /// Give this empty or missing directory its own NameNodes, as many as --namenodes says; can be repeated. Partitions
+    /// are permanent, and start by themselves from then on
+    #[arg(long, value_name = "PATH")]
+    partition: Vec<RemotePath>,
+    /// Block size for a new cluster: a multiple of 4KiB, at most 1GiB [default: 64MiB]
+    #[arg(long, value_name = "BYTES", value_parser = parse::block_size)]
+    block_size: Option<u64>,
+    /// Run without authentication or encryption; anyone who can connect has full access
+    #[arg(long)]
+    insecure: bool,
+    #[command(flatten)]
+    queries: QueryFlags,
+    /// Comma-separated mount options, such as ro,sync; see docs/OPERATIONS.md
+    #[arg(short, value_name = "OPTIONS")]
+    options: Vec<String>,
+    #[command(flatten)]
+    console: http::Console,
+    /// Serve neither the web console nor metrics [default: on 127.0.0.1:8420, or on a free port if that is taken]
+    #[arg(long, conflicts_with = "http", help_heading = http::HEADING)]
+    no_http: bool,
+    /// Serve Hadoop clients on this address, as host or host:port; see docs/HDFS.md
+    #[arg(long, value_name = "ADDR", value_parser = hdfs::address, help_heading = hdfs::HEADING)]
+    hdfs: Option<String>,
+    /// Address given to Hadoop clients, host or host:port [default: that of --hdfs]
+    #[arg(long, value_name = "ADDR", requires = "hdfs", help_heading = hdfs::HEADING)]
+    hdfs_advertise: Option<String>,
+    #[command(flatten)]
+    hdfs_security: hdfs::Security,
+}
+
+/// Runs the cluster until a signal arrives or it is unmounted. If a component fails to start, the others are stopped.
+pub async fn run(mut args: Args) -> anyhow::Result<()> {
+    let options = mountpoint::options(&args.options)?;
+    hdfs_auth(&args)?;
+    let mut signals = Signals::install()?;
+    let io = Io::real();
+    if !args.data.exists() {
+        // Check the mount point first, so that a failure leaves no data directory behind.
+        mountpoint::prepare(&args.mount)?;
+    }
+    let folder = DataDir::open(&io, &args.data).await?;
+    if NameNodeFolder::predates_certificates(&io, &folder.namenode(1)).await? {
+        let namenodes: Vec<_> = (1..=folder.namenodes).map(|n| folder.namenode(n)).collect();
+        NameNodeFolder::align_checkpoints(&io, &namenodes).await?;
+        if !args.insecure {
+            tracing::warn!(
+                "{} was created by a release without certificates: the cluster runs without authentication or encryption, as before; pass --insecure to silence this warning",
+                folder.path.display()
+            );
+        }
+        args.insecure = true;
+    }
+    let path = mountpoint::prepare(&args.mount)?;
+    let mut parts = Parts::default();
+    let started = tokio::select! {
+        biased;
+        signal = signals.next() => Err(anyhow!("stopped by {signal} before the mount was ready")),
+        started = start(&io, &args, &folder, &path, options, &mut parts) => started,
+    };
+    if let Err(error) = started {
+        parts.stop(&io, &mut signals).await;
+        return Err(error);
+    }
+    let outcome = parts.run(&mut signals).await;
+    let file = ClusterFile {
+        insecure: args.insecure,
+        ..ClusterFile::new(
+            parts.namenode_addresses(),
+            parts.datanode_addresses(),
+            None,
+            None,
+        )
+    };
+    let clean = parts.stop(&io, &mut signals).await;
+    file.write(&io, &folder.path).await?;
+    outcome?;
+    if !clean {
+        bail!(
+            "shutdown was not clean (see the errors above); the next start will run crash recovery"
+        );
+    }
+    Ok(())
+}
+
+/// Checks the HDFS options. `None` if there is to be no gateway.
+fn hdfs_auth(args: &Args) -> anyhow::Result<Option<Auth>> {
+    let Some(listen) = &args.hdfs else {
+        return Ok(None);
+    };
+    let auth = args.hdfs_security.check(listen, args.insecure)?;
+    options::check_advertised_by("--hdfs-advertise", listen, args.hdfs_advertise.as_deref())?;
+    Ok(Some(auth))
+}
+
+/// Starts the gateway, if there is to be one, and returns its line of the ready message.
+async fn start_gateway(
+    io: Io,
+    args: &Args,
+    client: Config,
+    parts: &mut Parts,
+) -> anyhow::Result<String> {
+    let (Some(listen), Some(auth)) = (args.hdfs.clone(), hdfs_auth(args)?) else {
+        return Ok(String::new());
+    };
+    let config = boomfs_gateway::Config {
+        client: Config {
+            name: connection::session_name("gateway"),
+            ..client
+        },
+        listen,
+        advertise: args.hdfs_advertise.clone(),
+        host: host::name(),
+        auth,
+        local_accounts: Some(users::local_accounts()),
+    };
+    let gateway = parts
+        .gateway
+        .insert(Gateway::start(io, config).await.context("HDFS gateway")?);
+    let hint = match auth {
+        Auth::Token => " (clients need a token from `boomfs hdfs config DIR`)",
+        Auth::Simple => "",
+    };
+    Ok(format!("\nhdfs: hdfs://{}{hint}", gateway.addr()))
+}
+
+/// The running components.
+#[derive(Default)]
+struct Parts {
+    namenodes: Vec<Server>,
+    partitions: Vec<Group>,
+    datanodes: Vec<DataNode>,
+    client: Option<Client>,
+    mount: Option<Mount>,
+    gateway: Option<Gateway>,
+    http: Option<boomfs_console::Server>,
+}
+
+async fn start(
+    io: &Io,
+    args: &Args,
+    folder: &DataDir,
+    path: &Path,
+    options: boomfs_fuse_mount::Options,
+    parts: &mut Parts,
+) -> anyhow::Result<()> {
+    let asked = args.datanodes.map_or(
+        if folder.datanodes == 0 {
+            3
+        } else {
+            folder.datanodes
+        },
+        |n| n as usize,
+    );
+    if asked < folder.datanodes {
+        tracing::warn!(
+            "starting {asked} of the {} DataNodes in {}",
+            folder.datanodes,
+            folder.path.display()
+        );
+    }
+    let most = u32::try_from(asked).unwrap_or(u32::MAX);
+    let is_made = NameNodeFolder::is_made(io, &folder.namenode(1)).await;
+    if !is_made {
+        folder.check_new()?;
+    }
+    let issuer = Issuer::open(&folder.namenode(1), args.insecure)?;
+    let usual = Founding::default();
+    let founding = Founding {
+        replication: args.replication.unwrap_or(usual.replication.min(most)),
+        block_size: args.block_size.unwrap_or(usual.block_size),
+    };
+    let starter = Starter {
+        namenodes: args.namenodes,
+        partitions: &args.partition,
+        queries: args.queries,
+        insecure: args.insecure,
+        issuer: &issuer,
+    };
+    // With a NameNode's certificate, the console does not use up the query budget of the command line.
+    let console_io = starter
+        .namenodes(folder, Role::Root(founding), &mut parts.namenodes)
+        .await?;
+    let namenodes = parts.namenode_addresses();
+    starter
+        .stored_groups(io, folder, &namenodes, &mut parts.partitions)
+        .await?;
+    // Concurrently, because each DataNode scans its replicas at startup.
+    let starting: Vec<_> = (1..=asked)
+        .map(|number| {
+            let previous = folder.datanode_address(number);
+            let data = folder.datanode(number);
+            let mut config = boomfs_datanode::Config::new(data, "", namenodes.clone());
+            config.site.host = host::name();
+            config.reserve = Some(RESERVE);
+            // Block data travels only over loopback.
+            config.clear_data = true;
+            let io = issuer.member(&config.data, part::DATANODE)?;
+            data_dir::restrict_to_owner(&config.data, &data_dir::DATANODE_PRIVATE);
+            credentials::spawn_renewal(
+                &io,
+                vec![config.data.join(CERTIFICATE)],
+                credentials::fixed_addresses(namenodes.clone()),
+            );
+            let start = move |listen| {
+                let config = boomfs_datanode::Config {
+                    listen,
+                    ..config.clone()
+                };
+                DataNode::start(io.clone(), config)
+            };
+            Ok(boomfs_io::spawn(data_dir::start_on_previous_or_any(
+                previous,
+                start,
+                |why| matches!(why, boomfs_datanode::Error::Listen(_)),
+            )))
+        })
+        .collect::<anyhow::Result<_>>()?;
+    let mut failed = None;
+    for (at, start) in starting.into_iter().enumerate() {
+        let of = || format!("DataNode {}", at + 1);
+        match start.await.with_context(of)?.with_context(of) {
+            Ok(node) => parts.datanodes.push(node),
+            Err(why) => failed = failed.or(Some(why)),
+        }
+    }
+    if let Some(why) = failed {
+        return Err(why);
+    }
+    let name = connection::session_name(&format!("up {}", path.display()));
+    let own = folder.path.join(credentials::ADMIN_FILE);
+    let person = issuer.client_io(&own)?;
+    credentials::spawn_renewal(
+        &person,
+        vec![own],
+        credentials::fixed_addresses(namenodes.clone()),
+    );
+    let config = Config {
+        clear_data: true,
+        ..Config::new(namenodes, name)
+    };
+    let client = Client::connect(person.clone(), config.clone()).await?;
+    parts.client = Some(client.clone());
+    group::add_members(io, &client, &parts.namenodes).await?;
+    claim_root_directory(&client).await?;
+    warn_of_defaults(args, &client);
+    let missing = tokio::select! {
+        biased;
+        why = first_failure(&parts.datanodes) => return Err(why),
+        missing = assemble(io, &client, parts) => missing?,
+    };
+    starter
+        .partitions(
+            &person,
+            folder,
+            &client,
+            &config.namenodes,
+            &mut parts.partitions,
+        )
+        .await?;
+    let hdfs = start_gateway(person, args, config, parts).await?;
+    let flags = mountpoint::flags(&args.options);
+    parts.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
+    mountpoint::look(path).await?;
+    let default = (!args.no_http).then_some(CONSOLE);
+    let cluster = Cluster::new(console_io, parts.namenode_addresses());
+    let (data, metrics) = (folder.namenode(1), parts.metrics(&client));
+    parts.http = args.console.start(default, &data, cluster, metrics).await?;
+    let link = parts.http.as_ref().and_then(|server| server.login_link());
+    let link = link.map_or_else(String::new, |link| format!("\nconsole: {link}"));
+    let file = ClusterFile {
+        insecure: args.insecure,
+        ..ClusterFile::new(
+            parts.namenode_addresses(),
+            parts.datanode_addresses(),
+            Some(path.to_owned()),
+            Some(std::process::id()),
+        )
+    };
+    file.write(io, &folder.path).await?;
+    let who = if missing.is_empty() {
+        String::new()
+    } else {
+        format!("; missing: {}", missing.join("; "))
+    };
+    let partitions = match client.partitions().await?.as_slice() {
+        [_, others @ ..] if !others.is_empty() => {
+            format!(
+                "\npartitions: {}",
+                Vec::from_iter(others.iter().map(partitions::name)).join(" ")
+            )
+        }
+        _ => String::new(),
+    };
+    output::ready(&format!(
+        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}{hdfs}{partitions}",
+        path.display(),
+        parts.datanodes.len(),
+        client.replication(),
+        match parts.namenodes.len() {
+            1 => "NameNode".to_owned(),
+            n => format!("{n} NameNodes"),
+        },
+        parts.namenode_addresses().join(","),
+        folder.path.display(),
+    ));
+    Ok(())
+}
+
+/// Gives a root directory that has never been modified to the user of this process, who could not write to it otherwise.
+async fn claim_root_directory(client: &Client) -> anyhow::Result<()> {
+    let Caller { uid, gid, .. } = host::caller()?;
+    let root = At {
+        base: Ino::ROOT,
+        path: Vec::new(),
+    };
+    if uid != 0 && client.lookup(&ADMIN, &root, false).await?.ctime_ns == 0 {
+        let owner = SetAttr {
+            uid: Some(uid),
+            gid: Some(gid),
+            ..SetAttr::default()
+        };
+        let changed = client.setattr(&ADMIN, &root, owner).await;
+        changed
+            .with_context(|| format!("cannot make UID {uid} the owner of the root directory"))?;
+    }
+    Ok(())
+}
+
+/// Warns about options that only apply when a cluster is created.
+fn warn_of_defaults(args: &Args, client: &Client) {
+    if let Some(wanted) = args
+        .replication
+        .filter(|wanted| *wanted != client.replication())
+    {
+        tracing::warn!(
+            "ignoring --replication {wanted}, which applies only to a new cluster; this cluster uses {}",
+            client.replication()
+        );
+    }
+    if let Some(wanted) = args
+        .block_size
+        .filter(|wanted| *wanted != client.block_size())
+    {
+        tracing::warn!(
+            "ignoring --block-size {wanted}, which applies only to a new cluster; this cluster uses {}",
+            client.block_size()
+        );
+    }
+}
+
+/// Waits up to [`REGISTRATION_TIMEOUT`] for the DataNodes to report, and describes those that are missing.
+async fn assemble(io: &Io, client: &Client, parts: &Parts) -> anyhow::Result<Vec<String>> {
+    let ours = parts.datanode_addresses();
+    let start = io.mono_ns();
+    loop {
+        let status = client.status().await?;
+        let missing = missing(&ours, &status);
+        if missing.is_empty() && !status.starting {
+            return Ok(few(&status));
+        }
+        if Duration::from_nanos(io.mono_ns().saturating_sub(start)) >= REGISTRATION_TIMEOUT {
+            return Ok(missing
+                .into_iter()
+                .chain(absent(&status))
+                .chain(few(&status))
+                .collect());
+        }
+        io.sleep(POLL).await;
+    }
+}
+
+/// Waits for a DataNode to fail and returns its error.
+async fn first_failure(nodes: &[DataNode]) -> anyhow::Error {
+    let mut failures: Vec<_> = nodes.iter().map(|node| Box::pin(node.failed())).collect();
+    std::future::poll_fn(|context| {
+        for (at, failure) in failures.iter_mut().enumerate() {
+            if let Poll::Ready(why) = failure.as_mut().poll(context) {
+                return Poll::Ready(
+                    anyhow::Error::new(why).context(format!("DataNode {}", at + 1)),
+                );
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+/// Waits for a NameNode to stop and returns its error.
+async fn first_ended(namenodes: impl Iterator<Item = &Server>) -> anyhow::Error {
+    let mut all: Vec<_> = namenodes.map(|n| Box::pin(n.ended())).collect();
+    std::future::poll_fn(|context| {
+        for (at, ended) in all.iter_mut().enumerate() {
+            if let Poll::Ready(ended) = ended.as_mut().poll(context) {
+                let why = match ended {
+                    Ok(()) => anyhow!("stopped unexpectedly"),
+                    Err(why) => why.into(),
+                };
+                return Poll::Ready(why.context(format!("NameNode {}", at + 1)));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+fn missing(ours: &[String], status: &Status) -> Vec<String> {
+    let is_live = |addr: &String| {
+        status
+            .nodes
+            .iter()
+            .any(|node| node.live && node.addr == *addr)
+    };
+    let silent = ours.iter().enumerate().filter(|(_, addr)| !is_live(addr));
+    silent
+        .map(|(at, addr)| format!("DataNode {} ({addr}) has not registered", at + 1))
+        .collect()
+}
+
+/// Describes the registered DataNodes that are dead.
+fn absent(status: &Status) -> Vec<String> {
+    let dead = status.nodes.iter().filter(|node| !node.live);
+    dead.map(|node| format!("DataNode {} (last at {}) is not live", node.node, node.addr))
+        .collect()
+}
+
+fn few(status: &Status) -> Vec<String> {
+    let live = status.nodes.iter().filter(|node| node.live).count();
+    let wanted = status.space.replication;
+    if (live as u64) < u64::from(wanted) {
+        return vec![format!(
+            "the replication factor is {wanted}, but only {live} DataNodes are live"
+        )];
+    }
+    Vec::new()
+}
+
+impl Parts {
+    fn namenode_addresses(&self) -> Vec<String> {
+        self.namenodes
+            .iter()
+            .map(|server| server.addr().to_owned())
+            .collect()
+    }
+
+    fn all_namenodes(&self) -> impl Iterator<Item = &Server> {
+        self.namenodes
+            .iter()
+            .chain(self.partitions.iter().flat_map(|group| &group.namenodes))
+    }
+
+    fn datanode_addresses(&self) -> Vec<String> {
+        self.datanodes.iter().map(DataNode::addr).collect()
+    }
+
+    fn metrics(&self, client: &Client) -> Vec<boomfs_console::metrics::Source> {
+        let namenodes = self.all_namenodes().map(metrics::namenode);
+        let datanodes = self.datanodes.iter().map(metrics::datanode);
+        let mount = self.mount.iter().map(|m| metrics::mount(m, client));
+        namenodes.chain(datanodes).chain(mount).collect()
+    }
+
+    /// Waits for a signal, an unmount or the failure of a node.
+    async fn run(&self, signals: &mut Signals) -> anyhow::Result<()> {
+        let Some(mount) = &self.mount else {
+            return Ok(());
+        };
+        tokio::select! {
+            biased;
+            signal = signals.next() => {
+                tracing::info!(signal, "stopping");
+                Ok(())
+            }
+            why = first_ended(self.all_namenodes()) => Err(why),
+            why = first_failure(&self.datanodes) => Err(why),
+            () = mount.wait() => {
+                note!("boomfs: {} was unmounted; stopping", mount.path().display());
+                Ok(())
+            }
+        }
+    }
+
+    /// Stops all components, the mount first because flushing needs the others. A second signal skips a step.
+    async fn stop(&mut self, io: &Io, signals: &mut Signals) -> bool {
+        self.http = None;
+        let mut clean = true;
+        if let Some(gateway) = self.gateway.take() {
+            let stopping = async move { gateway.shutdown().await.map_err(Into::into) };
+            clean &= within(io, signals, "stopping the HDFS gateway", stopping).await;
+        }
+        if let Some(mount) = self.mount.take() {
+            clean &= within(io, signals, "unmounting", async move {
+                mount.unmount().await.map_err(Into::into)
+            })
+            .await;
+        }
+        if let Some(client) = self.client.take() {
+            clean &= within(io, signals, "closing the session", async move {
+                client.close().await.map_err(Into::into)
+            })
+            .await;
+        }
+        for node in self.datanodes.drain(..) {
+            let stopping = async move {
+                node.shutdown().await;
+                Ok(())
+            };
+            clean &= within(io, signals, "stopping a DataNode", stopping).await;
+        }
+        let others = self
+            .partitions
+            .iter_mut()
+            .flat_map(|group| group.namenodes.drain(..));
+        for namenode in others.chain(self.namenodes.drain(..)) {
+            clean &= within(io, signals, "stopping a NameNode", async move {
+                namenode.shutdown().await.map_err(Into::into)
+            })
+            .await;
+        }
+        clean
+    }
+}
+
+/// Runs one shutdown step and returns whether it succeeded.
+async fn within(
+    io: &Io,
+    signals: &mut Signals,
+    what: &str,
+    step: impl Future<Output = anyhow::Result<()>>,
+) -> bool {
+    let outcome = tokio::select! {
+        biased;
+        signal = signals.repeated() => Err(anyhow!("interrupted by {signal}")),
+        outcome = io.timeout(STOPPING, step) => {
+            outcome.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", STOPPING.as_secs())))
+        }
+    };
+    if let Err(error) = outcome {
+        errors::warn(&error.context(what.to_owned()));
+        return false;
+    }
+    true
+}

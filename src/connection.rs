@@ -1,0 +1,115 @@
+//! Connects a client to the cluster that the options select.
+
+use crate::admin::partitions;
+use crate::errors::Unreachable;
+use crate::options::{ClusterOptions, RemotePath};
+use crate::{credentials, discovery, host, output};
+use anyhow::bail;
+use boomfs_client::{Client, Config};
+use boomfs_io::Io;
+
+/// Connects with a session, for commands that modify the filesystem.
+pub async fn connect(find: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
+    let io = credentials::client_io(find).await?;
+    let client = connect_as(io.clone(), find, purpose, false).await?;
+    credentials::renew_if_due(&io, find).await;
+    Ok(client)
+}
+
+/// Connects with a session and the credentials in `io`. With `clear_data`, block data is not encrypted.
+pub async fn connect_as(
+    io: Io,
+    find: &ClusterOptions,
+    purpose: &str,
+    clear_data: bool,
+) -> anyhow::Result<Client> {
+    let config = Config {
+        clear_data,
+        ..config(find, purpose)?
+    };
+    let unreachable = explain(&config);
+    let client = Client::connect(io, config).await.map_err(unreachable)?;
+    select_partition(client, find).await
+}
+
+/// Connects without a session, for read requests. With `stale`, any NameNode may answer.
+pub async fn observe(find: &ClusterOptions, purpose: &str, stale: bool) -> anyhow::Result<Client> {
+    let config = Config {
+        stale,
+        ..config(find, purpose)?
+    };
+    let unreachable = explain(&config);
+    let io = credentials::client_io(find).await?;
+    let client = Client::observer(io.clone(), config).await;
+    let client = client.map_err(unreachable)?;
+    // Only the leader issues certificates, and stale reads must work without a leader.
+    if !stale {
+        credentials::renew_if_due(&io, find).await;
+    }
+    select_partition(client, find).await
+}
+
+/// The client settings that the options select.
+pub fn config(find: &ClusterOptions, purpose: &str) -> anyhow::Result<Config> {
+    Ok(Config {
+        deadline: find.timeout,
+        ..Config::new(discovery::namenodes(find)?, session_name(purpose))
+    })
+}
+
+/// Adds a remedy to the error of a connection attempt.
+pub fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
+    let who = config.namenodes.join(", ");
+    move |error| {
+        match error {
+        boomfs_client::Error::TimedOut {
+            who: why, within, ..
+        } => Unreachable(format!(
+            "no NameNode at {who} served the request within {} s: {why}; check that a majority of the NameNodes is running",
+            within.as_secs_f64()
+        ))
+        .into(),
+        error => error.into(),
+    }
+    }
+}
+
+/// The display name of a session: host, process ID and purpose.
+pub fn session_name(purpose: &str) -> String {
+    let mut name = format!("{}:{}:{purpose}", host::name(), std::process::id());
+    // NameNodes reject longer names.
+    name.truncate(name.floor_char_boundary(255));
+    name
+}
+
+/// Runs `work` with a session, and closes the session.
+pub async fn with_session(
+    find: &ClusterOptions,
+    purpose: &str,
+    work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let client = connect(find, purpose).await?;
+    let done = work(&client).await;
+    let closed = client.close().await;
+    done?;
+    Ok(closed?)
+}
+
+/// Applies `--partition`. The client is closed if there is no such partition.
+pub async fn select_partition(client: Client, find: &ClusterOptions) -> anyhow::Result<Client> {
+    let Some(wanted) = &find.partition else {
+        return Ok(client);
+    };
+    let path = RemotePath::from(std::ffi::OsStr::new(wanted)).bytes();
+    let all = client.partitions().await?;
+    let by_number = all.iter().find(|known| known.number.to_string() == *wanted);
+    if let Some(found) = by_number.or(all.iter().find(|known| known.path == path)) {
+        return Ok(client.select(found.number).await?);
+    }
+    client.close().await?;
+    let known = Vec::from_iter(all.iter().map(partitions::name)).join(", ");
+    bail!(
+        "there is no partition {}; the partitions are {known}",
+        output::plain(wanted)
+    )
+}

@@ -1,0 +1,86 @@
+//! The certificates of this process.
+
+mod client;
+mod issuer;
+mod node;
+mod renewal;
+
+pub use client::{client_io, client_io_as};
+pub use issuer::{Issuer, reissue};
+pub use node::node_io;
+pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
+
+use crate::options::ClusterOptions;
+use crate::options::token::Token;
+use anyhow::Context;
+use boomfs_client::ask_admission;
+use boomfs_io::trust::{Badge, Credentials, Keys, LIFE};
+use boomfs_io::{Io, keyring};
+use boomfs_wire::part;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The administrator's credentials in a data directory.
+pub const ADMIN_FILE: &str = "client.pem";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// Credentials with less remaining validity are renewed, which happens 90 days after issue.
+const RENEW_BELOW: Duration = LIFE.saturating_sub(DAY.saturating_mul(90));
+/// Timeout of a certificate request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A random certificate ID. A node's ID also identifies its data directory.
+fn random_id(io: &Io) -> u64 {
+    (io.random_u64() >> 1).max(1)
+}
+
+fn io_with(io: &Io, all: &[Credentials]) -> anyhow::Result<Io> {
+    Ok(io.with_keys(Arc::new(Keys::new(all)?)))
+}
+
+/// Requests a certificate, authenticating with a join token or with existing credentials.
+async fn request_certificate(
+    io: &Io,
+    namenodes: &[String],
+    badge: &Badge,
+    token: Option<&Token>,
+    known: &[Credentials],
+) -> anyhow::Result<boomfs_client::Admission> {
+    let asker = match token {
+        Some(token) => io.with_keys(Arc::new(Keys::newcomer(token.authority)?)),
+        None => io_with(io, known)?,
+    };
+    let secret = token.map(|token| token.secret).unwrap_or_default();
+    let asked = ask_admission(&asker, namenodes, badge, &secret, REQUEST_TIMEOUT).await;
+    asked.with_context(|| format!("cannot obtain a certificate for role {}", badge.part))
+}
+
+fn is_valid(io: &Io, own: &Credentials) -> bool {
+    own.are_good_for(io, Duration::ZERO).unwrap_or(false)
+}
+
+/// Sorts valid certificates first, and among them those of an administrator and then those of `role`.
+fn sort_by_preference(io: &Io, all: &mut [Credentials], role: &str) {
+    let parts = [part::ADMIN, role];
+    all.sort_by_cached_key(|own| {
+        let place = parts.iter().position(|part| *part == own.badge().part);
+        (!is_valid(io, own), place.unwrap_or(parts.len()))
+    });
+}
+
+/// The files that may hold the user's credentials.
+pub fn user_files(find: &ClusterOptions) -> anyhow::Result<Vec<PathBuf>> {
+    let mut all = vec![find.data.join(ADMIN_FILE)];
+    all.extend(keyring::files(&keyring::folder())?);
+    Ok(all)
+}
+
+/// Stores credentials in the user's keyring.
+fn store(folder: &Path, credentials: &Credentials) -> anyhow::Result<()> {
+    let file = keyring_file(folder, credentials.badge());
+    Ok(keyring::write(&file, credentials.to_pem())?)
+}
+
+fn keyring_file(folder: &Path, badge: &Badge) -> PathBuf {
+    folder.join(format!("{}.pem", badge.number))
+}

@@ -1,0 +1,104 @@
+//! Loads or obtains the certificates of a client.
+
+use super::issuer::Issuer;
+use super::{
+    ADMIN_FILE, io_with, is_valid, keyring_file, request_certificate, sort_by_preference, store,
+};
+use crate::discovery;
+use crate::host::Owner;
+use crate::options::ClusterOptions;
+use crate::options::token::{self, Token};
+use anyhow::{Context, bail, ensure};
+use boomfs_io::Io;
+use boomfs_io::keyring::{self, AUTHORITY};
+use boomfs_io::trust::{Badge, Credentials};
+use boomfs_wire::part;
+use std::fs::File;
+use std::path::Path;
+
+/// The administrator's credentials in a data directory. In a NameNode's directory, the CA issues them on demand.
+fn admin_credentials(data: &Path) -> anyhow::Result<Option<Credentials>> {
+    let path = data.join(ADMIN_FILE);
+    if data.join(AUTHORITY).exists() {
+        // The lock keeps concurrent commands from each issuing a certificate.
+        let one = File::open(data.join(AUTHORITY)).with_context(|| data.display().to_string())?;
+        one.lock()?;
+        let own = Issuer::open(data, false)?.admin(&path)?;
+        Owner::of_file(&data.join(AUTHORITY)).give(&path)?;
+        return Ok(own);
+    }
+    Ok(keyring::read(&path)?)
+}
+
+/// An [`Io`] with the user's certificates and that of `--data`. Redeems a join token if needed.
+pub async fn client_io(find: &ClusterOptions) -> anyhow::Result<Io> {
+    client_io_as(find, part::MOUNT).await
+}
+
+/// Like [`client_io`], for a client that needs a certificate for `role`.
+pub async fn client_io_as(find: &ClusterOptions, role: &str) -> anyhow::Result<Io> {
+    let io = Io::real();
+    if discovery::is_insecure(find)? {
+        return Ok(io);
+    }
+    let mut all = keyring::read_all(&keyring::folder())?;
+    match admin_credentials(&find.data) {
+        // The certificate of --data takes precedence.
+        Ok(own) => drop(all.splice(..0, own)),
+        Err(why) if all.is_empty() => return Err(why),
+        Err(why) => tracing::warn!(
+            "cannot load the certificate in {}: {why:#}",
+            find.data.display()
+        ),
+    }
+    sort_by_preference(&io, &mut all, role);
+    let token = match &find.entry.token {
+        Some(token) => Some(token.clone()),
+        // The variable may be meant for another process.
+        None => token::from_environment()?.filter(|token| {
+            let mut known = all.iter().filter(|own| is_valid(&io, own));
+            !known.any(|own| token.adds_nothing_to(own))
+        }),
+    };
+    if let Some(token) = &token {
+        // A token works once, but may remain in /etc/fstab.
+        let known = all
+            .iter()
+            .find(|own| token.is_needless_with(own) && is_valid(&io, own));
+        let own = match known {
+            Some(own) => own.clone(),
+            None => redeem_token(&io, find, token).await?,
+        };
+        all.insert(0, own);
+    }
+    if all.is_empty() {
+        discovery::check_reachable(find)?;
+        bail!(
+            "you have no certificate for this cluster; have an administrator run `boomfs token {role} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
+            discovery::namenodes(find)?.join(",")
+        );
+    }
+    io_with(&io, &all)
+}
+
+/// Exchanges a join token for a client certificate and stores it.
+async fn redeem_token(
+    io: &Io,
+    find: &ClusterOptions,
+    token: &Token,
+) -> anyhow::Result<Credentials> {
+    let namenodes = discovery::namenodes(find)?;
+    ensure!(
+        !token.is_for_node(),
+        "the token is for a {}, not a client; create a client token with `boomfs token mount`",
+        token.part
+    );
+    let badge = Badge {
+        part: token.part.clone(),
+        number: token.number(),
+    };
+    keyring::prepare(&keyring_file(&keyring::folder(), &badge))?;
+    let given = request_certificate(io, &namenodes, &badge, Some(token), &[]).await?;
+    store(&keyring::folder(), &given.credentials)?;
+    Ok(given.credentials)
+}

@@ -1,0 +1,71 @@
+//! Loads or obtains the certificate of a NameNode or DataNode.
+
+use super::issuer::reissue;
+use super::{io_with, is_valid, random_id, request_certificate, sort_by_preference};
+use crate::options::{AuthOptions, token};
+use anyhow::bail;
+use boomfs_io::Io;
+use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
+use boomfs_io::trust::Badge;
+use boomfs_wire::part;
+use std::path::Path;
+
+/// An [`Io`] with the certificate of a NameNode or DataNode. A new node requests its certificate first.
+pub async fn node_io(
+    data: &Path,
+    part: &str,
+    namenodes: &[String],
+    entry: &AuthOptions,
+) -> anyhow::Result<Io> {
+    let io = Io::real();
+    if entry.insecure {
+        return Ok(io);
+    }
+    let path = data.join(CERTIFICATE);
+    if let Some(mut own) = keyring::read(&path)? {
+        if !is_valid(&io, &own) && data.join(AUTHORITY).exists() {
+            own = reissue(data, &path)?;
+        }
+        return io_with(&io, &[own]);
+    }
+    if data.join("identity").exists() {
+        bail!(
+            "{} has no {CERTIFICATE}; restore the file, or pass --insecure if the cluster was created without authentication",
+            data.display()
+        );
+    }
+    if namenodes.is_empty() {
+        // The NameNode will report that the directory is not formatted.
+        return Ok(io);
+    }
+    let mut known = keyring::read_all(&keyring::folder())?;
+    sort_by_preference(&io, &mut known, part::MOUNT);
+    let token = match &entry.token {
+        Some(token) => Some(token.clone()),
+        // If a certificate is available, ignore a token that is meant for another role.
+        None => token::from_environment()?.filter(|token| known.is_empty() || token.part == part),
+    };
+    if token.is_none() && known.is_empty() {
+        bail!(
+            "this {part} has no certificate; have an administrator run `boomfs token {part} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
+            namenodes.join(",")
+        );
+    }
+    if let Some(token) = token.as_ref().filter(|token| token.part != part) {
+        bail!(
+            "the token is for role {}, not {part}; create one with `boomfs token {part}`",
+            token.part
+        );
+    }
+    let badge = Badge {
+        part: part.to_owned(),
+        number: random_id(&io),
+    };
+    keyring::prepare(&path)?;
+    let given = request_certificate(&io, namenodes, &badge, token.as_ref(), &known).await?;
+    if let Some(authority) = given.authority {
+        keyring::write(&data.join(AUTHORITY), &authority)?;
+    }
+    keyring::write(&path, given.credentials.to_pem())?;
+    io_with(&io, &[given.credentials])
+}

@@ -1,0 +1,32 @@
+//! This machine and this process: identity, users, signals and mount points.
+
+pub mod mountpoint;
+mod owner;
+mod signals;
+pub mod users;
+
+pub use owner::Owner;
+pub use signals::Signals;
+
+use anyhow::Context;
+use boomfs_client::Caller;
+use rustix::process::{getegid, geteuid, getgroups};
+
+/// The name of this machine.
+pub fn name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    name.trim().to_owned()
+}
+
+/// The user and groups of this process.
+pub fn caller() -> anyhow::Result<Caller> {
+    let groups = getgroups().context("cannot read the groups of this process")?;
+    Ok(Caller {
+        uid: geteuid().as_raw(),
+        gid: getegid().as_raw(),
+        groups: groups
+            .into_iter()
+            .map(rustix::process::Gid::as_raw)
+            .collect(),
+    })
+}

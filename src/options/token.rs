@@ -1,0 +1,139 @@
+//! Join tokens, as given in `--token` or the environment.
+
+use crate::errors::usage;
+use boomfs_io::trust::{Credentials, Fingerprint, digest_number};
+use boomfs_wire::part;
+use clap::builder::{TypedValueParser, ValueParserFactory};
+use clap::error::ErrorKind as Wrong;
+use std::ffi::OsStr;
+use std::fmt;
+use std::str::FromStr;
+
+/// The roles that a token can grant.
+pub const ROLES: [&str; 7] = [
+    part::ADMIN,
+    part::DATANODE,
+    part::NAMENODE,
+    part::MOUNT,
+    part::GATEWAY,
+    part::GUEST,
+    part::USER,
+];
+/// The environment variable for a token. Unlike arguments, it is hidden from other users.
+pub const VARIABLE: &str = "BOOMFS_TOKEN";
+
+/// The token in [`VARIABLE`], if set.
+pub fn from_environment() -> anyhow::Result<Option<Token>> {
+    let text = boomfs_io::text::variable(VARIABLE).filter(|text| !text.is_empty());
+    let token = text.map(|text| text.to_string_lossy().parse());
+    let token = token.transpose();
+    token.map_err(|why: &str| usage(format!("{VARIABLE}: {why}")))
+}
+
+/// A single-use secret, with the CA fingerprint by which its holder authenticates the cluster.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token {
+    /// The role that the token grants.
+    pub part: String,
+    pub secret: [u8; 16],
+    pub authority: Fingerprint,
+}
+
+impl Token {
+    /// The ID of the client certificate that this token yields.
+    pub fn number(&self) -> u64 {
+        digest_number(&self.secret).max(1)
+    }
+
+    /// Whether the role is NameNode or DataNode.
+    pub fn is_for_node(&self) -> bool {
+        [part::DATANODE, part::NAMENODE].contains(&self.part.as_str())
+    }
+
+    /// Whether a client with `own` would gain no privilege from this token.
+    pub fn adds_nothing_to(&self, own: &Credentials) -> bool {
+        let part = own.badge().part.as_str();
+        let speaks_for_all =
+            part == part::ADMIN || part == part::MOUNT && self.part != part::GATEWAY;
+        own.authority() == self.authority && speaks_for_all && self.part != part::ADMIN
+            || self.is_needless_with(own)
+            || self.is_for_node()
+    }
+
+    /// Whether `own` can stand in for this token. Mount and admin certificates are interchangeable within their role,
+    /// and admin includes mount. A restricted certificate must be the one issued for this token.
+    pub fn is_needless_with(&self, own: &Credentials) -> bool {
+        let badge = own.badge();
+        let does = match self.part.as_str() {
+            part::ADMIN => badge.part == part::ADMIN,
+            part::MOUNT => [part::ADMIN, part::MOUNT].contains(&badge.part.as_str()),
+            part::GATEWAY => [part::ADMIN, part::GATEWAY].contains(&badge.part.as_str()),
+            part => badge.part == part && badge.number == self.number(),
+        };
+        own.authority() == self.authority && does
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token")
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-", self.part)?;
+        let mut bytes = self.secret.iter().chain(&self.authority);
+        bytes.try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl FromStr for Token {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Token, &'static str> {
+        const WRONG: &str = "invalid token: must be a role, a dash and 64 hexadecimal digits, as printed by `boomfs token`";
+        let (part, text) = boomfs_io::text::trim(text).split_once('-').ok_or(WRONG)?;
+        let half = |digits: Option<&str>| {
+            let number = u128::from_str_radix(digits.ok_or(WRONG)?, 16);
+            number.map(u128::to_be_bytes).map_err(|_| WRONG)
+        };
+        let is_digits = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+        if !is_digits || !ROLES.contains(&part) {
+            return Err(WRONG);
+        }
+        Ok(Token {
+            part: part.to_owned(),
+            secret: half(text.get(..32))?,
+            authority: half(text.get(32..))?,
+        })
+    }
+}
+
+impl ValueParserFactory for Token {
+    type Parser = Parser;
+
+    fn value_parser() -> Parser {
+        Parser
+    }
+}
+
+/// Parses a token without echoing an invalid value, which may contain most of the secret.
+#[derive(Clone, Debug)]
+pub struct Parser;
+
+impl TypedValueParser for Parser {
+    type Value = Token;
+
+    fn parse_ref(
+        &self,
+        cmd: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Token, clap::Error> {
+        let token = value.to_string_lossy().parse();
+        token.map_err(|why| {
+            clap::Error::raw(Wrong::ValueValidation, format!("{why}\n")).with_cmd(cmd)
+        })
+    }
+}
