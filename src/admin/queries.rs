@@ -3,13 +3,12 @@
 use super::partitions;
 use anyhow::Context;
 use boomfs_client::{Client, QueryRequest, errno};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 /// Maximum number of rows fetched.
 const LIMIT: u64 = 100_000;
 
-/// Passes each row of a query to `take`. The fields of `T` are in the order of the columns.
+/// Passes each row of a query to `take`.
 pub async fn each_row<T: DeserializeOwned>(
     client: &Client,
     request: QueryRequest,
@@ -18,8 +17,7 @@ pub async fn each_row<T: DeserializeOwned>(
     let mut stream = client.open_query(request).await?;
     while let Some(page) = stream.next().await? {
         for row in page.added {
-            let parsed = serde_json::from_str(&row);
-            take(parsed.with_context(|| format!("the NameNode sent an unexpected row: {row}"))?)?;
+            take(parse(&row)?)?;
         }
     }
     Ok(())
@@ -36,14 +34,9 @@ pub async fn status_rows<T: DeserializeOwned>(
             order: vec![("1".to_owned(), false)],
             ..QueryRequest::new(text)
         };
-        let mut all = Vec::new();
-        let keep = |row| {
-            all.push(row);
-            Ok(())
-        };
-        match each_row(client, request, keep).await {
+        match collect(client, request).await {
             Err(error) if errno_of(&error) == Some(errno::ECONNRESET) => {}
-            outcome => return outcome.map(|()| all),
+            outcome => return outcome,
         }
     }
 }
@@ -53,55 +46,35 @@ pub fn errno_of(error: &anyhow::Error) -> Option<i32> {
     error.downcast_ref().map(boomfs_client::Error::errno)
 }
 
-/// Runs a query and deserializes its rows.
-pub async fn rows<T: for<'a> Deserialize<'a>>(
-    client: &Client,
-    query: &str,
-) -> anyhow::Result<Vec<T>> {
+/// At most [`LIMIT`] rows of a query.
+pub async fn rows<T: DeserializeOwned>(client: &Client, query: &str) -> anyhow::Result<Vec<T>> {
     let answer = client.query(query, LIMIT).await?;
     answer.rows.iter().map(|text| parse(text)).collect()
 }
 
 /// Like [`rows`], in every partition of the client's scope.
-pub async fn rows_in_scope<T: for<'a> Deserialize<'a>>(
+pub async fn rows_in_scope<T: DeserializeOwned>(
     client: &Client,
     query: &str,
 ) -> anyhow::Result<Vec<T>> {
     partitions::collect(client, async |client| rows(client, query).await).await
 }
 
-/// Like [`rows`], for a result of any size and in no particular order.
-pub async fn unlimited_rows<T: for<'a> Deserialize<'a>>(
+/// All rows of a query, in the order in which they arrive.
+pub async fn collect<T: DeserializeOwned>(
     client: &Client,
-    query: &str,
+    request: QueryRequest,
 ) -> anyhow::Result<Vec<T>> {
-    let mut stream = client.open_query(QueryRequest::new(query)).await?;
     let mut all = Vec::new();
-    while let Some(page) = stream.next().await? {
-        for text in &page.added {
-            all.push(parse(text)?);
-        }
-    }
+    let keep = |row| {
+        all.push(row);
+        Ok(())
+    };
+    each_row(client, request, keep).await?;
     Ok(all)
 }
 
-fn parse<T: for<'a> Deserialize<'a>>(text: &str) -> anyhow::Result<T> {
+fn parse<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
     serde_json::from_str(text)
         .with_context(|| format!("the NameNode sent an unexpected row: {text}"))
-}
-
-/// Runs a query and passes on each row as it arrives.
-pub async fn each_row_of<T: DeserializeOwned>(
-    client: &Client,
-    query: &str,
-    mut each: impl FnMut(T) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let mut stream = client.open_query(QueryRequest::new(query)).await?;
-    while let Some(page) = stream.next().await? {
-        for text in &page.added {
-            let row = serde_json::from_str(text);
-            each(row.with_context(|| format!("the NameNode sent an unexpected row: {text}"))?)?;
-        }
-    }
-    Ok(())
 }

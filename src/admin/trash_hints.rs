@@ -1,6 +1,7 @@
 //! Tells other commands when the problem that they report is due to files in the trash, which no listing shows.
 
 use super::partitions::Report;
+use super::queries;
 use crate::output;
 use boomfs_client::{Client, Error, QueryRequest, errno};
 use std::time::Duration;
@@ -17,22 +18,14 @@ const REMEDY: &str = "see `boomfs fsck`; `boomfs trash empty` deletes them";
 
 /// The number that a query returns, without waiting for mounts to flush.
 async fn number(client: &Client, query: &str) -> u64 {
-    let read = async {
-        let request = QueryRequest {
-            flush: false,
-            ..QueryRequest::new(query)
-        };
-        let mut stream = client.open_query(request).await.ok()?;
-        let mut sum = 0;
-        while let Some(page) = stream.next().await.ok()? {
-            for row in &page.added {
-                sum += serde_json::from_str::<(u64,)>(row).ok()?.0;
-            }
-        }
-        Some(sum)
+    let request = QueryRequest {
+        flush: false,
+        ..QueryRequest::new(query)
     };
-    let answer = tokio::time::timeout(TIMEOUT, read).await;
-    answer.ok().flatten().unwrap_or(0)
+    match tokio::time::timeout(TIMEOUT, queries::collect::<(u64,)>(client, request)).await {
+        Ok(Ok(rows)) => rows.iter().map(|(number,)| number).sum(),
+        _ => 0,
+    }
 }
 
 /// Completes an aggregate over `File`, so that it covers the files that only the trash keeps.

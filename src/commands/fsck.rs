@@ -5,7 +5,7 @@ use crate::errors::Reported;
 use crate::options::{ClusterOptions, RemotePath};
 use crate::{connection, output};
 use anyhow::{Context, ensure};
-use boomfs_client::Client;
+use boomfs_client::{Client, QueryRequest};
 use boomfs_namenode::fsck;
 use serde::Deserialize;
 use serde_json::json;
@@ -117,7 +117,7 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
             }) += 1;
             print(check.name, &finding, args.json)
         };
-        let checked = queries::each_row_of(client, &check.query(path), found).await;
+        let checked = queries::each_row(client, QueryRequest::new(check.query(path)), found).await;
         checked.with_context(|| format!("cannot complete the check {}", check.name))?;
     }
     Ok((damage, warnings))

@@ -6,10 +6,10 @@ mod scope;
 mod select;
 
 use crate::admin::partitions;
-use crate::admin::queries::{rows, rows_in_scope, unlimited_rows};
+use crate::admin::queries::{collect, rows, rows_in_scope};
 use crate::options::{ClusterOptions, RemotePath, parse};
 use crate::{connection, host, output};
-use boomfs_client::Client;
+use boomfs_client::{Client, QueryRequest};
 use jiff::SignedDuration;
 use scope::{partitions_with_entries, prefix};
 use serde::Deserialize;
@@ -214,7 +214,7 @@ async fn list(client: &Client, path: &RemotePath, as_json: bool) -> anyhow::Resu
     );
     let mut entries: Vec<Entry> = Vec::new();
     for client in partitions_with_entries(client, path).await? {
-        entries.extend(unlimited_rows(&client, &query).await?);
+        entries.extend(collect(&client, QueryRequest::new(&query)).await?);
     }
     entries.sort_unstable();
     if entries.is_empty() && !as_json {

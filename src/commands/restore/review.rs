@@ -1,13 +1,13 @@
 //! `boomfs restore status` and `boomfs restore finish`: what differs from the restored metadata, and accepting it.
 
-use crate::admin::queries::{each_row_of, rows};
+use crate::admin::queries::{each_row, rows};
 use crate::admin::state::{self, await_safe_mode_end};
 use crate::admin::{ADMIN, detached, partitions};
 use crate::errors::Tally;
 use crate::options::ClusterOptions;
 use crate::{connection, output};
 use anyhow::{Context, bail, ensure};
-use boomfs_client::{Client, Partition};
+use boomfs_client::{Client, Partition, QueryRequest};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -139,19 +139,23 @@ async fn totals(client: &Client) -> anyhow::Result<Totals> {
 async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Result<()> {
     let totals = totals(client).await?;
     let mut changed = 0_u64;
-    each_row_of(client, CHANGES, |(path, ino, how): (String, u64, String)| {
+    let print = |(path, ino, how): (String, u64, String)| {
         changed += 1;
         let meaning = match how.as_str() {
-            "missing" => "some blocks are gone; it was deleted or truncated after the backup, or its DataNodes are down",
-            "rewritten" => "it was written after the backup, and has the newer data at its earlier length",
+            "missing" => {
+                "some blocks are gone; it was deleted or truncated after the backup, or its DataNodes are down"
+            }
+            "rewritten" => {
+                "it was written after the backup, and has the newer data at its earlier length"
+            }
             _ => "it was being written during the backup, and may have newer data",
         };
         match as_json {
             true => output::json(&json!({ "path": path, "ino": ino, "change": how })),
             false => output::line(&format!("{}: {how}: {meaning}", output::plain(&path))),
         }
-    })
-    .await?;
+    };
+    each_row(client, QueryRequest::new(CHANGES), print).await?;
     let Totals {
         waiting,
         newer_blocks,
