@@ -27,28 +27,14 @@ pub async fn import_account(
     Account { name, identity }: Account,
 ) -> anyhow::Result<()> {
     let gids = [&[identity.gid], identity.groups.as_slice()].concat();
-    client
-        .command(
-            &ADMIN,
-            Op::SetAccount {
-                name,
-                identity: Some(identity),
-            },
-        )
-        .await?;
+    let identity = Some(identity);
+    let add_user = Op::SetAccount { name, identity };
+    client.command(&ADMIN, add_user).await?;
     for gid in gids {
         if let Some((name, _)) = users::group(&NameOrId::Id(gid))? {
-            let by = NameOrId::Name(name.clone());
+            let (by, gid) = (NameOrId::Name(name.clone()), Some(gid));
             if client.read(&ADMIN, ReadOp::FindGroup { by }).await? == Answer::Group(None) {
-                client
-                    .command(
-                        &ADMIN,
-                        Op::SetGroup {
-                            name,
-                            gid: Some(gid),
-                        },
-                    )
-                    .await?;
+                client.command(&ADMIN, Op::SetGroup { name, gid }).await?;
             }
         }
     }

@@ -59,18 +59,15 @@ pub fn config(find: &ClusterOptions, purpose: &str) -> anyhow::Result<Config> {
 
 /// Adds a remedy to the error of a connection attempt.
 pub fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
-    let who = config.namenodes.join(", ");
+    let addrs = config.namenodes.join(", ");
     move |error| {
-        match error {
-        boomfs_client::Error::TimedOut {
-            who: why, within, ..
-        } => Unreachable(format!(
-            "no NameNode at {who} served the request within {} s: {why}; check that a majority of the NameNodes is running",
-            within.as_secs_f64()
-        ))
-        .into(),
-        error => error.into(),
-    }
+        let boomfs_client::Error::TimedOut { who, within, .. } = error else {
+            return error.into();
+        };
+        let seconds = within.as_secs_f64();
+        anyhow::Error::new(Unreachable(format!(
+            "no NameNode at {addrs} served the request within {seconds} s: {who}; check that a majority of the NameNodes is running"
+        )))
     }
 }
 
@@ -89,10 +86,15 @@ pub async fn with_session(
     work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let client = connect(find, purpose).await?;
-    let done = work(&client).await;
+    close(&client, work(&client).await).await
+}
+
+/// Closes the client and returns the outcome of its work, whose error takes precedence.
+pub async fn close<T>(client: &Client, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
     let closed = client.close().await;
-    done?;
-    Ok(closed?)
+    let value = outcome?;
+    closed?;
+    Ok(value)
 }
 
 /// Applies `--partition`. The client is closed if there is no such partition.

@@ -6,7 +6,7 @@ mod node;
 mod renewal;
 
 pub use client::{client_io, client_io_as};
-pub use issuer::{Issuer, reissue};
+pub use issuer::{Issuer, read_authority, reissue};
 pub use node::node_io;
 pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
 

@@ -39,9 +39,6 @@ pub fn to_reader(bytes: &[u8]) -> anyhow::Result<bool> {
 }
 
 /// Prints a value as one line of JSON.
-///
-/// # Errors
-/// stdout cannot be written.
 pub fn json(value: &serde_json::Value) -> anyhow::Result<()> {
     line(&value.to_string())
 }

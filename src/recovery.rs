@@ -5,19 +5,10 @@ pub mod swap;
 pub mod target;
 
 use crate::output;
-use anyhow::Context;
 use boomfs_io::Io;
-use boomfs_io::trust::Authority;
 use boomfs_namenode::server::recovery::Metadata;
 use serde_json::json;
-use std::path::Path;
 use target::Target;
-
-/// Reads a CA from a PEM file.
-pub fn read_key(path: &Path) -> anyhow::Result<Authority> {
-    let authority = std::fs::read(path).and_then(|text| Authority::from_pem(&text));
-    authority.with_context(|| format!("cannot read {}", path.display()))
-}
 
 /// Installs the new NameNode, and prints how to start it.
 pub async fn install(

@@ -22,19 +22,9 @@ pub async fn add(
     nonce: u64,
     replaces: NodeId,
 ) -> anyhow::Result<NodeId> {
-    let what = || format!("cannot add NameNode {addr}");
-    let started = io.mono_ns();
-    let node = loop {
-        match client.add_namenode(caller, addr, nonce, replaces).await {
-            Ok(node) => break node,
-            Err(Error::Refused(failure))
-                if failure.errno == errno::EBUSY && in_time(io, started) =>
-            {
-                io.sleep(POLL).await;
-            }
-            Err(why) => return Err(why).with_context(what),
-        }
-    };
+    let add = || client.add_namenode(caller, addr, nonce, replaces);
+    let node = retry_on(io, errno::EBUSY, POLL, add).await;
+    let node = node.with_context(|| format!("cannot add NameNode {addr}"))?;
     ensure!(
         node != replaces,
         "NameNode {node} at {addr} cannot replace itself; give the address of a new NameNode"
@@ -57,18 +47,9 @@ pub async fn add(
 /// Removes a NameNode and waits until the change takes effect.
 pub async fn remove(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
     let caller = host::caller()?;
-    let started = io.mono_ns();
-    loop {
-        match client.remove_namenode(&caller, node).await {
-            Ok(()) => break,
-            Err(Error::Refused(failure))
-                if failure.errno == errno::EBUSY && in_time(io, started) =>
-            {
-                io.sleep(POLL).await;
-            }
-            Err(why) => return Err(why).with_context(|| format!("cannot remove NameNode {node}")),
-        }
-    }
+    let remove = || client.remove_namenode(&caller, node);
+    let removed = retry_on(io, errno::EBUSY, POLL, remove).await;
+    removed.with_context(|| format!("cannot remove NameNode {node}"))?;
     wait(
         io,
         client,
@@ -86,17 +67,9 @@ pub async fn remove_datanode(
     force: bool,
 ) -> anyhow::Result<()> {
     let caller = host::caller()?;
-    let started = io.mono_ns();
-    loop {
-        match client.remove_datanode(&caller, node, force).await {
-            Err(Error::Refused(failure))
-                if failure.errno == errno::EAGAIN && in_time(io, started) =>
-            {
-                io.sleep(POLL * 10).await;
-            }
-            done => return done.with_context(|| format!("cannot remove DataNode {node}")),
-        }
-    }
+    let remove = || client.remove_datanode(&caller, node, force);
+    let removed = retry_on(io, errno::EAGAIN, POLL * 10, remove).await;
+    removed.with_context(|| format!("cannot remove DataNode {node}"))
 }
 
 /// Transfers leadership to `node` and waits until it is the leader.
@@ -122,6 +95,24 @@ pub async fn transfer(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<
             .await
             .with_context(|| format!("cannot transfer leadership to NameNode {node}"))?;
         io.sleep(POLL * 10).await;
+    }
+}
+
+/// Repeats a command while it is refused with `errno`, until the change times out.
+async fn retry_on<T, F: Future<Output = Result<T, Error>>>(
+    io: &Io,
+    errno: i32,
+    pause: Duration,
+    command: impl Fn() -> F,
+) -> Result<T, Error> {
+    let started = io.mono_ns();
+    loop {
+        match command().await {
+            Err(Error::Refused(why)) if why.errno == errno && in_time(io, started) => {
+                io.sleep(pause).await
+            }
+            outcome => return outcome,
+        }
     }
 }
 

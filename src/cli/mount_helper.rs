@@ -51,9 +51,6 @@ struct Helper {
 }
 
 /// The arguments of this process, as `boomfs` takes them. `None`: there is nothing to do.
-///
-/// # Errors
-/// The arguments are not those of a helper, or the requested mount namespace cannot be entered.
 pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     let name = args.first().and_then(|name| Path::new(name).file_name());
     let name = name.and_then(OsStr::to_str).unwrap_or_default();

@@ -74,10 +74,7 @@ pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     | Command::Remove { find, .. }
     | Command::List { find, .. }) = &command;
     let client = connection::connect(find, "account").await?;
-    let done = execute(&client, command).await;
-    let closed = client.close().await;
-    done?;
-    Ok(closed?)
+    connection::close(&client, execute(&client, command).await).await
 }
 
 async fn execute(client: &Client, command: Command) -> anyhow::Result<()> {

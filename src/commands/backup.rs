@@ -51,9 +51,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if outcome.is_ok() {
         detached::mention(&client).await;
     }
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome).await
 }
 
 async fn back_up_all(client: &Client, args: &Args) -> anyhow::Result<()> {

@@ -47,9 +47,6 @@ fn seal(text: &str) -> Result<(String, String), String> {
 }
 
 /// Checks each file as a separate program, and prints all errors and warnings on stderr.
-///
-/// # Errors
-/// A file cannot be read, or has errors.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for file in &args.files {

@@ -96,7 +96,5 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Chown(args) => chown::run(&tree, &args).await,
         Command::Setrep(args) => setrep::run(&tree, &args).await,
     };
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome).await
 }

@@ -40,9 +40,7 @@ struct Finding {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = connection::observe(&args.find, "fsck", false).await?;
     let checked = check(&client, &args).await;
-    let closed = client.close().await;
-    let (damage, warnings) = checked?;
-    closed?;
+    let (damage, warnings) = connection::close(&client, checked).await?;
     let verdict = if damage == 0 {
         "is healthy"
     } else {

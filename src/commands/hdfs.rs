@@ -77,9 +77,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Config(args) => configure(&client, args).await,
         Command::Revoke { id, .. } => revoke(&client, *id).await,
     };
-    let closed = client.close().await;
-    done?;
-    Ok(closed?)
+    connection::close(&client, done).await
 }
 
 async fn revoke(client: &Client, id: u64) -> anyhow::Result<()> {

@@ -29,10 +29,7 @@ struct Lost(u64, u64, u64, u64, i64, bool);
 pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.forget.is_empty() {
         let client = connection::observe(&args.find, "lost", false).await?;
-        let listed = list(&client, args.json).await;
-        let closed = client.close().await;
-        listed?;
-        return Ok(closed?);
+        return connection::close(&client, list(&client, args.json).await).await;
     }
     let client = connection::connect(&args.find, "lost").await?;
     let mut outcome = Ok(());
@@ -40,9 +37,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         let forgotten = client.forget_loss(&host::caller()?, *loss).await;
         outcome = outcome.and(forgotten);
     }
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome.map_err(Into::into)).await
 }
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {

@@ -144,9 +144,7 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
         }
         () = mount.wait() => Ok(()),
     };
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome.map_err(Into::into)).await
 }
 
 /// Detaches the background process. This must follow the mount: until then, autofs blocks every process group except

@@ -42,9 +42,6 @@ enum Command {
 }
 
 /// Runs a subcommand.
-///
-/// # Errors
-/// A file is unreadable or invalid, or a check fails.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
         Command::Run(args) => run::run(args),

@@ -62,9 +62,7 @@ pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
         Command::List { json, detached, .. } if *detached => list_detached(&client, *json).await,
         Command::List { json, .. } => list(&client, *json).await,
     };
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome).await
 }
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {

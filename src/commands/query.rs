@@ -110,9 +110,6 @@ impl Args {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// The cluster cannot be reached, or a query fails outside the prompt.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let script = args.script()?;
     let client = connection::observe(&args.find, "query", args.stale).await?;

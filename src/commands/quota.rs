@@ -45,10 +45,7 @@ struct Quota(u64, u64, u64, u64, u64);
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let Some(path) = &args.path else {
         let client = connection::observe(&args.find, "quota", false).await?;
-        let listed = list(&client, args.json).await;
-        let closed = client.close().await;
-        listed?;
-        return Ok(closed?);
+        return connection::close(&client, list(&client, args.json).await).await;
     };
     if !args.none && args.files.is_none() && args.bytes.is_none() {
         return Err(errors::usage(
@@ -56,10 +53,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         ));
     }
     let client = connection::connect(&args.find, "quota").await?;
-    let set = set(&client, path, &args).await;
-    let closed = client.close().await;
-    set?;
-    Ok(closed?)
+    connection::close(&client, set(&client, path, &args).await).await
 }
 
 /// Sets the given limits and, without `--none`, keeps the other.

@@ -1,5 +1,6 @@
 //! `boomfs recover`: restarts a cluster from one surviving NameNode.
 
+use crate::credentials::read_authority;
 use crate::host::Owner;
 use crate::options::parse;
 use crate::recovery::target::Target;
@@ -49,7 +50,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let has_key = [AUTHORITY, CERTIFICATE]
         .iter()
         .any(|name| args.data.join(name).exists());
-    let key = has_key.then(|| recovery::read_key(&args.data.join(AUTHORITY)));
+    let key = has_key.then(|| read_authority(&args.data.join(AUTHORITY)));
     let key = key.transpose()?.map(|authority| authority.to_pem());
     target.lock(&io, true).await?;
     recovery::install(&io, &mut target, metadata, key, args.advertise, args.json).await

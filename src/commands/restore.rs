@@ -2,6 +2,7 @@
 
 mod review;
 
+use crate::credentials::read_authority;
 use crate::errors::usage;
 use crate::options::parse;
 use crate::recovery;
@@ -107,7 +108,7 @@ fn key(args: &Restore, header: &Header, own: Option<PathBuf>) -> anyhow::Result<
             "{shown} was taken with --no-key; pass --authority with a copy of the cluster's {AUTHORITY}"
         );
     };
-    let authority = recovery::read_key(&path)?;
+    let authority = read_authority(&path)?;
     ensure!(
         authority.fingerprint() == fingerprint,
         "{} is not the CA of the cluster in {shown}; nothing was changed",

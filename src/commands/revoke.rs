@@ -19,9 +19,6 @@ fn certificate_id(text: &str) -> Result<u64, std::num::ParseIntError> {
 }
 
 /// Revokes a certificate.
-///
-/// # Errors
-/// The cluster refuses.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = connection::connect(&args.find, "revoke").await?;
     let done = client.revoke(&host::caller()?, args.number).await;

@@ -99,9 +99,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Restore(args) => restore::run(&client, args).await,
         Command::Empty { .. } => empty(&client).await,
     };
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome).await
 }
 
 struct Policy {

@@ -121,15 +121,7 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
         return Err(error);
     }
     let outcome = parts.run(&mut signals).await;
-    let file = ClusterFile {
-        insecure: args.insecure,
-        ..ClusterFile::new(
-            parts.namenode_addresses(),
-            parts.datanode_addresses(),
-            None,
-            None,
-        )
-    };
+    let file = parts.cluster_file(args.insecure);
     let clean = parts.stop(&io, &mut signals).await;
     file.write(&io, &folder.path).await?;
     outcome?;
@@ -327,13 +319,9 @@ async fn start(
     let link = parts.http.as_ref().and_then(|server| server.login_link());
     let link = link.map_or_else(String::new, |link| format!("\nconsole: {link}"));
     let file = ClusterFile {
-        insecure: args.insecure,
-        ..ClusterFile::new(
-            parts.namenode_addresses(),
-            parts.datanode_addresses(),
-            Some(path.to_owned()),
-            Some(std::process::id()),
-        )
+        mount: Some(path.to_owned()),
+        pid: Some(std::process::id()),
+        ..parts.cluster_file(args.insecure)
     };
     file.write(io, &folder.path).await?;
     let who = if missing.is_empty() {
@@ -495,10 +483,15 @@ fn few(status: &Status) -> Vec<String> {
 
 impl Parts {
     fn namenode_addresses(&self) -> Vec<String> {
-        self.namenodes
-            .iter()
-            .map(|server| server.addr().to_owned())
-            .collect()
+        group::addresses(&self.namenodes)
+    }
+
+    fn cluster_file(&self, insecure: bool) -> ClusterFile {
+        ClusterFile::new(
+            self.namenode_addresses(),
+            self.datanode_addresses(),
+            insecure,
+        )
     }
 
     fn all_namenodes(&self) -> impl Iterator<Item = &Server> {

@@ -90,9 +90,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         status?.print(options.json)
     };
     let outcome = partitions::each(&client, options.json, act).await;
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome).await
 }
 
 /// Finishes the upgrade, and waits until the level is active.

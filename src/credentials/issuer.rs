@@ -120,15 +120,19 @@ impl Issuer {
     }
 }
 
+/// Reads a CA from a PEM file.
+pub fn read_authority(path: &Path) -> anyhow::Result<Authority> {
+    let authority = std::fs::read(path).and_then(|text| Authority::from_pem(&text));
+    authority.with_context(|| format!("cannot read {}", path.display()))
+}
+
 /// Renews the certificate in `file`, even an expired one, with the authority in a NameNode's data directory. Its role and
 /// number stay the same, and so do its limits and any revocation.
 ///
 /// # Errors
 /// A file cannot be read or written, or this authority did not issue the certificate.
 pub fn reissue(data: &Path, file: &Path) -> anyhow::Result<Credentials> {
-    let path = data.join(AUTHORITY);
-    let authority = std::fs::read(&path).and_then(|text| Authority::from_pem(&text));
-    let authority = authority.with_context(|| format!("cannot read {}", path.display()))?;
+    let authority = read_authority(&data.join(AUTHORITY))?;
     let shown = file.display();
     let old = keyring::read(file)?.with_context(|| format!("{shown} does not exist"))?;
     ensure!(

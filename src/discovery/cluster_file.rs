@@ -31,20 +31,15 @@ pub struct ClusterFile {
 }
 
 impl ClusterFile {
-    /// Creates the contents in the current format.
-    pub fn new(
-        namenodes: Vec<String>,
-        datanodes: Vec<String>,
-        mount: Option<PathBuf>,
-        pid: Option<u32>,
-    ) -> ClusterFile {
+    /// The contents in the current format, without a mount point or process ID.
+    pub fn new(namenodes: Vec<String>, datanodes: Vec<String>, insecure: bool) -> ClusterFile {
         ClusterFile {
             format: FORMAT,
             namenodes,
             datanodes,
-            mount,
-            pid,
-            insecure: false,
+            mount: None,
+            pid: None,
+            insecure,
         }
     }
 
@@ -112,12 +107,12 @@ mod tests {
     #[tokio::test]
     async fn a_cluster_file_is_read_as_written() {
         let folder = tempfile::tempdir().unwrap();
-        let file = ClusterFile::new(
+        let mut file = ClusterFile::new(
             vec!["127.0.0.1:1".into()],
             vec!["127.0.0.1:2".into()],
-            Some("/mnt/x".into()),
-            Some(7),
+            false,
         );
+        (file.mount, file.pid) = (Some("/mnt/x".into()), Some(7));
         assert_eq!(ClusterFile::read(folder.path()).unwrap(), None);
         file.write(&Io::real(), folder.path()).await.unwrap();
         assert_eq!(ClusterFile::read(folder.path()).unwrap(), Some(file));

@@ -44,9 +44,6 @@ pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
 }
 
 /// The address that a DataNode listens on. Without a port, the system picks one.
-///
-/// # Errors
-/// None: the address is checked when it is bound.
 pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
     let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or("0")))

@@ -37,9 +37,6 @@ pub enum Heard {
 }
 
 /// Prints a file.
-///
-/// # Errors
-/// It cannot be read, or stdout cannot be written.
 pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Heard> {
     let attr = tree.look(path, true).await?;
     if attr.kind != Kind::File {

@@ -34,10 +34,7 @@ impl Crew {
         }
     }
 
-    /// Waits for all jobs.
-    ///
-    /// # Errors
-    /// Some failed; they have been reported.
+    /// Waits for all jobs, and fails if any did.
     pub async fn end(mut self) -> anyhow::Result<()> {
         self.rest().await;
         self.tally.end()

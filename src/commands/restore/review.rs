@@ -94,9 +94,7 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     if outcome.is_ok() {
         detached::mention(&client).await;
     }
-    let closed = client.close().await;
-    outcome?;
-    Ok(closed?)
+    connection::close(&client, outcome).await
 }
 
 /// Runs `work` in each partition of the client's scope that has an open restore, even if one fails. It gets the name

@@ -36,7 +36,7 @@ pub enum Role<'a> {
     Partition(&'a [String]),
 }
 
-fn addresses(namenodes: &[Server]) -> Vec<String> {
+pub fn addresses(namenodes: &[Server]) -> Vec<String> {
     namenodes
         .iter()
         .map(|server| server.addr().to_owned())
@@ -149,10 +149,7 @@ impl Starter<'_> {
             .namenodes(folder, Role::Partition(root), namenodes)
             .await;
         started.with_context(|| folder.path.display().to_string())?;
-        let file = ClusterFile {
-            insecure: self.insecure,
-            ..ClusterFile::new(addresses(namenodes), Vec::new(), None, None)
-        };
+        let file = ClusterFile::new(addresses(namenodes), Vec::new(), self.insecure);
         file.write(io, &folder.path).await
     }
 
