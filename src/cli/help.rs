@@ -1,4 +1,4 @@
-//! Adds usage examples to the clap definition.
+//! Adds command groups and usage examples to the clap definition.
 
 use super::Cli;
 use clap::{Command, CommandFactory};
@@ -6,9 +6,40 @@ use clap::{Command, CommandFactory};
 /// One paragraph per command: its full name, then its indented examples.
 const EXAMPLES: &str = include_str!("examples.txt");
 
+/// The headings of the top-level help, each with its subcommands.
+const GROUPS: [(&str, &str); 5] = [
+    ("Run", "up namenode datanode mount umount gateway"),
+    ("Files and queries", "fs query trash"),
+    (
+        "Administer",
+        "status fsck lost quota balance policy partition token revoke account hdfs backup restore recover upgrade \
+         completions manpages",
+    ),
+    ("Test", "drill bench"),
+    ("Develop", "check olg"),
+];
+
 /// The definition of the command line, with examples in the help of every command.
 pub fn command() -> Command {
-    with_examples(Cli::command(), "")
+    with_groups(with_examples(Cli::command(), ""))
+}
+
+/// clap lists all subcommands under one heading, so the groups are written into the help template.
+fn with_groups(root: Command) -> Command {
+    let styles = root.get_styles();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
+    for (title, names) in GROUPS {
+        text += &format!("{header}{title}:{header:#}\n");
+        for child in names.split(' ').flat_map(|name| root.find_subcommand(name)) {
+            let (name, about) = (child.get_name(), child.get_about().unwrap_or_default());
+            text += &format!("  {literal}{name:11}{literal:#}  {about}\n");
+        }
+        text += "\n";
+    }
+    text += "`boomfs help COMMAND` describes a command.\n\n";
+    text += &format!("{header}Options:{header:#}\n{{options}}{{after-help}}");
+    root.help_template(text)
 }
 
 fn with_examples(mut command: Command, parent: &str) -> Command {
@@ -27,6 +58,17 @@ fn with_examples(mut command: Command, parent: &str) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_visible_command_is_in_exactly_one_group() {
+        let root = command();
+        let visible = root.get_subcommands().filter(|child| !child.is_hide_set());
+        let mut visible = Vec::from_iter(visible.map(Command::get_name));
+        let mut grouped = Vec::from_iter(GROUPS.iter().flat_map(|(_, names)| names.split(' ')));
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+    }
 
     #[test]
     fn every_command_has_examples() {

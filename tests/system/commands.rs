@@ -95,6 +95,7 @@ fn version_and_help_are_printed() -> Result<()> {
         concat!("boomfs ", env!("CARGO_PKG_VERSION"), "\n")
     );
     let help = lab.boomfs(&["--help"])?.ok()?;
+    assert!(help.contains("\nFiles and queries:\n  fs "), "{help}");
     for command in [
         "up", "namenode", "datanode", "mount", "umount", "fs", "query", "status", "check",
     ] {
