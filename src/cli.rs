@@ -10,6 +10,7 @@ use std::path::PathBuf;
 /// A distributed filesystem whose metadata logic is written in Overlog
 #[derive(Debug, Parser)]
 #[command(name = "boomfs", version, propagate_version = true, after_help = NOTES)]
+#[command(long_version = long_version())]
 pub struct Cli {
     /// Log more to stderr: -v info, -vv debug, -vvv trace. A filter in BOOMFS_LOG overrides this
     #[arg(short, long, global = true, action = ArgAction::Count, help_heading = GLOBAL)]
@@ -21,6 +22,19 @@ pub struct Cli {
     /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
+}
+
+/// The text of `--version`: the release, and the newest formats that it supports.
+fn long_version() -> String {
+    let lines = [
+        env!("CARGO_PKG_VERSION").to_owned(),
+        format!(
+            "NameNode data format: {}",
+            boomfs_namenode::store::record::FORMAT
+        ),
+        format!("wire protocol: {}", boomfs_wire::PROTOCOL_VERSION),
+    ];
+    lines.join("\n")
 }
 
 const GLOBAL: &str = "Global options";

@@ -90,9 +90,12 @@ fn a_cluster_that_cannot_be_reached_has_exit_code_3() -> Result<()> {
 #[test]
 fn version_and_help_are_printed() -> Result<()> {
     let lab = lab()?;
+    let release = concat!("boomfs ", env!("CARGO_PKG_VERSION"), "\n");
+    assert_eq!(lab.boomfs(&["-V"])?.ok()?, release);
+    let formats = "NameNode data format: 5\nwire protocol: 8\n";
     assert_eq!(
         lab.boomfs(&["--version"])?.ok()?,
-        concat!("boomfs ", env!("CARGO_PKG_VERSION"), "\n")
+        [release, formats].concat()
     );
     let help = lab.boomfs(&["--help"])?.ok()?;
     assert!(help.contains("\nFiles and queries:\n  fs "), "{help}");
