@@ -9,51 +9,55 @@ use boomfs_client::{Client, Config};
 use boomfs_io::Io;
 
 /// Connects with a session, for commands that modify the filesystem.
-pub async fn connect(find: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
-    let io = credentials::client_io(find).await?;
-    let client = connect_as(io.clone(), find, purpose, false).await?;
-    credentials::renew_if_due(&io, find).await;
+pub async fn connect(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
+    let io = credentials::client_io(cluster).await?;
+    let client = connect_as(io.clone(), cluster, purpose, false).await?;
+    credentials::renew_if_due(&io, cluster).await;
     Ok(client)
 }
 
 /// Connects with a session and the credentials in `io`. With `clear_data`, block data is not encrypted.
 pub async fn connect_as(
     io: Io,
-    find: &ClusterOptions,
+    cluster: &ClusterOptions,
     purpose: &str,
     clear_data: bool,
 ) -> anyhow::Result<Client> {
     let config = Config {
         clear_data,
-        ..config(find, purpose)?
+        ..config(cluster, purpose)?
     };
     let unreachable = explain(&config);
     let client = Client::connect(io, config).await.map_err(unreachable)?;
-    select_partition(client, find).await
+    select_partition(client, cluster).await
 }
 
 /// Connects without a session, for read requests. With `stale`, any NameNode may answer.
-pub async fn observe(find: &ClusterOptions, purpose: &str, stale: bool) -> anyhow::Result<Client> {
+pub async fn observe(
+    cluster: &ClusterOptions,
+    purpose: &str,
+    stale: bool,
+) -> anyhow::Result<Client> {
     let config = Config {
         stale,
-        ..config(find, purpose)?
+        ..config(cluster, purpose)?
     };
     let unreachable = explain(&config);
-    let io = credentials::client_io(find).await?;
+    let io = credentials::client_io(cluster).await?;
     let client = Client::observer(io.clone(), config).await;
     let client = client.map_err(unreachable)?;
     // Only the leader issues certificates, and stale reads must work without a leader.
     if !stale {
-        credentials::renew_if_due(&io, find).await;
+        credentials::renew_if_due(&io, cluster).await;
     }
-    select_partition(client, find).await
+    select_partition(client, cluster).await
 }
 
 /// The client settings that the options select.
-pub fn config(find: &ClusterOptions, purpose: &str) -> anyhow::Result<Config> {
+pub fn config(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Config> {
     Ok(Config {
-        deadline: find.timeout,
-        ..Config::new(discovery::namenodes(find)?, session_name(purpose))
+        deadline: cluster.timeout,
+        ..Config::new(discovery::namenodes(cluster)?, session_name(purpose))
     })
 }
 
@@ -81,11 +85,11 @@ pub fn session_name(purpose: &str) -> String {
 
 /// Runs `work` with a session, and closes the session.
 pub async fn with_session(
-    find: &ClusterOptions,
+    cluster: &ClusterOptions,
     purpose: &str,
     work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let client = connect(find, purpose).await?;
+    let client = connect(cluster, purpose).await?;
     close(&client, work(&client).await).await
 }
 
@@ -98,8 +102,8 @@ pub async fn close<T>(client: &Client, outcome: anyhow::Result<T>) -> anyhow::Re
 }
 
 /// Applies `--partition`. The client is closed if there is no such partition.
-pub async fn select_partition(client: Client, find: &ClusterOptions) -> anyhow::Result<Client> {
-    let Some(wanted) = &find.partition else {
+pub async fn select_partition(client: Client, cluster: &ClusterOptions) -> anyhow::Result<Client> {
+    let Some(wanted) = &cluster.partition else {
         return Ok(client);
     };
     let path = RemotePath::from(std::ffi::OsStr::new(wanted)).bytes();

@@ -42,7 +42,7 @@ fn io_with(io: &Io, all: &[Credentials]) -> anyhow::Result<Io> {
 async fn request_certificate(
     io: &Io,
     namenodes: &[String],
-    badge: &Badge,
+    principal: &Badge,
     token: Option<&Token>,
     known: &[Credentials],
 ) -> anyhow::Result<boomfs_client::Admission> {
@@ -51,8 +51,8 @@ async fn request_certificate(
         None => io_with(io, known)?,
     };
     let secret = token.map(|token| token.secret).unwrap_or_default();
-    let asked = ask_admission(&asker, namenodes, badge, &secret, REQUEST_TIMEOUT).await;
-    asked.with_context(|| format!("cannot obtain a certificate for role {}", badge.part))
+    let asked = ask_admission(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT).await;
+    asked.with_context(|| format!("cannot obtain a certificate for role {}", principal.part))
 }
 
 fn is_valid(io: &Io, own: &Credentials) -> bool {
@@ -69,18 +69,18 @@ fn sort_by_preference(io: &Io, all: &mut [Credentials], role: &str) {
 }
 
 /// The files that may hold the user's credentials.
-pub fn user_files(find: &ClusterOptions) -> anyhow::Result<Vec<PathBuf>> {
-    let mut all = vec![find.data.join(ADMIN_FILE)];
+pub fn user_files(cluster: &ClusterOptions) -> anyhow::Result<Vec<PathBuf>> {
+    let mut all = vec![cluster.data.join(ADMIN_FILE)];
     all.extend(keyring::files(&keyring::folder())?);
     Ok(all)
 }
 
 /// Stores credentials in the user's keyring.
-fn store(folder: &Path, credentials: &Credentials) -> anyhow::Result<()> {
-    let file = keyring_file(folder, credentials.badge());
+fn store(dir: &Path, credentials: &Credentials) -> anyhow::Result<()> {
+    let file = keyring_file(dir, credentials.badge());
     Ok(keyring::write(&file, credentials.to_pem())?)
 }
 
-fn keyring_file(folder: &Path, badge: &Badge) -> PathBuf {
-    folder.join(format!("{}.pem", badge.number))
+fn keyring_file(dir: &Path, principal: &Badge) -> PathBuf {
+    dir.join(format!("{}.pem", principal.number))
 }

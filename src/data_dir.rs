@@ -53,12 +53,12 @@ impl DataDir {
                     .ok()
                     .flatten()
                     .and_then(|file| file.pid);
-                let who = pid.map_or_else(
+                let holder = pid.map_or_else(
                     || "another boomfs up".to_owned(),
                     |pid| format!("another boomfs up (process {pid})"),
                 );
                 bail!(
-                    "data directory {shown} is in use by {who}; stop that process or choose another directory with --data"
+                    "data directory {shown} is in use by {holder}; stop that process or choose another directory with --data"
                 );
             }
             Err(why) => {
@@ -84,15 +84,15 @@ impl DataDir {
     pub fn check_new(&self) -> anyhow::Result<()> {
         let shown = self.path.display();
         let unreadable = || format!("cannot read data directory {shown}");
-        for part in std::fs::read_dir(&self.path).with_context(unreadable)? {
-            let part = part.with_context(unreadable)?;
-            let name = part.file_name();
+        for entry in std::fs::read_dir(&self.path).with_context(unreadable)? {
+            let entry = entry.with_context(unreadable)?;
+            let name = entry.file_name();
             let name = name.to_string_lossy();
-            let is_part = ["namenode-", "datanode-", "partition-"]
+            let is_node_dir = ["namenode-", "datanode-", "partition-"]
                 .iter()
                 .any(|kind| name.starts_with(kind));
-            let used = is_part
-                && std::fs::read_dir(part.path())
+            let used = is_node_dir
+                && std::fs::read_dir(entry.path())
                     .with_context(unreadable)?
                     .next()
                     .is_some();
@@ -146,18 +146,18 @@ impl DataDir {
 
 /// Restricts these subdirectories of an initialized data directory to their owner. The data directory itself keeps its
 /// mode, because it may be the root of a shared disk.
-pub fn restrict_to_owner(data: &Path, folders: &[&str]) {
+pub fn restrict_to_owner(data: &Path, subdirs: &[&str]) {
     if !data.join("identity").exists() {
         return;
     }
-    for folder in folders.iter().map(|name| data.join(name)) {
-        let closed = std::fs::set_permissions(&folder, Permissions::from_mode(0o700));
+    for dir in subdirs.iter().map(|name| data.join(name)) {
+        let closed = std::fs::set_permissions(&dir, Permissions::from_mode(0o700));
         if let Err(why) = closed
             && why.kind() != ErrorKind::NotFound
         {
             tracing::warn!(
                 "cannot set mode 0700 on {}: {why}; other users may be able to read it",
-                folder.display()
+                dir.display()
             );
         }
     }
@@ -241,21 +241,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_folder_with_other_things_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("thesis.tex"), "x").unwrap();
-        let error = DataDir::open(&Io::real(), folder.path())
-            .await
-            .err()
-            .unwrap();
+    async fn directory_with_unrelated_files_is_rejected_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("thesis.tex"), "x").unwrap();
+        let error = DataDir::open(&Io::real(), dir.path()).await.err().unwrap();
         assert!(error.to_string().contains("it holds thesis.tex"), "{error}");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[tokio::test]
-    async fn a_folder_is_used_by_one_at_a_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("data");
+    async fn data_directory_is_locked_while_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
         let first = DataDir::open(&Io::real(), &data).await.unwrap();
         let error = DataDir::open(&Io::real(), &data).await.err().unwrap();
         assert!(

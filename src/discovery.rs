@@ -14,12 +14,12 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The NameNode addresses from the options or from the cluster file of a running `boomfs up`.
-pub fn namenodes(find: &ClusterOptions) -> anyhow::Result<Vec<String>> {
-    if !find.namenodes.is_empty() {
-        return Ok(find.namenodes.clone());
+pub fn namenodes(cluster: &ClusterOptions) -> anyhow::Result<Vec<String>> {
+    if !cluster.namenodes.is_empty() {
+        return Ok(cluster.namenodes.clone());
     }
-    let data = find.data.display();
-    let Some(file) = ClusterFile::read(&find.data)? else {
+    let data = cluster.data.display();
+    let Some(file) = ClusterFile::read(&cluster.data)? else {
         return Err(Unreachable(format!(
             "no cluster found: {data} has no {CLUSTER_FILE}; start a cluster with `boomfs up --mount DIR`, or select one with --data DIR, --namenodes HOST:PORT, BOOMFS_NAMENODES or a configuration file"
         ))
@@ -35,14 +35,14 @@ pub fn namenodes(find: &ClusterOptions) -> anyhow::Result<Vec<String>> {
 }
 
 /// Fails with [`Unreachable`] unless a NameNode accepts connections.
-pub fn check_reachable(find: &ClusterOptions) -> anyhow::Result<()> {
-    let all = namenodes(find)?;
+pub fn check_reachable(cluster: &ClusterOptions) -> anyhow::Result<()> {
+    let all = namenodes(cluster)?;
     if all.iter().any(|addr| accepts_connections(addr)) {
         return Ok(());
     }
-    let who = all.join(", ");
+    let addrs = all.join(", ");
     Err(Unreachable(format!(
-        "no NameNode is reachable at {who}; check the address and that the NameNode is running"
+        "no NameNode is reachable at {addrs}; check the address and that the NameNode is running"
     ))
     .into())
 }
@@ -55,9 +55,9 @@ fn accepts_connections(addr: &str) -> bool {
 }
 
 /// Whether the options or the cluster file select insecure mode.
-pub fn is_insecure(find: &ClusterOptions) -> anyhow::Result<bool> {
-    if find.entry.insecure || !find.namenodes.is_empty() {
-        return Ok(find.entry.insecure);
+pub fn is_insecure(cluster: &ClusterOptions) -> anyhow::Result<bool> {
+    if cluster.auth.insecure || !cluster.namenodes.is_empty() {
+        return Ok(cluster.auth.insecure);
     }
-    Ok(ClusterFile::read(&find.data)?.is_some_and(|file| file.insecure))
+    Ok(ClusterFile::read(&cluster.data)?.is_some_and(|file| file.insecure))
 }

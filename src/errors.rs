@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tally_remembers_the_worst() {
+    fn tally_keeps_the_highest_exit_code() {
         let mut tally = Tally::default();
         assert_eq!(tally.take(Ok(1)), Some(1));
         assert!(tally.end().is_ok());
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_caused_a_failure_is_said_once() {
+    fn quoted_cause_is_not_repeated() {
         let inner: anyhow::Result<()> = Err(anyhow::anyhow!("disk full"));
         let outer = inner.context("cannot write f: disk full").context("no log");
         let said = line(&outer.unwrap_err());

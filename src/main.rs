@@ -132,11 +132,11 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
 /// Raises the soft limit on open files to the hard limit. Servers need more than the usual 1,024 for their connections.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    let most = Rlimit {
+    let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    if let Err(why) = setrlimit(Resource::Nofile, most) {
+    if let Err(why) = setrlimit(Resource::Nofile, raised) {
         tracing::debug!(?limit, "cannot raise the limit on open files: {why}");
     }
 }

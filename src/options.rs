@@ -34,7 +34,7 @@ pub struct ClusterOptions {
     pub timeout: Duration,
     /// Authentication options.
     #[command(flatten)]
-    pub entry: AuthOptions,
+    pub auth: AuthOptions,
 }
 
 /// Authentication options.
@@ -60,11 +60,11 @@ pub fn check_advertised_by(
     listen: &str,
     advertise: Option<&str>,
 ) -> anyhow::Result<()> {
-    let told = advertise.unwrap_or(listen);
-    let addr = address::split(told).0.parse::<IpAddr>();
+    let advertised = advertise.unwrap_or(listen);
+    let addr = address::split(advertised).0.parse::<IpAddr>();
     if addr.is_ok_and(|addr| addr.is_unspecified()) {
         return Err(usage(format!(
-            "cannot advertise the wildcard address {told}; pass {flag} HOST:PORT with an address that other machines can reach"
+            "cannot advertise the wildcard address {advertised}; pass {flag} HOST:PORT with an address that other machines can reach"
         )));
     }
     // Debian maps the machine's own name to 127.0.1.1.

@@ -12,7 +12,7 @@ use boomfs_io::Io;
 use std::time::Duration;
 
 /// How long a partition may take to start serving.
-const ATTACH: Duration = Duration::from_secs(60);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The top directory of an attached group, and the group's rule level.
 const TOP: &str = "? own(Top, Level) :- junction(Parent, 0), dentry(Parent, _, Top, _), notin junction(Top, _), \
                    rule_level(Level);";
@@ -30,7 +30,7 @@ pub async fn attach(
     path: &RemotePath,
     addr: &str,
 ) -> anyhow::Result<Partition> {
-    let candidate = Candidate::ask(io, addr).await?;
+    let candidate = Candidate::fetch(io, addr).await?;
     let Candidate { group, root, .. } = candidate;
     let partitions = client.partitions().await?;
     ensure!(
@@ -77,7 +77,7 @@ pub async fn attach(
              NameNodes of the root partition, or undo this with `boomfs partition remove {path} --force`"
         )
     };
-    let attached = io.timeout(ATTACH, await_current(io, client, group));
+    let attached = io.timeout(ATTACH_TIMEOUT, await_current(io, client, group));
     let partition = attached.await.with_context(late)??;
     await_datanodes(io, client, partition.number).await?;
     Ok(partition)
@@ -116,9 +116,9 @@ pub struct Candidate {
 
 impl Candidate {
     /// Asks the group of the NameNode at `addr`.
-    pub async fn ask(io: &Io, addr: &str) -> anyhow::Result<Candidate> {
+    pub async fn fetch(io: &Io, addr: &str) -> anyhow::Result<Candidate> {
         let config = Config {
-            deadline: members::IDENTIFY,
+            deadline: members::IDENTIFY_TIMEOUT,
             ..Config::new(vec![addr.to_owned()], "partition")
         };
         let ask = async {

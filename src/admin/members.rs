@@ -7,9 +7,9 @@ use boomfs_io::Io;
 use std::time::Duration;
 
 /// Timeout of a membership change. A new NameNode may have to fetch the whole state first.
-const IN_FORCE: Duration = Duration::from_secs(600);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for reading the identity of a new NameNode.
-pub const IDENTIFY: Duration = Duration::from_secs(10);
+pub const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -117,7 +117,7 @@ async fn retry_on<T, F: Future<Output = Result<T, Error>>>(
 }
 
 fn in_time(io: &Io, started: u64) -> bool {
-    Duration::from_nanos(io.mono_ns().saturating_sub(started)) < IN_FORCE
+    Duration::from_nanos(io.mono_ns().saturating_sub(started)) < CHANGE_TIMEOUT
 }
 
 async fn wait(
@@ -137,7 +137,7 @@ async fn wait(
         if !in_time(io, started) {
             return Err(anyhow!(
                 "{missing} after {} s; check that it is running and that the other NameNodes can reach it",
-                IN_FORCE.as_secs()
+                CHANGE_TIMEOUT.as_secs()
             ));
         }
         io.sleep(POLL).await;

@@ -15,7 +15,7 @@ const SAFE_MODE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Waits for safe mode to end. Before that, replicas that have not been reported would count as missing.
 pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
     let io = Io::real();
-    let settled = async {
+    let ended = async {
         if client.status().await?.starting {
             note!("boomfs: waiting up to 30 s for the DataNodes to report their blocks");
         }
@@ -24,8 +24,8 @@ pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
         }
         Ok(())
     };
-    let settled = io.timeout(SAFE_MODE_TIMEOUT, settled).await;
-    settled.context("the NameNode stays in safe mode; see `boomfs status`")?
+    let ended = io.timeout(SAFE_MODE_TIMEOUT, ended).await;
+    ended.context("the NameNode stays in safe mode; see `boomfs status`")?
 }
 
 /// The time of the restored state, if a partition has an open restore.

@@ -24,7 +24,7 @@ const PROPAGATION: [&str; 4] = ["shared", "slave", "private", "unbindable"];
 /// The flags of both helpers.
 #[derive(Parser)]
 #[command(args_override_self = true, disable_help_flag = true)]
-struct Helper {
+struct HelperArgs {
     operands: Vec<OsString>,
     #[arg(short)]
     options: Vec<String>,
@@ -61,7 +61,7 @@ pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
         _ => return Ok(Some(args)),
     };
     let wrong = || usage(format!("{name} {how}"));
-    let helper = Helper::try_parse_from(&args).map_err(|_| wrong())?;
+    let helper = HelperArgs::try_parse_from(&args).map_err(|_| wrong())?;
     let (mut out, dir) = match (mounts, helper.operands.as_slice()) {
         (true, _) if helper.fake_or_force => return Ok(None),
         (true, [source, dir]) => (helper.mount(source), dir),
@@ -100,7 +100,7 @@ fn is_remount_by_mount_fuse(args: &[OsString]) -> bool {
     is_source && flag == "-o" && mountpoint::is_remount(&words)
 }
 
-impl Helper {
+impl HelperArgs {
     fn mount(&self, source: &OsStr) -> Vec<OsString> {
         let mut out: Vec<OsString> = vec!["mount".into(), "--background".into()];
         let named = format!("fsname={}", source.display()).replace(',', "\\,");
@@ -150,7 +150,7 @@ impl Helper {
 mod tests {
     use super::*;
 
-    fn given(line: &str) -> anyhow::Result<Option<String>> {
+    fn translate(line: &str) -> anyhow::Result<Option<String>> {
         let args = arguments(line.split(' ').map(Into::into).collect())?;
         let text = |args: Vec<OsString>| args.join(OsStr::new(" ")).into_string().unwrap();
         Ok(args.map(text))
@@ -160,11 +160,11 @@ mod tests {
     fn flags_are_parsed_as_getopt_does() {
         let line = r#"mount.boomfs -snr -onofail,what a:1 /mnt -o context="a:c1,c2",X-y="1,sync""#;
         assert_eq!(
-            given(line).unwrap().unwrap(),
+            translate(line).unwrap().unwrap(),
             r#"boomfs mount --background --namenodes a:1 -o fsname=a:1,context="a:c1,c2",ro -- /mnt"#
         );
         assert_eq!(
-            given("umount.fuse.boomfs /mnt -nlf -t fuse.boomfs")
+            translate("umount.fuse.boomfs /mnt -nlf -t fuse.boomfs")
                 .unwrap()
                 .unwrap(),
             "boomfs umount --lazy --force -- /mnt"
@@ -172,27 +172,32 @@ mod tests {
     }
 
     #[test]
-    fn a_remount_by_mount_fuse_is_told_from_a_subcommand() {
+    fn remount_by_mount_fuse_is_distinguished_from_a_subcommand() {
         assert_eq!(
-            given("boomfs backup /mnt -o ro,remount").unwrap().unwrap(),
+            translate("boomfs backup /mnt -o ro,remount")
+                .unwrap()
+                .unwrap(),
             format!("boomfs mount --background -o fsname=backup,{OMITTED},ro,remount -- /mnt")
         );
         for line in ["boomfs mount /mnt -o remount,ro", "boomfs mont /mnt -o ro"] {
-            assert_eq!(given(line).unwrap().unwrap(), line);
+            assert_eq!(translate(line).unwrap().unwrap(), line);
         }
     }
 
     #[test]
-    fn mount_finds_what_it_knows() {
+    fn mount_helper_arguments_are_translated() {
         let line = "/sbin/mount.boomfs a:1,b:2 /mnt -n -o rw,noauto,x-systemd.automount,log=/l,ro";
         assert_eq!(
-            given(line).unwrap().unwrap(),
+            translate(line).unwrap().unwrap(),
             "boomfs mount --background --log=/l --namenodes a:1,b:2 -o fsname=a:1\\,b:2,rw,ro -- /mnt"
         );
-        assert_eq!(given("mount.boomfs -f a:1 /mnt").unwrap(), None);
-        assert_eq!(given("boomfs status").unwrap().unwrap(), "boomfs status");
+        assert_eq!(translate("mount.boomfs -f a:1 /mnt").unwrap(), None);
+        assert_eq!(
+            translate("boomfs status").unwrap().unwrap(),
+            "boomfs status"
+        );
         for wrong in ["mount.boomfs a:1", "mount.boomfs a:1 /mnt -o"] {
-            assert!(given(wrong).is_err());
+            assert!(translate(wrong).is_err());
         }
     }
 }

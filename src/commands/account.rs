@@ -34,7 +34,7 @@ enum Command {
         #[arg(long, value_name = "GID", value_delimiter = ',', requires = "uid")]
         groups: Vec<u32>,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Add or change a group name
     AddGroup {
@@ -45,7 +45,7 @@ enum Command {
         #[arg(long)]
         gid: Option<u32>,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Remove a user and revoke its tokens; its files keep their UID
     Remove {
@@ -55,7 +55,7 @@ enum Command {
         #[arg(long)]
         group: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// List users with their groups and token IDs
     List {
@@ -63,17 +63,17 @@ enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
 /// Runs a subcommand.
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
-    let (Command::Add { find, .. }
-    | Command::AddGroup { find, .. }
-    | Command::Remove { find, .. }
-    | Command::List { find, .. }) = &command;
-    let client = connection::connect(find, "account").await?;
+    let (Command::Add { cluster, .. }
+    | Command::AddGroup { cluster, .. }
+    | Command::Remove { cluster, .. }
+    | Command::List { cluster, .. }) = &command;
+    let client = connection::connect(cluster, "account").await?;
     connection::close(&client, execute(&client, command).await).await
 }
 

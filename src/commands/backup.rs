@@ -37,16 +37,16 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 /// Backs up each partition, even if another one fails.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     // With --partition, the name depends on the cluster.
-    if args.find.partition.is_none() {
+    if args.cluster.partition.is_none() {
         files::check_free(&args.file, args.force)?;
     }
-    let client = connection::observe(&args.find, "backup", false).await?;
+    let client = connection::observe(&args.cluster, "backup", false).await?;
     let outcome = back_up_all(&client, &args).await;
     if outcome.is_ok() {
         detached::mention(&client).await;
@@ -87,12 +87,12 @@ async fn back_up(
     let dir = path.parent().unwrap_or(Path::new("/"));
     // A query about files waits until mounts have committed what they completed under a delegation.
     client.query("? usage(Inodes, Blocks);", 1).await?;
-    let io = credentials::client_io(&args.find).await?;
+    let io = credentials::client_io(&args.cluster).await?;
     let mut restarts = 0..RESTARTS;
     let file = loop {
         let config = Config {
             namenodes: client.namenodes(),
-            ..connection::config(&args.find, "backup")?
+            ..connection::config(&args.cluster, "backup")?
         };
         let mut file = files::temporary(dir).with_context(unwritable)?;
         match download(&io, &config, args, file.as_file_mut()).await {

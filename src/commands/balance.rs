@@ -27,7 +27,7 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 /// Starts or stops the balancer.
@@ -39,7 +39,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             threshold_percent: args.threshold,
         },
     };
-    with_session(&args.find, "balance", async |client| {
+    with_session(&args.cluster, "balance", async |client| {
         // Each partition can move only its own replicas, so the next continues where one has stalled.
         let mut state = String::new();
         for (_, client) in client.scope().await? {

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Interval between warnings while the DataNode is unregistered.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Arguments of `boomfs datanode`.
 #[derive(clap::Args, Debug)]
@@ -89,7 +89,7 @@ enum Admin {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Recover missing blocks from replicas that DataNodes deleted in the last ten minutes
     Recover(recover::Args),
@@ -99,24 +99,31 @@ enum Admin {
         #[arg(value_name = "NODE")]
         nodes: Vec<u64>,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
 /// Runs a subcommand, or serves until a signal arrives.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
-        (Some(Admin::Remove { node, force, find }), _) => remove(NodeId(node), force, &find).await,
+        (
+            Some(Admin::Remove {
+                node,
+                force,
+                cluster,
+            }),
+            _,
+        ) => remove(NodeId(node), force, &cluster).await,
         (Some(Admin::Service(command)), _) => drain::run(command).await,
         (Some(Admin::Recover(args)), _) => recover::run(args).await,
-        (Some(Admin::Scrub { nodes, find }), _) => scrub(&nodes, &find).await,
+        (Some(Admin::Scrub { nodes, cluster }), _) => scrub(&nodes, &cluster).await,
         (None, Some(run)) => serve(run, &args.endpoint).await,
         (None, None) => Err(errors::usage("--data DIR is required")),
     }
 }
 
-async fn scrub(nodes: &[u64], find: &ClusterOptions) -> anyhow::Result<()> {
-    let client = connection::observe(find, "scrub", false).await?;
+async fn scrub(nodes: &[u64], cluster: &ClusterOptions) -> anyhow::Result<()> {
+    let client = connection::observe(cluster, "scrub", false).await?;
     let status = client.status().await?;
     for node in nodes {
         let known = status.nodes.iter().find(|known| known.node.0 == *node);
@@ -138,8 +145,8 @@ async fn scrub(nodes: &[u64], find: &ClusterOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn remove(node: NodeId, force: bool, find: &ClusterOptions) -> anyhow::Result<()> {
-    let client = connection::connect(find, "datanode").await?;
+async fn remove(node: NodeId, force: bool, cluster: &ClusterOptions) -> anyhow::Result<()> {
+    let client = connection::connect(cluster, "datanode").await?;
     let mut removed = members::remove_datanode(&Io::real(), &client, node, force).await;
     if let Err(error) = &removed
         && let Some(cause) = trash_hints::of_removal(&client, error).await
@@ -170,11 +177,11 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
         clear_data: args.clear_data,
         ..Config::new(args.data, args.listen, args.namenodes)
     };
-    let entry = AuthOptions {
+    let auth = AuthOptions {
         token: args.token,
         insecure: args.insecure,
     };
-    let io = credentials::node_io(&config.data, part::DATANODE, &config.namenodes, &entry).await?;
+    let io = credentials::node_io(&config.data, part::DATANODE, &config.namenodes, &auth).await?;
     data_dir::restrict_to_owner(&config.data, &data_dir::DATANODE_PRIVATE);
     let own = vec![config.data.join(CERTIFICATE)];
     let data = config.data.clone();
@@ -182,7 +189,7 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     credentials::spawn_renewal(&io, own, node.namenodes_source());
     let serving = async {
         let web = endpoint.start(&data, metrics::datanode(&node)).await?;
-        welcome(&node, &namenodes, &http::announcement(web.as_ref())).await
+        await_registration(&node, &namenodes, &http::announcement(web.as_ref())).await
     };
     let outcome = tokio::select! {
         biased;
@@ -198,8 +205,12 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
 }
 
 /// Waits for registration and reports readiness. Never returns.
-async fn welcome(node: &DataNode, namenodes: &str, announcement: &str) -> anyhow::Result<()> {
-    while !node.registered(PATIENCE).await {
+async fn await_registration(
+    node: &DataNode,
+    namenodes: &str,
+    announcement: &str,
+) -> anyhow::Result<()> {
+    while !node.registered(WARN_INTERVAL).await {
         note!(
             "boomfs: DataNode on {}: not yet registered with a NameNode at {namenodes}; retrying",
             node.addr()

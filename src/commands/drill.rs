@@ -155,21 +155,21 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             interval: args.interval,
         },
     };
-    let (folder, temporary) = match &args.data {
-        Some(folder) => (folder.clone(), false),
+    let (dir, temporary) = match &args.data {
+        Some(dir) => (dir.clone(), false),
         None => {
             let name = format!("boomfs-drill-{}", std::process::id());
             (std::env::temp_dir().join(name), true)
         }
     };
-    std::fs::create_dir_all(&folder)
-        .with_context(|| format!("cannot create directory {}", folder.display()))?;
+    std::fs::create_dir_all(&dir)
+        .with_context(|| format!("cannot create directory {}", dir.display()))?;
     let mut there =
-        std::fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
+        std::fs::read_dir(&dir).with_context(|| format!("cannot read {}", dir.display()))?;
     if there.next().is_some() {
         bail!(
             "{} is not empty; a drill creates its own cluster, so --data must be an empty or new directory",
-            folder.display()
+            dir.display()
         );
     }
     let mut signals = Signals::install()?;
@@ -179,16 +179,16 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         stopped.set(true);
         signal
     };
-    let outcome = drill(&args, folder.clone(), course, stop).await;
+    let outcome = drill(&args, dir.clone(), course, stop).await;
     // The data of a failed drill is kept for diagnosis.
     if temporary && (outcome.is_ok() || stopped.get()) {
-        std::fs::remove_dir_all(&folder)
-            .with_context(|| format!("cannot remove {}", folder.display()))?;
-    } else if std::fs::remove_dir(&folder).is_err() {
+        std::fs::remove_dir_all(&dir)
+            .with_context(|| format!("cannot remove {}", dir.display()))?;
+    } else if std::fs::remove_dir(&dir).is_err() {
         // The directory is empty after a drill with --cluster, and has just been removed in that case.
         note!(
             "boomfs: the drill's data directories were kept in {}",
-            folder.display()
+            dir.display()
         );
     }
     outcome
@@ -196,7 +196,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 
 async fn drill(
     args: &Args,
-    folder: PathBuf,
+    dir: PathBuf,
     course: Course,
     stop: impl Future<Output = &'static str>,
 ) -> anyhow::Result<()> {
@@ -206,10 +206,10 @@ async fn drill(
             binary: std::env::current_exe().context("cannot locate the boomfs executable")?,
             // An existing cluster is accessed with the user's own certificates.
             config: match &args.cluster {
-                Some(_) => keyring::folder().parent().unwrap_or(&folder).to_owned(),
-                None => folder.join("config"),
+                Some(_) => keyring::folder().parent().unwrap_or(&dir).to_owned(),
+                None => dir.join("config"),
             },
-            folder,
+            folder: dir,
             namenodes: usize::from(args.namenodes),
             datanodes: usize::from(args.datanodes),
             namespaces: args.namespaces || scenarios.iter().any(|s| s.needs_namespaces()),

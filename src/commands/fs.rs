@@ -27,7 +27,7 @@ use tree::Tree;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
     /// For read-only commands: accept an answer from any NameNode, which may be behind the leader
     #[arg(long)]
     stale: bool,
@@ -69,14 +69,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = match &args.command {
         // Reads need no session, and therefore no log entry.
         Command::Ls(_) | Command::Cat(_) | Command::Get(_) | Command::Stat(_) | Command::Du(_) => {
-            connection::observe(&args.find, "fs", args.stale).await?
+            connection::observe(&args.cluster, "fs", args.stale).await?
         }
         _ if args.stale => {
             return Err(errors::usage(
                 "--stale applies only to the read-only commands ls, cat, get, stat and du",
             ));
         }
-        _ => connection::connect(&args.find, "fs").await?,
+        _ => connection::connect(&args.cluster, "fs").await?,
     };
     let tree = Tree {
         client: client.clone(),

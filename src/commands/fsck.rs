@@ -23,7 +23,7 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 /// A row of a check.
@@ -38,7 +38,7 @@ struct Finding {
 
 /// Checks the cluster. Fails if it is damaged.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let client = connection::observe(&args.find, "fsck", false).await?;
+    let client = connection::observe(&args.cluster, "fsck", false).await?;
     let checked = check(&client, &args).await;
     let (damage, warnings) = connection::close(&client, checked).await?;
     let verdict = if damage == 0 {

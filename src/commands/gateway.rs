@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long, alias = "clear-data")]
     plaintext_data: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
     #[command(flatten)]
     security: Security,
 }
@@ -35,15 +35,15 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let auth = args
         .security
-        .check(&args.listen, discovery::is_insecure(&args.find)?)?;
+        .check(&args.listen, discovery::is_insecure(&args.cluster)?)?;
     options::check_advertised(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
-    let io = credentials::client_io_as(&args.find, part::GATEWAY).await?;
+    let io = credentials::client_io_as(&args.cluster, part::GATEWAY).await?;
     let client = boomfs_client::Config {
         clear_data: args.plaintext_data,
-        ..connection::config(&args.find, "gateway")?
+        ..connection::config(&args.cluster, "gateway")?
     };
-    let files = credentials::user_files(&args.find)?;
+    let files = credentials::user_files(&args.cluster)?;
     let unreachable = connection::explain(&client);
     let config = Config {
         client,

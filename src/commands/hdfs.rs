@@ -29,7 +29,7 @@ enum Command {
         /// Token ID, as printed by `boomfs hdfs config` and listed by `boomfs account list`
         id: u64,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
@@ -54,7 +54,7 @@ struct Configure {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 fn nameservice(text: &str) -> Result<String, String> {
@@ -71,8 +71,9 @@ const FILES: [&str; 4] = ["core-site.xml", "hdfs-site.xml", "env.sh", "boomfs.to
 
 /// Runs a subcommand.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let (Command::Config(Configure { find, .. }) | Command::Revoke { find, .. }) = &args.command;
-    let client = connection::connect(find, "hdfs").await?;
+    let (Command::Config(Configure { cluster, .. }) | Command::Revoke { cluster, .. }) =
+        &args.command;
+    let client = connection::connect(cluster, "hdfs").await?;
     let done = match &args.command {
         Command::Config(args) => configure(&client, args).await,
         Command::Revoke { id, .. } => revoke(&client, *id).await,
@@ -144,7 +145,7 @@ async fn configure(client: &Client, args: &Configure) -> anyhow::Result<()> {
         .to_str()
         .ok_or_else(|| usage(format!("{shown}: the path must be valid UTF-8")))?;
     let all_simple = !running.is_empty() && running.iter().all(|gateway| gateway.simple);
-    let credential = match all_simple || discovery::is_insecure(&args.find)? {
+    let credential = match all_simple || discovery::is_insecure(&args.cluster)? {
         true => None,
         false => Some(issue(client, args).await?),
     };

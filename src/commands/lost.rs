@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
     /// Print one JSON object per lost range
     #[arg(long)]
     json: bool,
@@ -23,15 +23,15 @@ pub struct Args {
 
 /// A row of the table `lost`: number, inode, offset, length, time (ns since the epoch), whether reading it fails.
 #[derive(Debug, Deserialize)]
-struct Lost(u64, u64, u64, u64, i64, bool);
+struct LostRange(u64, u64, u64, u64, i64, bool);
 
 /// Lists or acknowledges lost ranges.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     if args.forget.is_empty() {
-        let client = connection::observe(&args.find, "lost", false).await?;
+        let client = connection::observe(&args.cluster, "lost", false).await?;
         return connection::close(&client, list(&client, args.json).await).await;
     }
-    let client = connection::connect(&args.find, "lost").await?;
+    let client = connection::connect(&args.cluster, "lost").await?;
     let mut outcome = Ok(());
     for loss in &args.forget {
         let forgotten = client.forget_loss(&host::caller()?, *loss).await;
@@ -41,7 +41,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
-    let mut all: Vec<Lost> =
+    let mut all: Vec<LostRange> =
         queries::rows_in_scope(client, "? lost(Loss, Ino, Offset, Length, At, Held);").await?;
     all.sort_by_key(|lost| lost.0);
     // A file may have several links, or none.
@@ -49,7 +49,7 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     let names = queries::rows_in_scope::<(u64, String)>(client, query).await?;
     let names: BTreeMap<u64, String> = names.into_iter().collect();
     if as_json {
-        return all.iter().try_for_each(|Lost(loss, ino, offset, length, at, held)| {
+        return all.iter().try_for_each(|LostRange(loss, ino, offset, length, at, held)| {
             output::json(&json!({
                 "number": loss, "path": names.get(ino), "ino": ino, "offset": offset, "length": length,
                 "at": output::time(*at), "readable": !held,
@@ -63,7 +63,7 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
     let trashed =
         BTreeMap::from_iter(queries::rows_in_scope::<(u64, String)>(client, query).await?);
     let mut table = output::table(&["number", "file", "offset", "bytes", "time (UTC)", "effect"]);
-    for Lost(loss, ino, offset, length, at, held) in &all {
+    for LostRange(loss, ino, offset, length, at, held) in &all {
         let removed = || match trashed.get(ino) {
             Some(path) => format!("{path} (in the trash)"),
             None => format!("(inode {ino}, removed)"),

@@ -20,7 +20,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 /// How much longer than the child's own deadlines its parent waits.
-const PATIENCE: Duration = Duration::from_secs(45);
+const PARENT_GRACE: Duration = Duration::from_secs(45);
 
 /// Arguments of `boomfs mount`.
 #[derive(clap::Args, Debug)]
@@ -30,7 +30,7 @@ pub struct Args {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
     /// Run in the background, and return once the filesystem is mounted
     #[arg(short, long)]
     pub background: bool,
@@ -103,22 +103,23 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
     let options = mountpoint::options(&args.options)?;
     let path = mountpoint::prepare(&args.dir)?;
     let purpose = format!("mount {}", path.display());
-    let token = &mut args.find.entry.token;
+    let token = &mut args.cluster.auth.token;
     if token.is_none() {
         // The token's restrictions apply even if the user also has a more privileged certificate.
         *token = token::from_environment()?.filter(|token| !token.is_for_node());
     }
-    let io = credentials::client_io(&args.find).await?;
-    let client = connection::connect_as(io.clone(), &args.find, &purpose, args.clear_data).await?;
+    let io = credentials::client_io(&args.cluster).await?;
+    let client =
+        connection::connect_as(io.clone(), &args.cluster, &purpose, args.clear_data).await?;
     credentials::spawn_renewal(
         &io,
-        credentials::user_files(&args.find)?,
+        credentials::user_files(&args.cluster)?,
         client.namenodes_source(),
     );
     let flags = mountpoint::flags(&args.options);
     let mount = Mount::with_flags(client.clone(), &path, options, &flags)?;
     let starting = async {
-        mountpoint::look(&path).await?;
+        mountpoint::probe(&path).await?;
         leave_terminal(args)?;
         let metrics = metrics::mount(&mount, &client);
         args.endpoint.start(&keyring::folder(), metrics).await
@@ -160,7 +161,7 @@ fn leave_terminal(args: &Args) -> anyhow::Result<()> {
 pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
     // Report invalid options and a stopped cluster before spawning.
     mountpoint::options(&args.options)?;
-    let namenodes = discovery::namenodes(&args.find)?;
+    let namenodes = discovery::namenodes(&args.cluster)?;
     let dir = std::path::absolute(&args.dir)
         .with_context(|| format!("cannot resolve mount point {}", args.dir.display()))?;
     let mut command =
@@ -168,19 +169,19 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
     // The child must not take itself for the mount helper.
     command.arg0("boomfs").arg("mount").arg("--detached");
     command.arg("--namenodes").arg(namenodes.join(","));
-    if discovery::is_insecure(&args.find)? {
+    if discovery::is_insecure(&args.cluster)? {
         command.arg("--insecure");
     } else {
-        let data = std::path::absolute(&args.find.data)
+        let data = std::path::absolute(&args.cluster.data)
             .context("cannot resolve the path of the data directory")?;
         command.arg("--data").arg(data);
-        if let Some(token) = &args.find.entry.token {
+        if let Some(token) = &args.cluster.auth.token {
             command.env(token::VARIABLE, token.to_string());
         }
     }
     command
         .arg("--timeout")
-        .arg(args.find.timeout.as_secs_f64().to_string());
+        .arg(args.cluster.timeout.as_secs_f64().to_string());
     command.args((0..verbose).map(|_| "-v"));
     if args.clear_data {
         command.arg("--clear-data");
@@ -210,11 +211,11 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
             }
         }
     });
-    match lines.recv_timeout(args.find.timeout + PATIENCE) {
+    match lines.recv_timeout(args.cluster.timeout + PARENT_GRACE) {
         Ok(line) => {
-            told(&line)?;
+            parse_child_report(&line)?;
             if args.endpoint.is_on()
-                && let Ok(announcement) = lines.recv_timeout(PATIENCE)
+                && let Ok(announcement) = lines.recv_timeout(PARENT_GRACE)
             {
                 output::ready(&announcement);
             }
@@ -240,7 +241,7 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
 }
 
 /// Interprets the first line of the background process.
-fn told(line: &str) -> anyhow::Result<()> {
+fn parse_child_report(line: &str) -> anyhow::Result<()> {
     match line.split_once(' ') {
         Some(("ready:", _)) => {
             output::ready(line);
@@ -279,17 +280,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_background_says_becomes_an_outcome() {
-        assert!(told("ready: /mnt/x (process 7)").is_ok());
+    fn child_report_is_parsed_into_a_result() {
+        assert!(parse_child_report("ready: /mnt/x (process 7)").is_ok());
         assert_eq!(
-            told("failed cannot mount").unwrap_err().to_string(),
+            parse_child_report("failed cannot mount")
+                .unwrap_err()
+                .to_string(),
             "cannot mount"
         );
         assert!(
-            told("unreachable no NameNode")
+            parse_child_report("unreachable no NameNode")
                 .unwrap_err()
                 .is::<Unreachable>()
         );
-        assert!(told("hello").is_err());
+        assert!(parse_child_report("hello").is_err());
     }
 }

@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Interval between warnings while the NameNode is not a member.
-const REMIND: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Arguments of `boomfs namenode`.
 #[derive(clap::Args, Debug)]
@@ -107,7 +107,7 @@ enum Admin {
         #[arg(value_name = "ADDR", value_parser = parse::namenode)]
         addr: String,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Remove a NameNode from the cluster; stop its process afterward
     Remove {
@@ -115,7 +115,7 @@ enum Admin {
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Replace a NameNode, running or lost, with one that was started with --join
     Replace {
@@ -126,7 +126,7 @@ enum Admin {
         #[arg(value_name = "ADDR", value_parser = parse::namenode)]
         addr: String,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Transfer leadership to another NameNode
     Transfer {
@@ -134,7 +134,7 @@ enum Admin {
         #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
         node: u64,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
@@ -160,12 +160,12 @@ async fn serve(
     config.audit = args.audit;
     config.join = args.join;
     config.advertise = args.advertise;
-    let entry = AuthOptions {
+    let auth = AuthOptions {
         token: args.token,
         insecure: args.insecure,
     };
     let issuers = [args.partition_of.as_slice(), &config.join].concat();
-    let io = credentials::node_io(&config.data, part::NAMENODE, &issuers, &entry).await?;
+    let io = credentials::node_io(&config.data, part::NAMENODE, &issuers, &auth).await?;
     let is_new = config.join.is_empty() && !Folder::is_made(&io, &config.data).await;
     let founds = is_new && !args.partition_of.is_empty();
     if founds {
@@ -206,15 +206,15 @@ async fn serve(
         biased;
         signal = signals.next() => tracing::info!(signal, "stopping"),
         ended = server.ended() => return Ok(ended?),
-        never = remind(&io, &server, &addr) => never,
+        never = warn_until_member(&io, &server, &addr) => never,
     }
     Ok(server.shutdown().await?)
 }
 
 /// Warns while the NameNode is not a member, which can mean that its disk is not mounted. Never returns.
-async fn remind(io: &Io, server: &Server, addr: &str) {
+async fn warn_until_member(io: &Io, server: &Server, addr: &str) {
     loop {
-        io.sleep(REMIND).await;
+        io.sleep(WARN_INTERVAL).await;
         if server.metrics().node.load(Ordering::Relaxed) == 0 {
             note!(
                 "boomfs: NameNode on {addr} is not a cluster member, so it has no vote; if it is new, run `boomfs namenode add {addr}`; if it was a member, check whether its disk is mounted and restart it"
@@ -225,7 +225,7 @@ async fn remind(io: &Io, server: &Server, addr: &str) {
 
 async fn administer(admin: Admin) -> anyhow::Result<()> {
     let io = Io::real();
-    let (find, done) = match admin {
+    let (cluster, done) = match admin {
         Admin::Format {
             data,
             replication,
@@ -264,15 +264,19 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
                 "{role} certificate {number} is valid until {until} UTC"
             ));
         }
-        Admin::Add { addr, find } => (find, Change::Add(addr, NodeId(0))),
-        Admin::Replace { node, addr, find } => (find, Change::Add(addr, NodeId(node))),
-        Admin::Remove { node, find } => (find, Change::Remove(NodeId(node))),
-        Admin::Transfer { node, find } => (find, Change::Transfer(NodeId(node))),
+        Admin::Add { addr, cluster } => (cluster, Change::Add(addr, NodeId(0))),
+        Admin::Replace {
+            node,
+            addr,
+            cluster,
+        } => (cluster, Change::Add(addr, NodeId(node))),
+        Admin::Remove { node, cluster } => (cluster, Change::Remove(NodeId(node))),
+        Admin::Transfer { node, cluster } => (cluster, Change::Transfer(NodeId(node))),
     };
-    let client = connection::connect(&find, "namenode").await?;
-    let said = change(&io, &find, &client, done).await;
+    let client = connection::connect(&cluster, "namenode").await?;
+    let message = change(&io, &cluster, &client, done).await;
     let closed = client.close().await;
-    output::line(&said?)?;
+    output::line(&message?)?;
     Ok(closed?)
 }
 
@@ -285,27 +289,26 @@ enum Change {
 
 async fn change(
     io: &Io,
-    find: &ClusterOptions,
+    cluster: &ClusterOptions,
     client: &Client,
     change: Change,
 ) -> anyhow::Result<String> {
     Ok(match change {
         Change::Add(addr, replaces) => {
-            let Identity { cluster, nonce, .. } = identity(find, &addr).await?;
-            if cluster != client.cluster() {
+            let identity = identity(cluster, &addr).await?;
+            let (id, nonce) = (identity.cluster, identity.nonce);
+            if id != client.cluster() {
                 let all = client.partitions().await?;
-                bail!(
-                    match all.iter().find(|partition| partition.cluster == cluster) {
-                        Some(theirs) => format!(
-                            "cannot add NameNode {addr}: it has joined the partition {0}; add it there with --partition {0}, or start it on an empty data directory with --join and an address of the intended partition",
-                            partitions::name(theirs)
-                        ),
-                        None => format!(
-                            "cannot add NameNode {addr}: it belongs to another cluster ({:016x})",
-                            cluster.0
-                        ),
-                    }
-                );
+                bail!(match all.iter().find(|partition| partition.cluster == id) {
+                    Some(theirs) => format!(
+                        "cannot add NameNode {addr}: it has joined the partition {0}; add it there with --partition {0}, or start it on an empty data directory with --join and an address of the intended partition",
+                        partitions::name(theirs)
+                    ),
+                    None => format!(
+                        "cannot add NameNode {addr}: it belongs to another cluster ({:016x})",
+                        id.0
+                    ),
+                });
             }
             let node = members::add(io, client, &host::caller()?, &addr, nonce, replaces).await?;
             match replaces.0 {
@@ -327,10 +330,10 @@ async fn change(
 }
 
 /// Fetches the identity of a NameNode that need not be a member yet.
-async fn identity(find: &ClusterOptions, addr: &str) -> anyhow::Result<Identity> {
-    let io = credentials::client_io(find).await?;
+async fn identity(cluster: &ClusterOptions, addr: &str) -> anyhow::Result<Identity> {
+    let io = credentials::client_io(cluster).await?;
     let config = boomfs_client::Config {
-        deadline: members::IDENTIFY,
+        deadline: members::IDENTIFY_TIMEOUT,
         stale: true,
         ..boomfs_client::Config::new(vec![addr.to_owned()], "namenode")
     };

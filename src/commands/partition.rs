@@ -30,7 +30,7 @@ enum Command {
         #[arg(value_name = "ADDR", value_parser = parse::namenode)]
         addr: String,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Take a partition out of the tree, and leave an empty directory. Its blocks stay on the DataNodes
     #[command(visible_alias = "rm")]
@@ -45,19 +45,23 @@ enum Command {
         #[arg(long)]
         detached: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
 /// Runs a subcommand.
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let client = match &command {
-        Command::Add { find, .. } => connection::connect(find, "partition").await?,
-        Command::Remove(args) => connection::connect(&args.find, "partition").await?,
-        Command::List { find, .. } => connection::observe(find, "partition", false).await?,
+        Command::Add { cluster, .. } => connection::connect(cluster, "partition").await?,
+        Command::Remove(args) => connection::connect(&args.cluster, "partition").await?,
+        Command::List { cluster, .. } => connection::observe(cluster, "partition", false).await?,
     };
     let outcome = match &command {
-        Command::Add { path, addr, find } => add(&client, find, path, addr).await,
+        Command::Add {
+            path,
+            addr,
+            cluster,
+        } => add(&client, cluster, path, addr).await,
         Command::Remove(args) => remove::run(&client, args).await,
         Command::List { json, detached, .. } if *detached => list_detached(&client, *json).await,
         Command::List { json, .. } => list(&client, *json).await,
@@ -109,12 +113,12 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
 
 async fn add(
     client: &Client,
-    find: &ClusterOptions,
+    cluster: &ClusterOptions,
     path: &RemotePath,
     addr: &str,
 ) -> anyhow::Result<()> {
     let caller = host::caller()?;
-    let io = credentials::client_io(find).await?;
+    let io = credentials::client_io(cluster).await?;
     let partition = attach::attach(&io, client, [&caller, &caller], path, addr).await;
     let partition = partition.with_context(|| format!("cannot add the partition {path}"))?;
     output::line(&format!(

@@ -53,7 +53,7 @@ struct Common {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 #[derive(clap::Args, Debug)]
@@ -160,7 +160,7 @@ pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     | Command::List { common }
     | Command::Remove { common, .. }
     | Command::Announce(Announce { common, .. })) = &command;
-    with_session(&common.find, "policy", async |client| match &command {
+    with_session(&common.cluster, "policy", async |client| match &command {
         Command::Add(args) => {
             partitions::each(client, common.json, async |client| add(client, args).await).await
         }

@@ -67,7 +67,7 @@ pub struct Args {
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 impl Args {
@@ -112,7 +112,7 @@ impl Args {
 /// Runs the command.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let script = args.script()?;
-    let client = connection::observe(&args.find, "query", args.stale).await?;
+    let client = connection::observe(&args.cluster, "query", args.stale).await?;
     let mut session = Session::new(&client, args.options());
     let outcome = match (&args.query, &script) {
         (Some(query), _) => session.argument(boomfs_io::text::trim(query)).await,

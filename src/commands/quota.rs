@@ -34,7 +34,7 @@ pub struct Args {
     #[arg(long, conflicts_with = "path")]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 /// A row of `quota`: directory, file and byte limits (0 is unlimited), and files and bytes used.
@@ -44,7 +44,7 @@ struct Quota(u64, u64, u64, u64, u64);
 /// Sets one quota or lists all.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let Some(path) = &args.path else {
-        let client = connection::observe(&args.find, "quota", false).await?;
+        let client = connection::observe(&args.cluster, "quota", false).await?;
         return connection::close(&client, list(&client, args.json).await).await;
     };
     if !args.none && args.files.is_none() && args.bytes.is_none() {
@@ -52,7 +52,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             "setting a quota requires --files NUMBER, --bytes SIZE or --none; omit PATH to list quotas",
         ));
     }
-    let client = connection::connect(&args.find, "quota").await?;
+    let client = connection::connect(&args.cluster, "quota").await?;
     connection::close(&client, set(&client, path, &args).await).await
 }
 
@@ -80,8 +80,8 @@ async fn set(client: &Client, path: &RemotePath, args: &Args) -> anyhow::Result<
     }
     progress.finish_and_clear();
     let (files, bytes) = (
-        most(files, files.to_string()),
-        most(bytes, output::size(bytes)),
+        limit(files, files.to_string()),
+        limit(bytes, output::size(bytes)),
     );
     output::line(&format!("{path}: files: {files}, bytes: {bytes}"))
 }
@@ -109,7 +109,7 @@ async fn counted(client: &Client) -> anyhow::Result<Option<u64>> {
 }
 
 /// Formats a limit.
-fn most(number: u64, shown: String) -> String {
+fn limit(number: u64, shown: String) -> String {
     if number == 0 {
         "unlimited".to_owned()
     } else {
@@ -127,14 +127,14 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
         .collect();
     let name = |dir: &u64| names.get(dir).cloned().unwrap_or_default();
     if as_json {
-        let most = |number: u64| (number > 0).then_some(number);
+        let limit = |number: u64| (number > 0).then_some(number);
         return all
             .iter()
             .try_for_each(|Quota(dir, files, bytes, has_files, has_bytes)| {
                 output::json(&json!({
                     "path": name(dir), "files": has_files, "bytes": has_bytes,
-                    "max_files": most(*files), "max_bytes": most(*bytes),
-                    "most_files": most(*files), "most_bytes": most(*bytes),
+                    "max_files": limit(*files), "max_bytes": limit(*bytes),
+                    "most_files": limit(*files), "most_bytes": limit(*bytes),
                 }))
             });
     }
@@ -149,9 +149,9 @@ async fn list(client: &Client, as_json: bool) -> anyhow::Result<()> {
         table.add_row([
             output::plain(&name),
             has_files.to_string(),
-            most(*files, files.to_string()),
+            limit(*files, files.to_string()),
             output::size(*has_bytes),
-            most(*bytes, output::size(*bytes)),
+            limit(*bytes, output::size(*bytes)),
         ]);
     }
     output::line(&table.to_string())

@@ -11,7 +11,7 @@ pub struct Args {
     #[arg(value_name = "NUMBER", value_parser = certificate_id)]
     number: u64,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 fn certificate_id(text: &str) -> Result<u64, std::num::ParseIntError> {
@@ -20,17 +20,17 @@ fn certificate_id(text: &str) -> Result<u64, std::num::ParseIntError> {
 
 /// Revokes a certificate.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let client = connection::connect(&args.find, "revoke").await?;
+    let client = connection::connect(&args.cluster, "revoke").await?;
     let done = client.revoke(&host::caller()?, args.number).await;
-    let said = format!("certificate {} was revoked", args.number);
+    let message = format!("certificate {} was revoked", args.number);
     // A client that has revoked its own certificate can neither ask for confirmation nor close its session.
-    let is_own = credentials::client_io(&args.find).await?.number() == Some(args.number);
+    let is_own = credentials::client_io(&args.cluster).await?.number() == Some(args.number);
     let confirmed = match done.is_ok() && !is_own {
-        true => partitions::await_copies(&client, args.find.timeout, &said).await,
+        true => partitions::await_copies(&client, args.cluster.timeout, &message).await,
         false => Ok(()),
     };
     let _ = client.close().await;
     done?;
     confirmed?;
-    output::line(&said)
+    output::line(&message)
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -24,20 +24,20 @@ pub struct Args {
 
 /// Prints the cluster status.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let client = connection::observe(&args.find, "status", args.stale).await?;
+    let client = connection::observe(&args.cluster, "status", args.stale).await?;
     let reports = partitions::reports(&client).await?;
     let status = total(&reports)?;
     let available = reports.iter().filter(|report| report.status.is_ok());
     let jobs = Jobs::read(&Vec::from_iter(available.map(|report| &report.client))).await?;
     let restores = open_restores(&reports).await?;
-    let in_trash = trash_hints::of_status(&reports, !room(&status).is_empty()).await;
+    let in_trash = trash_hints::of_status(&reports, !space_warnings(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
     let has_root = |report: &Report| report.partition.number == 0 && report.status.is_ok();
     if !args.stale && reports.iter().any(has_root) {
         detached::mention(&client).await;
     }
     client.close().await?;
-    let insecure = discovery::is_insecure(&args.find)?;
+    let insecure = discovery::is_insecure(&args.cluster)?;
     let verdict = overall(&status, &reports) + &in_trash;
     if args.json {
         let mut all = as_json(id, &status);
@@ -86,7 +86,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     for fact in facts(&status).into_iter().chain(jobs.lines()) {
         output::line(&fact)?;
     }
-    if !room(&status).is_empty() {
+    if !space_warnings(&status).is_empty() {
         output::line(
             "hint: a DataNode that is out of inodes or disk quota also reports little free space; see its log and `df -i`",
         )?;
@@ -171,7 +171,7 @@ fn partition_json((report, restored): (&Report, &Option<i64>)) -> Value {
 /// A DataNode is full if its free bytes exceed neither this nor the block size (`blocks/placement.olg`).
 const FULL: u64 = 1 << 20;
 /// A DataNode is nearly full below its capacity divided by this.
-const LITTLE: u64 = 20;
+const NEARLY_FULL_DIVISOR: u64 = 20;
 
 fn live(status: &Status) -> usize {
     status.nodes.iter().filter(|node| node.live).count()
@@ -204,7 +204,7 @@ fn verdict(status: &Status) -> String {
             all - live
         ));
     }
-    wrong.extend(room(status));
+    wrong.extend(space_warnings(status));
     if status.missing > 0 {
         let away = all - live;
         let wait = match away {
@@ -252,7 +252,7 @@ fn quorum(status: &Status) -> Option<String> {
 }
 
 /// Warnings about full and nearly full DataNodes.
-fn room(status: &Status) -> Vec<String> {
+fn space_warnings(status: &Status) -> Vec<String> {
     let live = || status.nodes.iter().filter(|node| node.live);
     let named = |has: &dyn Fn(&NodeStatus) -> bool| {
         let nodes = live().filter(|node| has(node));
@@ -261,7 +261,7 @@ fn room(status: &Status) -> Vec<String> {
     };
     let is_full = |node: &NodeStatus| node.free <= FULL.min(status.space.block_size);
     let full = named(&is_full);
-    let nearly = named(&|node| !is_full(node) && node.free < node.capacity / LITTLE);
+    let nearly = named(&|node| !is_full(node) && node.free < node.capacity / NEARLY_FULL_DIVISOR);
     let mut wrong = Vec::new();
     if !full.is_empty() && live().all(is_full) {
         wrong.push(
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_names_who_has_no_room() {
+    fn verdict_names_full_datanodes() {
         let with = |free: [u64; 3]| {
             let mut status = status(&[true; 3], 0, 0);
             let nodes = status.nodes.iter_mut().zip(1..).zip(free);
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_names_what_is_wrong() {
+    fn verdict_names_each_problem() {
         assert_eq!(verdict(&status(&[true; 3], 0, 0)), "healthy");
         assert_eq!(
             verdict(&status(&[true, true, true, false], 0, 0)),

@@ -47,16 +47,16 @@ pub struct Args {
     #[arg(value_parser = parse::seconds)]
     life: Duration,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 /// Creates a join token and prints it.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     check(&args).map_err(usage)?;
-    let io = credentials::client_io(&args.find).await?;
-    let authority = authority(&io, &args.find).await?;
-    let client = connection::connect_as(io.clone(), &args.find, "token", false).await?;
-    credentials::renew_if_due(&io, &args.find).await;
+    let io = credentials::client_io(&args.cluster).await?;
+    let authority = authority(&io, &args.cluster).await?;
+    let client = connection::connect_as(io.clone(), &args.cluster, "token", false).await?;
+    credentials::renew_if_due(&io, &args.cluster).await;
     let made = make(&client, &args, authority).await;
     let closed = client.close().await;
     output::line(&made?.to_string())?;
@@ -123,10 +123,10 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
 }
 
 /// The fingerprint of the cluster's CA.
-async fn authority(io: &Io, find: &ClusterOptions) -> anyhow::Result<Fingerprint> {
+async fn authority(io: &Io, cluster: &ClusterOptions) -> anyhow::Result<Fingerprint> {
     let (mut silent, mut denied) = (Vec::new(), Ok(()));
-    for addr in discovery::namenodes(find)? {
-        match io.connect(&addr, part::NAMENODE, find.timeout).await {
+    for addr in discovery::namenodes(cluster)? {
+        match io.connect(&addr, part::NAMENODE, cluster.timeout).await {
             Ok(stream) => {
                 let authority = stream.authority();
                 return authority.context(

@@ -39,12 +39,12 @@ enum Command {
         #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..100))]
         min_free: Option<u32>,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Stop keeping deleted files; existing entries stay until they expire
     Disable {
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Show the settings and the size of the trash
     Status {
@@ -52,7 +52,7 @@ enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// List deleted files and directories
     Ls {
@@ -63,37 +63,37 @@ enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Restore a deleted file or directory tree
     Restore(restore::Args),
     /// Permanently delete everything in the trash
     Empty {
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
 /// Runs a subcommand.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = match &args.command {
-        Command::Status { find, .. } | Command::Ls { find, .. } => {
-            connection::observe(find, "trash", false).await?
+        Command::Status { cluster, .. } | Command::Ls { cluster, .. } => {
+            connection::observe(cluster, "trash", false).await?
         }
-        Command::Enable { find, .. }
-        | Command::Disable { find }
-        | Command::Empty { find }
-        | Command::Restore(restore::Args { find, .. }) => {
-            connection::connect(find, "trash").await?
+        Command::Enable { cluster, .. }
+        | Command::Disable { cluster }
+        | Command::Empty { cluster }
+        | Command::Restore(restore::Args { cluster, .. }) => {
+            connection::connect(cluster, "trash").await?
         }
     };
     let outcome = match &args.command {
         Command::Enable {
             keep,
             min_free,
-            find,
-        } => configure(&client, find, true, *keep, *min_free).await,
-        Command::Disable { find } => configure(&client, find, false, None, None).await,
+            cluster,
+        } => configure(&client, cluster, true, *keep, *min_free).await,
+        Command::Disable { cluster } => configure(&client, cluster, false, None, None).await,
         Command::Status { json, .. } => status(&client, *json).await,
         Command::Ls { path, json, .. } => list(&client, path, *json).await,
         Command::Restore(args) => restore::run(&client, args).await,
@@ -135,7 +135,7 @@ impl Policy {
 
 async fn configure(
     client: &Client,
-    find: &ClusterOptions,
+    cluster: &ClusterOptions,
     enabled: bool,
     keep: Option<Duration>,
     min_free: Option<u32>,
@@ -153,7 +153,7 @@ async fn configure(
         .await?;
     partitions::await_copies(
         client,
-        find.timeout,
+        cluster.timeout,
         "the settings of the trash were changed",
     )
     .await?;
@@ -194,7 +194,7 @@ async fn empty(client: &Client) -> anyhow::Result<()> {
 
 /// A row of `trash_entry`, in the order of the listing.
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
-struct Entry {
+struct ListedEntry {
     path: String,
     deleted: i64,
     id: u64,
@@ -210,7 +210,7 @@ async fn list(client: &Client, path: &RemotePath, as_json: bool) -> anyhow::Resu
             trash_entry(Path, Kind, Size, Owner, Deleted, By, _, Id), starts_with(Path + \"/\", {});",
         prefix(path)
     );
-    let mut entries: Vec<Entry> = Vec::new();
+    let mut entries: Vec<ListedEntry> = Vec::new();
     for client in partitions_with_entries(client, path).await? {
         entries.extend(collect(&client, QueryRequest::new(&query)).await?);
     }
@@ -225,7 +225,7 @@ async fn list(client: &Client, path: &RemotePath, as_json: bool) -> anyhow::Resu
     for page in entries.chunks(1024) {
         let mut lines = String::new();
         for entry in page {
-            let Entry { path, id, kind, .. } = entry;
+            let ListedEntry { path, id, kind, .. } = entry;
             let (deleted, by) = (output::time(entry.deleted), entry.deleted_by);
             if as_json {
                 let object = json!({

@@ -31,7 +31,7 @@ use std::time::Duration;
 /// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 /// Timeout of one shutdown step.
-const STOPPING: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bytes that DataNodes leave free. The NameNode's log shares the disk, and even removing a file needs log space.
 const RESERVE: u64 = 64 << 20;
@@ -97,33 +97,33 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
         // Check the mount point first, so that a failure leaves no data directory behind.
         mountpoint::prepare(&args.mount)?;
     }
-    let folder = DataDir::open(&io, &args.data).await?;
-    if NameNodeFolder::predates_certificates(&io, &folder.namenode(1)).await? {
-        let namenodes: Vec<_> = (1..=folder.namenodes).map(|n| folder.namenode(n)).collect();
+    let dir = DataDir::open(&io, &args.data).await?;
+    if NameNodeFolder::predates_certificates(&io, &dir.namenode(1)).await? {
+        let namenodes: Vec<_> = (1..=dir.namenodes).map(|n| dir.namenode(n)).collect();
         NameNodeFolder::align_checkpoints(&io, &namenodes).await?;
         if !args.insecure {
             tracing::warn!(
                 "{} was created by a release without certificates: the cluster runs without authentication or encryption, as before; pass --insecure to silence this warning",
-                folder.path.display()
+                dir.path.display()
             );
         }
         args.insecure = true;
     }
     let path = mountpoint::prepare(&args.mount)?;
-    let mut parts = Parts::default();
+    let mut running = Components::default();
     let started = tokio::select! {
         biased;
         signal = signals.next() => Err(anyhow!("stopped by {signal} before the mount was ready")),
-        started = start(&io, &args, &folder, &path, options, &mut parts) => started,
+        started = start(&io, &args, &dir, &path, options, &mut running) => started,
     };
     if let Err(error) = started {
-        parts.stop(&io, &mut signals).await;
+        running.stop(&io, &mut signals).await;
         return Err(error);
     }
-    let outcome = parts.run(&mut signals).await;
-    let file = parts.cluster_file(args.insecure);
-    let clean = parts.stop(&io, &mut signals).await;
-    file.write(&io, &folder.path).await?;
+    let outcome = running.run(&mut signals).await;
+    let file = running.cluster_file(args.insecure);
+    let clean = running.stop(&io, &mut signals).await;
+    file.write(&io, &dir.path).await?;
     outcome?;
     if !clean {
         bail!(
@@ -148,7 +148,7 @@ async fn start_gateway(
     io: Io,
     args: &Args,
     client: Config,
-    parts: &mut Parts,
+    running: &mut Components,
 ) -> anyhow::Result<String> {
     let (Some(listen), Some(auth)) = (args.hdfs.clone(), hdfs_auth(args)?) else {
         return Ok(String::new());
@@ -164,7 +164,7 @@ async fn start_gateway(
         auth,
         local_accounts: Some(users::local_accounts()),
     };
-    let gateway = parts
+    let gateway = running
         .gateway
         .insert(Gateway::start(io, config).await.context("HDFS gateway")?);
     let hint = match auth {
@@ -176,7 +176,7 @@ async fn start_gateway(
 
 /// The running components.
 #[derive(Default)]
-struct Parts {
+struct Components {
     namenodes: Vec<Server>,
     partitions: Vec<Group>,
     datanodes: Vec<DataNode>,
@@ -189,35 +189,34 @@ struct Parts {
 async fn start(
     io: &Io,
     args: &Args,
-    folder: &DataDir,
+    dir: &DataDir,
     path: &Path,
     options: boomfs_fuse_mount::Options,
-    parts: &mut Parts,
+    running: &mut Components,
 ) -> anyhow::Result<()> {
-    let asked = args.datanodes.map_or(
-        if folder.datanodes == 0 {
-            3
-        } else {
-            folder.datanodes
-        },
-        |n| n as usize,
-    );
-    if asked < folder.datanodes {
+    let asked = args
+        .datanodes
+        .map_or(if dir.datanodes == 0 { 3 } else { dir.datanodes }, |n| {
+            n as usize
+        });
+    if asked < dir.datanodes {
         tracing::warn!(
             "starting {asked} of the {} DataNodes in {}",
-            folder.datanodes,
-            folder.path.display()
+            dir.datanodes,
+            dir.path.display()
         );
     }
-    let most = u32::try_from(asked).unwrap_or(u32::MAX);
-    let is_made = NameNodeFolder::is_made(io, &folder.namenode(1)).await;
+    let max_replication = u32::try_from(asked).unwrap_or(u32::MAX);
+    let is_made = NameNodeFolder::is_made(io, &dir.namenode(1)).await;
     if !is_made {
-        folder.check_new()?;
+        dir.check_new()?;
     }
-    let issuer = Issuer::open(&folder.namenode(1), args.insecure)?;
+    let issuer = Issuer::open(&dir.namenode(1), args.insecure)?;
     let usual = Founding::default();
     let founding = Founding {
-        replication: args.replication.unwrap_or(usual.replication.min(most)),
+        replication: args
+            .replication
+            .unwrap_or(usual.replication.min(max_replication)),
         block_size: args.block_size.unwrap_or(usual.block_size),
     };
     let starter = Starter {
@@ -229,17 +228,17 @@ async fn start(
     };
     // With a NameNode's certificate, the console does not use up the query budget of the command line.
     let console_io = starter
-        .namenodes(folder, Role::Root(founding), &mut parts.namenodes)
+        .namenodes(dir, Role::Root(founding), &mut running.namenodes)
         .await?;
-    let namenodes = parts.namenode_addresses();
+    let namenodes = running.namenode_addresses();
     starter
-        .stored_groups(io, folder, &namenodes, &mut parts.partitions)
+        .stored_groups(io, dir, &namenodes, &mut running.partitions)
         .await?;
     // Concurrently, because each DataNode scans its replicas at startup.
     let starting: Vec<_> = (1..=asked)
         .map(|number| {
-            let previous = folder.datanode_address(number);
-            let data = folder.datanode(number);
+            let previous = dir.datanode_address(number);
+            let data = dir.datanode(number);
             let mut config = boomfs_datanode::Config::new(data, "", namenodes.clone());
             config.site.host = host::name();
             config.reserve = Some(RESERVE);
@@ -270,7 +269,7 @@ async fn start(
     for (at, start) in starting.into_iter().enumerate() {
         let of = || format!("DataNode {}", at + 1);
         match start.await.with_context(of)?.with_context(of) {
-            Ok(node) => parts.datanodes.push(node),
+            Ok(node) => running.datanodes.push(node),
             Err(why) => failed = failed.or(Some(why)),
         }
     }
@@ -278,10 +277,10 @@ async fn start(
         return Err(why);
     }
     let name = connection::session_name(&format!("up {}", path.display()));
-    let own = folder.path.join(credentials::ADMIN_FILE);
-    let person = issuer.client_io(&own)?;
+    let own = dir.path.join(credentials::ADMIN_FILE);
+    let admin_io = issuer.client_io(&own)?;
     credentials::spawn_renewal(
-        &person,
+        &admin_io,
         vec![own],
         credentials::fixed_addresses(namenodes.clone()),
     );
@@ -289,42 +288,42 @@ async fn start(
         clear_data: true,
         ..Config::new(namenodes, name)
     };
-    let client = Client::connect(person.clone(), config.clone()).await?;
-    parts.client = Some(client.clone());
-    group::add_members(io, &client, &parts.namenodes).await?;
+    let client = Client::connect(admin_io.clone(), config.clone()).await?;
+    running.client = Some(client.clone());
+    group::add_members(io, &client, &running.namenodes).await?;
     claim_root_directory(&client).await?;
-    warn_of_defaults(args, &client);
+    warn_of_ignored_options(args, &client);
     let missing = tokio::select! {
         biased;
-        why = first_failure(&parts.datanodes) => return Err(why),
-        missing = assemble(io, &client, parts) => missing?,
+        why = first_failure(&running.datanodes) => return Err(why),
+        missing = await_registration(io, &client, running) => missing?,
     };
     starter
         .partitions(
-            &person,
-            folder,
+            &admin_io,
+            dir,
             &client,
             &config.namenodes,
-            &mut parts.partitions,
+            &mut running.partitions,
         )
         .await?;
-    let hdfs = start_gateway(person, args, config, parts).await?;
+    let hdfs = start_gateway(admin_io, args, config, running).await?;
     let flags = mountpoint::flags(&args.options);
-    parts.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
-    mountpoint::look(path).await?;
+    running.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
+    mountpoint::probe(path).await?;
     let default = (!args.no_http).then_some(CONSOLE);
-    let cluster = Cluster::new(console_io, parts.namenode_addresses());
-    let (data, metrics) = (folder.namenode(1), parts.metrics(&client));
-    parts.http = args.console.start(default, &data, cluster, metrics).await?;
-    let link = parts.http.as_ref().and_then(|server| server.login_link());
+    let cluster = Cluster::new(console_io, running.namenode_addresses());
+    let (data, metrics) = (dir.namenode(1), running.metrics(&client));
+    running.http = args.console.start(default, &data, cluster, metrics).await?;
+    let link = running.http.as_ref().and_then(|server| server.login_link());
     let link = link.map_or_else(String::new, |link| format!("\nconsole: {link}"));
     let file = ClusterFile {
         mount: Some(path.to_owned()),
         pid: Some(std::process::id()),
-        ..parts.cluster_file(args.insecure)
+        ..running.cluster_file(args.insecure)
     };
-    file.write(io, &folder.path).await?;
-    let who = if missing.is_empty() {
+    file.write(io, &dir.path).await?;
+    let missing = if missing.is_empty() {
         String::new()
     } else {
         format!("; missing: {}", missing.join("; "))
@@ -339,16 +338,16 @@ async fn start(
         _ => String::new(),
     };
     output::ready(&format!(
-        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){who}{link}{hdfs}{partitions}",
+        "ready: {} ({} DataNodes, replication {}, {} {}, data {}){missing}{link}{hdfs}{partitions}",
         path.display(),
-        parts.datanodes.len(),
+        running.datanodes.len(),
         client.replication(),
-        match parts.namenodes.len() {
+        match running.namenodes.len() {
             1 => "NameNode".to_owned(),
             n => format!("{n} NameNodes"),
         },
-        parts.namenode_addresses().join(","),
-        folder.path.display(),
+        running.namenode_addresses().join(","),
+        dir.path.display(),
     ));
     Ok(())
 }
@@ -374,7 +373,7 @@ async fn claim_root_directory(client: &Client) -> anyhow::Result<()> {
 }
 
 /// Warns about options that only apply when a cluster is created.
-fn warn_of_defaults(args: &Args, client: &Client) {
+fn warn_of_ignored_options(args: &Args, client: &Client) {
     if let Some(wanted) = args
         .replication
         .filter(|wanted| *wanted != client.replication())
@@ -396,20 +395,24 @@ fn warn_of_defaults(args: &Args, client: &Client) {
 }
 
 /// Waits up to [`REGISTRATION_TIMEOUT`] for the DataNodes to report, and describes those that are missing.
-async fn assemble(io: &Io, client: &Client, parts: &Parts) -> anyhow::Result<Vec<String>> {
-    let ours = parts.datanode_addresses();
+async fn await_registration(
+    io: &Io,
+    client: &Client,
+    running: &Components,
+) -> anyhow::Result<Vec<String>> {
+    let ours = running.datanode_addresses();
     let start = io.mono_ns();
     loop {
         let status = client.status().await?;
         let missing = missing(&ours, &status);
         if missing.is_empty() && !status.starting {
-            return Ok(few(&status));
+            return Ok(too_few_datanodes(&status));
         }
         if Duration::from_nanos(io.mono_ns().saturating_sub(start)) >= REGISTRATION_TIMEOUT {
             return Ok(missing
                 .into_iter()
-                .chain(absent(&status))
-                .chain(few(&status))
+                .chain(dead_datanodes(&status))
+                .chain(too_few_datanodes(&status))
                 .collect());
         }
         io.sleep(POLL).await;
@@ -464,13 +467,13 @@ fn missing(ours: &[String], status: &Status) -> Vec<String> {
 }
 
 /// Describes the registered DataNodes that are dead.
-fn absent(status: &Status) -> Vec<String> {
+fn dead_datanodes(status: &Status) -> Vec<String> {
     let dead = status.nodes.iter().filter(|node| !node.live);
     dead.map(|node| format!("DataNode {} (last at {}) is not live", node.node, node.addr))
         .collect()
 }
 
-fn few(status: &Status) -> Vec<String> {
+fn too_few_datanodes(status: &Status) -> Vec<String> {
     let live = status.nodes.iter().filter(|node| node.live).count();
     let wanted = status.space.replication;
     if (live as u64) < u64::from(wanted) {
@@ -481,7 +484,7 @@ fn few(status: &Status) -> Vec<String> {
     Vec::new()
 }
 
-impl Parts {
+impl Components {
     fn namenode_addresses(&self) -> Vec<String> {
         group::addresses(&self.namenodes)
     }
@@ -537,16 +540,16 @@ impl Parts {
         let mut clean = true;
         if let Some(gateway) = self.gateway.take() {
             let stopping = async move { gateway.shutdown().await.map_err(Into::into) };
-            clean &= within(io, signals, "stopping the HDFS gateway", stopping).await;
+            clean &= stop_step(io, signals, "stopping the HDFS gateway", stopping).await;
         }
         if let Some(mount) = self.mount.take() {
-            clean &= within(io, signals, "unmounting", async move {
+            clean &= stop_step(io, signals, "unmounting", async move {
                 mount.unmount().await.map_err(Into::into)
             })
             .await;
         }
         if let Some(client) = self.client.take() {
-            clean &= within(io, signals, "closing the session", async move {
+            clean &= stop_step(io, signals, "closing the session", async move {
                 client.close().await.map_err(Into::into)
             })
             .await;
@@ -556,14 +559,14 @@ impl Parts {
                 node.shutdown().await;
                 Ok(())
             };
-            clean &= within(io, signals, "stopping a DataNode", stopping).await;
+            clean &= stop_step(io, signals, "stopping a DataNode", stopping).await;
         }
         let others = self
             .partitions
             .iter_mut()
             .flat_map(|group| group.namenodes.drain(..));
         for namenode in others.chain(self.namenodes.drain(..)) {
-            clean &= within(io, signals, "stopping a NameNode", async move {
+            clean &= stop_step(io, signals, "stopping a NameNode", async move {
                 namenode.shutdown().await.map_err(Into::into)
             })
             .await;
@@ -573,7 +576,7 @@ impl Parts {
 }
 
 /// Runs one shutdown step and returns whether it succeeded.
-async fn within(
+async fn stop_step(
     io: &Io,
     signals: &mut Signals,
     what: &str,
@@ -582,8 +585,8 @@ async fn within(
     let outcome = tokio::select! {
         biased;
         signal = signals.repeated() => Err(anyhow!("interrupted by {signal}")),
-        outcome = io.timeout(STOPPING, step) => {
-            outcome.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", STOPPING.as_secs())))
+        outcome = io.timeout(STOP_TIMEOUT, step) => {
+            outcome.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", STOP_TIMEOUT.as_secs())))
         }
     };
     if let Err(error) = outcome {

@@ -30,7 +30,7 @@ enum Action {
 #[derive(clap::Args, Debug)]
 struct Options {
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
     /// Print the status as a JSON object
     #[arg(long)]
     json: bool,
@@ -74,18 +74,18 @@ type Row = (String, u32, u32, Vec<(u64, String)>, Vec<(u64, Release)>);
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let (client, options) = match &args.action {
         Action::Status(options) => (
-            connection::observe(&options.find, "upgrade", false).await?,
+            connection::observe(&options.cluster, "upgrade", false).await?,
             options,
         ),
         Action::Finish(options) => (
-            connection::connect(&options.find, "upgrade").await?,
+            connection::connect(&options.cluster, "upgrade").await?,
             options,
         ),
     };
     let act = async |client: &Client| {
         let status = match args.action {
             Action::Status(_) => Status::read(client).await,
-            Action::Finish(_) => finish(client, options.find.timeout).await,
+            Action::Finish(_) => finish(client, options.cluster.timeout).await,
         };
         status?.print(options.json)
     };

@@ -31,28 +31,28 @@ fn admin_credentials(data: &Path) -> anyhow::Result<Option<Credentials>> {
 }
 
 /// An [`Io`] with the user's certificates and that of `--data`. Redeems a join token if needed.
-pub async fn client_io(find: &ClusterOptions) -> anyhow::Result<Io> {
-    client_io_as(find, part::MOUNT).await
+pub async fn client_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
+    client_io_as(cluster, part::MOUNT).await
 }
 
 /// Like [`client_io`], for a client that needs a certificate for `role`.
-pub async fn client_io_as(find: &ClusterOptions, role: &str) -> anyhow::Result<Io> {
+pub async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Result<Io> {
     let io = Io::real();
-    if discovery::is_insecure(find)? {
+    if discovery::is_insecure(cluster)? {
         return Ok(io);
     }
     let mut all = keyring::read_all(&keyring::folder())?;
-    match admin_credentials(&find.data) {
+    match admin_credentials(&cluster.data) {
         // The certificate of --data takes precedence.
         Ok(own) => drop(all.splice(..0, own)),
         Err(why) if all.is_empty() => return Err(why),
         Err(why) => tracing::warn!(
             "cannot load the certificate in {}: {why:#}",
-            find.data.display()
+            cluster.data.display()
         ),
     }
     sort_by_preference(&io, &mut all, role);
-    let token = match &find.entry.token {
+    let token = match &cluster.auth.token {
         Some(token) => Some(token.clone()),
         // The variable may be meant for another process.
         None => token::from_environment()?.filter(|token| {
@@ -64,18 +64,18 @@ pub async fn client_io_as(find: &ClusterOptions, role: &str) -> anyhow::Result<I
         // A token works once, but may remain in /etc/fstab.
         let known = all
             .iter()
-            .find(|own| token.is_needless_with(own) && is_valid(&io, own));
+            .find(|own| token.is_covered_by(own) && is_valid(&io, own));
         let own = match known {
             Some(own) => own.clone(),
-            None => redeem_token(&io, find, token).await?,
+            None => redeem_token(&io, cluster, token).await?,
         };
         all.insert(0, own);
     }
     if all.is_empty() {
-        discovery::check_reachable(find)?;
+        discovery::check_reachable(cluster)?;
         bail!(
             "you have no certificate for this cluster; have an administrator run `boomfs token {role} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
-            discovery::namenodes(find)?.join(",")
+            discovery::namenodes(cluster)?.join(",")
         );
     }
     io_with(&io, &all)
@@ -84,21 +84,21 @@ pub async fn client_io_as(find: &ClusterOptions, role: &str) -> anyhow::Result<I
 /// Exchanges a join token for a client certificate and stores it.
 async fn redeem_token(
     io: &Io,
-    find: &ClusterOptions,
+    cluster: &ClusterOptions,
     token: &Token,
 ) -> anyhow::Result<Credentials> {
-    let namenodes = discovery::namenodes(find)?;
+    let namenodes = discovery::namenodes(cluster)?;
     ensure!(
         !token.is_for_node(),
         "the token is for a {}, not a client; create a client token with `boomfs token mount`",
         token.part
     );
-    let badge = Badge {
+    let principal = Badge {
         part: token.part.clone(),
         number: token.number(),
     };
-    keyring::prepare(&keyring_file(&keyring::folder(), &badge))?;
-    let given = request_certificate(io, &namenodes, &badge, Some(token), &[]).await?;
+    keyring::prepare(&keyring_file(&keyring::folder(), &principal))?;
+    let given = request_certificate(io, &namenodes, &principal, Some(token), &[]).await?;
     store(&keyring::folder(), &given.credentials)?;
     Ok(given.credentials)
 }

@@ -88,13 +88,13 @@ impl Issuer {
         let Some(authority) = &self.authority else {
             return Ok(());
         };
-        let badge = Badge {
+        let principal = Badge {
             part: part::ADMIN.to_owned(),
             number: random_id(&self.io),
         };
         store(
             &keyring::folder(),
-            &authority.credentials(&self.io, &badge)?,
+            &authority.credentials(&self.io, &principal)?,
         )
     }
 
@@ -106,7 +106,7 @@ impl Issuer {
         part: &str,
     ) -> anyhow::Result<Credentials> {
         let known = keyring::read(path)?.filter(|known| known.badge().part == part);
-        let badge = match known {
+        let principal = match known {
             Some(known) if known.are_good_for(&self.io, RENEW_BELOW)? => return Ok(known),
             Some(old) => old.badge().clone(),
             None => Badge {
@@ -114,7 +114,7 @@ impl Issuer {
                 number: random_id(&self.io),
             },
         };
-        let new = authority.credentials(&self.io, &badge)?;
+        let new = authority.credentials(&self.io, &principal)?;
         keyring::write(path, new.to_pem())?;
         Ok(new)
     }

@@ -15,10 +15,10 @@ pub async fn node_io(
     data: &Path,
     part: &str,
     namenodes: &[String],
-    entry: &AuthOptions,
+    auth: &AuthOptions,
 ) -> anyhow::Result<Io> {
     let io = Io::real();
-    if entry.insecure {
+    if auth.insecure {
         return Ok(io);
     }
     let path = data.join(CERTIFICATE);
@@ -40,7 +40,7 @@ pub async fn node_io(
     }
     let mut known = keyring::read_all(&keyring::folder())?;
     sort_by_preference(&io, &mut known, part::MOUNT);
-    let token = match &entry.token {
+    let token = match &auth.token {
         Some(token) => Some(token.clone()),
         // If a certificate is available, ignore a token that is meant for another role.
         None => token::from_environment()?.filter(|token| known.is_empty() || token.part == part),
@@ -57,12 +57,12 @@ pub async fn node_io(
             token.part
         );
     }
-    let badge = Badge {
+    let principal = Badge {
         part: part.to_owned(),
         number: random_id(&io),
     };
     keyring::prepare(&path)?;
-    let given = request_certificate(&io, namenodes, &badge, token.as_ref(), &known).await?;
+    let given = request_certificate(&io, namenodes, &principal, token.as_ref(), &known).await?;
     if let Some(authority) = given.authority {
         keyring::write(&data.join(AUTHORITY), &authority)?;
     }

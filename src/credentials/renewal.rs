@@ -45,9 +45,16 @@ pub fn fixed_addresses(namenodes: Vec<String>) -> impl Fn() -> Vec<String> + Sen
 }
 
 /// Renews the user's certificates if they are due, since no daemon may be doing so. A failure is only a warning.
-pub async fn renew_if_due(io: &Io, find: &ClusterOptions) {
-    let renewing =
-        async { renew(io, &user_files(find)?, &discovery::namenodes(find)?, false).await };
+pub async fn renew_if_due(io: &Io, cluster: &ClusterOptions) {
+    let renewing = async {
+        renew(
+            io,
+            &user_files(cluster)?,
+            &discovery::namenodes(cluster)?,
+            false,
+        )
+        .await
+    };
     let renewed = io.timeout(RENEWAL_TIMEOUT, renewing).await;
     if let Err(why) = renewed.unwrap_or_else(|late| Err(late.into())) {
         tracing::warn!("certificate renewal failed: {why:#}");
@@ -85,14 +92,18 @@ async fn renew(
     if renewed || may_be_newer && !all.is_empty() {
         let mut all: Vec<Credentials> = all.into_iter().map(|(_, own)| own).collect();
         // Keep the order: connections use the first certificate that matches the cluster.
-        let badges = io.badges();
+        let principals = io.badges();
         // The file of the active certificate was removed, but open sessions are bound to it.
-        if let Some(first) = badges.first()
+        if let Some(first) = principals.first()
             && !all.iter().any(|own| own.badge() == first)
         {
             return outcome;
         }
-        let place = |own: &Credentials| badges.iter().position(|badge| badge == own.badge());
+        let place = |own: &Credentials| {
+            principals
+                .iter()
+                .position(|principal| principal == own.badge())
+        };
         all.sort_by_key(|own| place(own).unwrap_or(usize::MAX));
         io.renew(&all)?;
     }

@@ -106,27 +106,27 @@ mod tests {
 
     #[tokio::test]
     async fn a_cluster_file_is_read_as_written() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut file = ClusterFile::new(
             vec!["127.0.0.1:1".into()],
             vec!["127.0.0.1:2".into()],
             false,
         );
         (file.mount, file.pid) = (Some("/mnt/x".into()), Some(7));
-        assert_eq!(ClusterFile::read(folder.path()).unwrap(), None);
-        file.write(&Io::real(), folder.path()).await.unwrap();
-        assert_eq!(ClusterFile::read(folder.path()).unwrap(), Some(file));
+        assert_eq!(ClusterFile::read(dir.path()).unwrap(), None);
+        file.write(&Io::real(), dir.path()).await.unwrap();
+        assert_eq!(ClusterFile::read(dir.path()).unwrap(), Some(file));
     }
 
     #[test]
-    fn newer_and_broken_cluster_files_are_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(CLUSTER_FILE);
+    fn newer_and_invalid_cluster_files_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(CLUSTER_FILE);
         std::fs::write(&path, "{\"format\": 2}").unwrap();
-        let text = ClusterFile::read(folder.path()).unwrap_err().to_string();
+        let text = ClusterFile::read(dir.path()).unwrap_err().to_string();
         assert!(text.contains("format 2, newer than 1"), "{text}");
         std::fs::write(&path, "{").unwrap();
-        let text = ClusterFile::read(folder.path()).unwrap_err().to_string();
+        let text = ClusterFile::read(dir.path()).unwrap_err().to_string();
         assert!(text.contains("is not a valid cluster file"), "{text}");
     }
 }

@@ -36,7 +36,7 @@ const WITHOUT_EFFECT: [&str; 11] = [
 const REMOUNT: &str = "remount";
 
 /// Timeout of the first access to a new mount.
-const FIRST_LOOK: Duration = Duration::from_secs(30);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks the mount point, clears a dead mount from it, and creates it if only its last component is missing.
 pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
@@ -59,11 +59,11 @@ pub fn is_remount(words: &[String]) -> bool {
 }
 
 /// Checks that the root of a new mount can be opened through the kernel.
-pub async fn look(path: &Path) -> anyhow::Result<()> {
+pub async fn probe(path: &Path) -> anyhow::Result<()> {
     let place = path.to_owned();
     // On a separate thread, which is abandoned if the call hangs.
     let looking = tokio::task::spawn_blocking(move || std::fs::read_dir(place).map(|_| ()));
-    match tokio::time::timeout(FIRST_LOOK, looking).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, looking).await {
         Ok(Ok(result)) => result.with_context(|| {
             format!(
                 "mounted {}, but cannot open its root directory",
@@ -74,7 +74,7 @@ pub async fn look(path: &Path) -> anyhow::Result<()> {
         Err(_) => anyhow::bail!(
             "mounted {}, but it did not respond within {} s",
             path.display(),
-            FIRST_LOOK.as_secs()
+            PROBE_TIMEOUT.as_secs()
         ),
     }
 }
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_words_with_commas() {
+    fn mount_options_are_split_at_commas() {
         let words = ["ro,sync,allow_other", "attr_timeout=0.5,threads=3"];
         let options = options(&words.map(str::to_owned)).unwrap();
         assert!(options.read_only && options.sync && options.allow_other);

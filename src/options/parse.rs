@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namenode_without_a_port_has_the_usual_one() {
+    fn namenode_address_gets_the_default_port() {
         let cases = [
             ("nn1", "nn1:8020"),
             ("nn1:9", "nn1:9"),

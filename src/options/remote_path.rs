@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn dots_and_double_slashes_are_taken_out() {
+    fn dots_and_double_slashes_are_normalized() {
         assert_eq!(path("/a//b/./c/../d/").to_string(), "/a/b/d");
         assert_eq!(path("/../..").to_string(), "/");
         assert_eq!(path("a/b").to_string(), "/a/b");

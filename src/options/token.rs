@@ -56,19 +56,19 @@ impl Token {
         let speaks_for_all =
             part == part::ADMIN || part == part::MOUNT && self.part != part::GATEWAY;
         own.authority() == self.authority && speaks_for_all && self.part != part::ADMIN
-            || self.is_needless_with(own)
+            || self.is_covered_by(own)
             || self.is_for_node()
     }
 
     /// Whether `own` can stand in for this token. Mount and admin certificates are interchangeable within their role,
     /// and admin includes mount. A restricted certificate must be the one issued for this token.
-    pub fn is_needless_with(&self, own: &Credentials) -> bool {
-        let badge = own.badge();
+    pub fn is_covered_by(&self, own: &Credentials) -> bool {
+        let principal = own.badge();
         let does = match self.part.as_str() {
-            part::ADMIN => badge.part == part::ADMIN,
-            part::MOUNT => [part::ADMIN, part::MOUNT].contains(&badge.part.as_str()),
-            part::GATEWAY => [part::ADMIN, part::GATEWAY].contains(&badge.part.as_str()),
-            part => badge.part == part && badge.number == self.number(),
+            part::ADMIN => principal.part == part::ADMIN,
+            part::MOUNT => [part::ADMIN, part::MOUNT].contains(&principal.part.as_str()),
+            part::GATEWAY => [part::ADMIN, part::GATEWAY].contains(&principal.part.as_str()),
+            part => principal.part == part && principal.number == self.number(),
         };
         own.authority() == self.authority && does
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// Where a restore writes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum DirKind {
     /// The directory of a NameNode that runs in its own process.
     NameNode(PathBuf),
     /// The data directory of a `boomfs up`: its root partition, or its subdirectory `partition-N`.
@@ -31,18 +31,18 @@ fn name(path: &Path) -> &str {
     name.unwrap_or_default()
 }
 
-impl Place {
+impl DirKind {
     /// The directory may be missing. That of one NameNode of a `boomfs up` stands for all NameNodes of its partition.
-    pub fn of(data: &Path) -> anyhow::Result<Place> {
+    pub fn of(data: &Path) -> anyhow::Result<DirKind> {
         let given = std::path::absolute(data)?;
         let resolved = given.canonicalize().unwrap_or_else(|_| given.clone());
-        match Place::in_up(&resolved)? {
-            Some(place) => Ok(place),
-            None => Ok(Place::in_up(&given)?.unwrap_or(Place::NameNode(given))),
+        match DirKind::in_up(&resolved)? {
+            Some(kind) => Ok(kind),
+            None => Ok(DirKind::in_up(&given)?.unwrap_or(DirKind::NameNode(given))),
         }
     }
 
-    fn in_up(data: &Path) -> anyhow::Result<Option<Place>> {
+    fn in_up(data: &Path) -> anyhow::Result<Option<DirKind>> {
         let is_namenode = name(data) == "namenode" || name(data).starts_with("namenode-");
         let group = data.parent().filter(|_| is_namenode && !is_up(data));
         let group = group.unwrap_or(data);
@@ -54,9 +54,9 @@ impl Place {
                     up = up.display()
                 );
             };
-            return Ok(Some(Place::Up(up.to_owned(), Some(number))));
+            return Ok(Some(DirKind::Up(up.to_owned(), Some(number))));
         }
         let is_root = is_up(data) || is_used_by_up(group);
-        Ok(is_root.then(|| Place::Up(group.to_owned(), None)))
+        Ok(is_root.then(|| DirKind::Up(group.to_owned(), None)))
     }
 }

@@ -1,6 +1,6 @@
 //! The directories that a restore writes, and the checks that they are the right ones.
 
-use super::dir_kind::Place;
+use super::dir_kind::DirKind;
 use super::swap::{CONTENTS, IDENTITY, Swap};
 use crate::credentials::{ADMIN_FILE, Issuer};
 use crate::data_dir::{self, DataDir};
@@ -87,9 +87,9 @@ fn all_belong_to(cluster: ClusterId, found: &[(ClusterId, PathBuf)]) -> anyhow::
 impl Target {
     /// Finds the directories, and undoes an interrupted restore in them. That of a `boomfs up` is locked.
     pub async fn open(io: &Io, data: &Path) -> anyhow::Result<Target> {
-        let (up, partition, first, others) = match Place::of(data)? {
-            Place::NameNode(first) => (None, None, first, Vec::new()),
-            Place::Up(path, partition) => {
+        let (up, partition, first, others) = match DirKind::of(data)? {
+            DirKind::NameNode(first) => (None, None, first, Vec::new()),
+            DirKind::Up(path, partition) => {
                 let up = DataDir::open(io, &path).await?;
                 Owner::of_directory(&up.path).give(&up.path.join("lock"))?;
                 let group = partition.map_or(up.path.clone(), |number| up.partition(number));

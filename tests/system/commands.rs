@@ -145,7 +145,7 @@ fn all_errors_of_a_rule_file_are_shown() -> Result<()> {
 }
 
 #[test]
-fn what_is_started_with_nohup_outlives_its_terminal() -> Result<()> {
+fn server_started_with_nohup_survives_sighup() -> Result<()> {
     let lab = lab()?;
     lab.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
     let serve = ["namenode", "--data", "nn", "--listen", "127.0.0.1:0"];
@@ -163,7 +163,7 @@ fn what_is_started_with_nohup_outlives_its_terminal() -> Result<()> {
 }
 
 #[test]
-fn a_second_up_on_the_same_data_folder_is_refused() -> Result<()> {
+fn second_up_on_the_same_data_directory_is_refused() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
@@ -187,7 +187,7 @@ fn a_second_up_on_the_same_data_folder_is_refused() -> Result<()> {
 }
 
 #[test]
-fn files_can_be_worked_with_without_a_mount() -> Result<()> {
+fn fs_commands_work_without_a_mount() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }

@@ -19,7 +19,7 @@ const LARGEST: u64 = 1 << 30;
 const LISTED: u64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum Workload {
     CreateEmpty,
     Create,
     Stat,
@@ -36,23 +36,23 @@ pub enum Work {
 }
 
 /// Each thread of each of these has its own directory. The names are stable values in JSON output.
-pub const SMALL_FILES: [(Work, &str); 8] = [
-    (Work::CreateEmpty, "create an empty file"),
-    (Work::Create, "create a file of 4 KiB"),
-    (Work::Stat, "stat a file"),
-    (Work::Read, "open and read a file of 4 KiB"),
-    (Work::ListNames, "list 100 names"),
-    (Work::List, "list 100 files with their attributes"),
-    (Work::Rename, "rename a file"),
-    (Work::Unlink, "remove a file"),
+pub const SMALL_FILES: [(Workload, &str); 8] = [
+    (Workload::CreateEmpty, "create an empty file"),
+    (Workload::Create, "create a file of 4 KiB"),
+    (Workload::Stat, "stat a file"),
+    (Workload::Read, "open and read a file of 4 KiB"),
+    (Workload::ListNames, "list 100 names"),
+    (Workload::List, "list 100 files with their attributes"),
+    (Workload::Rename, "rename a file"),
+    (Workload::Unlink, "remove a file"),
 ];
 /// The first of these writes the file that the others use.
-pub const LARGE_FILE: [(Work, &str); 5] = [
-    (Work::WriteLarge, "write 1 MiB, in sequence"),
-    (Work::ReadLarge, "read 1 MiB, in sequence"),
-    (Work::WriteRandom, "write 4 KiB, anywhere"),
-    (Work::SyncRandom, "write 4 KiB, anywhere, and fsync"),
-    (Work::ReadRandom, "read 4 KiB, anywhere"),
+pub const LARGE_FILE: [(Workload, &str); 5] = [
+    (Workload::WriteLarge, "write 1 MiB, in sequence"),
+    (Workload::ReadLarge, "read 1 MiB, in sequence"),
+    (Workload::WriteRandom, "write 4 KiB, anywhere"),
+    (Workload::SyncRandom, "write 4 KiB, anywhere, and fsync"),
+    (Workload::ReadRandom, "read 4 KiB, anywhere"),
 ];
 
 /// Set by a signal, so that the workers stop and the scratch directories are removed.
@@ -72,7 +72,7 @@ impl Scratch {
         Ok(Scratch { path, files })
     }
 
-    fn directory(&self, work: Work, threads: usize, thread: usize) -> PathBuf {
+    fn directory(&self, work: Workload, threads: usize, thread: usize) -> PathBuf {
         self.path.join(format!("{work:?}-{threads}-{thread}"))
     }
 
@@ -82,12 +82,18 @@ impl Scratch {
     }
 
     /// Creates the directories and files that a workload of small files starts with.
-    pub fn prepare(&self, work: Work, threads: usize) -> anyhow::Result<()> {
+    pub fn prepare(&self, work: Workload, threads: usize) -> anyhow::Result<()> {
         let count = match work {
-            Work::CreateEmpty | Work::Create | Work::ListNames | Work::List => LISTED,
+            Workload::CreateEmpty | Workload::Create | Workload::ListNames | Workload::List => {
+                LISTED
+            }
             _ => self.files.div_ceil(threads as u64),
         };
-        let contents: &[u8] = if work == Work::Read { &[7; SMALL] } else { &[] };
+        let contents: &[u8] = if work == Workload::Read {
+            &[7; SMALL]
+        } else {
+            &[]
+        };
         let prepared = repeat(threads, Duration::MAX, |thread, n| {
             let dir = self.directory(work, threads, thread);
             if n == 0 {
@@ -115,7 +121,7 @@ impl Scratch {
 
     /// Runs a workload until it is done or `span` has passed. Returns operations per second, including the time to flush
     /// deferred work.
-    pub fn measure(&self, work: Work, threads: usize, span: Duration) -> io::Result<f64> {
+    pub fn measure(&self, work: Workload, threads: usize, span: Duration) -> io::Result<f64> {
         let is_large = LARGE_FILE.iter().any(|(large, _)| *large == work);
         let large = is_large.then(|| self.open_large()).transpose()?;
         let begin = Instant::now();
@@ -128,7 +134,7 @@ impl Scratch {
         Ok(count as f64 / begin.elapsed().as_secs_f64())
     }
 
-    fn use_small_files(&self, work: Work, threads: usize, span: Duration) -> io::Result<u64> {
+    fn use_small_files(&self, work: Workload, threads: usize, span: Duration) -> io::Result<u64> {
         let count = self.files.div_ceil(threads as u64);
         repeat(threads, span, |thread, n| {
             if n == count {
@@ -137,15 +143,15 @@ impl Scratch {
             let dir = self.directory(work, threads, thread);
             let [old, new] = ["file", "new"].map(|kind| dir.join(format!("{kind}-{n}")));
             match work {
-                Work::CreateEmpty => fs::write(new, [])?,
-                Work::Create => fs::write(new, [7; SMALL])?,
-                Work::Stat => _ = fs::metadata(old)?,
-                Work::Read => drop(fs::read(old)?),
-                Work::ListNames => fs::read_dir(dir)?.try_for_each(|entry| entry.map(drop))?,
-                Work::List => {
+                Workload::CreateEmpty => fs::write(new, [])?,
+                Workload::Create => fs::write(new, [7; SMALL])?,
+                Workload::Stat => _ = fs::metadata(old)?,
+                Workload::Read => drop(fs::read(old)?),
+                Workload::ListNames => fs::read_dir(dir)?.try_for_each(|entry| entry.map(drop))?,
+                Workload::List => {
                     fs::read_dir(dir)?.try_for_each(|entry| entry?.metadata().map(drop))?
                 }
-                Work::Rename => fs::rename(old, new)?,
+                Workload::Rename => fs::rename(old, new)?,
                 _ => fs::remove_file(old)?,
             }
             Ok(true)
@@ -168,7 +174,7 @@ impl Scratch {
 }
 
 /// Closes the file, so that the caller's time includes sending buffered writes.
-fn use_large_file(file: File, work: Work, span: Duration) -> io::Result<u64> {
+fn use_large_file(file: File, work: Workload, span: Duration) -> io::Result<u64> {
     let length = file.metadata()?.len();
     let places = (length / SMALL as u64).max(1);
     let block = std::sync::Mutex::new(vec![7; LARGE]);
@@ -179,11 +185,11 @@ fn use_large_file(file: File, work: Work, span: Duration) -> io::Result<u64> {
         // A large prime stride scatters consecutive accesses over the file.
         let (next, scattered) = (n * LARGE as u64, n * 7_919_777 % places * SMALL as u64);
         match work {
-            Work::WriteLarge if next < LARGEST => file.write_all_at(&block, next)?,
-            Work::ReadLarge if next < length => file.read_exact_at(&mut block, next)?,
-            Work::ReadRandom if n < places => file.read_exact_at(&mut [0; SMALL], scattered)?,
-            Work::WriteRandom => file.write_all_at(&[8; SMALL], scattered)?,
-            Work::SyncRandom => file
+            Workload::WriteLarge if next < LARGEST => file.write_all_at(&block, next)?,
+            Workload::ReadLarge if next < length => file.read_exact_at(&mut block, next)?,
+            Workload::ReadRandom if n < places => file.read_exact_at(&mut [0; SMALL], scattered)?,
+            Workload::WriteRandom => file.write_all_at(&[8; SMALL], scattered)?,
+            Workload::SyncRandom => file
                 .write_all_at(&[8; SMALL], scattered)
                 .and_then(|()| file.sync_all())?,
             _ => return Ok(false),

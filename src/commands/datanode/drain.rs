@@ -49,7 +49,7 @@ pub struct Target {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
 /// Runs a subcommand.
@@ -58,7 +58,7 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     | Command::Maintenance { target, .. }
     | Command::Resume { target }) = &command;
     let node = NodeId(target.node);
-    with_session(&target.find, "datanode", async |client| {
+    with_session(&target.cluster, "datanode", async |client| {
         let (op, background) = match command {
             Command::Drain { background, .. } => (Op::DrainDataNode { node }, background),
             Command::Maintenance {
@@ -70,7 +70,7 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
         };
         client.command(&host::caller()?, op).await?;
         let done = format!("DataNode {node} was taken out of service");
-        partitions::await_copies(client, target.find.timeout, &done).await?;
+        partitions::await_copies(client, target.cluster.timeout, &done).await?;
         wait(client, target, background).await
     })
     .await

@@ -25,14 +25,14 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    find: ClusterOptions,
+    cluster: ClusterOptions,
 }
 
-type Wanted = BTreeMap<BlockId, ReplicaInfo>;
+type MissingBlock = BTreeMap<BlockId, ReplicaInfo>;
 
 /// Asks each live DataNode for the blocks that are still missing.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let client = connection::observe(&args.find, "recover", false).await?;
+    let client = connection::observe(&args.cluster, "recover", false).await?;
     let mut wanted = wanted(&client).await?;
     let missing = wanted.len();
     for node in client.status().await?.nodes {
@@ -66,8 +66,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn wanted(client: &Client) -> anyhow::Result<Wanted> {
-    let mut wanted = Wanted::new();
+async fn wanted(client: &Client) -> anyhow::Result<MissingBlock> {
+    let mut wanted = MissingBlock::new();
     for partition in client.partitions().await? {
         let client = client.select(partition.number).await?;
         for (block, generation, length) in status_rows(&client, WANTED).await? {
@@ -83,7 +83,7 @@ async fn wanted(client: &Client) -> anyhow::Result<Wanted> {
 }
 
 /// Removes from `wanted` the blocks that the DataNode at `addr` recovers.
-async fn search(client: &Client, addr: &str, wanted: &mut Wanted) -> anyhow::Result<()> {
+async fn search(client: &Client, addr: &str, wanted: &mut MissingBlock) -> anyhow::Result<()> {
     let all: Vec<ReplicaInfo> = wanted.values().copied().collect();
     let mut rest = all.as_slice();
     while !rest.is_empty() {

@@ -22,7 +22,7 @@ pub struct Args {
 pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
-        if tally.take(print(tree, path).await) == Some(Heard::No) {
+        if tally.take(print(tree, path).await) == Some(Stdout::Closed) {
             break;
         }
     }
@@ -31,14 +31,14 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
 
 /// Whether stdout still has a reader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
-    Yes,
-    No,
+pub enum Stdout {
+    Open,
+    Closed,
 }
 
 /// Prints a file.
-pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Heard> {
-    let attr = tree.look(path, true).await?;
+pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Stdout> {
+    let attr = tree.lookup(path, true).await?;
     if attr.kind != Kind::File {
         bail!(
             "{path}: not a regular file (type: {})",
@@ -57,11 +57,11 @@ pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Heard> {
             .await
             .with_context(|| path.to_string())?;
         if bytes.is_empty() {
-            return Ok(Heard::Yes);
+            return Ok(Stdout::Open);
         }
         offset += bytes.len() as u64;
         match tokio::task::spawn_blocking(move || write(&bytes)).await? {
-            Err(why) if why.kind() == ErrorKind::BrokenPipe => return Ok(Heard::No),
+            Err(why) if why.kind() == ErrorKind::BrokenPipe => return Ok(Stdout::Closed),
             written => written.context("cannot write to stdout")?,
         }
     }

@@ -46,7 +46,7 @@ pub(super) async fn each(
     change: impl Fn(&Attr) -> Option<SetAttr>,
 ) -> anyhow::Result<()> {
     let mut tally = Tally::default();
-    let mut todo = vec![(path.clone(), tree.look(path, follow).await?)];
+    let mut todo = vec![(path.clone(), tree.lookup(path, follow).await?)];
     while let Some((path, attr)) = todo.pop() {
         if let Some(set) = change(&attr) {
             let changed = tree.client.setattr(&tree.caller, &at(attr.ino), set).await;
@@ -82,14 +82,14 @@ pub enum Mode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clause {
     /// The bits selected by `ugoa`; 0 selects all bits outside the umask.
-    who: u32,
+    classes: u32,
     /// `+`, `-` or `=`.
     action: char,
-    what: What,
+    permissions: Permissions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum Permissions {
     /// Bits for all three classes. `execute` is `X`, which applies to directories and executable files.
     Bits { bits: u32, execute: bool },
     /// The current bits of the user (shift 6), group (3) or others (0).
@@ -116,20 +116,20 @@ impl Mode {
 
 impl Clause {
     fn apply(&self, mode: u32, is_dir: bool, umask: u32) -> u32 {
-        let asked = match self.what {
-            What::Bits { bits, execute } => {
+        let asked = match self.permissions {
+            Permissions::Bits { bits, execute } => {
                 bits | if execute && (is_dir || mode & 0o111 != 0) {
                     0o111
                 } else {
                     0
                 }
             }
-            What::Copy { shift } => ((mode >> shift) & 7) * 0o111,
+            Permissions::Copy { shift } => ((mode >> shift) & 7) * 0o111,
         };
-        let reach = if self.who == 0 {
+        let reach = if self.classes == 0 {
             0o7777 & !(umask & 0o777)
         } else {
-            self.who
+            self.classes
         };
         let bits = asked & reach;
         match self.action {
@@ -138,7 +138,11 @@ impl Clause {
             _ => {
                 // A directory keeps its set-id bits unless they are named.
                 let kept = if is_dir { 0o6000 } else { 0 };
-                let cleared = if self.who == 0 { 0o7777 } else { self.who };
+                let cleared = if self.classes == 0 {
+                    0o7777
+                } else {
+                    self.classes
+                };
                 (mode & !(cleared & !kept)) | bits
             }
         }
@@ -172,9 +176,9 @@ fn parse(text: &str) -> Result<Mode, String> {
 fn parse_part(part: &str) -> Option<Vec<Clause>> {
     let start = part.find(['+', '-', '='])?;
     let (letters, mut rest) = part.split_at(start);
-    let mut who = 0;
+    let mut classes = 0;
     for letter in letters.chars() {
-        who |= match letter {
+        classes |= match letter {
             'u' => 0o4700,
             'g' => 0o2070,
             'o' => 0o1007,
@@ -188,20 +192,20 @@ fn parse_part(part: &str) -> Option<Vec<Clause>> {
         let end = tail.find(['+', '-', '=']).unwrap_or(tail.len());
         let (letters, next) = tail.split_at(end);
         clauses.push(Clause {
-            who,
+            classes,
             action,
-            what: parse_what(letters)?,
+            permissions: parse_permissions(letters)?,
         });
         rest = next;
     }
     Some(clauses)
 }
 
-fn parse_what(letters: &str) -> Option<What> {
+fn parse_permissions(letters: &str) -> Option<Permissions> {
     match letters {
-        "u" => return Some(What::Copy { shift: 6 }),
-        "g" => return Some(What::Copy { shift: 3 }),
-        "o" => return Some(What::Copy { shift: 0 }),
+        "u" => return Some(Permissions::Copy { shift: 6 }),
+        "g" => return Some(Permissions::Copy { shift: 3 }),
+        "o" => return Some(Permissions::Copy { shift: 0 }),
         _ => {}
     }
     let (mut bits, mut execute) = (0, false);
@@ -216,7 +220,7 @@ fn parse_what(letters: &str) -> Option<What> {
             _ => return None,
         }
     }
-    Some(What::Bits { bits, execute })
+    Some(Permissions::Bits { bits, execute })
 }
 
 #[cfg(test)]
@@ -273,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_mode_is_refused() {
+    fn invalid_modes_are_rejected() {
         for wrong in ["", "9", "77777", "u", "q+r", "u+y", "u+r,", "+rq"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 pub const CHUNK: usize = 1 << 20;
 
 /// The temporary name of an incomplete copy in its destination directory.
-pub fn unfinished(random: u64) -> String {
+pub fn temp_name(random: u64) -> String {
     format!(".boomfs-copy-{random:016x}")
 }
 

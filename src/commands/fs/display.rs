@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_no_text_have_their_bytes_too() {
+    fn non_utf8_names_also_appear_as_bytes() {
         let mut object = Map::new();
         put_bytes(&mut object, "path", b"/a\xff");
         assert_eq!(object.get("path_hex"), Some(&Value::from("2f61ff")));

@@ -46,22 +46,22 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Sum {
+struct Usage {
     length: u64,
     allocated: u64,
     files: u64,
     directories: u64,
 }
 
-impl Sum {
-    fn of(attr: &Attr) -> Sum {
+impl Usage {
+    fn of(attr: &Attr) -> Usage {
         let is_dir = attr.kind == Kind::Dir;
         let length = if attr.kind == Kind::File {
             attr.size
         } else {
             0
         };
-        Sum {
+        Usage {
             length,
             allocated: attr.allocated,
             files: u64::from(!is_dir),
@@ -69,7 +69,7 @@ impl Sum {
         }
     }
 
-    fn add(&mut self, other: Sum) {
+    fn add(&mut self, other: Usage) {
         self.length = self.length.saturating_add(other.length);
         self.allocated = self.allocated.saturating_add(other.allocated);
         self.files += other.files;
@@ -80,7 +80,7 @@ impl Sum {
 struct Directory {
     path: RemotePath,
     parent: Option<usize>,
-    sum: Sum,
+    sum: Usage,
 }
 
 async fn measure(
@@ -89,16 +89,16 @@ async fn measure(
     path: &RemotePath,
     seen: &mut HashSet<Ino>,
 ) -> anyhow::Result<()> {
-    let attr = tree.look(path, false).await?;
+    let attr = tree.lookup(path, false).await?;
     if attr.kind != Kind::Dir {
-        return print(args, path, Sum::of(&attr), display::kind(attr.kind));
+        return print(args, path, Usage::of(&attr), display::kind(attr.kind));
     }
     let mut tally = Tally::default();
     let mut directories: Vec<Directory> = Vec::new();
     let mut todo = vec![(path.clone(), attr, None)];
     while let Some((path, attr, parent)) = todo.pop() {
         let at = directories.len();
-        let mut sum = Sum::of(&attr);
+        let mut sum = Usage::of(&attr);
         let entries = tree
             .entries(attr.ino)
             .await
@@ -107,7 +107,7 @@ async fn measure(
             if entry.attr.kind == Kind::Dir {
                 todo.push((path.join(&entry.name), entry.attr, Some(at)));
             } else if entry.attr.nlink < 2 || seen.insert(entry.attr.ino) {
-                sum.add(Sum::of(&entry.attr));
+                sum.add(Usage::of(&entry.attr));
             }
         }
         directories.push(Directory { path, parent, sum });
@@ -124,7 +124,7 @@ async fn measure(
     tally.end()
 }
 
-fn print(args: &Args, path: &RemotePath, sum: Sum, kind: &str) -> anyhow::Result<()> {
+fn print(args: &Args, path: &RemotePath, sum: Usage, kind: &str) -> anyhow::Result<()> {
     if args.json {
         return output::json(&json!({
             "path": path.to_string(), "kind": kind, "size": sum.length, "allocated": sum.allocated,

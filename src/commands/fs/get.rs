@@ -1,8 +1,8 @@
 //! `boomfs fs get`.
 
-use super::cat::{self, Heard};
-use super::copy::{CHUNK, unfinished};
-use super::job_pool::Crew;
+use super::cat::{self, Stdout};
+use super::copy::{CHUNK, temp_name};
+use super::job_pool::JobPool;
 use super::tree::{Tree, own_umask};
 use super::{display, progress};
 use crate::errors::usage;
@@ -41,7 +41,7 @@ pub struct Args {
 
 /// How files are copied.
 #[derive(Clone)]
-struct How {
+struct CopyCtx {
     tree: Tree,
     io: Io,
     bar: ProgressBar,
@@ -63,7 +63,7 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     if to.as_os_str() == "-" {
         return print(tree, &from).await;
     }
-    let how = How {
+    let ctx = CopyCtx {
         tree: tree.clone(),
         io: Io::real(),
         bar: progress::bar(args.quiet),
@@ -79,22 +79,22 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
             to.display()
         );
     }
-    let mut crew = Crew::default();
+    let mut pool = JobPool::default();
     for from in from {
         let to = match from.name() {
             Some(name) if into => to.join(OsStr::from_bytes(name)),
             _ => to.clone(),
         };
-        get(&how, &mut crew, from, to).await;
+        get(&ctx, &mut pool, from, to).await;
     }
-    let outcome = crew.end().await;
-    how.bar.finish_and_clear();
+    let outcome = pool.end().await;
+    ctx.bar.finish_and_clear();
     outcome
 }
 
 async fn print(tree: &Tree, from: &[RemotePath]) -> anyhow::Result<()> {
     for path in from {
-        if cat::print(tree, path).await? == Heard::No {
+        if cat::print(tree, path).await? == Stdout::Closed {
             break;
         }
     }
@@ -102,46 +102,46 @@ async fn print(tree: &Tree, from: &[RemotePath]) -> anyhow::Result<()> {
 }
 
 /// Copies one argument: a file, or a tree.
-async fn get(how: &How, crew: &mut Crew, from: RemotePath, to: PathBuf) {
-    let Some(attr) = crew.take(how.tree.look(&from, true).await) else {
+async fn get(ctx: &CopyCtx, pool: &mut JobPool, from: RemotePath, to: PathBuf) {
+    let Some(attr) = pool.take(ctx.tree.lookup(&from, true).await) else {
         return;
     };
     let mut todo = vec![(from, attr, to)];
     let mut finish = Vec::new();
     while let Some((from, attr, to)) = todo.pop() {
         if attr.kind == Kind::Dir {
-            if !how.recursive {
-                crew.take::<()>(Err(anyhow!(
+            if !ctx.recursive {
+                pool.take::<()>(Err(anyhow!(
                     "{from}: is a directory; use -r to copy it recursively"
                 )));
                 continue;
             }
-            if crew.take(make_directory(&to)).is_none() {
+            if pool.take(make_directory(&to)).is_none() {
                 continue;
             }
-            let entries = how
+            let entries = ctx
                 .tree
                 .entries(attr.ino)
                 .await
                 .with_context(|| from.to_string());
-            for entry in crew.take(entries).unwrap_or_default().into_iter().rev() {
+            for entry in pool.take(entries).unwrap_or_default().into_iter().rev() {
                 let local = to.join(OsStr::from_bytes(&entry.name));
                 todo.push((from.join(&entry.name), entry.attr, local));
             }
             finish.push((attr, to));
             continue;
         }
-        let how = how.clone();
-        crew.add(async move {
-            get_leaf(&how, &attr, &to)
+        let ctx = ctx.clone();
+        pool.add(async move {
+            get_leaf(&ctx, &attr, &to)
                 .await
                 .with_context(|| format!("{from} to {}", to.display()))
         })
         .await;
     }
-    crew.rest().await;
+    pool.wait_idle().await;
     for (attr, to) in finish.into_iter().rev() {
-        crew.take(set_attributes(how, &attr, &to).with_context(|| to.display().to_string()));
+        pool.take(set_attributes(ctx, &attr, &to).with_context(|| to.display().to_string()));
     }
 }
 
@@ -154,14 +154,14 @@ fn make_directory(to: &Path) -> anyhow::Result<()> {
 }
 
 /// Copies a file or symbolic link.
-async fn get_leaf(how: &How, attr: &Attr, to: &Path) -> anyhow::Result<()> {
-    if !how.force && to.symlink_metadata().is_ok() {
+async fn get_leaf(ctx: &CopyCtx, attr: &Attr, to: &Path) -> anyhow::Result<()> {
+    if !ctx.force && to.symlink_metadata().is_ok() {
         bail!("the destination exists; use -f to overwrite it");
     }
-    let temp = to.with_file_name(unfinished(how.io.random_u64()));
+    let temp = to.with_file_name(temp_name(ctx.io.random_u64()));
     let copied = match attr.kind {
-        Kind::File => get_file(how, attr, &temp).await,
-        Kind::Symlink => get_link(how, attr, &temp).await,
+        Kind::File => get_file(ctx, attr, &temp).await,
+        Kind::Symlink => get_link(ctx, attr, &temp).await,
         other => bail!(
             "skipped: special files cannot be copied (type: {})",
             display::kind(other)
@@ -175,10 +175,10 @@ async fn get_leaf(how: &How, attr: &Attr, to: &Path) -> anyhow::Result<()> {
     copied
 }
 
-async fn get_file(how: &How, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
-    how.bar.inc_length(attr.size);
-    let reader = how.tree.client.open_read(attr.ino).await?;
-    let file = how.io.open(temp, Open::create_new()).await?;
+async fn get_file(ctx: &CopyCtx, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
+    ctx.bar.inc_length(attr.size);
+    let reader = ctx.tree.client.open_read(attr.ino).await?;
+    let file = ctx.io.open(temp, Open::create_new()).await?;
     let mut offset = 0;
     loop {
         let bytes = reader.read_at(offset, CHUNK).await?;
@@ -188,31 +188,31 @@ async fn get_file(how: &How, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
         let length = bytes.len() as u64;
         file.write_at(offset, bytes.into()).await?;
         offset += length;
-        how.bar.inc(length);
+        ctx.bar.inc(length);
     }
-    set_attributes(how, attr, temp)
+    set_attributes(ctx, attr, temp)
 }
 
-async fn get_link(how: &How, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
-    let target = how.tree.client.readlink(&how.tree.caller, attr.ino).await?;
+async fn get_link(ctx: &CopyCtx, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
+    let target = ctx.tree.client.readlink(&ctx.tree.caller, attr.ino).await?;
     symlink(OsStr::from_bytes(&target), temp)?;
-    set_attributes(how, attr, temp)
+    set_attributes(ctx, attr, temp)
 }
 
 /// Permissions and, with -p, owner and times.
-fn set_attributes(how: &How, attr: &Attr, path: &Path) -> anyhow::Result<()> {
-    if how.preserve && how.tree.caller.uid == 0 {
+fn set_attributes(ctx: &CopyCtx, attr: &Attr, path: &Path) -> anyhow::Result<()> {
+    if ctx.preserve && ctx.tree.caller.uid == 0 {
         lchown(path, Some(attr.uid), Some(attr.gid))?;
     }
     if attr.kind != Kind::Symlink {
-        let mode = if how.preserve {
+        let mode = if ctx.preserve {
             attr.mode & 0o7777
         } else {
-            attr.mode & 0o777 & !how.umask
+            attr.mode & 0o777 & !ctx.umask
         };
         std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     }
-    if how.preserve {
+    if ctx.preserve {
         let times = Timestamps {
             last_access: timespec(attr.atime_ns),
             last_modification: timespec(attr.mtime_ns),

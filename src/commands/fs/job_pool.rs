@@ -8,16 +8,16 @@ const MAX_JOBS: usize = 16;
 
 /// Runs jobs concurrently. A failed job is reported and does not stop the others.
 #[derive(Default)]
-pub struct Crew {
+pub struct JobPool {
     jobs: JoinSet<anyhow::Result<()>>,
     tally: Tally,
 }
 
-impl Crew {
+impl JobPool {
     /// Starts a job once a slot is free.
     pub async fn add(&mut self, job: impl Future<Output = anyhow::Result<()>> + Send + 'static) {
         while self.jobs.len() >= MAX_JOBS {
-            self.one().await;
+            self.join_one().await;
         }
         self.jobs.spawn(boomfs_io::boxed(job));
     }
@@ -28,19 +28,19 @@ impl Crew {
     }
 
     /// Waits until all jobs so far are done.
-    pub async fn rest(&mut self) {
+    pub async fn wait_idle(&mut self) {
         while !self.jobs.is_empty() {
-            self.one().await;
+            self.join_one().await;
         }
     }
 
     /// Waits for all jobs, and fails if any did.
     pub async fn end(mut self) -> anyhow::Result<()> {
-        self.rest().await;
+        self.wait_idle().await;
         self.tally.end()
     }
 
-    async fn one(&mut self) {
+    async fn join_one(&mut self) {
         match self.jobs.join_next().await {
             Some(Ok(outcome)) => drop(self.tally.take(outcome)),
             Some(Err(why)) => drop(self.tally.take::<()>(Err(why.into()))),
@@ -56,12 +56,12 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[tokio::test]
-    async fn every_job_is_done_and_one_failure_is_remembered() {
+    async fn failed_job_is_reported_and_does_not_stop_the_others() {
         let done = Arc::new(AtomicUsize::new(0));
-        let mut crew = Crew::default();
+        let mut pool = JobPool::default();
         for number in 0..100 {
             let done = done.clone();
-            crew.add(async move {
+            pool.add(async move {
                 tokio::task::yield_now().await;
                 done.fetch_add(1, Ordering::Relaxed);
                 anyhow::ensure!(number != 50, "number 50");
@@ -69,7 +69,7 @@ mod tests {
             })
             .await;
         }
-        assert!(crew.end().await.is_err());
+        assert!(pool.end().await.is_err());
         assert_eq!(done.load(Ordering::Relaxed), 100);
     }
 }

@@ -56,7 +56,7 @@ async fn list(
     headed: bool,
     below: &mut Tally,
 ) -> anyhow::Result<()> {
-    let attr = tree.look(path, !args.directory && !args.long).await?;
+    let attr = tree.lookup(path, !args.directory && !args.long).await?;
     // As in ls: a link to a directory is shown itself with -l.
     if attr.kind != Kind::Dir || args.directory {
         return one(tree, args, path, &path.bytes(), &attr).await;

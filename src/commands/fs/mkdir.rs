@@ -51,7 +51,7 @@ async fn with_parents(
         match tree.client.mkdir(&tree.caller, &step.at(), mode).await {
             Ok(_) => {}
             Err(why) if why.errno() == errno::EEXIST => {
-                if tree.look(&step, true).await?.kind != Kind::Dir {
+                if tree.lookup(&step, true).await?.kind != Kind::Dir {
                     bail!("{step}: exists and is not a directory");
                 }
             }

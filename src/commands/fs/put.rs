@@ -1,7 +1,7 @@
 //! `boomfs fs put`.
 
-use super::copy::{CHUNK, local_name, unfinished};
-use super::job_pool::Crew;
+use super::copy::{CHUNK, local_name, temp_name};
+use super::job_pool::JobPool;
 use super::progress;
 use super::tree::{Tree, at, below, own_umask};
 use crate::errors::usage;
@@ -39,7 +39,7 @@ pub struct Args {
 
 /// How files are copied.
 #[derive(Clone)]
-struct How {
+struct CopyCtx {
     tree: Tree,
     io: Io,
     bar: ProgressBar,
@@ -51,14 +51,14 @@ struct How {
 
 /// A destination directory entry.
 #[derive(Clone)]
-struct Place {
+struct Target {
     directory: Ino,
     name: Vec<u8>,
     shown: RemotePath,
 }
 
 /// A directory whose attributes are set after its contents are copied.
-struct Finish {
+struct PendingDirectory {
     ino: Ino,
     meta: Metadata,
     shown: RemotePath,
@@ -70,7 +70,7 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
         return Err(usage("put requires a source and a destination"));
     };
     let to = RemotePath::from(to.as_os_str());
-    let how = How {
+    let ctx = CopyCtx {
         tree: tree.clone(),
         io: Io::real(),
         bar: progress::bar(args.quiet),
@@ -86,25 +86,25 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
             "{to}: not a directory; with several sources, the destination must be an existing directory"
         );
     }
-    let mut crew = Crew::default();
+    let mut pool = JobPool::default();
     for from in from {
-        let placed = place(&how, from, &to, into.as_ref()).await;
-        if let Some(place) = crew.take(placed) {
-            put(&how, &mut crew, from, place).await;
+        let placed = place(&ctx, from, &to, into.as_ref()).await;
+        if let Some(place) = pool.take(placed) {
+            put(&ctx, &mut pool, from, place).await;
         }
     }
-    let outcome = crew.end().await;
-    how.bar.finish_and_clear();
+    let outcome = pool.end().await;
+    ctx.bar.finish_and_clear();
     outcome
 }
 
 /// The destination of one source.
 async fn place(
-    how: &How,
+    ctx: &CopyCtx,
     from: &Path,
     to: &RemotePath,
     into: Option<&Attr>,
-) -> anyhow::Result<Place> {
+) -> anyhow::Result<Target> {
     if let Some(directory) = into {
         if from.as_os_str() == "-" {
             bail!(
@@ -112,7 +112,7 @@ async fn place(
             );
         }
         let name = local_name(from)?.as_bytes().to_vec();
-        return Ok(Place {
+        return Ok(Target {
             directory: directory.ino,
             shown: to.join(&name),
             name,
@@ -121,12 +121,12 @@ async fn place(
     let Some(name) = to.name().cloned() else {
         bail!("/: is a directory")
     };
-    let parent = how
+    let parent = ctx
         .tree
-        .look(&to.parent(), true)
+        .lookup(&to.parent(), true)
         .await
         .context("cannot access the destination directory")?;
-    Ok(Place {
+    Ok(Target {
         directory: parent.ino,
         name,
         shown: to.clone(),
@@ -134,33 +134,33 @@ async fn place(
 }
 
 /// Copies one argument: a file, or a tree.
-async fn put(how: &How, crew: &mut Crew, from: &Path, place: Place) {
+async fn put(ctx: &CopyCtx, pool: &mut JobPool, from: &Path, place: Target) {
     if from.as_os_str() == "-" {
-        let how = how.clone();
-        crew.add(async move { put_file(&how, Source::Stdin, None, &place).await })
+        let ctx = ctx.clone();
+        pool.add(async move { put_file(&ctx, Source::Stdin, None, &place).await })
             .await;
         return;
     }
     // Symbolic links are followed only if they are named on the command line.
     let looked = std::fs::metadata(from).with_context(|| from.display().to_string());
-    let Some(meta) = crew.take(looked) else {
+    let Some(meta) = pool.take(looked) else {
         return;
     };
     let mut todo = vec![(from.to_owned(), meta, place)];
     let mut finish = Vec::new();
     while let Some((from, meta, place)) = todo.pop() {
         if meta.is_dir() {
-            if !how.recursive {
-                crew.take::<()>(Err(anyhow!(
+            if !ctx.recursive {
+                pool.take::<()>(Err(anyhow!(
                     "{}: is a directory; use -r to copy it recursively",
                     from.display()
                 )));
                 continue;
             }
-            let Some(ino) = crew.take(make_directory(how, &meta, &place).await) else {
+            let Some(ino) = pool.take(make_directory(ctx, &meta, &place).await) else {
                 continue;
             };
-            let Some(names) = crew.take(names(&from)) else {
+            let Some(names) = pool.take(names(&from)) else {
                 continue;
             };
             for name in names {
@@ -168,31 +168,31 @@ async fn put(how: &How, crew: &mut Crew, from: &Path, place: Place) {
                 let looked =
                     std::fs::symlink_metadata(&path).with_context(|| path.display().to_string());
                 let name = name.as_bytes().to_vec();
-                let below = Place {
+                let below = Target {
                     directory: ino,
                     shown: place.shown.join(&name),
                     name,
                 };
-                if let Some(meta) = crew.take(looked) {
+                if let Some(meta) = pool.take(looked) {
                     todo.push((path, meta, below));
                 }
             }
-            finish.push(Finish {
+            finish.push(PendingDirectory {
                 ino,
                 meta,
                 shown: place.shown,
             });
             continue;
         }
-        let how = how.clone();
-        crew.add(async move { put_leaf(&how, from, meta, &place).await })
+        let ctx = ctx.clone();
+        pool.add(async move { put_leaf(&ctx, from, meta, &place).await })
             .await;
     }
-    crew.rest().await;
+    pool.wait_idle().await;
     // Deepest first, because a directory's final mode may deny access to its contents.
-    for Finish { ino, meta, shown } in finish.into_iter().rev() {
-        crew.take(
-            preserve(how, ino, &meta)
+    for PendingDirectory { ino, meta, shown } in finish.into_iter().rev() {
+        pool.take(
+            preserve(ctx, ino, &meta)
                 .await
                 .with_context(|| shown.to_string()),
         );
@@ -211,17 +211,17 @@ fn names(directory: &Path) -> anyhow::Result<Vec<std::ffi::OsString>> {
     Ok(names)
 }
 
-async fn make_directory(how: &How, meta: &Metadata, place: &Place) -> anyhow::Result<Ino> {
+async fn make_directory(ctx: &CopyCtx, meta: &Metadata, place: &Target) -> anyhow::Result<Ino> {
     let at = below(place.directory, &place.name);
     // The directory must stay writable while it is filled.
-    let mode = (meta.mode() & 0o777 & !how.umask) | 0o700;
-    match how.tree.client.mkdir(&how.tree.caller, &at, mode).await {
+    let mode = (meta.mode() & 0o777 & !ctx.umask) | 0o700;
+    match ctx.tree.client.mkdir(&ctx.tree.caller, &at, mode).await {
         Ok(attr) => Ok(attr.ino),
         Err(why) if why.errno() == errno::EEXIST => {
-            let there = how
+            let there = ctx
                 .tree
                 .client
-                .lookup(&how.tree.caller, &at, true)
+                .lookup(&ctx.tree.caller, &at, true)
                 .await
                 .with_context(|| place.shown.to_string())?;
             if there.kind != Kind::Dir {
@@ -234,10 +234,15 @@ async fn make_directory(how: &How, meta: &Metadata, place: &Place) -> anyhow::Re
 }
 
 /// Copies a file or symbolic link.
-async fn put_leaf(how: &How, from: PathBuf, meta: Metadata, place: &Place) -> anyhow::Result<()> {
+async fn put_leaf(
+    ctx: &CopyCtx,
+    from: PathBuf,
+    meta: Metadata,
+    place: &Target,
+) -> anyhow::Result<()> {
     let kind: FileType = meta.file_type();
     if kind.is_symlink() {
-        return put_link(how, &from, &meta, place).await;
+        return put_link(ctx, &from, &meta, place).await;
     }
     if !kind.is_file() {
         bail!(
@@ -245,19 +250,24 @@ async fn put_leaf(how: &How, from: PathBuf, meta: Metadata, place: &Place) -> an
             from.display()
         );
     }
-    put_file(how, Source::File(from), Some(meta), place).await
+    put_file(ctx, Source::File(from), Some(meta), place).await
 }
 
-async fn put_link(how: &How, from: &Path, meta: &Metadata, place: &Place) -> anyhow::Result<()> {
+async fn put_link(
+    ctx: &CopyCtx,
+    from: &Path,
+    meta: &Metadata,
+    place: &Target,
+) -> anyhow::Result<()> {
     let target = std::fs::read_link(from).with_context(|| from.display().to_string())?;
-    let (client, caller) = (&how.tree.client, &how.tree.caller);
+    let (client, caller) = (&ctx.tree.client, &ctx.tree.caller);
     let made = async {
-        let temp = below(place.directory, unfinished(how.io.random_u64()).as_bytes());
+        let temp = below(place.directory, temp_name(ctx.io.random_u64()).as_bytes());
         let attr = client
             .symlink(caller, &temp, target.as_os_str().as_bytes())
             .await?;
-        preserve_link(how, attr.ino, meta).await?;
-        finish(how, &temp, place).await
+        preserve_link(ctx, attr.ino, meta).await?;
+        finish(ctx, &temp, place).await
     };
     made.await.with_context(|| place.shown.to_string())
 }
@@ -270,13 +280,13 @@ enum Source {
 
 /// Copies a file under a temporary name, syncs it and renames it.
 async fn put_file(
-    how: &How,
+    ctx: &CopyCtx,
     from: Source,
     meta: Option<Metadata>,
-    place: &Place,
+    place: &Target,
 ) -> anyhow::Result<()> {
-    let (client, caller) = (&how.tree.client, &how.tree.caller);
-    if !how.force
+    let (client, caller) = (&ctx.tree.client, &ctx.tree.caller);
+    if !ctx.force
         && client
             .lookup(caller, &below(place.directory, &place.name), false)
             .await
@@ -288,10 +298,10 @@ async fn put_file(
         );
     }
     if let Some(meta) = &meta {
-        how.bar.inc_length(meta.len());
+        ctx.bar.inc_length(meta.len());
     }
-    let mode = meta.as_ref().map_or(0o666, |meta| meta.mode() & 0o777) & !how.umask;
-    let temp = below(place.directory, unfinished(how.io.random_u64()).as_bytes());
+    let mode = meta.as_ref().map_or(0o666, |meta| meta.mode() & 0o777) & !ctx.umask;
+    let temp = below(place.directory, temp_name(ctx.io.random_u64()).as_bytes());
     let file = CreateFile {
         exclusive: true,
         lease: true,
@@ -302,11 +312,11 @@ async fn put_file(
         .await
         .with_context(|| place.shown.to_string())?;
     let copied = async {
-        fill(how, from, attr.ino).await?;
+        fill(ctx, from, attr.ino).await?;
         if let Some(meta) = &meta {
-            preserve(how, attr.ino, meta).await?;
+            preserve(ctx, attr.ino, meta).await?;
         }
-        finish(how, &temp, place).await
+        finish(ctx, &temp, place).await
     };
     let copied = copied.await;
     if copied.is_err() {
@@ -316,14 +326,14 @@ async fn put_file(
     copied.with_context(|| place.shown.to_string())
 }
 
-async fn fill(how: &How, from: Source, ino: Ino) -> anyhow::Result<()> {
-    let writer = how.tree.client.open_write(&how.tree.caller, ino).await?;
+async fn fill(ctx: &CopyCtx, from: Source, ino: Ino) -> anyhow::Result<()> {
+    let writer = ctx.tree.client.open_write(&ctx.tree.caller, ino).await?;
     let filled = async {
         let mut offset = 0;
         let file = match &from {
             Source::Stdin => None,
             Source::File(path) => Some(
-                how.io
+                ctx.io
                     .open(path, Open::read())
                     .await
                     .with_context(|| path.display().to_string())?,
@@ -340,7 +350,7 @@ async fn fill(how: &How, from: Source, ino: Ino) -> anyhow::Result<()> {
             let length = bytes.len() as u64;
             writer.write_at(offset, Bytes::from(bytes)).await?;
             offset += length;
-            how.bar.inc(length);
+            ctx.bar.inc(length);
         }
         anyhow::Ok(writer.fsync().await?)
     };
@@ -360,45 +370,45 @@ fn read_stdin() -> std::io::Result<Vec<u8>> {
 }
 
 /// Renames a complete copy to its final name.
-async fn finish(how: &How, temp: &boomfs_client::At, place: &Place) -> anyhow::Result<()> {
+async fn finish(ctx: &CopyCtx, temp: &boomfs_client::At, place: &Target) -> anyhow::Result<()> {
     let to = below(place.directory, &place.name);
-    how.tree
+    ctx.tree
         .client
-        .rename(&how.tree.caller, temp, &to, !how.force, false)
+        .rename(&ctx.tree.caller, temp, &to, !ctx.force, false)
         .await?;
     Ok(())
 }
 
 /// With -p, copies the owner, mode and timestamps of the source.
-async fn preserve(how: &How, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
-    if !how.preserve {
+async fn preserve(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
+    if !ctx.preserve {
         return Ok(());
     }
-    preserve_owner(how, ino, meta).await?;
+    preserve_owner(ctx, ino, meta).await?;
     let set = SetAttr {
         mode: Some(meta.mode() & 0o7777),
         atime: Some(SetTime::At(ns(meta.atime(), meta.atime_nsec()))),
         mtime: Some(SetTime::At(ns(meta.mtime(), meta.mtime_nsec()))),
         ..SetAttr::default()
     };
-    how.tree
+    ctx.tree
         .client
-        .setattr(&how.tree.caller, &at(ino), set)
+        .setattr(&ctx.tree.caller, &at(ino), set)
         .await?;
     Ok(())
 }
 
 /// The same for a link, which has no permissions.
-async fn preserve_link(how: &How, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
-    if !how.preserve {
+async fn preserve_link(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
+    if !ctx.preserve {
         return Ok(());
     }
-    preserve_owner(how, ino, meta).await?;
+    preserve_owner(ctx, ino, meta).await?;
     let mtime = Some(SetTime::At(ns(meta.mtime(), meta.mtime_nsec())));
-    how.tree
+    ctx.tree
         .client
         .setattr(
-            &how.tree.caller,
+            &ctx.tree.caller,
             &at(ino),
             SetAttr {
                 mtime,
@@ -409,8 +419,8 @@ async fn preserve_link(how: &How, ino: Ino, meta: &Metadata) -> anyhow::Result<(
     Ok(())
 }
 
-async fn preserve_owner(how: &How, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
-    let caller = &how.tree.caller;
+async fn preserve_owner(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
+    let caller = &ctx.tree.caller;
     if caller.uid != 0 || (meta.uid() == 0 && meta.gid() == caller.gid) {
         return Ok(());
     }
@@ -419,7 +429,7 @@ async fn preserve_owner(how: &How, ino: Ino, meta: &Metadata) -> anyhow::Result<
         gid: Some(meta.gid()),
         ..SetAttr::default()
     };
-    how.tree.client.setattr(caller, &at(ino), set).await?;
+    ctx.tree.client.setattr(caller, &at(ino), set).await?;
     Ok(())
 }
 

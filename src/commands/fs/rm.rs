@@ -1,6 +1,6 @@
 //! `boomfs fs rm`.
 
-use super::job_pool::Crew;
+use super::job_pool::JobPool;
 use super::tree::{Tree, below};
 use crate::errors::Tally;
 use crate::options::RemotePath;
@@ -71,7 +71,7 @@ async fn remove(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<(
 }
 
 /// A directory to remove once it is empty.
-struct Emptied {
+struct PendingDirectory {
     at: At,
     ino: Ino,
     shown: RemotePath,
@@ -80,8 +80,8 @@ struct Emptied {
 
 /// Removes files during the traversal, then directories, deepest first.
 async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result<()> {
-    let mut crew = Crew::default();
-    let mut directories = vec![Emptied {
+    let mut pool = JobPool::default();
+    let mut directories = vec![PendingDirectory {
         at: path.at(),
         ino,
         shown: path.clone(),
@@ -93,7 +93,7 @@ async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result
         listed += 1;
         let mut after = 0;
         loop {
-            let Some((entries, end)) = crew.take(
+            let Some((entries, end)) = pool.take(
                 tree.page(ino, after)
                     .await
                     .with_context(|| shown.to_string()),
@@ -104,7 +104,7 @@ async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result
             for entry in entries {
                 let (at, shown) = (below(ino, &entry.name), shown.join(&entry.name));
                 if entry.attr.kind == Kind::Dir {
-                    directories.push(Emptied {
+                    directories.push(PendingDirectory {
                         at,
                         ino: entry.attr.ino,
                         shown,
@@ -113,7 +113,7 @@ async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result
                     continue;
                 }
                 let tree = tree.clone();
-                crew.add(async move {
+                pool.add(async move {
                     let gone = tree.client.unlink(&tree.caller, &at).await;
                     gone.map(|_| ())
                         .or_else(|why| {
@@ -132,15 +132,15 @@ async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result
             }
         }
     }
-    crew.rest().await;
+    pool.wait_idle().await;
     let mut level = usize::MAX;
     for directory in directories.into_iter().rev() {
         if directory.depth < level {
-            crew.rest().await;
+            pool.wait_idle().await;
             level = directory.depth;
         }
         let tree = tree.clone();
-        crew.add(async move {
+        pool.add(async move {
             tree.client
                 .rmdir(&tree.caller, &directory.at)
                 .await
@@ -148,5 +148,5 @@ async fn remove_tree(tree: &Tree, path: &RemotePath, ino: Ino) -> anyhow::Result
         })
         .await;
     }
-    crew.end().await
+    pool.end().await
 }

@@ -1,6 +1,6 @@
 //! `boomfs fs setrep`.
 
-use super::job_pool::Crew;
+use super::job_pool::JobPool;
 use super::tree::Tree;
 use crate::errors::Tally;
 use crate::options::RemotePath;
@@ -31,14 +31,14 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
 }
 
 async fn set(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<()> {
-    let top = tree.look(path, true).await?;
+    let top = tree.lookup(path, true).await?;
     if top.kind == Kind::Dir && !args.recursive {
         bail!("{path}: is a directory; use -R to change the files below it");
     }
-    let (mut crew, mut left) = (Crew::default(), vec![(path.clone(), top)]);
+    let (mut pool, mut left) = (JobPool::default(), vec![(path.clone(), top)]);
     while let Some((path, attr)) = left.pop() {
         if attr.kind == Kind::Dir {
-            let entries = crew.take(
+            let entries = pool.take(
                 tree.entries(attr.ino)
                     .await
                     .with_context(|| path.to_string()),
@@ -51,7 +51,7 @@ async fn set(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<()> 
             continue;
         }
         let (tree, replication) = (tree.clone(), args.replication);
-        crew.add(async move {
+        pool.add(async move {
             let set = tree
                 .client
                 .set_replication(&tree.caller, attr.ino, replication)
@@ -60,5 +60,5 @@ async fn set(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<()> 
         })
         .await;
     }
-    crew.end().await
+    pool.end().await
 }

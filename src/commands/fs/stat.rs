@@ -36,7 +36,7 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
 }
 
 async fn one(tree: &Tree, args: &Args, path: &RemotePath) -> anyhow::Result<()> {
-    let attr = tree.look(path, args.dereference).await?;
+    let attr = tree.lookup(path, args.dereference).await?;
     let target = match attr.kind {
         Kind::Symlink => Some(
             tree.client

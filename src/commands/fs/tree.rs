@@ -18,7 +18,7 @@ pub struct Tree {
 
 impl Tree {
     /// Attributes of a path.
-    pub async fn look(&self, path: &RemotePath, follow: bool) -> anyhow::Result<Attr> {
+    pub async fn lookup(&self, path: &RemotePath, follow: bool) -> anyhow::Result<Attr> {
         self.client
             .lookup(&self.caller, &path.at(), follow)
             .await

@@ -10,12 +10,12 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints statistics every second until a signal arrives or stdout is closed.
 pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
     let mut signals = Signals::install()?;
-    let mut before = ask(path).await?;
+    let mut before = sample(path).await?;
     let mut text = match as_json {
         true => format!("{}\n", json!(before)),
         false => shown(&before, "since the filesystem was mounted"),
@@ -24,9 +24,9 @@ pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
         tokio::select! {
             biased;
             _ = signals.next() => return Ok(()),
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(INTERVAL) => {}
         }
-        let now = ask(path).await?;
+        let now = sample(path).await?;
         let since = since(&now, &before);
         text = match as_json {
             true => format!("{}\n", json!(since)),
@@ -41,7 +41,7 @@ pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn ask(path: &Path) -> anyhow::Result<Stats> {
+async fn sample(path: &Path) -> anyhow::Result<Stats> {
     let path = path.to_path_buf();
     // The call can block on an overloaded mount.
     Ok(tokio::task::spawn_blocking(move || boomfs_fuse_mount::stats(&path)).await??)
@@ -77,7 +77,11 @@ fn shown(stats: &Stats, when: &str) -> String {
         "in flight",
     ]);
     for (call, served) in &stats.calls {
-        let within = |share| served.within_us(share).map_or_else(String::new, span);
+        let within = |share| {
+            served
+                .within_us(share)
+                .map_or_else(String::new, format_latency)
+        };
         table.add_row([
             json!(call).as_str().unwrap_or_default().to_owned(),
             served.answered().to_string(),
@@ -103,7 +107,7 @@ fn shown(stats: &Stats, when: &str) -> String {
 }
 
 /// Formats a latency given in microseconds.
-fn span(us: u64) -> String {
+fn format_latency(us: u64) -> String {
     match us {
         0..1024 => format!("{us} \u{b5}s"),
         1024..1_048_576 => format!("{} ms", us >> 10),

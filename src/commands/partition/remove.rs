@@ -30,7 +30,7 @@ pub struct Args {
     #[arg(long)]
     discard: bool,
     #[command(flatten)]
-    pub find: ClusterOptions,
+    pub cluster: ClusterOptions,
 }
 
 impl Args {
@@ -82,9 +82,9 @@ async fn remove_listed(
     partition: &Partition,
 ) -> anyhow::Result<u32> {
     ensure!(partition.number != 0, "it is the root partition");
-    let io = credentials::client_io(&args.find).await?;
+    let io = credentials::client_io(&args.cluster).await?;
     let config = Config {
-        deadline: args.find.timeout.min(members::IDENTIFY),
+        deadline: args.cluster.timeout.min(members::IDENTIFY_TIMEOUT),
         ..Config::new(partition.namenodes.clone(), "partition")
     };
     if !args.force {

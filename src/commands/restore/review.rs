@@ -20,7 +20,7 @@ pub enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
     /// Accept the restored metadata and end the restore, in every partition that has one
     Finish {
@@ -34,7 +34,7 @@ pub enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        find: ClusterOptions,
+        cluster: ClusterOptions,
     },
 }
 
@@ -62,8 +62,8 @@ struct Totals {
 /// Runs a subcommand.
 pub async fn run(command: Command) -> anyhow::Result<()> {
     let (client, outcome) = match command {
-        Command::Status { json, find } => {
-            let client = connection::observe(&find, "restore", false).await?;
+        Command::Status { json, cluster } => {
+            let client = connection::observe(&cluster, "restore", false).await?;
             let outcome = match each_open(&client, json, async |own, name| {
                 status(own, name, json).await
             })
@@ -79,9 +79,9 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             discard,
             force,
             json,
-            find,
+            cluster,
         } => {
-            let client = connection::connect(&find, "restore").await?;
+            let client = connection::connect(&cluster, "restore").await?;
             let each =
                 async |own: &Client, name: &str| finish(own, name, discard, force, json).await;
             let outcome = each_open(&client, json, each).await.and_then(|any| {

@@ -1,7 +1,7 @@
 //! Restores an entry in another partition than the one that it was deleted in. An inode cannot move there, so it is
 //! copied, and the entry stays in the trash.
 
-use super::select::Entry;
+use super::select::DeletedEntry;
 use crate::admin::queries::rows;
 use boomfs_client::{
     Acl, At, Attr, Caller, Client, CreateFile, Error, FileWriter, Ino, Kind, Name, Seek, SetAttr,
@@ -83,7 +83,7 @@ impl Copier {
     pub async fn prepare(
         &mut self,
         caller: Caller,
-        entry: &Entry,
+        entry: &DeletedEntry,
         at: At,
     ) -> anyhow::Result<Transfer> {
         let ino = entry.ino;

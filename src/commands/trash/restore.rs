@@ -2,7 +2,7 @@
 
 use super::copy::Copier;
 use super::scope::{partitions_with_entries, prefix};
-use super::select::{Entry, select};
+use super::select::{DeletedEntry, select};
 use crate::admin::queries::{collect, rows};
 use crate::errors::Tally;
 use crate::options::{ClusterOptions, RemotePath, parse};
@@ -38,7 +38,7 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    pub find: ClusterOptions,
+    pub cluster: ClusterOptions,
 }
 
 pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
@@ -121,7 +121,7 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    fn destination(&self, entry: &Entry) -> RemotePath {
+    fn destination(&self, entry: &DeletedEntry) -> RemotePath {
         let original = RemotePath::from(OsStr::from_bytes(&text::unescape(&entry.path)));
         let Some(to) = &self.args.to else {
             return original;
@@ -193,7 +193,7 @@ impl Restore<'_> {
         client.setattr(caller, &at, set).await
     }
 
-    async fn level(&mut self, entries: &[Entry]) -> anyhow::Result<()> {
+    async fn level(&mut self, entries: &[DeletedEntry]) -> anyhow::Result<()> {
         let mut running = JoinSet::new();
         for (position, entry) in entries.iter().enumerate() {
             let path = self.destination(entry);
@@ -231,7 +231,7 @@ impl Restore<'_> {
     }
 
     /// Reports a refusal and goes on. Fails if the cluster is unreachable.
-    async fn record(&mut self, entries: &[Entry], attempt: Attempt) -> anyhow::Result<()> {
+    async fn record(&mut self, entries: &[DeletedEntry], attempt: Attempt) -> anyhow::Result<()> {
         let (position, path, result) = attempt;
         let entry = entries.get(position).context("no such entry")?;
         let is_requested = entry.depth() == self.args.path.steps().count();
@@ -283,7 +283,7 @@ impl Restore<'_> {
     }
 
     /// Sets each restored directory's mtime to what it was before the first of its entries was deleted.
-    async fn finish(self, entries: &[Entry]) -> anyhow::Result<()> {
+    async fn finish(self, entries: &[DeletedEntry]) -> anyhow::Result<()> {
         let mut mtimes: HashMap<Ino, (i64, i64)> = HashMap::new();
         for entry in entries {
             if let Some(dir) = self.recreated.get(&entry.parent) {

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 /// A deleted name.
 #[derive(Debug, Deserialize)]
-pub struct Entry {
+pub struct DeletedEntry {
     /// Escaped as in query results.
     pub path: String,
     pub ino: Ino,
@@ -20,7 +20,7 @@ pub struct Entry {
     pub is_hidden: bool,
 }
 
-impl Entry {
+impl DeletedEntry {
     pub fn depth(&self) -> usize {
         self.path.matches('/').count()
     }
@@ -29,11 +29,11 @@ impl Entry {
 /// Chooses one version of each path, and sorts them by depth. `entries` are at, below or above the requested path, which
 /// has `depth` components. The contents of a directory that was deleted several times come only from the chosen version.
 pub fn select(
-    mut entries: Vec<Entry>,
+    mut entries: Vec<DeletedEntry>,
     depth: usize,
     id: Option<u64>,
     elsewhere: bool,
-) -> Vec<Entry> {
+) -> Vec<DeletedEntry> {
     drop_unneeded(&mut entries, depth);
     let is_deleted = entries.iter().any(|entry| entry.depth() == depth);
     entries.sort_by_cached_key(|entry| (entry.depth(), Reverse((entry.deleted, entry.id))));
@@ -60,7 +60,7 @@ pub fn select(
 
 /// Drops the hidden directories that lead to no entry, and dates the others by their newest entry. One at the requested
 /// path stays if there is nothing else, so that a completed restore can be repeated.
-fn drop_unneeded(entries: &mut Vec<Entry>, depth: usize) {
+fn drop_unneeded(entries: &mut Vec<DeletedEntry>, depth: usize) {
     let is_complete = entries
         .iter()
         .all(|entry| entry.is_hidden || entry.depth() < depth);
@@ -95,7 +95,7 @@ mod tests {
         let entries = all
             .into_iter()
             .zip(1..)
-            .map(|((path, ino, parent, is_dir), id)| Entry {
+            .map(|((path, ino, parent, is_dir), id)| DeletedEntry {
                 path: path.to_owned(),
                 ino: Ino(ino),
                 id,
@@ -127,16 +127,17 @@ mod tests {
 
     #[test]
     fn hidden_directories_count_only_above_entries() {
-        let entry = |(path, ino, parent, deleted, is_hidden): (&str, u64, u64, i64, bool)| Entry {
-            path: path.to_owned(),
-            ino: Ino(ino),
-            id: ino,
-            deleted,
-            parent: Ino(parent),
-            parent_mtime: 0,
-            is_dir: !path.ends_with('f'),
-            is_hidden,
-        };
+        let entry =
+            |(path, ino, parent, deleted, is_hidden): (&str, u64, u64, i64, bool)| DeletedEntry {
+                path: path.to_owned(),
+                ino: Ino(ino),
+                id: ino,
+                deleted,
+                parent: Ino(parent),
+                parent_mtime: 0,
+                is_dir: !path.ends_with('f'),
+                is_hidden,
+            };
         let all = [
             ("/a", 10, 1, 5, false),
             ("/a", 20, 1, 2, true),

@@ -23,7 +23,7 @@ const MAX_PARTITIONS: usize = 1000;
 
 /// The running NameNodes of a further partition.
 pub struct Group {
-    folder: DataDir,
+    dir: DataDir,
     pub namenodes: Vec<Server>,
 }
 
@@ -69,24 +69,24 @@ pub struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    /// Starts the NameNodes in `folder`, and formats the first if it is new. Returns the credentials of the last.
+    /// Starts the NameNodes in `dir`, and formats the first if it is new. Returns the credentials of the last.
     pub async fn namenodes(
         &self,
-        folder: &DataDir,
+        dir: &DataDir,
         role: Role<'_>,
         running: &mut Vec<Server>,
     ) -> anyhow::Result<Io> {
-        let there = folder.namenodes.max(1);
+        let there = dir.namenodes.max(1);
         let asked = self.namenodes.map_or(there, |n| n as usize);
         if asked < there {
             tracing::warn!(
                 "starting {asked} of the {there} NameNodes in {}",
-                folder.path.display()
+                dir.path.display()
             );
         }
         let mut io = Io::real();
         for number in 1..=asked {
-            let mut config = Config::new(folder.namenode(number), "");
+            let mut config = Config::new(dir.namenode(number), "");
             let is_new = number == 1 && !Folder::is_made(&io, &config.data).await;
             if is_new {
                 // No certificate is written into a directory that will be refused.
@@ -100,7 +100,7 @@ impl Starter<'_> {
                 }
                 (Role::Root(_), false) => {}
                 (Role::Partition(root), true) => {
-                    folder.check_new()?;
+                    dir.check_new()?;
                     found(&io, &config.data, root).await?;
                 }
                 (Role::Partition(root), false) => {
@@ -118,7 +118,7 @@ impl Starter<'_> {
                 Server::start_with_options(io.clone(), config, self.queries.options())
             };
             let namenode =
-                data_dir::start_on_previous_or_any(folder.namenode_address(number), start, |why| {
+                data_dir::start_on_previous_or_any(dir.namenode_address(number), start, |why| {
                     matches!(why, ServerError::Listen(_))
                 })
                 .await;
@@ -140,30 +140,27 @@ impl Starter<'_> {
         root: &[String],
         groups: &mut Vec<Group>,
     ) -> anyhow::Result<()> {
-        let folder = DataDir::open(io, path).await?;
-        let Group { folder, namenodes } = groups.push_mut(Group {
-            folder,
+        let dir = DataDir::open(io, path).await?;
+        let Group { dir, namenodes } = groups.push_mut(Group {
+            dir,
             namenodes: Vec::new(),
         });
-        let started = self
-            .namenodes(folder, Role::Partition(root), namenodes)
-            .await;
-        started.with_context(|| folder.path.display().to_string())?;
+        let started = self.namenodes(dir, Role::Partition(root), namenodes).await;
+        started.with_context(|| dir.path.display().to_string())?;
         let file = ClusterFile::new(addresses(namenodes), Vec::new(), self.insecure);
-        file.write(io, &folder.path).await
+        file.write(io, &dir.path).await
     }
 
     /// Starts the further partitions in the data directory.
     pub async fn stored_groups(
         &self,
         io: &Io,
-        folder: &DataDir,
+        dir: &DataDir,
         root: &[String],
         groups: &mut Vec<Group>,
     ) -> anyhow::Result<()> {
-        for number in folder.partitions()? {
-            self.group(io, &folder.partition(number), root, groups)
-                .await?;
+        for number in dir.partitions()? {
+            self.group(io, &dir.partition(number), root, groups).await?;
         }
         Ok(())
     }
@@ -173,7 +170,7 @@ impl Starter<'_> {
     pub async fn partitions(
         &self,
         io: &Io,
-        folder: &DataDir,
+        dir: &DataDir,
         client: &Client,
         root: &[String],
         groups: &mut Vec<Group>,
@@ -193,7 +190,7 @@ impl Starter<'_> {
                     match unlisted_group(io, client, groups, path).await? {
                         Some(addr) => break addr,
                         None => {
-                            let new = new_folder(client, folder).await?;
+                            let new = new_group_dir(client, dir).await?;
                             self.group(io, &new, root, groups).await?;
                         }
                     }
@@ -244,7 +241,7 @@ async fn unlisted_group(
             continue;
         }
         let addr = server.addr().to_owned();
-        match Candidate::ask(io, &addr).await?.served {
+        match Candidate::fetch(io, &addr).await?.served {
             Some(own) if own.path == path.bytes() => return Ok(Some(addr)),
             None if former.is_none() => spare = Some(addr),
             _ => {}
@@ -254,10 +251,10 @@ async fn unlisted_group(
 }
 
 /// The directory for a new group, named after the number that its partition will get.
-async fn new_folder(client: &Client, folder: &DataDir) -> anyhow::Result<PathBuf> {
+async fn new_group_dir(client: &Client, dir: &DataDir) -> anyhow::Result<PathBuf> {
     let next = detached::next_number(client).await?;
     let numbers = next.into_iter().flat_map(|next| next..MAX_PARTITIONS);
-    let mut paths = numbers.map(|number| folder.partition(number));
+    let mut paths = numbers.map(|number| dir.partition(number));
     let unused = paths.find(|path| !path.exists());
     unused.context("all partition numbers have been used")
 }
@@ -265,14 +262,14 @@ async fn new_folder(client: &Client, folder: &DataDir) -> anyhow::Result<PathBuf
 /// Names the groups that run although they serve no part of the tree.
 async fn warn_of_unlisted(client: &Client, groups: &[Group]) -> anyhow::Result<()> {
     let listed = client.partitions().await?;
-    for Group { folder, namenodes } in groups {
+    for Group { dir, namenodes } in groups {
         if let Some(server) = namenodes.first()
             && listed.iter().all(|known| known.cluster != server.cluster())
         {
             tracing::warn!(
                 "the partition in {} is not part of the tree; attach it with `boomfs partition add PATH {}`, or delete \
                  that directory if its files are no longer needed",
-                folder.path.display(),
+                dir.path.display(),
                 server.addr()
             );
         }
