@@ -19,7 +19,6 @@ pub struct Cli {
     /// ~/.config/boomfs/boomfs.toml or /etc/boomfs/boomfs.toml]
     #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     config: Option<PathBuf>,
-    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }

@@ -32,7 +32,6 @@ pub struct ClusterOptions {
     /// Time to wait for a response from the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse::seconds)]
     pub timeout: Duration,
-    /// Authentication options.
     #[command(flatten)]
     pub auth: AuthOptions,
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for reading the identity of a new NameNode.
 pub const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Adds a NameNode, replacing another unless `replaces` is 0, and waits until it is a voting member.

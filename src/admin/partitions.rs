@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// Polling interval.
 pub const POLL: Duration = Duration::from_millis(100);
 /// How long a status report waits for each partition.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);

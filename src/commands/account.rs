@@ -10,7 +10,6 @@ use boomfs_client::{Caller, Client, Op};
 use boomfs_wire::NameOrId;
 use serde_json::json;
 
-/// Arguments of `boomfs account`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -67,7 +66,6 @@ enum Command {
     },
 }
 
-/// Runs a subcommand.
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let (Command::Add { cluster, .. }
     | Command::AddGroup { cluster, .. }

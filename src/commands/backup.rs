@@ -20,7 +20,6 @@ const RESTARTS: usize = 2;
 /// The file is synced after this many bytes. One large sync would stall the log of a NameNode on the same disk.
 const SYNC_BYTES: usize = 4 << 20;
 
-/// Arguments of `boomfs backup`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The file to write. It is readable only by its owner, and appears once it is complete and verified. Partition

@@ -8,7 +8,6 @@ use crate::options::{ClusterOptions, parse};
 use anyhow::{Context, bail};
 use boomfs_client::Op;
 
-/// Arguments of `boomfs balance`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Maximum average bytes per second for all moves together

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use workloads::{LARGE_FILE, SMALL_FILES, STOPS, Scratch};
 
-/// Arguments of `boomfs bench`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Directory to benchmark, usually in a boomfs mount

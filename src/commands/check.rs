@@ -10,7 +10,6 @@ use overlog_analysis::order::{Assumptions, analyze};
 use overlog_analysis::{files, script};
 use std::path::{Path, PathBuf};
 
-/// Arguments of `boomfs check`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Overlog programs to check; include paths are relative to the including file

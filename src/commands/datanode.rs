@@ -22,7 +22,6 @@ use std::time::Duration;
 /// Interval between warnings while the DataNode is unregistered.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Arguments of `boomfs datanode`.
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Args {

@@ -20,7 +20,6 @@ use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Arguments of `boomfs drill`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Fault to inject; see --list

@@ -23,7 +23,6 @@ use crate::{connection, errors, host};
 use clap::Subcommand;
 use tree::Tree;
 
-/// Arguments of `boomfs fs`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

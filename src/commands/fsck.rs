@@ -10,7 +10,6 @@ use boomfs_namenode::fsck;
 use serde::Deserialize;
 use serde_json::json;
 
-/// Arguments of `boomfs fsck`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Check only this file or directory tree. Symbolic links are not followed

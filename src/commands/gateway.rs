@@ -7,7 +7,6 @@ use crate::{connection, credentials, discovery, output};
 use boomfs_gateway::{Config, Gateway};
 use boomfs_wire::part;
 
-/// Arguments of `boomfs gateway`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Address for both Hadoop RPC and block data, as host or host:port; port 0 picks a free port

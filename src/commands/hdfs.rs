@@ -13,7 +13,6 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs hdfs`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -69,7 +68,6 @@ fn nameservice(text: &str) -> Result<String, String> {
 
 const FILES: [&str; 4] = ["core-site.xml", "hdfs-site.xml", "env.sh", "boomfs.token"];
 
-/// Runs a subcommand.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let (Command::Config(Configure { cluster, .. }) | Command::Revoke { cluster, .. }) =
         &args.command;

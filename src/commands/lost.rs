@@ -8,7 +8,6 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Arguments of `boomfs lost`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

@@ -22,7 +22,6 @@ use std::time::Duration;
 /// How much longer than the child's own deadlines its parent waits.
 const PARENT_GRACE: Duration = Duration::from_secs(45);
 
-/// Arguments of `boomfs mount`.
 #[derive(clap::Args, Debug)]
 #[command(args_override_self = true)] // mount(8) appends its command line to the options in /etc/fstab.
 pub struct Args {

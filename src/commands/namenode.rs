@@ -22,7 +22,6 @@ use std::time::Duration;
 /// Interval between warnings while the NameNode is not a member.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Arguments of `boomfs namenode`.
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Args {

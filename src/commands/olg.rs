@@ -11,7 +11,6 @@ use crate::output;
 use anyhow::{Context, anyhow, bail};
 use std::path::{Path, PathBuf};
 
-/// Arguments of `boomfs olg`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -41,7 +40,6 @@ enum Command {
     },
 }
 
-/// Runs a subcommand.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
         Command::Run(args) => run::run(args),

@@ -12,7 +12,6 @@ use anyhow::Context;
 use boomfs_client::Client;
 use serde_json::json;
 
-/// Arguments of `boomfs partition`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -49,7 +48,6 @@ enum Command {
     },
 }
 
-/// Runs a subcommand.
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let client = match &command {
         Command::Add { cluster, .. } => connection::connect(cluster, "partition").await?,

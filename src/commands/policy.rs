@@ -20,7 +20,6 @@ use std::path::{Path, PathBuf};
 /// The limit of `ops/set_policy.olg`, in bytes.
 const MAX_TEXT: usize = 32 << 10;
 
-/// Arguments of `boomfs policy`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -154,7 +153,6 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Runs a subcommand.
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let (Command::Add(Add { common, .. })
     | Command::List { common }

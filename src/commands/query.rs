@@ -19,7 +19,6 @@ use session::Session;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs query`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query runs in each partition, and the result has a further column, Partition."
@@ -109,7 +108,6 @@ impl Args {
     }
 }
 
-/// Runs the command.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let script = args.script()?;
     let client = connection::observe(&args.cluster, "query", args.stale).await?;

@@ -10,7 +10,6 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Arguments of `boomfs quota`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Directory whose quota to set, as a path in the cluster; omit it to list all quotas

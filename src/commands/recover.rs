@@ -12,7 +12,6 @@ use boomfs_namenode::server::recovery::Metadata;
 use boomfs_namenode::store::Folder;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs recover`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Data directory of the stopped survivor. The other NameNodes of the cluster can never rejoin with their data

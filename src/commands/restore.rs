@@ -15,7 +15,6 @@ use boomfs_namenode::store::backup::{Backup, Header};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs restore`.
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Args {

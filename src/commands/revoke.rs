@@ -4,7 +4,6 @@ use crate::admin::partitions;
 use crate::options::ClusterOptions;
 use crate::{connection, credentials, host, output};
 
-/// Arguments of `boomfs revoke`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Certificate ID: the name of its file in the holder's ~/.config/boomfs

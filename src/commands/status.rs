@@ -9,7 +9,6 @@ use anyhow::Context;
 use boomfs_client::{NameNodeStatus, NodeStatus, Status};
 use serde_json::{Value, json};
 
-/// Arguments of `boomfs status`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]

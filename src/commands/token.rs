@@ -12,7 +12,6 @@ use boomfs_wire::{Caller, Ino, Limits, Whom, part};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-/// Arguments of `boomfs token`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Role of the new certificate: datanode or namenode for a server, mount for a client trusted to act as any user,

@@ -20,7 +20,6 @@ use std::time::Duration;
 const DEFAULT_KEEP: Duration = Duration::from_hours(24);
 const DEFAULT_MIN_FREE: u32 = 5;
 
-/// Arguments of `boomfs trash`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -74,7 +73,6 @@ enum Command {
     },
 }
 
-/// Runs a subcommand.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let client = match &args.command {
         Command::Status { cluster, .. } | Command::Ls { cluster, .. } => {

@@ -6,7 +6,6 @@ use boomfs_fuse_mount::{Error, remount_flags, unmount, unmount_force, unmount_la
 use rustix::io::Errno;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs umount`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Mount point

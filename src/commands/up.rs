@@ -28,7 +28,6 @@ use std::path::{Path, PathBuf};
 use std::task::Poll;
 use std::time::Duration;
 
-/// Polling interval.
 const POLL: Duration = Duration::from_millis(50);
 /// Timeout of one shutdown step.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +38,6 @@ const RESERVE: u64 = 64 << 20;
 /// Where the console listens by default.
 const CONSOLE: &str = "127.0.0.1:8420";
 
-/// Arguments of `boomfs up`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Mount point; created if missing, but its parent must exist

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(100);
 
-/// Arguments of `boomfs upgrade`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(subcommand)]
@@ -70,7 +69,6 @@ const QUERY: &str = "? status(State, Level, Next, Nodes, Reports) :- upgrade_sta
 
 type Row = (String, u32, u32, Vec<(u64, String)>, Vec<(u64, Release)>);
 
-/// Runs a subcommand.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let (client, options) = match &args.action {
         Action::Status(options) => (

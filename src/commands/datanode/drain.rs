@@ -52,7 +52,6 @@ pub struct Target {
     cluster: ClusterOptions,
 }
 
-/// Runs a subcommand.
 pub async fn run(command: Command) -> anyhow::Result<()> {
     let (Command::Drain { target, .. }
     | Command::Maintenance { target, .. }

@@ -18,7 +18,6 @@ const WANTED: &str = "
 /// A request names blocks of about this total size at most, because the DataNode reads them before it answers.
 const BATCH_BYTES: u64 = 4 << 30;
 
-/// Arguments of `boomfs datanode recover`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Print the result as one JSON object

@@ -10,7 +10,6 @@ use boomfs_client::Kind;
 use bytes::Bytes;
 use std::io::{ErrorKind, Write};
 
-/// Arguments of `boomfs fs cat`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Files to print

@@ -6,7 +6,6 @@ use crate::options::RemotePath;
 use anyhow::Context;
 use boomfs_client::{Attr, Kind, SetAttr};
 
-/// Arguments of `boomfs fs chmod`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Octal or symbolic mode, such as 0755 or u+rwx,go-w

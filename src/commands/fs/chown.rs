@@ -7,7 +7,6 @@ use crate::host::users;
 use crate::options::RemotePath;
 use boomfs_client::SetAttr;
 
-/// Arguments of `boomfs fs chown`.
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Args {

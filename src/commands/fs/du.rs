@@ -10,7 +10,6 @@ use boomfs_client::{Attr, Ino, Kind};
 use serde_json::json;
 use std::collections::HashSet;
 
-/// Arguments of `boomfs fs du`.
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Args {

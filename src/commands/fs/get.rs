@@ -19,7 +19,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-/// Arguments of `boomfs fs get`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Sources in the cluster, then the local destination: an existing directory, a new name, or - for stdout

@@ -8,7 +8,6 @@ use crate::output;
 use boomfs_client::{Attr, Kind};
 use std::io::IsTerminal;
 
-/// Arguments of `boomfs fs ls`.
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Args {

@@ -7,7 +7,6 @@ use crate::options::RemotePath;
 use anyhow::{Context, bail};
 use boomfs_client::{Kind, errno};
 
-/// Arguments of `boomfs fs mkdir`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Directories to create

@@ -6,7 +6,6 @@ use crate::options::RemotePath;
 use anyhow::{Context, bail};
 use boomfs_client::Kind;
 
-/// Arguments of `boomfs fs mv`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Sources, then the destination: an existing directory or a new name

@@ -17,7 +17,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Arguments of `boomfs fs put`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Local sources (- for stdin), then the destination in the cluster: an existing directory or a new name

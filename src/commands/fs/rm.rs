@@ -7,7 +7,6 @@ use crate::options::RemotePath;
 use anyhow::{Context, bail};
 use boomfs_client::{At, Ino, Kind, errno};
 
-/// Arguments of `boomfs fs rm`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Files and directories to remove

@@ -7,7 +7,6 @@ use crate::options::RemotePath;
 use anyhow::{Context, bail};
 use boomfs_client::Kind;
 
-/// Arguments of `boomfs fs setrep`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Number of replicas; they are added or deleted in the background

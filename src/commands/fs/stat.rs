@@ -9,7 +9,6 @@ use anyhow::Context;
 use boomfs_client::{Answer, Attr, Kind, ReadOp};
 use serde_json::{Value, json};
 
-/// Arguments of `boomfs fs stat`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Files and directories to show

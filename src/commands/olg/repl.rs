@@ -13,7 +13,6 @@ use rustyline::error::ReadlineError;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs olg repl`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Overlog files and scripts to load first

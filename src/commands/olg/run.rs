@@ -11,7 +11,6 @@ use overlog_analysis::{Line, Session};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Arguments of `boomfs olg run`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Overlog files and scripts that form one program, or Dedalus (.ded) files

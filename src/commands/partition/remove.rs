@@ -17,7 +17,6 @@ use std::time::Duration;
 /// How long to wait until a running partition has learned of its removal.
 const CONFIRM: Duration = Duration::from_secs(5);
 
-/// Arguments of `boomfs partition remove`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Its path, number or ID, as `boomfs partition list` shows them

@@ -59,7 +59,6 @@ struct Totals {
     missing_blocks: u64,
 }
 
-/// Runs a subcommand.
 pub async fn run(command: Command) -> anyhow::Result<()> {
     let (client, outcome) = match command {
         Command::Status { json, cluster } => {

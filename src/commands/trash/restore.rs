@@ -20,7 +20,6 @@ use tokio::task::JoinSet;
 /// Commands in flight.
 const WINDOW: usize = 128;
 
-/// Arguments of `boomfs trash restore`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Path in the cluster. For a directory, everything deleted below it is restored; existing files are kept
