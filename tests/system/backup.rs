@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Port, Process, Ran, Tree, Up, differences, eventually, fuse};
+use boomfs_tests::{Lab, Port, Process, Ran, Tree, Up, differences, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -112,9 +112,7 @@ fn is_same(lab: &Lab, original: &str, copy: &str) -> Result<()> {
 
 #[test]
 fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut cluster = Cluster::start(&lab)?;
     lab.mountpoint("mnt")?;
@@ -329,9 +327,7 @@ fn recovered_namenode_takes_over_datanodes_from_old_namenodes() -> Result<()> {
 
 #[test]
 fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
     // A killed backup has left this behind.

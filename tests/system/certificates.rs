@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, Error, errno};
 use boomfs_io::trust::{Authority, Badge, Credentials, Keys, Secret};
 use boomfs_io::{Io, keyring};
-use boomfs_tests::{Fuse, Lab, Process, Up, eventually, fuse, within};
+use boomfs_tests::{Lab, Process, Up, eventually, within};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -54,9 +54,7 @@ fn namenode(up: &Up) -> Result<String> {
 
 #[test]
 fn data_directory_is_private_to_its_owner() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     fs::write(up.mount.join("f"), "for nobody else")?;
@@ -92,9 +90,7 @@ fn foreign_directories_are_left_unchanged() -> Result<()> {
 /// T2, T5.
 #[test]
 fn join_token_enrolls_a_peer_only_once() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let all = namenode(&up)?;
@@ -202,9 +198,7 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
 /// T6, T7.
 #[test]
 fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let all = namenode(&up)?;
@@ -283,9 +277,7 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
 /// T8.
 #[test]
 fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let all = namenode(&up)?;
@@ -350,9 +342,7 @@ fn load_identity(file: &std::path::Path) -> Result<(Io, Credentials)> {
 /// T1, T3.
 #[test]
 fn certificate_is_limited_to_its_role() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let all = vec![namenode(&up)?];
@@ -406,9 +396,7 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
 /// Both servers and clients of an unauthenticated cluster need `--insecure`.
 #[test]
 fn insecure_mode_must_be_explicit() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
     let all = namenode(&up)?;

@@ -2,15 +2,13 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Parts, Process, Up, address, eventually, fuse, within};
+use boomfs_tests::{Parts, Process, Up, address, eventually, within};
 use serde_json::Value;
 use std::fs;
 
 #[test]
 fn empty_namenode_does_not_bootstrap_and_foreign_namenode_is_ignored() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 1)?;
     let path = parts.mountpoint.join("kept");
@@ -65,9 +63,7 @@ fn empty_namenode_does_not_bootstrap_and_foreign_namenode_is_ignored() -> Result
 
 #[test]
 fn up_does_not_bootstrap_beside_existing_blocks() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &[])?;
     lab.sh(&up.mount, "printf kept > kept")?;
@@ -111,9 +107,7 @@ fn says(process: &Process, words: &str) -> Result<()> {
 
 #[test]
 fn datanode_with_a_new_directory_waits_for_removal_of_the_old_one() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 2)?;
     // A smaller block would stay in the journal and have no file yet.

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail, ensure};
 use boomfs_drill::history::{Operation, Recorder};
 use boomfs_drill::linear::{Verdict, check};
 use boomfs_drill::model::{Answer, Directory, Op};
-use boomfs_tests::{Fuse, Mounts, Numbers, differences, fuse, within};
+use boomfs_tests::{Mounts, Numbers, differences, within};
 use rustix::fs::{FallocateFlags, FlockOperation, XattrFlags, fallocate, flock, setxattr};
 use std::collections::BTreeMap;
 use std::fs::{self, File, FileTimes, OpenOptions, Permissions};
@@ -104,9 +104,7 @@ fn work(
 /// and recalled by the others. Two of the mounts also request existing directories (S43).
 #[test]
 fn operations_of_three_mounts_in_one_directory_are_linearizable() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 3, 1)?;
     let fresh = ["-o", "attr_timeout=0"];
@@ -347,9 +345,7 @@ fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
 /// a local disk.
 #[test]
 fn cross_mount_operations_match_a_local_disk_in_every_state() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("all");

@@ -2,14 +2,12 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Tree, Up, address, differences, fuse};
+use boomfs_tests::{Tree, Up, address, differences};
 
 /// S3.
 #[test]
 fn synced_files_survive_sigkill_of_all_processes() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let tree = Tree::generate(&lab.path("tree"), 60, 3)?;
     let up = Up::start(&lab, &[])?;
@@ -39,9 +37,7 @@ fn synced_files_survive_sigkill_of_all_processes() -> Result<()> {
 /// S3.
 #[test]
 fn synced_appends_survive_sigkill() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     for round in 1..=2u32 {
         let up = Up::start(&lab, &[])?;

@@ -3,7 +3,7 @@
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
 use boomfs_fuse_mount::Call;
-use boomfs_tests::{Fuse, Mounts, Up, eventually, fuse};
+use boomfs_tests::{Mounts, Up, eventually};
 use std::fs::{self, File, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -22,9 +22,7 @@ fn names(dir: &Path) -> Result<Vec<String>> {
 /// S31.
 #[test]
 fn delegated_changes_are_visible_to_other_mounts_at_once() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 3, 3)?;
     for round in 0..20 {
@@ -56,9 +54,7 @@ fn delegated_changes_are_visible_to_other_mounts_at_once() -> Result<()> {
 
 #[test]
 fn last_written_page_is_read_without_a_datanode() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 1, 1)?;
     let [here, _] = mounts.files("d");
@@ -87,9 +83,7 @@ fn last_written_page_is_read_without_a_datanode() -> Result<()> {
 /// S31.
 #[test]
 fn observers_see_closed_files_without_recalling_the_delegation() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     fs::create_dir(up.mount.join("d"))?;
@@ -108,9 +102,7 @@ fn observers_see_closed_files_without_recalling_the_delegation() -> Result<()> {
 /// S43, S17, S20. The other mount has one file open for reading and one for writing, and reaches a third by a hard link.
 #[test]
 fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     lab.sh(&up.mount, "mkdir d && touch $(seq -f d/f%g 300) && echo old | tee d/read d/written d/linked && ln d/linked link")?;

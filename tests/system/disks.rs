@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Lab, Parts, Up, fuse};
+use boomfs_tests::{Lab, Parts, Up};
 use rustix::io::Errno;
 use serde_json::Value;
 use std::fs::File;
@@ -80,9 +80,7 @@ fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) ->
 
 #[test]
 fn cluster_survives_a_full_shared_disk() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     lab.disk("data", 500)?;
     let up = Up::start(&lab, &[])?;
@@ -100,9 +98,7 @@ fn cluster_survives_a_full_shared_disk() -> Result<()> {
 /// S27.
 #[test]
 fn cluster_survives_full_datanode_disks() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     for number in 1..=3 {
         lab.disk(&format!("datanode-{number}"), 130)?;

@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Up, fuse};
+use boomfs_tests::Up;
 use std::time::Duration;
 
 const README: &str = include_str!("../../README.md");
@@ -49,9 +49,7 @@ fn ci_runs_the_readme_commands() {
 
 #[test]
 fn documented_queries_return_results() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &[])?;
     let script = "mkdir -p doc/a; head -c 2000000 /dev/zero > doc/a/large; printf x > doc/small; \

@@ -2,14 +2,11 @@
 
 use crate::lab;
 use anyhow::Result;
-use boomfs_tests::{Fuse, fuse};
 use serde_json::{Value, json};
 
 #[test]
 fn synced_data_survives_a_rolled_back_datanode_and_a_crashed_mount() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let args = "drill everything --namenodes 1 --rounds 2 --faults roll-back-datanode,crash-client --json -";
     let output = lab()?.boomfs(&args.split(' ').collect::<Vec<_>>())?.ok()?;
     let summary: Value = serde_json::from_str(&output)?;

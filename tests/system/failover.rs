@@ -78,17 +78,13 @@ fn leader_transfers_leadership_on_sigterm() -> Result<()> {
 
 #[test]
 fn partitioned_leader_is_replaced_and_rejoins() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     drill(Scenario::CutLeader, 3, 2)
 }
 
 #[test]
 fn leader_with_a_full_disk_steps_down() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     drill(Scenario::FillDisk, 3, 1)
 }
 
@@ -278,9 +274,7 @@ fn mount(lab: &Lab, cluster: &Cluster) -> Result<(Process, PathBuf)> {
 
 #[test]
 fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     std::fs::create_dir(lab.path("cluster"))?;
     let mut cluster = Cluster::start(&lab.plan(3, 3))?;

@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Numbers, Up, fuse};
+use boomfs_tests::{Numbers, Up};
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate, linkat, openat};
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -21,9 +21,7 @@ fn nameless(dir: &Path) -> Result<File> {
 /// S36.
 #[test]
 fn tmpfile_is_deleted_on_close_unless_linked() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &[])?;
     let dir = up.mount.join("dir");
@@ -77,9 +75,7 @@ fn whole(path: &Path) -> Result<Vec<u8>> {
 /// S10.
 #[test]
 fn holes_and_zeros_are_as_in_a_local_file() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--block-size", "1MiB"])?;
     for seed in 1..=4 {
@@ -140,9 +136,7 @@ fn holes_and_zeros_are_as_in_a_local_file() -> Result<()> {
 /// S37.
 #[test]
 fn copy_file_range_runs_on_the_datanodes() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--block-size", "1MiB"])?;
     lab.sh(

@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Up, fuse};
+use boomfs_tests::Up;
 use rustix::io::Errno;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -45,9 +45,7 @@ const SHOW: &str = "
 
 #[test]
 fn file_operations_survive_a_restart() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &[])?;
     lab.sh(&up.mount, WORK)?;
@@ -90,9 +88,7 @@ fn file_operations_survive_a_restart() -> Result<()> {
 /// S17.
 #[test]
 fn a_file_that_is_deleted_while_open_can_still_be_read_and_written() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let said = lab.sh(
@@ -106,9 +102,7 @@ fn a_file_that_is_deleted_while_open_can_still_be_read_and_written() -> Result<(
 /// S19.
 #[test]
 fn errnos_match_a_local_filesystem() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let script = "
@@ -144,9 +138,7 @@ fn errnos_match_a_local_filesystem() -> Result<()> {
 /// S38.
 #[test]
 fn directory_quota_is_enforced() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
     // The mount holds a delegation for the new directory.
@@ -175,9 +167,7 @@ fn directory_quota_is_enforced() -> Result<()> {
 /// S11, S27.
 #[test]
 fn lost_data_is_never_returned() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
     lab.sh(&up.mount, "mkdir work")?;

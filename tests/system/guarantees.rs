@@ -3,7 +3,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Mounts, Up, eventually, fuse, within};
+use boomfs_tests::{Lab, Mounts, Up, eventually, within};
 use rustix::fs::{
     CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, fcntl_lock, mknodat, seek,
 };
@@ -106,9 +106,7 @@ fn holding(mapper: &Path, file: &Path, what: &str) -> Result<Child> {
 /// S1, S14.
 #[test]
 fn writes_and_shared_mappings_are_coherent() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mapper = mapper(&lab)?;
     let mounts = Mounts::start(&lab, 1, 1)?;
@@ -130,9 +128,7 @@ fn writes_and_shared_mappings_are_coherent() -> Result<()> {
 /// S2, S11, S14. Another descriptor that has the file mapped stays open.
 #[test]
 fn mapped_writes_are_visible_after_close() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mapper = mapper(&lab)?;
     let mounts = Mounts::start(&lab, 1, 1)?;
@@ -149,9 +145,7 @@ fn mapped_writes_are_visible_after_close() -> Result<()> {
 /// S33.
 #[test]
 fn lock_on_a_mapped_file_covers_the_whole_file_for_other_mounts() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mapper = mapper(&lab)?;
     let mounts = Mounts::start(&lab, 1, 1)?;
@@ -172,9 +166,7 @@ fn lock_on_a_mapped_file_covers_the_whole_file_for_other_mounts() -> Result<()> 
 /// S2, S4, S8. Closed files and `O_SYNC` writes survive an immediate kill of the mount.
 #[test]
 fn closed_files_survive_a_mount_crash() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 1, 3)?;
     let [closed, there] = mounts.files("closed");
@@ -216,9 +208,7 @@ fn a_name_that_is_replaced_under_a_delegation_is_never_missing() -> Result<()> {
 
 fn replace_while_reading(option: &str) -> Result<()> {
     const ROUNDS: usize = 150;
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 1, 3)?;
     let writer = mounts.add(&["-o", option])?;
@@ -268,9 +258,7 @@ fn replace_while_reading(option: &str) -> Result<()> {
 #[test]
 fn listing_shows_each_name_once_under_concurrent_changes() -> Result<()> {
     const STAYING: usize = 3_000;
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let places = mounts.files("d");
@@ -322,9 +310,7 @@ fn listing_shows_each_name_once_under_concurrent_changes() -> Result<()> {
 /// S20, S22, S23, S24, S26.
 #[test]
 fn links_pipes_times_and_holes_are_as_on_a_local_disk() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
     let at = |name: &str| up.mount.join(name);
@@ -389,9 +375,7 @@ fn extents(file: &File) -> Result<Vec<(u64, u64)>> {
 /// S24. Holes as small as a chunk are found, while the file is written and afterwards, by this mount and another one.
 #[test]
 fn seek_hole_finds_small_holes() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("sparse");
@@ -429,9 +413,7 @@ fn seek_hole_finds_small_holes() -> Result<()> {
 /// S12. Reopening a file shows another mount's changes, even through an older descriptor.
 #[test]
 fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("f");
@@ -460,9 +442,7 @@ fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
 /// S30. A mount flushes open files when it stops.
 #[test]
 fn open_files_are_flushed_when_the_mount_stops() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let mut open = File::create(up.mount.join("f"))?;
@@ -478,9 +458,7 @@ fn open_files_are_flushed_when_the_mount_stops() -> Result<()> {
 /// S3, S11. One mount's page cache does not hide data that another synced before it died.
 #[test]
 fn stale_pages_do_not_hide_data_of_a_crashed_mount() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("f");
@@ -501,9 +479,7 @@ fn stale_pages_do_not_hide_data_of_a_crashed_mount() -> Result<()> {
 /// S3, S11. Other mounts see data after `fdatasync`, even if the writer never pauses or closes the file.
 #[test]
 fn other_mounts_see_each_fsync() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("f");

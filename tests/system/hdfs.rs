@@ -3,7 +3,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Port, Up, eventually, fuse};
+use boomfs_tests::{Lab, Port, Up, eventually};
 use bytes::Bytes;
 use hdfs_native::acl::AclEntry;
 use hdfs_native::{Client, ClientBuilder, HdfsError, WriteOptions};
@@ -20,9 +20,7 @@ fn with_gateway_and(
     flags: &[&str],
     test: impl AsyncFnOnce(&Lab, &Up<'_>, &str) -> Result<()>,
 ) -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let (lab, port) = (lab()?, Port::take()?);
     let up = Up::start(
         &lab,
@@ -241,9 +239,7 @@ fn malformed_input_gets_an_error_and_other_clients_continue() -> Result<()> {
 /// T13.
 #[test]
 fn a_gateway_is_secure_by_default() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let (lab, port) = (lab()?, Port::take()?);
     let up = Up::start(&lab, &[])?;
     let refused = lab.boomfs(&["gateway", "--data", "data", "--listen", "0.0.0.0:0"])?;

@@ -3,7 +3,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Process, Up, address, eventually, fuse};
+use boomfs_tests::{Lab, Process, Up, address, eventually};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -315,9 +315,7 @@ fn saved_queries_become_metrics_and_fail_one_by_one() -> Result<()> {
 
 #[test]
 fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut up = Up::start(&lab, &["--datanodes", "1"])?;
     let http = Http::of(&mut up.process)?;

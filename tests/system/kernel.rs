@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Mounts, Process, Up, eventually, fuse};
+use boomfs_tests::{Lab, Mounts, Process, Up, eventually};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::process::Signal;
@@ -63,9 +63,7 @@ pub(crate) fn mount_guest(lab: &Lab, up: &Up, token: &str) -> Result<Process> {
 /// S25. The scenarios run on a local file first, which validates their expectations.
 #[test]
 fn locks_behave_as_on_a_local_disk_in_any_pid_namespace() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     build_calls(&lab)?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
@@ -93,9 +91,7 @@ fn await_stopped(pid: u32) -> Result<()> {
 /// S28.
 #[test]
 fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     build_calls(&lab)?;
     let mut mounts = Mounts::start(&lab, 1, 1)?;
@@ -161,9 +157,7 @@ fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Re
 /// S7, S14.
 #[test]
 fn unmapped_pages_and_per_call_appends_reach_other_mounts() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     build_calls(&lab)?;
     let mounts = Mounts::start(&lab, 1, 1)?;
@@ -194,9 +188,7 @@ fn unmapped_pages_and_per_call_appends_reach_other_mounts() -> Result<()> {
 /// S22, S23.
 #[test]
 fn birth_time_and_block_size_are_reported() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let new = File::create(up.mount.join("f"))?.metadata()?;
@@ -211,9 +203,7 @@ fn birth_time_and_block_size_are_reported() -> Result<()> {
 /// S41, T7.
 #[test]
 fn file_handles_outlive_the_mount_and_stay_within_its_subtree() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     build_calls(&lab)?;
     let top = lab.path(".").canonicalize()?;
@@ -245,9 +235,7 @@ fn file_handles_outlive_the_mount_and_stay_within_its_subtree() -> Result<()> {
 /// S30.
 #[test]
 fn a_stop_flushes_more_open_files_than_it_closes_at_once() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     // In a process of its own: a child of the test would flush inherited descriptors when it starts.

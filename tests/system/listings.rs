@@ -2,15 +2,13 @@
 
 use crate::lab;
 use anyhow::Result;
-use boomfs_tests::{Fuse, Mounts, Up, fuse};
+use boomfs_tests::{Mounts, Up};
 use std::fs;
 
 /// S18, for directories of less and of more than one page.
 #[test]
 fn a_listing_ends_while_its_entries_are_replaced() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     for count in [60, 300] {
@@ -34,9 +32,7 @@ fn a_listing_ends_while_its_entries_are_replaced() -> Result<()> {
 /// S18. The second listing within a second is remembered, and later ones only revalidate it.
 #[test]
 fn a_repeated_listing_shows_the_changes_of_another_mount_at_once() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("d");
@@ -58,9 +54,7 @@ fn a_repeated_listing_shows_the_changes_of_another_mount_at_once() -> Result<()>
 /// S11, S13. Lookups that are served from a prefetched page do not hide a change from `open`.
 #[test]
 fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("d");
@@ -80,9 +74,7 @@ fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
 
 #[test]
 fn bench_covers_new_and_existing_directories_and_cleans_up() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let mount = up.mount.display().to_string();

@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Mounts, fuse, within};
+use boomfs_tests::{Mounts, within};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -27,9 +27,7 @@ fn count(file: &File) -> Result<()> {
 #[test]
 fn locked_updates_from_two_mounts_are_not_lost() -> Result<()> {
     const EACH: u64 = 40;
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 3, 3)?;
     let places = mounts.files("counter");
@@ -64,9 +62,7 @@ fn locked_updates_from_two_mounts_are_not_lost() -> Result<()> {
 /// S25.
 #[test]
 fn lock_excludes_other_mounts_until_its_mount_dies() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 3, 1)?;
     let [here, there] = mounts.files("f");

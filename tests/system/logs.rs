@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Port, Process, Up, eventually, fuse};
+use boomfs_tests::{Port, Process, Up, eventually};
 use std::fs;
 
 #[test]
@@ -17,9 +17,7 @@ fn exit_codes_do_not_depend_on_stderr() -> Result<()> {
 
 #[test]
 fn every_role_serves_while_its_log_disk_is_full() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let logs = lab.disk("logs", 1)?;
     // Room for a part of one audit line.
@@ -65,9 +63,7 @@ fn every_role_serves_while_its_log_disk_is_full() -> Result<()> {
 
 #[test]
 fn a_mount_survives_a_size_limit_and_a_stalled_log_reader() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     lab.mountpoint("other")?;

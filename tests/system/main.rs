@@ -3,6 +3,15 @@
 //! Most need root and `/dev/fuse` and fail without them. `BOOMFS_SKIP_FUSE=1` skips those.
 #![allow(clippy::disallowed_methods)] // Tests watch real processes, with real clocks and files.
 
+/// Ends a test early if mounts are skipped, and fails it if they are unavailable.
+macro_rules! require_fuse {
+    () => {
+        if boomfs_tests::fuse()? == boomfs_tests::Fuse::Skip {
+            return Ok(());
+        }
+    };
+}
+
 mod backup;
 mod certificates;
 mod clocks;

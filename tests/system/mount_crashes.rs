@@ -5,7 +5,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_tests::{Fuse, Lab, Mounts, Numbers, eventually, fuse};
+use boomfs_tests::{Lab, Mounts, Numbers, eventually};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, FileTimes, Permissions};
@@ -342,27 +342,21 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool, existing: bool) -> Result<
 /// S32, S5.
 #[test]
 fn mount_crash_leaves_a_prefix_of_its_operations() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     deaths(&lab()?, seed(1), false, false)
 }
 
 /// S32, S5.
 #[test]
 fn crash_of_mount_and_all_namenodes_leaves_a_prefix() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     deaths(&lab()?, seed(1_001), true, false)
 }
 
 /// S43.
 #[test]
 fn a_mount_that_dies_in_existing_directories_leaves_a_prefix() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     deaths(&lab()?, seed(2_001), false, true)
 }
 

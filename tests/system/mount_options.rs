@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Up, fuse};
+use boomfs_tests::{Lab, Up};
 use std::collections::BTreeSet;
 
 fn flags(lab: &Lab, dir: &str) -> Result<BTreeSet<String>> {
@@ -19,9 +19,7 @@ fn flags(lab: &Lab, dir: &str) -> Result<BTreeSet<String>> {
 
 #[test]
 fn a_remount_changes_only_the_flags_it_names() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let first = "ro,noexec,nosuid,nodev,dirsync,nosymfollow,lazytime,noatime";
     let up = Up::start(&lab, &["--datanodes", "1", "-o", first])?;
@@ -47,9 +45,7 @@ fn a_remount_changes_only_the_flags_it_names() -> Result<()> {
 
 #[test]
 fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
     let status = up.status()?;

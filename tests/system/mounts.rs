@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::{Context, Result};
-use boomfs_tests::{Fuse, Lab, Up, eventually, fuse};
+use boomfs_tests::{Lab, Up, eventually};
 use rustix::mount::mount_bind;
 use rustix::process::{Pid, Signal, getpgid, getsid, kill_process};
 use std::io::Write;
@@ -14,9 +14,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn unusable_mount_point_is_named_in_the_error() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     std::fs::write(lab.path("file"), "x")?;
     for (mount, said) in [
@@ -41,9 +39,7 @@ fn unusable_mount_point_is_named_in_the_error() -> Result<()> {
 
 #[test]
 fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let place = lab.path("made");
     lab.watch_mount(&place);
@@ -70,9 +66,7 @@ fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
 
 #[test]
 fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let other = lab.mountpoint("other")?;
@@ -110,9 +104,7 @@ fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
 /// autofs blocks other process groups until the mount completes, as with `x-systemd.automount`.
 #[test]
 fn background_mount_uses_the_process_group_of_its_caller() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     // No server listens there, so the child creates the mount point and then waits.
     let mount = ["mount", "made", "--background", "--insecure"];
@@ -131,9 +123,7 @@ fn background_mount_uses_the_process_group_of_its_caller() -> Result<()> {
 /// S30. A container volume is such a bind mount.
 #[test]
 fn bind_mounted_filesystem_stops_without_data_loss() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let bound = lab.mountpoint("bound")?;
@@ -149,9 +139,7 @@ fn bind_mounted_filesystem_stops_without_data_loss() -> Result<()> {
 /// As mount(8) does it for `mount -t boomfs` and /etc/fstab.
 #[test]
 fn mount_helper_mounts_and_remounts() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let helper = lab.path("mount.boomfs");
@@ -188,9 +176,7 @@ fn mount_helper_mounts_and_remounts() -> Result<()> {
 
 #[test]
 fn a_dead_mount_is_unmounted() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let mount = up.mount.clone();
@@ -204,9 +190,7 @@ fn a_dead_mount_is_unmounted() -> Result<()> {
 
 #[test]
 fn up_ends_when_its_mount_is_unmounted() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut up = Up::start(&lab, &["--datanodes", "1"])?;
     lab.sh(&lab.path("."), &format!("umount {}", up.mount.display()))?;
@@ -226,9 +210,7 @@ fn two_mounts(lab: &Lab) -> Result<(Up<'_>, PathBuf)> {
 /// S11.
 #[test]
 fn changed_file_is_reread_regardless_of_timestamps() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let (up, other) = two_mounts(&lab)?;
     let then = std::time::UNIX_EPOCH + Duration::from_secs(1_000_000);
@@ -250,9 +232,7 @@ fn changed_file_is_reread_regardless_of_timestamps() -> Result<()> {
 /// S17.
 #[test]
 fn removed_working_directory_lists_as_empty() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let (up, other) = two_mounts(&lab)?;
     for remover in [&up.mount, &other] {

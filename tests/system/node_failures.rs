@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result};
-use boomfs_tests::{Fuse, Lab, Parts, Tree, differences, eventually, fuse, within};
+use boomfs_tests::{Lab, Parts, Tree, differences, eventually, within};
 use serde_json::Value;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -36,9 +36,7 @@ fn write_slowly(path: &Path, content: &[u8], mut middle: impl FnMut() -> Result<
 
 #[test]
 fn copy_and_read_survive_a_datanode_kill() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 3)?;
     let content = bytes(12 << 20);
@@ -82,9 +80,7 @@ fn with_replicas(lab: &Lab, parts: &Parts) -> Result<Vec<usize>> {
 
 #[test]
 fn open_file_is_rereplicated() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 4)?;
     let path = parts.mountpoint.join("log");
@@ -127,9 +123,7 @@ fn open_file_is_rereplicated() -> Result<()> {
 /// S28.
 #[test]
 fn mount_waits_for_a_killed_namenode() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 3)?;
     let path = parts.mountpoint.join("open");
@@ -172,9 +166,7 @@ fn mount_waits_for_a_killed_namenode() -> Result<()> {
 /// S28.
 #[test]
 fn a_write_waits_for_the_first_datanode() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 0)?;
     let path = parts.mountpoint.join("early");
@@ -197,9 +189,7 @@ fn copy(lab: &Lab, from: &Path, to: &Path) -> Result<()> {
 
 #[test]
 fn with_four_datanodes_the_loss_of_one_is_repaired() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 4)?;
     let tree = Tree::generate(&lab.path("tree"), 60, 5)?;

@@ -5,7 +5,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Mounts, Process, eventually, fuse};
+use boomfs_tests::{Lab, Mounts, Process, eventually};
 use rustix::fs::{Advice, fadvise};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::{self, File};
@@ -102,9 +102,7 @@ fn await_size(path: &Path, size: u64, deadline: Duration) -> Result<()> {
 /// S1, S39.
 #[test]
 fn many_writers_lose_nothing() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let files = setting("BOOMFS_TEST_WRITERS", 200)?;
     let deadline = MINUTE * (2 + files / 2000);
     if let Ok(process) = std::env::var(WRITER) {
@@ -167,9 +165,7 @@ fn many_writers_lose_nothing() -> Result<()> {
 /// S39.
 #[test]
 fn idle_readers_stay_within_512_mib() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     raise_descriptor_limit()?;
     let lab = lab()?;
     let mut up = limited_cluster(&lab)?;
@@ -202,9 +198,7 @@ fn idle_readers_stay_within_512_mib() -> Result<()> {
 /// S12.
 #[test]
 fn an_open_reader_sees_every_change_that_fstat_shows() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("state");

@@ -3,7 +3,7 @@
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
 use boomfs_drill::cluster::Cluster;
-use boomfs_tests::{Fuse, Port, Tree, Up, differences, eventually, fuse};
+use boomfs_tests::{Port, Tree, Up, differences, eventually};
 use serde_json::Value;
 
 const TWO: [&str; 4] = ["--partition", "/a", "--partition", "/deep/b"];
@@ -16,9 +16,7 @@ fn refusal<T>(result: Result<T>) -> String {
 
 #[test]
 fn programs_see_one_tree() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let tree = Tree::generate(&lab.path("tree"), 60, 3)?;
     let up = Up::start(&lab, &TWO)?;
@@ -75,9 +73,7 @@ fn programs_see_one_tree() -> Result<()> {
 
 #[test]
 fn administration_covers_every_partition() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(
         &lab,
@@ -168,9 +164,7 @@ fn administration_covers_every_partition() -> Result<()> {
 
 #[test]
 fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &TWO)?;
     let refuses = |up: &Up, args: &[&str], why: &str| {

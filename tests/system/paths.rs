@@ -3,15 +3,13 @@
 use crate::kernel::mount_unseen_with;
 use crate::{MINUTE, lab};
 use anyhow::Result;
-use boomfs_tests::{Fuse, Up, fuse};
+use boomfs_tests::Up;
 use std::fs;
 
 /// S44. The scenarios are in `paths.c`.
 #[test]
 fn a_call_by_path_acts_on_the_file_that_has_the_name() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let top = lab.path(".");
     fs::write(lab.path("paths.c"), include_str!("paths.c"))?;

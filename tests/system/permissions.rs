@@ -3,16 +3,14 @@
 use crate::kernel::{mount_guest, mount_unseen};
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Mounts, Up, fuse};
+use boomfs_tests::{Mounts, Up};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use std::fs;
 
 /// S21, S34, S35.
 #[test]
 fn permissions_match_a_local_directory() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let top = lab.path(".");
     fs::write(lab.path("permissions.c"), include_str!("permissions.c"))?;
@@ -49,9 +47,7 @@ fn permissions_match_a_local_directory() -> Result<()> {
 /// S21.
 #[test]
 fn the_namenode_refuses_what_stale_attributes_would_allow() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 1, 1)?;
     let cached = mounts.add(&["-o", "attr_timeout=600"])?;
@@ -65,9 +61,7 @@ fn the_namenode_refuses_what_stale_attributes_would_allow() -> Result<()> {
 /// S21, T7.
 #[test]
 fn capabilities_do_not_extend_a_restricted_certificate() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let script = "mkdir -m 755 d; touch d/f d/program; chmod 644 d/f; chmod 6777 d/program
@@ -91,9 +85,7 @@ fn capabilities_do_not_extend_a_restricted_certificate() -> Result<()> {
 /// S16, S42. overlayfs acts with the capabilities of its mounter, partly under the caller's ids.
 #[test]
 fn an_overlay_upper_layer_matches_a_local_one() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let top = lab.path(".");
     let up = Up::start(&lab, &["--datanodes", "1"])?;

@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Lab, Process, Up, eventually, fuse};
+use boomfs_tests::{Lab, Process, Up, eventually};
 use serde_json::Value;
 
 /// Two fields of each JSON line, separated by a space.
@@ -82,9 +82,7 @@ fn paths_are_explained_by_directory_entries() -> Result<()> {
 
 #[test]
 fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1", "--trace"])?;
     lab.sh(

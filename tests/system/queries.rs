@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::Result;
-use boomfs_tests::{Fuse, Up, fuse};
+use boomfs_tests::Up;
 use boomfs_wire::text;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
@@ -18,9 +18,7 @@ fn rows(text: &str) -> Result<Vec<Value>> {
 
 #[test]
 fn queries_return_live_metadata() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &[])?;
     lab.sh(&up.mount, "mkdir -p a/b; for i in 1 2 3; do head -c ${i}000 /dev/zero > a/b/f$i; done; printf x > a/small; sync a/small a/b/*")?;
@@ -65,9 +63,7 @@ fn queries_return_live_metadata() -> Result<()> {
 
 #[test]
 fn a_watched_query_shows_a_change() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let data = up.data.display().to_string();
@@ -89,9 +85,7 @@ fn a_watched_query_shows_a_change() -> Result<()> {
 
 #[test]
 fn a_query_with_errors_is_refused() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let data = up.data.display().to_string();
@@ -104,9 +98,7 @@ fn a_query_with_errors_is_refused() -> Result<()> {
 /// T10.
 #[test]
 fn query_over_its_budget_is_aborted() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(
         &lab,
@@ -145,9 +137,7 @@ fn query_over_its_budget_is_aborted() -> Result<()> {
 
 #[test]
 fn names_that_are_not_utf8_stay_distinct() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let names: [&[u8]; 4] = [b"\"\\\n", b"\xef\xbf\xbdff", b"\xfe", b"\xff"];

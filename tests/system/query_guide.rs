@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Up, eventually, fuse};
+use boomfs_tests::{Up, eventually};
 use serde_json::Value;
 
 const GUIDE: &str = include_str!("../../docs/QUERIES.md");
@@ -98,9 +98,7 @@ const ORACLES: [(&str, &str); 20] = [
 
 #[test]
 fn example_queries_agree_with_find_and_du() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(
         &lab,
@@ -154,9 +152,7 @@ fn example_queries_agree_with_find_and_du() -> Result<()> {
 
 #[test]
 fn the_guide_matches_the_catalog() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     let ask = |query: &str| up.boomfs(&["query", "--json", query]);

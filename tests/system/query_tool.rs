@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Lab, Numbers, Process, Ran, Up, eventually, fuse};
+use boomfs_tests::{Lab, Numbers, Process, Ran, Up, eventually};
 use std::collections::BTreeSet;
 use std::io::Write;
 
@@ -30,9 +30,7 @@ impl Tool<'_> {
 }
 
 fn with_tool(test: impl FnOnce(Tool) -> Result<()>) -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     test(Tool { lab: &lab, up: &up })?;

@@ -3,7 +3,7 @@
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
 use boomfs_drill::network::Network;
-use boomfs_tests::{Fuse, Lab, Process, eventually, fuse};
+use boomfs_tests::{Lab, Process, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Command;
@@ -31,9 +31,7 @@ fn there(lab: &Lab, namespace: &str, args: &[&str]) -> Result<Process> {
 
 #[test]
 fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut network = Network::make()?;
     network.add()?;

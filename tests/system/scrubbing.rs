@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_tests::{Fuse, Parts, eventually, fuse};
+use boomfs_tests::{Parts, eventually};
 use serde_json::Value;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -24,9 +24,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
 /// S15.
 #[test]
 fn scrub_repairs_corruption_in_unread_data() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let parts = Parts::start(&lab, 3)?;
     lab.sh(

@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Mounts, eventually, fuse, within};
+use boomfs_tests::{Mounts, eventually, within};
 use rustix::fs::OFlags;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -41,9 +41,7 @@ fn echo(path: &Path, line: &str) -> Result<()> {
 /// S6, S7, S11.
 #[test]
 fn a_log_that_stays_open_is_appended_to_on_another_mount() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 3, 3)?;
     let [here, there] = mounts.files("log");
@@ -103,9 +101,7 @@ fn synced_lines_from_two_mounts_are_not_interleaved() -> Result<()> {
 /// Runs two writers on each mount: one keeps the log open and one reopens it for each line. All continue until each has
 /// written `enough` lines, so starvation causes a timeout.
 fn append_on_two_mounts(open: fn(&Path) -> Result<File>, dots: usize, enough: usize) -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 3)?;
     let files = mounts.files("log");
@@ -164,9 +160,7 @@ fn append_on_two_mounts(open: fn(&Path) -> Result<File>, dots: usize, enough: us
 /// S6.
 #[test]
 fn file_of_a_crashed_mount_can_be_appended_to() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut mounts = Mounts::start(&lab, 1, 3)?;
     let [here, there] = mounts.files("log");

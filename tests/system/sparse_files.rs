@@ -2,7 +2,7 @@
 
 use crate::lab;
 use anyhow::Result;
-use boomfs_tests::{Fuse, Numbers, Up, fuse};
+use boomfs_tests::{Numbers, Up};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -23,9 +23,7 @@ fn open(path: &Path) -> std::io::Result<File> {
 /// length.
 #[test]
 fn holes_count_neither_in_du_nor_against_a_quota() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "2", "--block-size", "1M"])?;
     fs::create_dir(up.mount.join("q"))?;

@@ -2,16 +2,14 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Mounts, Parts, Tree, Up, differences, fuse};
+use boomfs_tests::{Mounts, Parts, Tree, Up, differences};
 
 /// Everything about a tree that a restore must bring back.
 const DESCRIBE: &str = "find tree -printf '%p %y %m %U %G %n %T@ %l\\n' | LC_ALL=C sort | cat -v";
 
 #[test]
 fn a_removed_tree_is_restored_after_a_failover() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let tree = Tree::generate(&lab.path("tree"), 120, 3)?;
     let mut mounts = Mounts::start(&lab, 3, 3)?;
@@ -67,9 +65,7 @@ fn a_removed_tree_is_restored_after_a_failover() -> Result<()> {
 
 #[test]
 fn versions_of_a_file_are_restored_without_overwriting() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &[])?;
     let refusal = |args: &[&str]| format!("{:?}", up.boomfs(args));
@@ -104,9 +100,7 @@ fn versions_of_a_file_are_restored_without_overwriting() -> Result<()> {
 
 #[test]
 fn entries_are_restored_across_partitions_and_removed_directories() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let up = Up::start(&lab, &["--datanodes", "1"])?;
     up.boomfs(&["trash", "enable"])?;
@@ -160,9 +154,7 @@ fn entries_are_restored_across_partitions_and_removed_directories() -> Result<()
 
 #[test]
 fn commands_name_the_trash_when_its_blocks_are_the_problem() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let parts = Parts::start(&lab, 1)?;
     let boomfs = |args: &[&str]| lab.boomfs(&[args, &["--namenodes", &parts.address]].concat());

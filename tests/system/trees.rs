@@ -2,13 +2,11 @@
 
 use crate::lab;
 use anyhow::Result;
-use boomfs_tests::{Fuse, Tree, Up, differences, fuse};
+use boomfs_tests::{Tree, Up, differences};
 
 #[test]
 fn a_copied_tree_is_identical_and_survives_a_restart() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let tree = Tree::generate(&lab.path("tree"), 300, 1)?;
     let up = Up::start(&lab, &[])?;
@@ -29,9 +27,7 @@ fn a_copied_tree_is_identical_and_survives_a_restart() -> Result<()> {
 
 #[test]
 fn put_and_get_preserve_a_tree_and_do_not_overwrite_by_default() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let tree = Tree::generate(&lab.path("tree"), 60, 2)?;
     std::fs::write(tree.path.join("plain0"), "there")?;

@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Numbers, Parts, Process, Up, fuse};
+use boomfs_tests::{Numbers, Parts, Process, Up};
 use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
@@ -32,9 +32,7 @@ fn verify(dir: &Path) -> Result<()> {
 /// S30. The DataNode is paused, so that the files cannot be stored in time by chance.
 #[test]
 fn a_mount_may_be_killed_as_soon_as_it_is_unmounted() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let parts = Parts::start(&lab, 1)?;
     lab.script("mkdir sbin; ln -s $BOOMFS sbin/umount.fuse.boomfs")?
@@ -71,9 +69,7 @@ fn a_mount_may_be_killed_as_soon_as_it_is_unmounted() -> Result<()> {
 /// S30.
 #[test]
 fn an_idle_mount_is_unmounted_while_the_cluster_is_down() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut parts = Parts::start(&lab, 1)?;
     parts.namenode.kill()?;
@@ -85,9 +81,7 @@ fn an_idle_mount_is_unmounted_while_the_cluster_is_down() -> Result<()> {
 /// S30. systemd ends a login session with SIGTERM followed by SIGHUP.
 #[test]
 fn a_system_shutdown_keeps_every_file_whose_close_succeeded() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mut up = Up::start(&lab, &["--datanodes", "1"])?;
     let busy = "echo kept >f; f=$PWD/f; mkdir mnt/busy; cd mnt/busy; n=0

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::trust::{Authority, Badge};
-use boomfs_tests::{Fuse, Lab, Up, eventually, fuse};
+use boomfs_tests::{Lab, Up, eventually};
 use boomfs_wire::part;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -60,9 +60,7 @@ fn upgrade<'a>(lab: &'a Lab, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
 
 #[test]
 fn directories_of_format_3_open_with_their_contents() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     for fixture in ["0.1.1/clean", "0.1.1/killed", "0.1.1/uneven"] {
         let lab = unpack(fixture)?;
         upgrade(&lab, fixture, &["--insecure"])
@@ -76,9 +74,7 @@ fn directories_of_format_3_open_with_their_contents() -> Result<()> {
 
 #[test]
 fn directories_of_format_4_open_with_their_contents() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     for fixture in ["0.1.2/killed", "0.1.2/uneven"] {
         let lab = unpack(fixture)?;
         upgrade(&lab, fixture, &["--insecure"])
@@ -92,9 +88,7 @@ fn directories_of_format_4_open_with_their_contents() -> Result<()> {
 
 #[test]
 fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let (fixture, flags) = ("0.1.2/partitioned", ["--insecure"]);
     let lab = unpack(fixture)?;
     let up = Up::start(&lab, &flags)?;
@@ -115,9 +109,7 @@ fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result
 
 #[test]
 fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let (fixture, flags) = ("0.1.1/killed", ["--insecure", "--partition", "/new"]);
     let lab = unpack(fixture)?;
     let refusal = format!(
@@ -140,9 +132,7 @@ fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
 
 #[test]
 fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     for fixture in ["0.1.0/clean", "0.1.0/killed", "0.1.0/uneven"] {
         let lab = unpack(fixture)?;
         let up = upgrade(&lab, fixture, &[]).context(fixture)?;
@@ -155,9 +145,7 @@ fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<(
 
 #[test]
 fn released_commands_and_queries_give_the_same_results() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     for fixture in ["0.1.1/clean", "0.1.2/clean"] {
         let lab = unpack(fixture)?;
         let up = Up::start(&lab, &["--insecure"])?;
@@ -170,9 +158,7 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
 
 #[test]
 fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     ["0.1.1/secure", "0.1.2/secure"]
         .into_iter()
         .try_for_each(|fixture| upgrade_secure(fixture).context(fixture))

@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, lab};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Mounts, eventually, fuse};
+use boomfs_tests::{Mounts, eventually};
 use rustix::fs::{XattrFlags, getxattr, listxattr, removexattr, setxattr};
 use rustix::io::Errno;
 use std::fs::{self, Permissions};
@@ -60,9 +60,7 @@ fn let_in(path: &Path) -> Result<()> {
 /// S35.
 #[test]
 fn attributes_are_the_same_on_all_mounts() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [dir, dir_there] = mounts.files("d");
@@ -89,9 +87,7 @@ fn attributes_are_the_same_on_all_mounts() -> Result<()> {
 /// S21, S34.
 #[test]
 fn acls_grant_access_to_named_entries() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, there] = mounts.files("d");
@@ -131,9 +127,7 @@ fn acls_grant_access_to_named_entries() -> Result<()> {
 /// S21, S35.
 #[test]
 fn write_clears_setuid_and_file_capabilities() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let lab = lab()?;
     let mounts = Mounts::start(&lab, 1, 1)?;
     let [here, _] = mounts.files("f");
