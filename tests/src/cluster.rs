@@ -1,17 +1,17 @@
 //! Test clusters, in a single process or with one process per node.
 
-use crate::{Lab, Port, Process, eventually};
+use crate::{Port, Process, TestEnv, eventually};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Deadline for a process to start or stop.
-const PART: Duration = Duration::from_secs(60);
+const START: Duration = Duration::from_secs(60);
 
 /// A `boomfs up`.
 pub struct Up<'a> {
-    lab: &'a Lab,
+    env: &'a TestEnv,
     /// The mount point.
     pub mount: PathBuf,
     /// The data directory.
@@ -21,17 +21,17 @@ pub struct Up<'a> {
 }
 
 impl<'a> Up<'a> {
-    /// Starts `boomfs up` on the lab's directories `data` and `mnt`, and waits until it is ready.
-    pub fn start(lab: &'a Lab, more: &[&str]) -> Result<Up<'a>> {
-        let mount = lab.mountpoint("mnt")?;
-        let data = lab.path("data");
+    /// Starts `boomfs up` on the environment's directories `data` and `mnt`, and waits until it is ready.
+    pub fn start(env: &'a TestEnv, more: &[&str]) -> Result<Up<'a>> {
+        let mount = env.mountpoint("mnt")?;
+        let data = env.path("data");
         let (place, folder) = (mount.display().to_string(), data.display().to_string());
         let mut args = vec!["up", "--mount", &place, "--data", &folder];
         args.extend(more);
-        let mut process = lab.start(&args)?;
-        process.ready(PART)?;
+        let mut process = env.start(&args)?;
+        process.ready(START)?;
         Ok(Up {
-            lab,
+            env,
             mount,
             data,
             process,
@@ -40,7 +40,7 @@ impl<'a> Up<'a> {
 
     /// Stops it cleanly.
     pub fn stop(mut self) -> Result<()> {
-        self.process.stop(PART)
+        self.process.stop(START)
     }
 
     /// Kills it.
@@ -58,7 +58,7 @@ impl<'a> Up<'a> {
             args.len()
         };
         all.splice(at..at, ["--data", data.as_str()]);
-        self.lab.boomfs(&all)?.ok()
+        self.env.boomfs(&all)?.ok()
     }
 
     /// The output of `boomfs status --json`.
@@ -68,8 +68,8 @@ impl<'a> Up<'a> {
 }
 
 /// A cluster in which each node and the mount is a separate process.
-pub struct Parts<'a> {
-    lab: &'a Lab,
+pub struct MultiProcess<'a> {
+    env: &'a TestEnv,
     /// Where the NameNode listens.
     pub address: String,
     _port: Port,
@@ -83,23 +83,23 @@ pub struct Parts<'a> {
     pub mountpoint: PathBuf,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> MultiProcess<'a> {
     /// Starts a NameNode, some DataNodes and a mount, with three replicas of each block.
-    pub fn start(lab: &'a Lab, datanodes: usize) -> Result<Parts<'a>> {
-        let data = lab.path("namenode").display().to_string();
-        lab.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
+    pub fn start(env: &'a TestEnv, datanodes: usize) -> Result<MultiProcess<'a>> {
+        let data = env.path("namenode").display().to_string();
+        env.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
         let port = Port::take()?;
         let address = port.addr();
-        let namenode = namenode(lab, &address)?;
+        let namenode = namenode(env, &address)?;
         let nodes = (1..=datanodes)
-            .map(|number| datanode(lab, number, &address))
+            .map(|number| datanode(env, number, &address))
             .collect::<Result<Vec<_>>>()?;
-        let mountpoint = lab.mountpoint("mnt")?;
+        let mountpoint = env.mountpoint("mnt")?;
         let place = mountpoint.display().to_string();
-        let mut mount = lab.start(&["mount", &place, "--namenodes", &address])?;
-        mount.ready(PART)?;
-        let parts = Parts {
-            lab,
+        let mut mount = env.start(&["mount", &place, "--namenodes", &address])?;
+        mount.ready(START)?;
+        let parts = MultiProcess {
+            env,
             address,
             _port: port,
             namenode,
@@ -107,7 +107,7 @@ impl<'a> Parts<'a> {
             mount,
             mountpoint,
         };
-        parts.settled(PART, |status| {
+        parts.wait_status(START, |status| {
             status.get("live").and_then(Value::as_u64) == Some(datanodes as u64)
         })?;
         Ok(parts)
@@ -116,21 +116,21 @@ impl<'a> Parts<'a> {
     /// Restarts the NameNode with the same address and data directory.
     pub fn restart_namenode(&mut self) -> Result<()> {
         // The killed process may hold its resources for a moment longer.
-        let restart = || namenode(self.lab, &self.address);
-        self.namenode = eventually(PART, "the NameNode's start", restart)?;
+        let restart = || namenode(self.env, &self.address);
+        self.namenode = eventually(START, "the NameNode's start", restart)?;
         Ok(())
     }
 
     /// Starts one more DataNode.
     pub fn add_datanode(&mut self) -> Result<()> {
-        let process = datanode(self.lab, self.datanodes.len() + 1, &self.address)?;
+        let process = datanode(self.env, self.datanodes.len() + 1, &self.address)?;
         self.datanodes.push(process);
         Ok(())
     }
 
     /// Restarts a DataNode, numbered from 1, on its data directory.
     pub fn restart_datanode(&mut self, number: usize) -> Result<()> {
-        let process = datanode(self.lab, number, &self.address)?;
+        let process = datanode(self.env, number, &self.address)?;
         *self
             .datanodes
             .get_mut(number - 1)
@@ -149,13 +149,13 @@ impl<'a> Parts<'a> {
     /// The output of `boomfs status --json`.
     pub fn status(&self) -> Result<Value> {
         let ran = self
-            .lab
+            .env
             .boomfs(&["status", "--json", "--namenodes", &self.address])?;
         Ok(serde_json::from_str(&ran.ok()?)?)
     }
 
     /// Polls the status until it satisfies `fits`.
-    pub fn settled(&self, deadline: Duration, fits: impl Fn(&Value) -> bool) -> Result<Value> {
+    pub fn wait_status(&self, deadline: Duration, fits: impl Fn(&Value) -> bool) -> Result<Value> {
         eventually(deadline, "the status", || {
             let status = self.status()?;
             if fits(&status) {
@@ -167,20 +167,20 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn namenode(lab: &Lab, listen: &str) -> Result<Process> {
-    let data = lab.path("namenode").display().to_string();
-    let mut process = lab.start(&["namenode", "--data", &data, "--listen", listen])?;
-    process.ready(PART)?;
+fn namenode(env: &TestEnv, listen: &str) -> Result<Process> {
+    let data = env.path("namenode").display().to_string();
+    let mut process = env.start(&["namenode", "--data", &data, "--listen", listen])?;
+    process.ready(START)?;
     Ok(process)
 }
 
-fn datanode(lab: &Lab, number: usize, namenode: &str) -> Result<Process> {
-    let data = lab
+fn datanode(env: &TestEnv, number: usize, namenode: &str) -> Result<Process> {
+    let data = env
         .path(&format!("datanode-{number}"))
         .display()
         .to_string();
-    let mut process = lab.start(&["datanode", "--data", &data, "--namenodes", namenode])?;
-    process.ready(PART)?;
+    let mut process = env.start(&["datanode", "--data", &data, "--namenodes", namenode])?;
+    process.ready(START)?;
     Ok(process)
 }
 

@@ -1,6 +1,6 @@
 //! The harness of whole-system tests: clusters of real processes of the `boomfs` binary.
 //!
-//! A [`Lab`] is the temporary directory of one test. Processes are killed and filesystems unmounted on drop, even if
+//! A [`TestEnv`] is the temporary directory of one test. Its processes and mounts end on drop, even if
 //! the test fails.
 //!
 //! **Invariant:** every wait has a deadline, no port is fixed, and a test kills only its own children.
@@ -8,15 +8,15 @@
 
 mod cluster;
 mod fuse;
-mod lab;
 mod mounts;
 mod numbers;
+mod test_env;
 mod tree;
 
 pub use boomfs_drill::{Port, Process, eventually, within};
-pub use cluster::{Parts, Up, address};
+pub use cluster::{MultiProcess, Up, address};
 pub use fuse::{Fuse, fuse};
-pub use lab::{Lab, Ran};
 pub use mounts::Mounts;
 pub use numbers::Numbers;
+pub use test_env::{Outcome, TestEnv};
 pub use tree::{Tree, differences};

@@ -1,6 +1,6 @@
 //! Several mounts of one cluster.
 
-use crate::{Lab, Process};
+use crate::{Process, TestEnv};
 use anyhow::{Context, Result};
 use boomfs_drill::cluster::Cluster;
 use rustix::mount::{UnmountFlags, unmount};
@@ -12,7 +12,7 @@ const MOUNT: Duration = Duration::from_secs(60);
 
 /// A multi-process cluster with at least two mounts.
 pub struct Mounts<'a> {
-    lab: &'a Lab,
+    env: &'a TestEnv,
     /// The servers.
     pub cluster: Cluster,
     places: Vec<PathBuf>,
@@ -22,11 +22,11 @@ pub struct Mounts<'a> {
 
 impl<'a> Mounts<'a> {
     /// Starts a cluster and two mounts of it.
-    pub fn start(lab: &'a Lab, namenodes: usize, datanodes: usize) -> Result<Mounts<'a>> {
-        std::fs::create_dir(lab.path("cluster"))?;
+    pub fn start(env: &'a TestEnv, namenodes: usize, datanodes: usize) -> Result<Mounts<'a>> {
+        std::fs::create_dir(env.path("cluster"))?;
         let mut mounts = Mounts {
-            lab,
-            cluster: Cluster::start(&lab.plan(namenodes, datanodes))?,
+            env,
+            cluster: Cluster::start(&env.plan(namenodes, datanodes))?,
             places: Vec::new(),
             processes: Vec::new(),
         };
@@ -38,12 +38,12 @@ impl<'a> Mounts<'a> {
     /// Adds a mount with extra arguments and returns its index.
     pub fn add(&mut self, more: &[&str]) -> Result<usize> {
         let at = self.places.len();
-        let place = self.lab.mountpoint(&format!("mount-{at}"))?;
+        let place = self.env.mountpoint(&format!("mount-{at}"))?;
         let shown = place.display().to_string();
         let all = self.cluster.addrs().join(",");
         let mut args = vec!["mount", &shown, "--namenodes", &all];
         args.extend(more);
-        let mut process = self.lab.start(&args)?;
+        let mut process = self.env.start(&args)?;
         process.ready(MOUNT)?;
         self.places.push(place);
         self.processes.push(Some(process));

@@ -1,14 +1,14 @@
 //! Backup, restore, recovery from one survivor, and fsck.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Port, Process, Ran, Tree, Up, differences, eventually};
+use boomfs_tests::{Outcome, Port, Process, TestEnv, Tree, Up, differences, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
 /// Three NameNodes and three DataNodes, each in its own process.
 struct Cluster<'a> {
-    lab: &'a Lab,
+    env: &'a TestEnv,
     ports: Vec<Port>,
     namenodes: Vec<Process>,
     datanodes: Vec<Process>,
@@ -16,13 +16,13 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// The DataNodes also know a fourth address, where no NameNode runs yet.
-    fn start(lab: &'a Lab) -> Result<Cluster<'a>> {
-        lab.script("$BOOMFS namenode format --data nn0 --block-size 256K")?
+    fn start(env: &'a TestEnv) -> Result<Cluster<'a>> {
+        env.script("$BOOMFS namenode format --data nn0 --block-size 256K")?
             .ok()?;
         let ports = (0..4).map(|_| Port::take()).collect::<Result<_>>()?;
         let (namenodes, datanodes) = (Vec::new(), Vec::new());
         let mut cluster = Cluster {
-            lab,
+            env,
             ports,
             namenodes,
             datanodes,
@@ -41,7 +41,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn serve(&self, command: &str) -> Result<Process> {
-        let mut process = self.lab.start(&Vec::from_iter(command.split(' ')))?;
+        let mut process = self.env.start(&Vec::from_iter(command.split(' ')))?;
         process.ready(MINUTE)?;
         Ok(process)
     }
@@ -72,8 +72,8 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    fn run(&self, script: &str) -> Result<Ran> {
-        self.lab.script(&format!(
+    fn run(&self, script: &str) -> Result<Outcome> {
+        self.env.script(&format!(
             "export BOOMFS_NAMENODES={}\n{script}",
             self.addrs()
         ))
@@ -104,8 +104,8 @@ fn lines(text: &str) -> Result<Vec<Value>> {
         .collect()
 }
 
-fn is_same(lab: &Lab, original: &str, copy: &str) -> Result<()> {
-    let different = differences(&lab.path(original), &lab.path(copy))?;
+fn is_same(env: &TestEnv, original: &str, copy: &str) -> Result<()> {
+    let different = differences(&env.path(original), &env.path(copy))?;
     ensure!(different.is_empty(), "{different:#?}");
     Ok(())
 }
@@ -113,11 +113,11 @@ fn is_same(lab: &Lab, original: &str, copy: &str) -> Result<()> {
 #[test]
 fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut cluster = Cluster::start(&lab)?;
-    lab.mountpoint("mnt")?;
+    let env = test_env()?;
+    let mut cluster = Cluster::start(&env)?;
+    env.mountpoint("mnt")?;
     let mut mount = cluster.serve(&format!("mount mnt --namenodes {}", cluster.addrs()))?;
-    Tree::generate(&lab.path("original"), 60, 7)?;
+    Tree::generate(&env.path("original"), 60, 7)?;
     cluster.script(
         "for who in trusted stolen; do
             token=$($BOOMFS token mount)
@@ -133,7 +133,7 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
         cluster.script("$BOOMFS fsck --strict")
     })?;
     cluster.script("$BOOMFS trash restore /tree")?;
-    is_same(&lab, "original", "mnt/tree")?;
+    is_same(&env, "original", "mnt/tree")?;
     cluster.script(
         "echo kept > mnt/trashed; rm mnt/trashed
         $BOOMFS backup backup
@@ -192,7 +192,7 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
         "$BOOMFS restore backup --data dn0 --replace",
         "not a NameNode data directory",
     )?;
-    ensure!(!lab.path("nn0").exists());
+    ensure!(!env.path("nn0").exists());
 
     cluster.script("$BOOMFS restore backup --data nn0")?;
     // Until the DataNodes have told of the revocation, only the new certificate works.
@@ -243,7 +243,7 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
     );
 
     let mut mount = cluster.serve(&format!("mount mnt --namenodes {}", cluster.addrs()))?;
-    is_same(&lab, "original", "mnt/tree")?;
+    is_same(&env, "original", "mnt/tree")?;
     assert_eq!(
         cluster.script("ls mnt; cat mnt/rewritten")?,
         "emptied\nrewritten\ntree\n01234567ab"
@@ -257,7 +257,7 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
     )?;
     ensure!(fresh.trim().parse::<u64>()? > newest.trim().parse()?);
     assert_eq!(
-        fs::read_to_string(lab.path("mnt/rewritten"))?,
+        fs::read_to_string(env.path("mnt/rewritten"))?,
         "01234567abz"
     );
 
@@ -280,8 +280,8 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
 
 #[test]
 fn recovered_namenode_takes_over_datanodes_from_old_namenodes() -> Result<()> {
-    let lab = lab()?;
-    let mut cluster = Cluster::start(&lab)?;
+    let env = test_env()?;
+    let mut cluster = Cluster::start(&env)?;
     cluster.script("head -c 900000 /dev/urandom > content; $BOOMFS fs put -q content /file")?;
     eventually(MINUTE, "the survivor's copy", || {
         let size = format!(
@@ -328,36 +328,36 @@ fn recovered_namenode_takes_over_datanodes_from_old_namenodes() -> Result<()> {
 #[test]
 fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--insecure"])?;
     // A killed backup has left this behind.
-    fs::write(lab.path(".boomfs-partial-1"), "key")?;
+    fs::write(env.path(".boomfs-partial-1"), "key")?;
     up.boomfs(&["backup", "foreign"])?;
-    ensure!(!lab.path(".boomfs-partial-1").exists());
+    ensure!(!env.path(".boomfs-partial-1").exists());
     up.stop()?;
-    lab.script("$BOOMFS restore foreign --data data --replace")?
+    env.script("$BOOMFS restore foreign --data data --replace")?
         .ok()?;
-    Up::start(&lab, &["--insecure"])?.stop()?;
-    fs::remove_dir_all(lab.path("data"))?;
+    Up::start(&env, &["--insecure"])?.stop()?;
+    fs::remove_dir_all(env.path("data"))?;
 
-    let up = Up::start(&lab, &["--namenodes", "3"])?;
-    Tree::generate(&lab.path("original"), 24, 3)?;
-    lab.script(
+    let up = Up::start(&env, &["--namenodes", "3"])?;
+    Tree::generate(&env.path("original"), 24, 3)?;
+    env.script(
         "cp -a original mnt/tree; $BOOMFS backup --no-key backup --data data; mkdir mnt/later",
     )?
     .ok()?;
-    ensure!(lab.script("grep -q PRIVATE backup")?.code == Some(1));
+    ensure!(env.script("grep -q PRIVATE backup")?.code == Some(1));
     ensure!(up.boomfs(&["backup", "foreign", "--force"]).is_err());
     let refuses = |args: &str, said: &str| {
         let list = || {
-            lab.sh(
-                &lab.path("data"),
+            env.sh(
+                &env.path("data"),
                 "find . -path './datanode-*' -prune -o -print | sort",
             )
         };
         let (before, ran) = (
             list()?,
-            lab.script(&format!("$BOOMFS restore --data data {args}"))?,
+            env.script(&format!("$BOOMFS restore --data data {args}"))?,
         );
         ensure!(
             ran.code == Some(1) && ran.stderr.contains(said) && before == list()?,
@@ -369,16 +369,16 @@ fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
     up.stop()?;
     refuses("backup", "--replace")?;
     refuses("foreign --replace", "belongs to cluster")?;
-    lab.script("cp data/namenode/authority.pem ca.pem; rm -r data/namenode*")?
+    env.script("cp data/namenode/authority.pem ca.pem; rm -r data/namenode*")?
         .ok()?;
     refuses("foreign", "datanode-1 belongs to cluster")?;
     refuses("backup", "--authority")?;
 
-    lab.script("$BOOMFS restore backup --data data --authority ca.pem")?
+    env.script("$BOOMFS restore backup --data data --authority ca.pem")?
         .ok()?;
-    let up = Up::start(&lab, &[])?;
-    is_same(&lab, "original", "mnt/tree")?;
-    assert_eq!(lab.sh(&up.mount, "ls")?, "tree\n");
+    let up = Up::start(&env, &[])?;
+    is_same(&env, "original", "mnt/tree")?;
+    assert_eq!(env.sh(&up.mount, "ls")?, "tree\n");
     assert_eq!(up.status()?["namenodes"].as_array().map(Vec::len), Some(3));
     let report = lines(&up.boomfs(&["fsck", "--json"])?)?;
     ensure!(
@@ -394,11 +394,11 @@ fn offline_commands_run_as_root_keep_ownership_and_are_repeatable() -> Result<()
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    let (lab, port) = (lab()?, Port::take()?);
+    let (env, port) = (test_env()?, Port::take()?);
     let addr = port.addr();
     let run = |script: &str| {
         let script = format!("{script}\nfind service ! -user 65534 -o ! -group 65533 >&2");
-        let ran = lab.script(&script)?;
+        let ran = env.script(&script)?;
         let foreign = ran.stderr.lines().any(|line| line.starts_with("service"));
         ensure!(ran.code == Some(0) && !foreign, "{script}: {ran}");
         Ok(())
@@ -406,7 +406,7 @@ fn offline_commands_run_as_root_keep_ownership_and_are_repeatable() -> Result<()
     run("mkdir service; chown 65534:65533 service; $BOOMFS namenode format --data service/nn")?;
     // The server runs as root, so it gets a copy.
     run("cp -r service/nn copy")?;
-    let mut namenode = lab.start(&["namenode", "--data", "copy", "--listen", &addr])?;
+    let mut namenode = env.start(&["namenode", "--data", "copy", "--listen", &addr])?;
     namenode.ready(MINUTE)?;
     run(&format!(
         "$BOOMFS backup backup --data service/nn --namenodes {addr}"
@@ -421,7 +421,7 @@ fn offline_commands_run_as_root_keep_ownership_and_are_repeatable() -> Result<()
         printf 'replaced-then\\nidentity' > restore.tmp/journal
         mv identity authority.pem replaced-then; chown -R 65534:65533 .; cd ../..",
     )?;
-    let started = lab.boomfs(&["namenode", "--data", "service/nn", "--listen", &addr])?;
+    let started = env.boomfs(&["namenode", "--data", "service/nn", "--listen", &addr])?;
     ensure!(started.stderr.contains("must be repeated"), "{started}");
     run("$BOOMFS recover --data service/nn; test ! -e service/nn/replaced-then")
 }

@@ -1,11 +1,11 @@
 //! Authentication: certificates, join tokens and roles.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, Error, errno};
 use boomfs_io::trust::{Authority, Badge, Credentials, Keys, Secret};
 use boomfs_io::{Io, keyring};
-use boomfs_tests::{Lab, Process, Up, eventually, within};
+use boomfs_tests::{Process, TestEnv, Up, eventually, within};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -20,26 +20,26 @@ struct Machine {
 }
 
 impl Machine {
-    fn command(&self, lab: &Lab, args: &[&str]) -> Command {
-        let mut command = lab.command(args);
+    fn command(&self, env: &TestEnv, args: &[&str]) -> Command {
+        let mut command = env.command(args);
         command.env("XDG_CONFIG_HOME", &self.config);
         command
     }
 
-    fn start(&self, lab: &Lab, args: &[&str]) -> Result<Process> {
-        Process::start("a command elsewhere", &mut self.command(lab, args))
+    fn start(&self, env: &TestEnv, args: &[&str]) -> Result<Process> {
+        Process::start("a command elsewhere", &mut self.command(env, args))
     }
 
     /// The stdout of a command that must succeed.
-    fn ran(&self, lab: &Lab, args: &[&str]) -> Result<String> {
-        let ended = self.command(lab, args).output()?;
+    fn ran(&self, env: &TestEnv, args: &[&str]) -> Result<String> {
+        let ended = self.command(env, args).output()?;
         ensure!(ended.status.success(), "{args:?}: {ended:?}");
         Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
     }
 
     /// The stderr of a command that must fail.
-    fn refused(&self, lab: &Lab, args: &[&str]) -> Result<String> {
-        let ended = self.command(lab, args).output()?;
+    fn refused(&self, env: &TestEnv, args: &[&str]) -> Result<String> {
+        let ended = self.command(env, args).output()?;
         let said = String::from_utf8_lossy(&ended.stderr).into_owned();
         ensure!(!ended.status.success(), "{args:?} was not refused");
         Ok(said)
@@ -55,17 +55,17 @@ fn namenode(up: &Up) -> Result<String> {
 #[test]
 fn data_directory_is_private_to_its_owner() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     fs::write(up.mount.join("f"), "for nobody else")?;
     let data = up.data.clone();
     up.stop()?;
-    let open = lab.sh(&data, "find . -type f -perm /077")?;
+    let open = env.sh(&data, "find . -type f -perm /077")?;
     ensure!(open.is_empty(), "{open}");
     // A restart tightens permissions that were loosened.
-    lab.sh(&data, "chmod 755 namenode/log datanode-1/blocks")?;
-    Up::start(&lab, &["--datanodes", "1"])?.stop()?;
-    let open = lab.sh(
+    env.sh(&data, "chmod 755 namenode/log datanode-1/blocks")?;
+    Up::start(&env, &["--datanodes", "1"])?.stop()?;
+    let open = env.sh(
         &data,
         "find namenode/* datanode-1/* -maxdepth 0 -type d -perm /077",
     )?;
@@ -75,14 +75,14 @@ fn data_directory_is_private_to_its_owner() -> Result<()> {
 
 #[test]
 fn foreign_directories_are_left_unchanged() -> Result<()> {
-    let lab = lab()?;
-    let here = lab.path(".");
-    lab.sh(&here, "mkdir -p var/log var/trash; chmod 755 var/*")?;
+    let env = test_env()?;
+    let here = env.path(".");
+    env.sh(&here, "mkdir -p var/log var/trash; chmod 755 var/*")?;
     let start = ["datanode", "--data", "var", "--insecure"];
     let nowhere = ["--namenodes", "127.0.0.1:1"];
-    let ran = lab.boomfs(&[&start[..], &nowhere].concat())?;
+    let ran = env.boomfs(&[&start[..], &nowhere].concat())?;
     ensure!(ran.code == Some(1), "{ran}");
-    let modes = lab.sh(&here, "stat -c %a var/log var/trash")?;
+    let modes = env.sh(&here, "stat -c %a var/log var/trash")?;
     ensure!(modes == "755\n755\n", "{modes}");
     Ok(())
 }
@@ -91,25 +91,25 @@ fn foreign_directories_are_left_unchanged() -> Result<()> {
 #[test]
 fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let all = namenode(&up)?;
     let there = Machine {
-        config: lab.path("elsewhere"),
+        config: env.path("elsewhere"),
     };
-    let data = lab.path("new").display().to_string();
+    let data = env.path("new").display().to_string();
     let join = ["datanode", "--data", &data, "--namenodes", &all];
-    let said = there.refused(&lab, &join)?;
+    let said = there.refused(&env, &join)?;
     ensure!(said.contains("boomfs token datanode"), "{said}");
     let token = up.boomfs(&["token", "datanode"])?.trim().to_owned();
     // The token is valid for one role only.
-    let place = lab.mountpoint("far")?.display().to_string();
+    let place = env.mountpoint("far")?.display().to_string();
     let mount = ["mount", &place, "--namenodes", &all];
-    let said = there.refused(&lab, &[&mount[..], &["--token", &token]].concat())?;
+    let said = there.refused(&env, &[&mount[..], &["--token", &token]].concat())?;
     ensure!(said.contains("the token is for a datanode"), "{said}");
     // A mistyped token is close to the secret, so it must not be echoed.
     let mistyped = token.replace('-', "_");
-    let said = there.refused(&lab, &[&join[..], &["--token", &mistyped]].concat())?;
+    let said = there.refused(&env, &[&join[..], &["--token", &mistyped]].concat())?;
     ensure!(
         said.contains("invalid token") && !said.contains(&mistyped),
         "{said}"
@@ -117,10 +117,10 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     // The environment keeps the token out of process listings.
     let mut datanode = Process::start(
         "a DataNode elsewhere",
-        there.command(&lab, &join).env("BOOMFS_TOKEN", &token),
+        there.command(&env, &join).env("BOOMFS_TOKEN", &token),
     )?;
     datanode.ready(MINUTE)?;
-    let other = lab.path("other").display().to_string();
+    let other = env.path("other").display().to_string();
     let again = [
         "datanode",
         "--data",
@@ -130,10 +130,10 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
         "--token",
         &token,
     ];
-    let said = there.refused(&lab, &again)?;
+    let said = there.refused(&env, &again)?;
     ensure!(said.contains("no such token"), "{said}");
     // The key is private.
-    let mode = fs::metadata(lab.path("new").join("certificate.pem"))?
+    let mode = fs::metadata(env.path("new").join("certificate.pem"))?
         .permissions()
         .mode();
     ensure!(mode & 0o077 == 0, "{mode:o}");
@@ -141,15 +141,15 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     datanode.stop(MINUTE)?;
     let spare = up.boomfs(&["token", "user", "daemon"])?.trim().to_owned();
     for token in [spare.as_str(), ""] {
-        let mut status = lab.command(&["status", "--data"]);
+        let mut status = env.command(&["status", "--data"]);
         let ran = status.arg(&up.data).env("BOOMFS_TOKEN", token).output()?;
         ensure!(ran.status.success(), "{ran:?}");
     }
-    let mut datanode = there.start(&lab, &join)?;
+    let mut datanode = there.start(&env, &join)?;
     datanode.ready(MINUTE)?;
 
     let token = up.boomfs(&["token", "mount"])?.trim().to_owned();
-    let mut mounted = there.start(&lab, &[&mount[..], &["--token", &token]].concat())?;
+    let mut mounted = there.start(&env, &[&mount[..], &["--token", &token]].concat())?;
     mounted.ready(MINUTE)?;
     // A mount certificate may act as root on files but may not administer the cluster.
     for command in [
@@ -160,20 +160,20 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
         &["namenode", "remove", "1"],
         &["lost", "--forget", "1"],
     ] {
-        let said = there.refused(&lab, &[command, &["--namenodes", &all]].concat())?;
+        let said = there.refused(&env, &[command, &["--namenodes", &all]].concat())?;
         ensure!(
             said.contains("cannot administer the cluster"),
             "{command:?}: {said}"
         );
     }
-    let new = lab.path("another").display().to_string();
+    let new = env.path("another").display().to_string();
     let join = ["namenode", "--data", &new, "--join", &all];
-    let said = there.refused(&lab, &join)?;
+    let said = there.refused(&env, &join)?;
     ensure!(said.contains("boomfs token namenode"), "{said}");
     // Access to a NameNode's data directory is enough to administer its cluster.
     let folder = up.data.join("namenode").display().to_string();
     there.ran(
-        &lab,
+        &env,
         &["token", "admin", "--data", &folder, "--namenodes", &all],
     )?;
     fs::write(up.mount.join("f"), "from here")?;
@@ -188,7 +188,7 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     let path = PathBuf::from(&place).join("late");
     let late = within(MINUTE, "a write", move || Ok(fs::write(path, "x")));
     ensure!(late?.is_err() || !up.mount.join("late").exists());
-    let said = there.refused(&lab, &["status", "--namenodes", &all, "--timeout", "5"]);
+    let said = there.refused(&env, &["status", "--namenodes", &all, "--timeout", "5"]);
     ensure!(said.is_ok(), "{said:?}");
     mounted.kill()?;
     datanode.stop(MINUTE)?;
@@ -199,26 +199,26 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
 #[test]
 fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let all = namenode(&up)?;
     let script = "umask 022; mkdir open secret shared; chmod 1777 open; chmod 700 secret; \
         echo all >open/all; echo root >open/root; chmod 600 open/root; echo hidden >secret/file; \
         echo ours >shared/file; ln -s /open/all shared/out";
-    lab.sh(&up.mount, script)?;
+    env.sh(&up.mount, script)?;
     let mounted = |name: &str, token: &[&str]| -> Result<_> {
         let there = Machine {
-            config: lab.path(&format!("config-{name}")),
+            config: env.path(&format!("config-{name}")),
         };
         let token = up.boomfs(&[&["token"], token].concat())?.trim().to_owned();
-        let place = lab.mountpoint(name)?;
+        let place = env.mountpoint(name)?;
         let shown = place.display().to_string();
         let mount = ["mount", &shown, "--namenodes", &all, "--token", &token];
-        let mut mount = there.start(&lab, &mount)?;
+        let mut mount = there.start(&env, &mount)?;
         mount.ready(MINUTE)?;
         // Passing the used token again is harmless.
         let look = ["fs", "--namenodes", &all, "--token", &token, "stat", "/"];
-        let looked = there.command(&lab, &look).output()?;
+        let looked = there.command(&env, &look).output()?;
         ensure!(looked.status.success(), "{looked:?}");
         Ok((there, place, mount))
     };
@@ -227,13 +227,13 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
     let script = "cat open/all; echo mine >open/mine; stat -c %U open/mine; \
         cat open/root || echo no; ls secret || echo no; cat secret/file || echo no; \
         rm -f open/all || echo no; touch new || echo no; echo more >>open/mine; cat open/mine";
-    let said = lab.sh(&place, script)?;
+    let said = env.sh(&place, script)?;
     let right = "all\ndaemon\nno\nno\nno\nno\nno\nmine\nmore\n";
     ensure!(said == right, "{said}");
     let query = ["query", "? names(N) :- dentry(_, N);", "--namenodes", &all];
-    let said = there.refused(&lab, &query)?;
+    let said = there.refused(&env, &query)?;
     ensure!(said.contains("does not allow queries"), "{said}");
-    let said = there.refused(&lab, &["token", "mount", "--namenodes", &all])?;
+    let said = there.refused(&env, &["token", "mount", "--namenodes", &all])?;
     ensure!(said.contains("cannot administer the cluster"), "{said}");
     mount.stop(MINUTE)?;
 
@@ -245,30 +245,30 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
         one 1 'echo a >open/one; echo b >>open/one; cat open/one; stat -c %u open/one'; \
         one 2 'cat open/one || echo no'; one 3 'echo c >open/three; stat -c %u open/three'; \
         rm -f open/one || echo no; one 1 'rm open/one; mkdir open/d; echo x >open/d/x; ls open/d'";
-    let said = lab.sh(&place, script)?;
+    let said = env.sh(&place, script)?;
     let right = "no\nno\nno\n65534:65534\nno\na\nb\n1\nno\n65534\nno\nx\n";
     ensure!(said == right, "{said}");
     mount.stop(MINUTE)?;
 
     // `--root` disables root squash.
     let (there, place, mut mount) = mounted("trusted", &["guest", "--root", "--queries"])?;
-    let said = lab.sh(&place, "cat secret/file; touch new; stat -c %u new; rm new")?;
+    let said = env.sh(&place, "cat secret/file; touch new; stat -c %u new; rm new")?;
     ensure!(said == "hidden\n0\n", "{said}");
-    let said = there.ran(&lab, &query)?;
+    let said = there.ran(&env, &query)?;
     ensure!(said.contains("hidden") || said.contains("secret"), "{said}");
     mount.stop(MINUTE)?;
 
     let reader = ["user", "daemon", "--dir", "/open", "--read-only"];
     let (_, place, mut mount) = mounted("reader", &reader)?;
     let script = "cat all; cat root || echo no; touch x 2>&1 | grep -o Read-only";
-    let said = lab.sh(&place, script)?;
+    let said = env.sh(&place, script)?;
     ensure!(said == "all\nno\nRead-only\n", "{said}");
     mount.stop(MINUTE)?;
 
     let limits = ["guest", "--dir", "/shared", "--read-only"];
     let (_, place, mut mount) = mounted("guest", &limits)?;
     let script = "ls -a; cat file; cat out || echo no; touch x 2>&1 | grep -o Read-only; ls ../..  >/dev/null";
-    let said = lab.sh(&place, script)?;
+    let said = env.sh(&place, script)?;
     ensure!(said == ".\n..\nfile\nout\nours\nno\nRead-only\n", "{said}");
     mount.stop(MINUTE)?;
     up.stop()
@@ -278,8 +278,8 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
 #[test]
 fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let all = namenode(&up)?;
     let authority = fs::read(up.data.join("namenode").join(keyring::AUTHORITY))?;
     let authority = Authority::from_pem(&authority)?;
@@ -295,12 +295,12 @@ fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
         let certificate = authority.certify(&secret.public(), &badge, then)?;
         Ok(Credentials::new(&secret, &certificate)?)
     };
-    let data = lab.path("old");
+    let data = env.path("old");
     let path = data.join(keyring::CERTIFICATE);
     let old = made("datanode", 5_000_000, 100)?;
     keyring::write(&path, old.to_pem())?;
     let shown = data.display().to_string();
-    let mut datanode = lab.start(&["datanode", "--data", &shown, "--namenodes", &all])?;
+    let mut datanode = env.start(&["datanode", "--data", &shown, "--namenodes", &all])?;
     datanode.ready(MINUTE)?;
     eventually(MINUTE, "a new certificate", || {
         let now = keyring::read(&path)?.context("no certificate")?;
@@ -310,19 +310,19 @@ fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
     })?;
     datanode.stop(MINUTE)?;
     let expired = Machine {
-        config: lab.path("expired"),
+        config: env.path("expired"),
     };
     let own = made("mount", 5_000_001, 731)?;
     keyring::write(&expired.config.join("boomfs/old.pem"), own.to_pem())?;
     let status = ["status", "--namenodes", &all, "--timeout", "5"];
-    let said = expired.refused(&lab, &status)?;
+    let said = expired.refused(&env, &status)?;
     ensure!(said.contains("CertificateExpired"), "{said}");
     // The client prefers a valid certificate, and any command renews an old one.
     let path = expired.config.join("boomfs/other.pem");
     let old = made("mount", 5_000_002, 100)?;
     keyring::write(&path, old.to_pem())?;
     eventually(MINUTE, "a new certificate", || {
-        let ran = expired.command(&lab, &status).output()?;
+        let ran = expired.command(&env, &status).output()?;
         ensure!(ran.status.success(), "{ran:?}");
         let now = keyring::read(&path)?.context("no certificate")?;
         ensure!(now.badge() == old.badge());
@@ -343,8 +343,8 @@ fn load_identity(file: &std::path::Path) -> Result<(Io, Credentials)> {
 #[test]
 fn certificate_is_limited_to_its_role() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let all = vec![namenode(&up)?];
     let config = || Config {
         deadline: MINUTE,
@@ -397,26 +397,26 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
 #[test]
 fn insecure_mode_must_be_explicit() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--insecure"])?;
     let all = namenode(&up)?;
     fs::write(up.mount.join("f"), "x")?;
     let there = Machine {
-        config: lab.path("elsewhere"),
+        config: env.path("elsewhere"),
     };
-    let said = there.refused(&lab, &["status", "--namenodes", &all])?;
+    let said = there.refused(&env, &["status", "--namenodes", &all])?;
     ensure!(said.contains("--insecure"), "{said}");
     let open = ["status", "--namenodes", &all, "--insecure"];
-    ensure!(there.command(&lab, &open).status()?.success());
+    ensure!(there.command(&env, &open).status()?.success());
     let (mount, data) = (
         up.mount.display().to_string(),
         up.data.display().to_string(),
     );
     up.stop()?;
-    let said = there.refused(&lab, &["up", "--mount", &mount, "--data", &data])?;
+    let said = there.refused(&env, &["up", "--mount", &mount, "--data", &data])?;
     ensure!(said.contains("--insecure"), "{said}");
     eventually(MINUTE, "another start", || {
-        let mut again = lab.start(&["up", "--mount", &mount, "--data", &data, "--insecure"])?;
+        let mut again = env.start(&["up", "--mount", &mount, "--data", &data, "--insecure"])?;
         again.ready(MINUTE)?;
         again.stop(MINUTE)
     })

@@ -1,10 +1,10 @@
 //! Certificates that were issued or checked under a wrong clock.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::trust::{Authority, Credentials, Secret};
 use boomfs_io::{Io, keyring};
-use boomfs_tests::{Lab, Port, Process, eventually};
+use boomfs_tests::{Port, Process, TestEnv, eventually};
 use std::fs;
 use std::path::Path;
 
@@ -12,7 +12,7 @@ const DAY_NS: i64 = 86_400_000_000_000;
 
 /// A NameNode and a DataNode. Each process is started with its clock off by a number of days.
 struct Cluster {
-    lab: Lab,
+    env: TestEnv,
     port: Port,
 }
 
@@ -23,14 +23,14 @@ fn shifted(days: i64, args: &str) -> String {
 impl Cluster {
     /// Formats it, stores a file and stops it.
     fn create(days: i64) -> Result<Cluster> {
-        let lab = lab()?;
-        fs::write(lab.path("shift.c"), include_str!("clock_shift.c"))?;
-        lab.script("cc -shared -fPIC -o shift.so shift.c; echo kept >f")?
+        let env = test_env()?;
+        fs::write(env.path("shift.c"), include_str!("clock_shift.c"))?;
+        env.script("cc -shared -fPIC -o shift.so shift.c; echo kept >f")?
             .ok()?;
-        lab.script(&shifted(days, "namenode format --data nn --replication 1"))?
+        env.script(&shifted(days, "namenode format --data nn --replication 1"))?
             .ok()?;
         let cluster = Cluster {
-            lab,
+            env,
             port: Port::take()?,
         };
         let nodes = cluster.start(days, days)?;
@@ -41,7 +41,7 @@ impl Cluster {
 
     fn node(&self, days: i64, args: &str) -> Result<Process> {
         let script = shifted(days, &format!("{args} {}", self.port.addr()));
-        let mut process = Process::start(args, &mut self.lab.shell(&script))?;
+        let mut process = Process::start(args, &mut self.env.shell(&script))?;
         process.ready(MINUTE)?;
         Ok(process)
     }
@@ -56,7 +56,7 @@ impl Cluster {
 
     fn fs(&self, days: i64, args: &str) -> Result<String> {
         let args = format!("fs --namenodes {} {args}", self.port.addr());
-        self.lab.script(&shifted(days, &args))?.ok()
+        self.env.script(&shifted(days, &args))?.ok()
     }
 
     fn serves_with_correct_clocks(&self) -> Result<()> {
@@ -66,13 +66,13 @@ impl Cluster {
             "t=$($BOOMFS token mount --namenodes {0}); XDG_CONFIG_HOME=$PWD/new $BOOMFS fs --namenodes {0} --token $t cat /f",
             self.port.addr()
         );
-        ensure!(self.lab.script(&newcomer)?.ok()? == "kept\n");
+        ensure!(self.env.script(&newcomer)?.ok()? == "kept\n");
         stop(nodes)
     }
 
     /// Replaces a certificate with one whose issue date is `days` from now.
     fn redate(&self, file: &Path, days: i64) -> Result<()> {
-        let authority = Authority::from_pem(&fs::read(self.lab.path("nn/authority.pem"))?)?;
+        let authority = Authority::from_pem(&fs::read(self.env.path("nn/authority.pem"))?)?;
         let (io, old) = (Io::real(), keyring::read(file)?.context("no certificate")?);
         let secret = Secret::new(&io)?;
         let new = authority.certify(&secret.public(), old.badge(), io.now_ns() + days * DAY_NS)?;
@@ -91,7 +91,7 @@ fn stop(mut nodes: [Process; 2]) -> Result<()> {
 #[test]
 fn certificates_renewed_by_clocks_that_were_ahead_are_accepted() -> Result<()> {
     let cluster = Cluster::create(0)?;
-    let files = ["nn/certificate.pem", "dn/certificate.pem"].map(|name| cluster.lab.path(name));
+    let files = ["nn/certificate.pem", "dn/certificate.pem"].map(|name| cluster.env.path(name));
     for file in &files {
         cluster.redate(file, 0)?;
     }
@@ -113,14 +113,14 @@ fn certificates_renewed_by_clocks_that_were_ahead_are_accepted() -> Result<()> {
 #[test]
 fn clocks_that_are_behind_do_not_shorten_certificates() -> Result<()> {
     let cluster = Cluster::create(-10_000)?;
-    let admin = keyring::files(&cluster.lab.path("config/boomfs"))?.remove(0);
+    let admin = keyring::files(&cluster.env.path("config/boomfs"))?.remove(0);
     let issued = keyring::read(&admin)?.context("no certificate")?;
     // Two years after the earliest issue date.
     ensure!(issued.expiry()?.as_secs() >= 1_859_155_200);
     for file in [
         &admin,
-        &cluster.lab.path("nn/certificate.pem"),
-        &cluster.lab.path("dn/certificate.pem"),
+        &cluster.env.path("nn/certificate.pem"),
+        &cluster.env.path("dn/certificate.pem"),
     ] {
         cluster.redate(file, 5_000)?;
     }
@@ -138,18 +138,18 @@ fn clocks_that_are_behind_do_not_shorten_certificates() -> Result<()> {
 #[test]
 fn expired_certificates_are_renewed_with_the_authority() -> Result<()> {
     let cluster = Cluster::create(0)?;
-    let lab = &cluster.lab;
+    let env = &cluster.env;
     for file in ["nn/certificate.pem", "dn/certificate.pem"] {
-        cluster.redate(&lab.path(file), -800)?;
+        cluster.redate(&env.path(file), -800)?;
     }
     let foreign = "XDG_CONFIG_HOME=$PWD/x $BOOMFS namenode format --data other
         $BOOMFS namenode renew --data other dn/certificate.pem";
-    let ran = lab.script(foreign)?;
+    let ran = env.script(foreign)?;
     ensure!(
         ran.code == Some(1) && ran.stderr.contains("another cluster"),
         "{ran}"
     );
-    lab.script("cd dn; $BOOMFS namenode renew --data ../nn certificate.pem")?
+    env.script("cd dn; $BOOMFS namenode renew --data ../nn certificate.pem")?
         .ok()?;
     cluster.serves_with_correct_clocks()
 }
@@ -158,7 +158,7 @@ fn expired_certificates_are_renewed_with_the_authority() -> Result<()> {
 #[test]
 fn future_dated_certificate_needs_a_valid_signature() -> Result<()> {
     let cluster = Cluster::create(0)?;
-    let admin = keyring::files(&cluster.lab.path("config/boomfs"))?.remove(0);
+    let admin = keyring::files(&cluster.env.path("config/boomfs"))?.remove(0);
     cluster.redate(&admin, 100)?;
     let nodes = cluster.start(0, 0)?;
     cluster.fs(0, "ls /")?;
@@ -173,7 +173,7 @@ fn future_dated_certificate_needs_a_valid_signature() -> Result<()> {
     ensure!(keyring::read(&admin)?.is_some());
     ensure!(cluster.fs(0, "--timeout 1 ls /").is_err());
     let ran = cluster
-        .lab
+        .env
         .script("$BOOMFS namenode renew --data nn config/boomfs/*.pem")?;
     ensure!(
         ran.code == Some(1) && ran.stderr.contains("Signature"),

@@ -1,6 +1,6 @@
 //! Command lines, good and bad, and their exit codes.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result};
 use boomfs_tests::{Fuse, Process, Up, fuse};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use std::process::Command;
 
 #[test]
 fn bad_command_lines_have_exit_code_2() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     for (args, said) in [
         (&["fly"][..], "unrecognized subcommand"),
         (&["up"], "--mount"),
@@ -55,19 +55,19 @@ fn bad_command_lines_have_exit_code_2() -> Result<()> {
         (&["fs", "chmod", "rwx", "/f"], "invalid mode"),
         (&["fs", "mv", "/f"], "2"),
     ] {
-        let ran = lab.boomfs(args)?;
+        let ran = env.boomfs(args)?;
         assert_eq!(ran.code, Some(2), "{args:?}: {ran}");
         assert!(ran.stderr.contains(said), "{args:?}: {ran}");
     }
-    assert_eq!(std::fs::read_dir(lab.path("."))?.count(), 0);
+    assert_eq!(std::fs::read_dir(env.path("."))?.count(), 0);
     Ok(())
 }
 
 #[test]
 fn a_cluster_that_cannot_be_reached_has_exit_code_3() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     let is_told = |args: &[&str]| -> Result<()> {
-        let ran = lab.boomfs(args)?;
+        let ran = env.boomfs(args)?;
         assert_eq!(ran.code, Some(3), "{args:?}: {ran}");
         assert!(ran.stderr.starts_with("boomfs: no "), "{args:?}: {ran}");
         assert_eq!(ran.stderr.lines().count(), 1, "{args:?}: {ran}");
@@ -83,21 +83,21 @@ fn a_cluster_that_cannot_be_reached_has_exit_code_3() -> Result<()> {
         is_told(args)?;
     }
     // The same applies to a client with a certificate.
-    lab.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
+    env.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
     is_told(&["token", "datanode", "--namenodes", "127.0.0.1:1"])
 }
 
 #[test]
 fn version_and_help_are_printed() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     let release = concat!("boomfs ", env!("CARGO_PKG_VERSION"), "\n");
-    assert_eq!(lab.boomfs(&["-V"])?.ok()?, release);
+    assert_eq!(env.boomfs(&["-V"])?.ok()?, release);
     let formats = "NameNode data format: 5\nwire protocol: 8\n";
     assert_eq!(
-        lab.boomfs(&["--version"])?.ok()?,
+        env.boomfs(&["--version"])?.ok()?,
         [release, formats].concat()
     );
-    let help = lab.boomfs(&["--help"])?.ok()?;
+    let help = env.boomfs(&["--help"])?.ok()?;
     assert!(help.contains("\nFiles and queries:\n  fs "), "{help}");
     for command in [
         "up", "namenode", "datanode", "mount", "umount", "fs", "query", "status", "check",
@@ -109,16 +109,16 @@ fn version_and_help_are_printed() -> Result<()> {
 
 #[test]
 fn all_errors_of_a_rule_file_are_shown() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     std::fs::write(
-        lab.path("bad.olg"),
+        env.path("bad.olg"),
         "table t(A: int) keys(A);\ntable u(A: nosuch) keys(A);\nr1: t(B) :- missing(B);\n",
     )?;
     std::fs::write(
-        lab.path("good.olg"),
+        env.path("good.olg"),
         "event e(A: int);\ntable t(A: int) keys(A);\nr1: t(A) :- e(A);\nview v(A: int);\nv(A) :- t(A);\n",
     )?;
-    let ran = lab.boomfs(&["check", "bad.olg"])?;
+    let ran = env.boomfs(&["check", "bad.olg"])?;
     assert_eq!(ran.code, Some(1), "{ran}");
     for part in [
         "--> bad.olg:2:12",
@@ -128,12 +128,12 @@ fn all_errors_of_a_rule_file_are_shown() -> Result<()> {
     ] {
         assert!(ran.stderr.contains(part), "{part}: {}", ran.stderr);
     }
-    let ran = lab.boomfs(&["check", "good.olg"])?.ok()?;
+    let ran = env.boomfs(&["check", "good.olg"])?.ok()?;
     assert!(
         ran.starts_with("good.olg: ok: 3 relations, 2 rules"),
         "{ran}"
     );
-    let ran = lab.boomfs(&["check", "none.olg", "good.olg"])?;
+    let ran = env.boomfs(&["check", "none.olg", "good.olg"])?;
     assert_eq!(ran.code, Some(1), "{ran}");
     assert!(
         ran.stderr
@@ -146,12 +146,12 @@ fn all_errors_of_a_rule_file_are_shown() -> Result<()> {
 
 #[test]
 fn server_started_with_nohup_survives_sighup() -> Result<()> {
-    let lab = lab()?;
-    lab.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
+    let env = test_env()?;
+    env.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
     let serve = ["namenode", "--data", "nn", "--listen", "127.0.0.1:0"];
     let mut command = Command::new("nohup");
     command.arg(env!("CARGO_BIN_EXE_boomfs")).args(serve);
-    command.current_dir(lab.path("."));
+    command.current_dir(env.path("."));
     let mut namenode = Process::start("nohup boomfs namenode", &mut command)?;
     namenode.ready(MINUTE)?;
     let status = std::fs::read_to_string(format!("/proc/{}/status", namenode.pid()))?;
@@ -167,10 +167,10 @@ fn second_up_on_the_same_data_directory_is_refused() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    let other = lab.mountpoint("other")?.display().to_string();
-    let ran = lab.boomfs(&[
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let other = env.mountpoint("other")?.display().to_string();
+    let ran = env.boomfs(&[
         "up",
         "--mount",
         &other,
@@ -191,9 +191,9 @@ fn fs_commands_work_without_a_mount() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
-    let local = lab.path("local");
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    let local = env.path("local");
     std::fs::write(&local, "some text")?;
     let here = local.display().to_string();
     up.boomfs(&["fs", "mkdir", "-p", "/a/b"])?;

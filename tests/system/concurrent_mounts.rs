@@ -1,6 +1,6 @@
 //! Several mounts that work in the same directories.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_drill::history::{Operation, Recorder};
 use boomfs_drill::linear::{Verdict, check};
@@ -105,8 +105,8 @@ fn work(
 #[test]
 fn operations_of_three_mounts_in_one_directory_are_linearizable() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 3, 1)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 3, 1)?;
     let fresh = ["-o", "attr_timeout=0"];
     let places = [
         mounts.add(&fresh)?,
@@ -346,10 +346,10 @@ fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
 #[test]
 fn cross_mount_operations_match_a_local_disk_in_every_state() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("all");
-    let local = lab.path("local");
+    let local = env.path("local");
     fs::create_dir(&here)?;
     fs::create_dir(&local)?;
     let (ours, place): (_, PathBuf) = (here.clone(), there.clone());
@@ -363,7 +363,7 @@ fn cross_mount_operations_match_a_local_disk_in_every_state() -> Result<()> {
     let none: Vec<String> = Vec::new();
     assert_eq!(differences(&here, &there)?, none, "the two mounts");
     for tree in [&there, &local] {
-        lab.sh(tree, "find . -exec touch -h -d @77 {} +")?;
+        env.sh(tree, "find . -exec touch -h -d @77 {} +")?;
     }
     assert_eq!(
         differences(&there, &local)?,

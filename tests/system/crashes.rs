@@ -1,6 +1,6 @@
 //! kill -9 of everything.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Tree, Up, address, differences};
 
@@ -8,10 +8,10 @@ use boomfs_tests::{Tree, Up, address, differences};
 #[test]
 fn synced_files_survive_sigkill_of_all_processes() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let tree = Tree::generate(&lab.path("tree"), 60, 3)?;
-    let up = Up::start(&lab, &[])?;
-    lab.sh(
+    let env = test_env()?;
+    let tree = Tree::generate(&env.path("tree"), 60, 3)?;
+    let up = Up::start(&env, &[])?;
+    env.sh(
         &up.mount,
         &format!(
             "cp -a {} . && find tree -type f -print0 | xargs -0 sync",
@@ -21,11 +21,11 @@ fn synced_files_survive_sigkill_of_all_processes() -> Result<()> {
     let copy = up.mount.join("tree");
     up.kill()?;
     // Restarting clears the dead mount.
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     assert_eq!(differences(&tree.path, &copy)?, Vec::<String>::new());
     // The recovered files are writable.
     assert_eq!(
-        lab.sh(
+        env.sh(
             &up.mount,
             "printf x > tree/new; cat tree/new; rm -rf tree; ls -A"
         )?,
@@ -38,14 +38,14 @@ fn synced_files_survive_sigkill_of_all_processes() -> Result<()> {
 #[test]
 fn synced_appends_survive_sigkill() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     for round in 1..=2u32 {
-        let up = Up::start(&lab, &[])?;
+        let up = Up::start(&env, &[])?;
         let script = "for i in $(seq 20); do echo $1.$i >> log; sync log; done";
-        lab.sh(&up.mount, &script.replace("$1", &round.to_string()))?;
+        env.sh(&up.mount, &script.replace("$1", &round.to_string()))?;
         up.kill()?;
     }
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     let expected: String = (1..=2)
         .flat_map(|round| (1..=20).map(move |i| format!("{round}.{i}\n")))
         .collect();
@@ -55,16 +55,16 @@ fn synced_appends_survive_sigkill() -> Result<()> {
 
 #[test]
 fn namenode_recovers_without_a_corrupt_checkpoint() -> Result<()> {
-    let lab = lab()?;
-    let data = lab.path("namenode");
+    let env = test_env()?;
+    let data = env.path("namenode");
     let shown = data.display().to_string();
-    lab.boomfs(&["namenode", "format", "--data", &shown])?
+    env.boomfs(&["namenode", "format", "--data", &shown])?
         .ok()?;
     let args = ["namenode", "--data", &shown, "--listen", "127.0.0.1:0"];
     for name in ["/a", "/b", "/c"] {
-        let mut namenode = lab.start(&args)?;
+        let mut namenode = env.start(&args)?;
         let addr = address(&namenode.ready(MINUTE)?)?;
-        lab.boomfs(&["fs", "--namenodes", &addr, "mkdir", name])?
+        env.boomfs(&["fs", "--namenodes", &addr, "mkdir", name])?
             .ok()?;
         // A clean stop writes a checkpoint.
         namenode.stop(MINUTE)?;
@@ -78,9 +78,9 @@ fn namenode_recovers_without_a_corrupt_checkpoint() -> Result<()> {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         std::fs::write(&newest, bytes)?;
-        let mut namenode = lab.start(&args)?;
+        let mut namenode = env.start(&args)?;
         let addr = address(&namenode.ready(MINUTE)?)?;
-        let listed = lab.boomfs(&["fs", "--namenodes", &addr, "ls", "/"])?.ok()?;
+        let listed = env.boomfs(&["fs", "--namenodes", &addr, "ls", "/"])?.ok()?;
         ensure!(
             ["a", "b", "c"].iter().all(|name| listed.contains(name)),
             "{listed}"

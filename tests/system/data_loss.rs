@@ -1,7 +1,7 @@
 //! Data lost on all replicas is reported, and the file is truncated.
 
-use crate::lab;
 use crate::placement::{datanode, namenode};
+use crate::test_env;
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::eventually;
 use serde_json::{Value, json};
@@ -63,18 +63,18 @@ fn drop_records(journal: &Path) -> Result<()> {
 
 #[test]
 fn file_with_a_lost_tail_is_truncated_and_reported() -> Result<()> {
-    let lab = lab()?;
-    let (_namenode, address) = namenode(&lab)?;
-    let start = |number: u64| datanode(&lab, &format!("dn{number}"), "h", "r", &address);
+    let env = test_env()?;
+    let (_namenode, address) = namenode(&env)?;
+    let start = |number: u64| datanode(&env, &format!("dn{number}"), "h", "r", &address);
     let nodes = (1..=3).map(start).collect::<Result<Vec<_>>>()?;
     let content: Vec<u8> = (0..300_000_u32)
         .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
         .collect();
-    let (here, back) = (lab.path("content"), lab.path("back"));
+    let (here, back) = (env.path("content"), env.path("back"));
     std::fs::write(&here, &content)?;
     let on_cluster = |command: &[&str], more: &[&str]| {
         let args = [command, &["--namenodes", &address], more].concat();
-        lab.boomfs(&args)?.ok()
+        env.boomfs(&args)?.ok()
     };
     let here = here.display().to_string();
     on_cluster(&["fs"], &["put", "--quiet", &here, "/file"])?;
@@ -94,7 +94,7 @@ fn file_with_a_lost_tail_is_truncated_and_reported() -> Result<()> {
         node.stop(DEADLINE)?;
     }
     for (number, chunks) in [(1, 10), (2, 30), (3, 0)] {
-        let data = lab.path(&format!("dn{number}"));
+        let data = env.path(&format!("dn{number}"));
         // If the journal recorded a longer synced length, the replica would count as corrupt.
         for item in std::fs::read_dir(&data)? {
             let path = item?.path();

@@ -1,6 +1,6 @@
 //! Changes in delegated directories are visible to other clients.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_fuse_mount::Call;
 use boomfs_tests::{Mounts, Up, eventually};
@@ -23,8 +23,8 @@ fn names(dir: &Path) -> Result<Vec<String>> {
 #[test]
 fn delegated_changes_are_visible_to_other_mounts_at_once() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 3, 3)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 3, 3)?;
     for round in 0..20 {
         let [here, there] = mounts.files(&format!("d{round}"));
         fs::create_dir(&here)?;
@@ -55,8 +55,8 @@ fn delegated_changes_are_visible_to_other_mounts_at_once() -> Result<()> {
 #[test]
 fn last_written_page_is_read_without_a_datanode() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
     let [here, _] = mounts.files("d");
     fs::create_dir(&here)?;
     let file = here.join("f");
@@ -84,8 +84,8 @@ fn last_written_page_is_read_without_a_datanode() -> Result<()> {
 #[test]
 fn observers_see_closed_files_without_recalling_the_delegation() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     fs::create_dir(up.mount.join("d"))?;
     let rows = |query| anyhow::Ok(up.boomfs(&["query", "--json", query])?.lines().count());
     for (round, observer) in ["status", "lost", "quota"].into_iter().enumerate() {
@@ -103,17 +103,17 @@ fn observers_see_closed_files_without_recalling_the_delegation() -> Result<()> {
 #[test]
 fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    lab.sh(&up.mount, "mkdir d && touch $(seq -f d/f%g 300) && echo old | tee d/read d/written d/linked && ln d/linked link")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    env.sh(&up.mount, "mkdir d && touch $(seq -f d/f%g 300) && echo old | tee d/read d/written d/linked && ln d/linked link")?;
     up.stop()?;
     let up = Up::start(
-        &lab,
+        &env,
         &["--datanodes", "1", "-o", "delegate=new,attr_timeout=0"],
     )?;
-    let (there, place) = (up.mount.join("d"), lab.mountpoint("all")?);
+    let (there, place) = (up.mount.join("d"), env.mountpoint("all")?);
     let (shown, data) = (place.display().to_string(), up.data.display().to_string());
-    let mut mount = lab.start(&[
+    let mut mount = env.start(&[
         "mount",
         &shown,
         "--data",
@@ -135,7 +135,7 @@ fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
     };
     let delegate = || {
         eventually(MINUTE, "a delegation", || {
-            lab.sh(&here, "chmod 600 f*")?;
+            env.sh(&here, "chmod 600 f*")?;
             ensure!(delegations()? == 1);
             Ok(())
         })
@@ -164,7 +164,7 @@ fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
     assert_eq!((here.join("f1").exists(), delegations()?), (false, 0));
     delegate()?;
     drop((read, written));
-    lab.sh(&place, "rm -r d")?;
+    env.sh(&place, "rm -r d")?;
     assert_eq!(names(&up.mount)?, ["link"]);
     mount.stop(MINUTE)?;
     up.stop()

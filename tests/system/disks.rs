@@ -1,8 +1,8 @@
 //! Disks that fill up.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Result, ensure};
-use boomfs_tests::{Lab, Parts, Up};
+use boomfs_tests::{MultiProcess, TestEnv, Up};
 use rustix::io::Errno;
 use serde_json::Value;
 use std::fs::File;
@@ -62,7 +62,7 @@ fn fill(path: &Path) -> Result<()> {
 }
 
 /// Fills a cluster with about 100 MiB of usable space, then frees some.
-fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) -> Result<()> {
+fn fill_and_free(env: &TestEnv, mount: &Path, status: impl Fn() -> Result<Value>) -> Result<()> {
     let at = |name: &str| mount.join(name);
     write(&at("kept"), 20)?;
     write(&at("large"), 40)?;
@@ -72,7 +72,7 @@ fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) ->
     has(&at("kept"), 20)?;
     has(&at("large"), 40)?;
     // Freed space is usable immediately.
-    lab.sh(mount, "rm large")?;
+    env.sh(mount, "rm large")?;
     write(&at("new"), 30)?;
     has(&at("new"), 30)?;
     has(&at("kept"), 20)
@@ -81,9 +81,9 @@ fn fill_and_free(lab: &Lab, mount: &Path, status: impl Fn() -> Result<Value>) ->
 #[test]
 fn cluster_survives_a_full_shared_disk() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    lab.disk("data", 500)?;
-    let up = Up::start(&lab, &[])?;
+    let env = test_env()?;
+    env.disk("data", 500)?;
+    let up = Up::start(&env, &[])?;
     // The three DataNodes share one disk, so each file is stored on it three times.
     let (capacity, free) = df(&up.mount)?;
     ensure!(capacity <= 500 / 3 && free > 80, "{capacity} {free}");
@@ -91,7 +91,7 @@ fn cluster_survives_a_full_shared_disk() -> Result<()> {
     let huge = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, 1 << 50);
     ensure!(huge == Err(Errno::NOSPC), "{huge:?}");
     rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, 1 << 20)?;
-    fill_and_free(&lab, &up.mount, || up.status())?;
+    fill_and_free(&env, &up.mount, || up.status())?;
     up.stop()
 }
 
@@ -99,16 +99,16 @@ fn cluster_survives_a_full_shared_disk() -> Result<()> {
 #[test]
 fn cluster_survives_full_datanode_disks() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     for number in 1..=3 {
-        lab.disk(&format!("datanode-{number}"), 130)?;
+        env.disk(&format!("datanode-{number}"), 130)?;
     }
-    let parts = Parts::start(&lab, 3)?;
+    let parts = MultiProcess::start(&env, 3)?;
     let capacity = df(&parts.mountpoint)?.0;
     ensure!(capacity == 130, "{capacity}");
-    fill_and_free(&lab, &parts.mountpoint, || parts.status())?;
+    fill_and_free(&env, &parts.mountpoint, || parts.status())?;
     // Replicas skipped for lack of space are restored.
     let whole = |status: &Value| status.get("under_replicated") == Some(&Value::from(0));
-    parts.settled(Duration::from_secs(60), whole)?;
+    parts.wait_status(Duration::from_secs(60), whole)?;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Runs the examples in the README and the manual.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::Up;
 use std::time::Duration;
@@ -50,11 +50,11 @@ fn ci_runs_the_readme_commands() {
 #[test]
 fn documented_queries_return_results() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
     let script = "mkdir -p doc/a; head -c 2000000 /dev/zero > doc/a/large; printf x > doc/small; \
         sync doc/a/large doc/small";
-    lab.sh(&up.mount, script)?;
+    env.sh(&up.mount, script)?;
     let data = up.data.display().to_string();
     let mut answers = Vec::new();
     for line in README
@@ -67,7 +67,7 @@ fn documented_queries_return_results() -> Result<()> {
             continue;
         };
         if watched {
-            let mut watch = lab.start(&["query", "--watch", query, "--json", "--data", &data])?;
+            let mut watch = env.start(&["query", "--watch", query, "--json", "--data", &data])?;
             let soon = Duration::from_secs(60);
             watch.line(soon, |line| line.contains(r#""change":"added""#))?;
             watch.stop(soon)?;

@@ -1,6 +1,6 @@
 //! `boomfs drill everything`, with the faults that take little time.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::Result;
 use serde_json::{Value, json};
 
@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 fn synced_data_survives_a_rolled_back_datanode_and_a_crashed_mount() -> Result<()> {
     require_fuse!();
     let args = "drill everything --namenodes 1 --rounds 2 --faults roll-back-datanode,crash-client --json -";
-    let output = lab()?.boomfs(&args.split(' ').collect::<Vec<_>>())?.ok()?;
+    let output = test_env()?
+        .boomfs(&args.split(' ').collect::<Vec<_>>())?
+        .ok()?;
     let summary: Value = serde_json::from_str(&output)?;
     assert_eq!(
         summary["faults"],

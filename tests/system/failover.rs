@@ -1,6 +1,6 @@
 //! Failover between NameNode processes.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId};
 use boomfs_drill::cluster::{Cluster, Plan};
@@ -8,7 +8,7 @@ use boomfs_drill::drill::{Settings, run};
 use boomfs_drill::report::Report;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::Course;
-use boomfs_tests::{Fuse, Lab, Process, Tree, differences, eventually, fuse};
+use boomfs_tests::{Fuse, Process, TestEnv, Tree, differences, eventually, fuse};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -27,13 +27,13 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
 fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
     let is_full = std::env::var("BOOMFS_TEST_SCALE").is_ok_and(|scale| scale != "1");
     let rounds = if is_full { rounds } else { rounds.div_ceil(2) };
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
     let settings = Settings {
         plan: Plan {
             namespaces: scenario.needs_namespaces(),
             disks: scenario.needs_disks().then_some(0),
-            ..lab.plan(namenodes, 3)
+            ..env.plan(namenodes, 3)
         },
         given: None,
         course: Course::Rounds {
@@ -91,17 +91,17 @@ fn leader_with_a_full_disk_steps_down() -> Result<()> {
 /// One of the scheduled faults is due before the cluster has recovered from the previous one.
 #[test]
 fn drill_follows_a_fault_schedule() -> Result<()> {
-    let lab = lab()?;
-    let file = lab.path("schedule");
+    let env = test_env()?;
+    let file = env.path("schedule");
     let text =
         "0.2 kill-leader # one\n0.3 kill-leader\n0.4 pause-datanode\n1 pause-follower\n1 calm\n";
     std::fs::write(&file, text)?;
     let (file, data) = (
         file.display().to_string(),
-        lab.path("data").display().to_string(),
+        env.path("data").display().to_string(),
     );
     let args = ["drill", "--schedule", &file, "--data", &data, "--json", "-"];
-    let ran = lab.boomfs(&args)?;
+    let ran = env.boomfs(&args)?;
     ensure!(ran.code == Some(0), "{ran:?}");
     let report: Report = serde_json::from_str(&ran.stdout)?;
     ensure!(report.is_clean() && report.scenario == "schedule");
@@ -121,8 +121,8 @@ fn drill_follows_a_fault_schedule() -> Result<()> {
         report.faults.is_sorted_by_key(|fault| fault.from_ns) && report.failover.count == 2,
         "{report:?}"
     );
-    std::fs::write(lab.path("schedule"), "1 kill")?;
-    let ran = lab.boomfs(&["drill", "--schedule", &file])?;
+    std::fs::write(env.path("schedule"), "1 kill")?;
+    let ran = env.boomfs(&["drill", "--schedule", &file])?;
     ensure!(
         ran.code == Some(1)
             && ran
@@ -136,14 +136,14 @@ fn drill_follows_a_fault_schedule() -> Result<()> {
 /// An interrupted drill removes its files, mounts, network links and processes.
 #[test]
 fn interrupted_drill_cleans_up() -> Result<()> {
-    let lab = lab()?;
-    let temporary = lab.path("tmp");
+    let env = test_env()?;
+    let temporary = env.path("tmp");
     std::fs::create_dir(&temporary)?;
     let mut args = vec!["drill", "random", "--rounds", "1000", "--interval", "0.2"];
     if fuse()? != Fuse::Skip {
         args.extend(["--namespaces", "--disks", "--mount"]);
     }
-    let mut command = lab.command(&args);
+    let mut command = env.command(&args);
     let mut drill = Process::start("drill", command.env("TMPDIR", &temporary))?;
     eventually(PATIENCE, "the second fault", || {
         let said = drill.stderr();
@@ -189,9 +189,9 @@ fn processes_with(word: &str) -> Vec<String> {
 /// A drill on an existing cluster, described by a file with commands that pause its processes.
 #[test]
 fn drill_injects_faults_into_an_existing_cluster() -> Result<()> {
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
-    let cluster = Cluster::start(&lab.plan(3, 1))?;
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
+    let cluster = Cluster::start(&env.plan(3, 1))?;
     let namenodes: Vec<_> = cluster
         .addrs()
         .iter()
@@ -204,13 +204,13 @@ fn drill_injects_faults_into_an_existing_cluster() -> Result<()> {
             })
         })
         .collect();
-    let file = lab.path("cluster.json");
+    let file = env.path("cluster.json");
     let text = serde_json::json!({ "namenodes": namenodes }).to_string();
     std::fs::write(&file, text)?;
     let file = file.display().to_string();
     let drill = |scenario: &str| {
         // A failed drill keeps its directory, so each needs its own.
-        let data = lab.path(scenario).display().to_string();
+        let data = env.path(scenario).display().to_string();
         let args = [
             "drill",
             scenario,
@@ -221,7 +221,7 @@ fn drill_injects_faults_into_an_existing_cluster() -> Result<()> {
             "--data",
             &data,
         ];
-        lab.boomfs(&args)
+        env.boomfs(&args)
     };
     let ran = drill("pause-leader")?;
     ensure!(ran.code == Some(0), "{ran:?}");
@@ -264,10 +264,10 @@ fn five_namenodes_survive_random_faults() -> Result<()> {
 }
 
 /// A mount in a process of its own.
-fn mount(lab: &Lab, cluster: &Cluster) -> Result<(Process, PathBuf)> {
-    let place = lab.mountpoint("mnt")?;
+fn mount(env: &TestEnv, cluster: &Cluster) -> Result<(Process, PathBuf)> {
+    let place = env.mountpoint("mnt")?;
     let shown = place.display().to_string();
-    let mut process = lab.start(&["mount", &shown, "--namenodes", &cluster.addrs().join(",")])?;
+    let mut process = env.start(&["mount", &shown, "--namenodes", &cluster.addrs().join(",")])?;
     process.ready(Duration::from_secs(60))?;
     Ok((process, place))
 }
@@ -275,11 +275,11 @@ fn mount(lab: &Lab, cluster: &Cluster) -> Result<(Process, PathBuf)> {
 #[test]
 fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
-    let mut cluster = Cluster::start(&lab.plan(3, 3))?;
-    let (mut process, place) = mount(&lab, &cluster)?;
-    let source = lab.path("source");
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
+    let mut cluster = Cluster::start(&env.plan(3, 3))?;
+    let (mut process, place) = mount(&env, &cluster)?;
+    let source = env.path("source");
     Tree::generate(&source, 200, 9)?;
     let copied = AtomicBool::new(false);
     let runtime = runtime()?;
@@ -298,7 +298,7 @@ fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
         });
         let script = format!("cp -a {}/. copy", source.display());
         std::fs::create_dir(place.join("copy"))?;
-        let done = lab.sh(&place, &script);
+        let done = env.sh(&place, &script);
         copied.store(true, Ordering::Relaxed);
         let kills = harm
             .join()
@@ -314,9 +314,9 @@ fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
 
 #[test]
 fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
-    let mut cluster = Cluster::start(&lab.plan(3, 0))?;
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
+    let mut cluster = Cluster::start(&env.plan(3, 0))?;
     let runtime = runtime()?;
     let all = cluster.addrs().join(",");
     let leader = runtime.block_on(cluster.wait_leader())?;
@@ -338,8 +338,8 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     );
     // Replace a NameNode that has lost its data directory.
     cluster.kill_namenode(lost)?;
-    let data = lab.path("new").display().to_string();
-    let mut new = lab.start(&[
+    let data = env.path("new").display().to_string();
+    let mut new = env.start(&[
         "namenode",
         "--data",
         &data,
@@ -388,14 +388,14 @@ async fn mkdir(client: &Client, name: &str) -> Result<()> {
 
 #[test]
 fn subscription_continues_after_failover() -> Result<()> {
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
-    let mut cluster = Cluster::start(&lab.plan(3, 0))?;
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
+    let mut cluster = Cluster::start(&env.plan(3, 0))?;
     let runtime = runtime()?;
     let addrs = cluster.addrs();
     let all = addrs.join(",");
     let query = "? name(Name) :- dentry(_, Name, _, _);";
-    let mut watch = lab.start(&["query", query, "--watch", "--json", "--namenodes", &all])?;
+    let mut watch = env.start(&["query", query, "--watch", "--json", "--namenodes", &all])?;
     let most = Duration::from_secs(30);
     watch.line(most, |line| line.contains(r#""change":"start""#))?;
     runtime.block_on(async {

@@ -1,6 +1,6 @@
 //! `O_TMPFILE`, `fallocate` and `copy_file_range`.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Numbers, Up};
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate, linkat, openat};
@@ -22,8 +22,8 @@ fn nameless(dir: &Path) -> Result<File> {
 #[test]
 fn tmpfile_is_deleted_on_close_unless_linked() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
     let dir = up.mount.join("dir");
     fs::create_dir(&dir)?;
     let mut file = nameless(&dir)?;
@@ -76,12 +76,12 @@ fn whole(path: &Path) -> Result<Vec<u8>> {
 #[test]
 fn holes_and_zeros_are_as_in_a_local_file() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--block-size", "1MiB"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--block-size", "1MiB"])?;
     for seed in 1..=4 {
         let places = [
             up.mount.join(format!("{seed}")),
-            lab.path(&format!("local-{seed}")),
+            env.path(&format!("local-{seed}")),
         ];
         let open = |path| {
             File::options()
@@ -137,9 +137,9 @@ fn holes_and_zeros_are_as_in_a_local_file() -> Result<()> {
 #[test]
 fn copy_file_range_runs_on_the_datanodes() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--block-size", "1MiB"])?;
-    lab.sh(
+    let env = test_env()?;
+    let up = Up::start(&env, &["--block-size", "1MiB"])?;
+    env.sh(
         &up.mount,
         "head -c 9999999 /dev/urandom > original
          truncate -s 12M original
@@ -164,9 +164,9 @@ fn copy_file_range_runs_on_the_datanodes() -> Result<()> {
         after.written_bytes - before.written_bytes < MIB,
         "{after:?}"
     );
-    lab.sh(&up.mount, "cmp original copy")?;
+    env.sh(&up.mount, "cmp original copy")?;
     // The copy is independent of the original.
-    lab.sh(
+    env.sh(
         &up.mount,
         "printf XYZ | dd of=copy bs=1 seek=2000000 conv=notrunc status=none
          printf ABC | dd of=original bs=1 seek=5000000 conv=notrunc status=none

@@ -1,6 +1,6 @@
 //! File operations on a mount, and their persistence across a restart.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Result, ensure};
 use boomfs_tests::Up;
 use rustix::io::Errno;
@@ -46,10 +46,10 @@ const SHOW: &str = "
 #[test]
 fn file_operations_survive_a_restart() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
-    lab.sh(&up.mount, WORK)?;
-    let before = lab.sh(&up.mount, SHOW)?;
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    env.sh(&up.mount, WORK)?;
+    let before = env.sh(&up.mount, SHOW)?;
     let lines: Vec<&str> = before.lines().collect();
     assert_eq!(
         lines.iter().take(8).copied().collect::<Vec<_>>(),
@@ -80,8 +80,8 @@ fn file_operations_survive_a_restart() -> Result<()> {
     );
     assert_eq!(lines.last(), Some(&"XYZ"));
     up.stop()?;
-    let up = Up::start(&lab, &[])?;
-    assert_eq!(lab.sh(&up.mount, SHOW)?, before);
+    let up = Up::start(&env, &[])?;
+    assert_eq!(env.sh(&up.mount, SHOW)?, before);
     up.stop()
 }
 
@@ -89,9 +89,9 @@ fn file_operations_survive_a_restart() -> Result<()> {
 #[test]
 fn a_file_that_is_deleted_while_open_can_still_be_read_and_written() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    let said = lab.sh(
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let said = env.sh(
         &up.mount,
         "exec 3<>f; printf first >&3; rm f; printf second >&3; cat /proc/self/fd/3; ls",
     )?;
@@ -103,8 +103,8 @@ fn a_file_that_is_deleted_while_open_can_still_be_read_and_written() -> Result<(
 #[test]
 fn errnos_match_a_local_filesystem() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let script = "
         long=$(printf 'x%.0s' $(seq 256))
         mkdir -p d/e; : > f; ln -s loop loop
@@ -112,7 +112,7 @@ fn errnos_match_a_local_filesystem() -> Result<()> {
             $command 2>&1 && echo 'no error' || true
         done
     ";
-    let said = lab.sh(&up.mount, script)?;
+    let said = env.sh(&up.mount, script)?;
     let errors: Vec<&str> = said
         .lines()
         .filter_map(|line| line.rsplit(": ").next())
@@ -139,17 +139,17 @@ fn errnos_match_a_local_filesystem() -> Result<()> {
 #[test]
 fn directory_quota_is_enforced() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--block-size", "1MiB"])?;
     // The mount holds a delegation for the new directory.
-    lab.sh(&up.mount, "mkdir -p work/old; echo old >work/old/file")?;
+    env.sh(&up.mount, "mkdir -p work/old; echo old >work/old/file")?;
     let quota = ["quota", "/work", "--files", "8", "--bytes", "3M"];
     up.boomfs(&quota)?;
     let script = "cd work; for n in 1 2 3 4 5 6 7 8; do mkdir $n || break; done 2>&1 | grep -o quota; ls | wc -l; \
         rmdir 4 5; echo new >old/file; dd if=/dev/zero of=big bs=1M count=9 2>&1 | grep -o quota | head -n 1; stat -c %s big; \
         cp old/file more 2>&1 | grep -o quota; rm big; echo more >more && cat more old/file; \
         echo far >../far; mv ../far . && cat far && ls ..";
-    let said = lab.sh(&up.mount, script)?;
+    let said = env.sh(&up.mount, script)?;
     let right = "quota\n6\nquota\n3145728\nquota\nmore\nnew\nfar\nwork\n";
     ensure!(said == right, "{said}");
     let shown = up.boomfs(&["quota", "--json"])?;
@@ -160,7 +160,7 @@ fn directory_quota_is_enforced() -> Result<()> {
     let now = up.boomfs(&["quota", "/work", "--files", "0"])?;
     ensure!(now == "/work: files: unlimited, bytes: 4.0 MiB\n", "{now}");
     up.boomfs(&["quota", "/work", "--none"])?;
-    lab.sh(&up.mount, "mkdir work/9 && mv work/far .")?;
+    env.sh(&up.mount, "mkdir work/9 && mv work/far .")?;
     up.stop()
 }
 
@@ -168,11 +168,11 @@ fn directory_quota_is_enforced() -> Result<()> {
 #[test]
 fn lost_data_is_never_returned() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
-    lab.sh(&up.mount, "mkdir work")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--block-size", "1MiB"])?;
+    env.sh(&up.mount, "mkdir work")?;
     up.boomfs(&["quota", "/work", "--bytes", "1M"])?;
-    lab.sh(&up.mount, "head -c 1M /dev/zero >work/full")?;
+    env.sh(&up.mount, "head -c 1M /dev/zero >work/full")?;
     let path = up.mount.join("work/lost");
     let file = File::create(&path)?;
     // The length must not depend on the failing write.

@@ -1,9 +1,9 @@
 //! Checks that every guarantee in docs/SEMANTICS.md and docs/SECURITY.md has a test, and tests those that belong to no
 //! other module.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Mounts, Up, eventually, within};
+use boomfs_tests::{Mounts, TestEnv, Up, eventually, within};
 use rustix::fs::{
     CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, fcntl_lock, mknodat, seek,
 };
@@ -82,10 +82,10 @@ fn each_documented_guarantee_has_a_test() -> Result<()> {
 }
 
 /// A program that maps files. Rust needs a C compiler to link, so there is one.
-fn mapper(lab: &Lab) -> Result<PathBuf> {
-    fs::write(lab.path("mapped.c"), include_str!("mapped.c"))?;
-    lab.sh(&lab.path("."), "cc -o mapped mapped.c")?;
-    Ok(lab.path("mapped"))
+fn mapper(env: &TestEnv) -> Result<PathBuf> {
+    fs::write(env.path("mapped.c"), include_str!("mapped.c"))?;
+    env.sh(&env.path("."), "cc -o mapped mapped.c")?;
+    Ok(env.path("mapped"))
 }
 
 /// Starts the mapping program and waits until it holds the file. It exits when its stdin is closed.
@@ -107,9 +107,9 @@ fn holding(mapper: &Path, file: &Path, what: &str) -> Result<Child> {
 #[test]
 fn writes_and_shared_mappings_are_coherent() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mapper = mapper(&lab)?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mapper = mapper(&env)?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("f");
     fs::write(&here, [b'.'; 5_000])?;
     let ran = Command::new(mapper).arg(&here).output()?;
@@ -129,9 +129,9 @@ fn writes_and_shared_mappings_are_coherent() -> Result<()> {
 #[test]
 fn mapped_writes_are_visible_after_close() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mapper = mapper(&lab)?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mapper = mapper(&env)?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("f");
     fs::write(&here, [b'.'; 5_000])?;
     let mut holder = holding(&mapper, &here, "close")?;
@@ -146,9 +146,9 @@ fn mapped_writes_are_visible_after_close() -> Result<()> {
 #[test]
 fn lock_on_a_mapped_file_covers_the_whole_file_for_other_mounts() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mapper = mapper(&lab)?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mapper = mapper(&env)?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("f");
     fs::write(&here, [b'.'; 5_000])?;
     let mut holder = holding(&mapper, &here, "hold")?;
@@ -167,8 +167,8 @@ fn lock_on_a_mapped_file_covers_the_whole_file_for_other_mounts() -> Result<()> 
 #[test]
 fn closed_files_survive_a_mount_crash() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 1, 3)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 3)?;
     let [closed, there] = mounts.files("closed");
     let [synced, there_synced] = mounts.files("synced");
     let text = "0123456789".repeat(300_000);
@@ -209,8 +209,8 @@ fn a_name_that_is_replaced_under_a_delegation_is_never_missing() -> Result<()> {
 fn replace_while_reading(option: &str) -> Result<()> {
     const ROUNDS: usize = 150;
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 1, 3)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 3)?;
     let writer = mounts.add(&["-o", option])?;
     let places = [mounts.place(writer)?.join("f"), mounts.place(0)?.join("f")];
     fs::write(&places[0], "0 ".repeat(2_000))?;
@@ -259,8 +259,8 @@ fn replace_while_reading(option: &str) -> Result<()> {
 fn listing_shows_each_name_once_under_concurrent_changes() -> Result<()> {
     const STAYING: usize = 3_000;
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let places = mounts.files("d");
     fs::create_dir(&places[0])?;
     for n in 0..STAYING {
@@ -311,10 +311,10 @@ fn listing_shows_each_name_once_under_concurrent_changes() -> Result<()> {
 #[test]
 fn links_pipes_times_and_holes_are_as_on_a_local_disk() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--block-size", "1MiB"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--block-size", "1MiB"])?;
     let at = |name: &str| up.mount.join(name);
-    let said = lab.sh(&up.mount, "mkfifo p; echo through >p & cat p; wait")?;
+    let said = env.sh(&up.mount, "mkfifo p; echo through >p & cat p; wait")?;
     ensure!(said == "through\n", "{said:?}");
     let listener = UnixListener::bind(at("socket"))?;
     UnixStream::connect(at("socket"))?.write_all(b"hello")?;
@@ -376,8 +376,8 @@ fn extents(file: &File) -> Result<Vec<(u64, u64)>> {
 #[test]
 fn seek_hole_finds_small_holes() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("sparse");
     let file = File::create_new(&here)?;
     let mut numbers = boomfs_tests::Numbers(24);
@@ -401,7 +401,7 @@ fn seek_hole_finds_small_holes() -> Result<()> {
     is("after the sync", &reader)?;
     drop(file);
     is("elsewhere", &File::open(&there)?)?;
-    let copied = lab.sh(
+    let copied = env.sh(
         mounts.place(1)?,
         "cp --sparse=always sparse copy && cmp sparse copy",
     )?;
@@ -414,8 +414,8 @@ fn seek_hole_finds_small_holes() -> Result<()> {
 #[test]
 fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("f");
     // Whole pages, so that the block locations are cached from the previous read.
     let text = |byte: u8| vec![byte; 8_192];
@@ -443,13 +443,13 @@ fn a_reader_that_opens_a_file_again_sees_the_change() -> Result<()> {
 #[test]
 fn open_files_are_flushed_when_the_mount_stops() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let mut open = File::create(up.mount.join("f"))?;
     open.write_all(b"not closed")?;
     up.stop()?;
     drop(open);
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let read = fs::read_to_string(up.mount.join("f"))?;
     ensure!(read == "not closed", "{read:?}");
     up.stop()
@@ -459,8 +459,8 @@ fn open_files_are_flushed_when_the_mount_stops() -> Result<()> {
 #[test]
 fn stale_pages_do_not_hide_data_of_a_crashed_mount() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("f");
     fs::write(&here, [b'.'; 9_000])?;
     ensure!(fs::read(&there)? == [b'.'; 9_000]);
@@ -480,8 +480,8 @@ fn stale_pages_do_not_hide_data_of_a_crashed_mount() -> Result<()> {
 #[test]
 fn other_mounts_see_each_fsync() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("f");
     fs::write(&here, "00000000")?;
     let over = Arc::new(AtomicBool::new(false));

@@ -1,9 +1,9 @@
 //! The HDFS gateway with the third-party client hdfs-native. `gateway/tests` has the tests with Hadoop and Spark.
 #![allow(clippy::disallowed_types, reason = "a client of real processes")]
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Port, Up, eventually};
+use boomfs_tests::{Port, TestEnv, Up, eventually};
 use bytes::Bytes;
 use hdfs_native::acl::AclEntry;
 use hdfs_native::{Client, ClientBuilder, HdfsError, WriteOptions};
@@ -12,27 +12,27 @@ use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 
 /// Runs a test against `boomfs up` with simple authentication. It gets the gateway's address.
-fn with_gateway(test: impl AsyncFnOnce(&Lab, &Up<'_>, &str) -> Result<()>) -> Result<()> {
+fn with_gateway(test: impl AsyncFnOnce(&TestEnv, &Up<'_>, &str) -> Result<()>) -> Result<()> {
     with_gateway_and(&[], test)
 }
 
 fn with_gateway_and(
     flags: &[&str],
-    test: impl AsyncFnOnce(&Lab, &Up<'_>, &str) -> Result<()>,
+    test: impl AsyncFnOnce(&TestEnv, &Up<'_>, &str) -> Result<()>,
 ) -> Result<()> {
     require_fuse!();
-    let (lab, port) = (lab()?, Port::take()?);
+    let (env, port) = (test_env()?, Port::take()?);
     let up = Up::start(
-        &lab,
+        &env,
         &[&["--hdfs", &port.addr(), "--hdfs-auth", "simple"], flags].concat(),
     )?;
-    lab.sh(&up.mount, "chmod 1777 .")?;
+    env.sh(&up.mount, "chmod 1777 .")?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()?;
     runtime
-        .block_on(boomfs_io::Io::real().timeout(2 * MINUTE, test(&lab, &up, &port.addr())))??;
+        .block_on(boomfs_io::Io::real().timeout(2 * MINUTE, test(&env, &up, &port.addr())))??;
     up.stop()
 }
 
@@ -67,7 +67,7 @@ fn fails<T>(result: Result<T, HdfsError>, expected: &str) -> Result<()> {
 
 #[test]
 fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
-    with_gateway(async |lab, up, addr| {
+    with_gateway(async |env, up, addr| {
         let hdfs = client(addr, "root")?;
         let mut data: Vec<u8> = (0..2_500_001_u32)
             .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
@@ -80,7 +80,7 @@ fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
         file.hsync().await?;
         data.extend(b"synced");
         ensure!(std::fs::read(up.mount.join("in/data"))? == data);
-        let busy = lab.sh(&up.mount, "/bin/echo x 2>&1 >> in/data || true")?;
+        let busy = env.sh(&up.mount, "/bin/echo x 2>&1 >> in/data || true")?;
         ensure!(busy.contains("Device or resource busy"), "{busy}");
         fails(
             hdfs.append("/in/data").await,
@@ -88,7 +88,7 @@ fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
         )?;
         file.close().await?;
 
-        lab.sh(&up.mount, "printf mount >> in/data; mkdir new; truncate -s 3M new/sparse; ln -s ../in/data new/link")?;
+        env.sh(&up.mount, "printf mount >> in/data; mkdir new; truncate -s 3M new/sparse; ln -s ../in/data new/link")?;
         data.extend(b"mount");
         let file = hdfs.read("/new/link").await?;
         for (offset, length) in [
@@ -105,7 +105,7 @@ fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
         }
         ensure!(cat(&hdfs, "/new/sparse").await? == vec![0; 3 << 20]);
         // The gateway must not serve its cached copy after an overwrite in place.
-        lab.sh(
+        env.sh(
             &up.mount,
             "printf X | dd of=in/data conv=notrunc status=none",
         )?;
@@ -135,9 +135,9 @@ fn hdfs_clients_and_the_mount_share_files() -> Result<()> {
 
 #[test]
 fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
-    with_gateway(async |lab, up, addr| {
+    with_gateway(async |env, up, addr| {
         let hdfs = client(addr, "root")?;
-        lab.sh(
+        env.sh(
             &up.mount,
             "mkdir -p a/many b/c; printf 12345 > a/five; cd a/many; seq 2100 | xargs touch",
         )?;
@@ -171,7 +171,7 @@ fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
 
 #[test]
 fn permissions_and_acls_apply_to_hdfs_users() -> Result<()> {
-    with_gateway(async |lab, up, addr| {
+    with_gateway(async |env, up, addr| {
         let (root, nobody) = (client(addr, "root")?, client(addr, "nobody")?);
         put(&nobody, "/home/own", b"own").await?;
         ensure!(up.mount.join("home/own").metadata()?.uid() == 65534);
@@ -203,7 +203,7 @@ fn permissions_and_acls_apply_to_hdfs_users() -> Result<()> {
             root.set_owner("/home/own", Some("hive"), None).await,
             "unknown user hive",
         )?;
-        lab.script("$BOOMFS account add etl --uid 2001 --gid 2000 --data data; $BOOMFS account add-group jobs --gid 2000 --data data")?.ok()?;
+        env.script("$BOOMFS account add etl --uid 2001 --gid 2000 --data data; $BOOMFS account add-group jobs --gid 2000 --data data")?.ok()?;
         put(&client(addr, "etl")?, "/etl", b"").await?;
         let status = root.get_file_info("/etl").await?;
         ensure!((&*status.owner, &*status.group) == ("etl", "jobs"));
@@ -240,9 +240,9 @@ fn malformed_input_gets_an_error_and_other_clients_continue() -> Result<()> {
 #[test]
 fn a_gateway_is_secure_by_default() -> Result<()> {
     require_fuse!();
-    let (lab, port) = (lab()?, Port::take()?);
-    let up = Up::start(&lab, &[])?;
-    let refused = lab.boomfs(&["gateway", "--data", "data", "--listen", "0.0.0.0:0"])?;
+    let (env, port) = (test_env()?, Port::take()?);
+    let up = Up::start(&env, &[])?;
+    let refused = env.boomfs(&["gateway", "--data", "data", "--listen", "0.0.0.0:0"])?;
     ensure!(
         refused.code == Some(2) && refused.stderr.contains("--hdfs-plaintext"),
         "{refused}"
@@ -254,7 +254,7 @@ fn a_gateway_is_secure_by_default() -> Result<()> {
         .to_owned();
     let join = |role| -> Result<_> {
         let token = up.boomfs(&["token", role])?;
-        lab.start(&[
+        env.start(&[
             "gateway",
             "--listen",
             &port.addr(),
@@ -281,7 +281,7 @@ fn a_gateway_is_secure_by_default() -> Result<()> {
 
     let printed = up.boomfs(&["hdfs", "config", "it's <conf>", "--user", "nobody"])?;
     ensure!(printed.contains("acts as nobody"), "{printed}");
-    let shown = lab.script(r#". "./it's <conf>/env.sh"; stat -c %a "$HADOOP_TOKEN_FILE_LOCATION"; cat "$HADOOP_CONF_DIR"/*.xml"#)?.ok()?;
+    let shown = env.script(r#". "./it's <conf>/env.sh"; stat -c %a "$HADOOP_TOKEN_FILE_LOCATION"; cat "$HADOOP_CONF_DIR"/*.xml"#)?.ok()?;
     ensure!(
         shown.starts_with("600\n")
             && shown.contains("it's &lt;conf&gt;/boomfs.token")
@@ -299,7 +299,7 @@ fn a_gateway_is_secure_by_default() -> Result<()> {
 
 #[test]
 fn paths_lead_into_partitions() -> Result<()> {
-    with_gateway_and(&["--partition", "/a"], async |lab, up, addr| {
+    with_gateway_and(&["--partition", "/a"], async |env, up, addr| {
         let client = client(addr, "root")?;
         put(&client, "/a/tmp/part", b"inside").await?;
         put(&client, "/outside", b"out").await?;
@@ -315,7 +315,7 @@ fn paths_lead_into_partitions() -> Result<()> {
         );
         assert_eq!(client.get_content_summary("/").await?.length, 9);
         assert!(client.delete("/a/tmp", true).await?);
-        assert_eq!(lab.sh(&up.mount, "cat a/*")?, "inside");
+        assert_eq!(env.sh(&up.mount, "cat a/*")?, "inside");
         Ok(())
     })
 }

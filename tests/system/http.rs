@@ -1,9 +1,9 @@
 //! The HTTP server of each role: tokens, TLS, queries and metrics. The pages are tested in `console/tests`.
 #![allow(clippy::disallowed_types, reason = "a client of real processes")]
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Process, Up, address, eventually};
+use boomfs_tests::{Process, TestEnv, Up, address, eventually};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -126,25 +126,25 @@ fn words(command: &str) -> Vec<&str> {
     command.split_whitespace().collect()
 }
 
-fn start_namenode(lab: &Lab, name: &str, options: &str) -> Result<Process> {
-    let data = lab.path(name).display().to_string();
+fn start_namenode(env: &TestEnv, name: &str, options: &str) -> Result<Process> {
+    let data = env.path(name).display().to_string();
     let command = ["namenode", "--listen", "127.0.0.1:0", "--data", &data];
-    lab.start(&[&command[..], &words(options)].concat())
+    env.start(&[&command[..], &words(options)].concat())
 }
 
-fn first_namenode(lab: &Lab, options: &str) -> Result<Process> {
-    lab.boomfs(&words("namenode format --data nn --replication 1"))?
+fn first_namenode(env: &TestEnv, options: &str) -> Result<Process> {
+    env.boomfs(&words("namenode format --data nn --replication 1"))?
         .ok()?;
-    start_namenode(lab, "nn", options)
+    start_namenode(env, "nn", options)
 }
 
 /// T12.
 #[test]
 fn tokens_are_required_private_and_stable() -> Result<()> {
-    let lab = lab()?;
-    let mut namenode = first_namenode(&lab, "--http 127.0.0.1:0")?;
+    let env = test_env()?;
+    let mut namenode = first_namenode(&env, "--http 127.0.0.1:0")?;
     let http = Http::of(&mut namenode)?;
-    let scrape = fs::read_to_string(lab.path("nn/http/metrics.token"))?;
+    let scrape = fs::read_to_string(env.path("nn/http/metrics.token"))?;
     let body = r#"{"queries": []}"#;
     for (token, metrics, queries) in [
         ("", 401, 401),
@@ -161,16 +161,16 @@ fn tokens_are_required_private_and_stable() -> Result<()> {
     assert_eq!(http.status("POST /api/query", other_port, body)?, 403);
     assert!(!namenode.stdout().concat().contains(http.token.trim()));
     for file in ["nn/http/console.token", "nn/http/metrics.token"] {
-        assert_eq!(lab.path(file).metadata()?.mode() & 0o777, 0o600);
+        assert_eq!(env.path(file).metadata()?.mode() & 0o777, 0o600);
     }
 
     namenode.stop(MINUTE)?;
-    namenode = start_namenode(&lab, "nn", "--http 127.0.0.1:0")?;
+    namenode = start_namenode(&env, "nn", "--http 127.0.0.1:0")?;
     assert_eq!(Http::of(&mut namenode)?.token, http.token);
 
     namenode.stop(MINUTE)?;
-    fs::write(lab.path("nn/http/console.token"), "\n")?;
-    namenode = start_namenode(&lab, "nn", "--http 127.0.0.1:0")?;
+    fs::write(env.path("nn/http/console.token"), "\n")?;
+    namenode = start_namenode(&env, "nn", "--http 127.0.0.1:0")?;
     assert_eq!(namenode.wait(MINUTE)?.code(), Some(1));
     assert!(
         namenode
@@ -183,8 +183,8 @@ fn tokens_are_required_private_and_stable() -> Result<()> {
 
 #[test]
 fn assets_are_embedded_and_requests_are_bounded() -> Result<()> {
-    let lab = lab()?;
-    let mut namenode = first_namenode(&lab, "--http 127.0.0.1:0")?;
+    let env = test_env()?;
+    let mut namenode = first_namenode(&env, "--http 127.0.0.1:0")?;
     let http = Http::of(&mut namenode)?;
     for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/console/assets"))? {
         let entry = entry?;
@@ -213,37 +213,37 @@ fn assets_are_embedded_and_requests_are_bounded() -> Result<()> {
 /// T12.
 #[test]
 fn tls_is_used_beyond_loopback_and_with_a_given_certificate() -> Result<()> {
-    let lab = lab()?;
-    let mut namenode = first_namenode(&lab, "--http 0.0.0.0:0")?;
+    let env = test_env()?;
+    let mut namenode = first_namenode(&env, "--http 0.0.0.0:0")?;
     let http = Http::of(&mut namenode)?;
     let mut plain = Vec::new();
     let _ = http.send("GET /", "", "")?.read_to_end(&mut plain);
     assert!(!plain.starts_with(b"HTTP"));
-    let metrics = http.scrape_with_tls(&lab.path("nn/http/tls.pem"), "localhost")?;
+    let metrics = http.scrape_with_tls(&env.path("nn/http/tls.pem"), "localhost")?;
     assert!(metrics.contains("boomfs_namenode_runs_total"), "{metrics}");
 
     let cluster = address(&namenode.ready(MINUTE)?)?;
-    let data = lab.path("dn").display().to_string();
+    let data = env.path("dn").display().to_string();
     let mut command = words("datanode --http 127.0.0.1:0 --http-cert dn/certificate.pem");
     command.extend(["--namenodes", &cluster, "--data", &data]);
-    let mut datanode = lab.start(&command)?;
+    let mut datanode = env.start(&command)?;
     let http = Http::of(&mut datanode)?;
-    let metrics = http.scrape_with_tls(&lab.path("nn/authority.pem"), "datanode.boomfs")?;
+    let metrics = http.scrape_with_tls(&env.path("nn/authority.pem"), "datanode.boomfs")?;
     assert!(metrics.contains("boomfs_datanode_reads_total"), "{metrics}");
     Ok(())
 }
 
 #[test]
 fn a_follower_streams_through_a_failover_and_is_scraped_without_a_leader() -> Result<()> {
-    let lab = lab()?;
-    let mut leader = first_namenode(&lab, "")?;
+    let env = test_env()?;
+    let mut leader = first_namenode(&env, "")?;
     let mut cluster = address(&leader.ready(MINUTE)?)?;
     let mut followers = Vec::new();
     for name in ["nn2", "nn3"] {
         let options = format!("--join {cluster} --http 127.0.0.1:0");
-        let mut follower = start_namenode(&lab, name, &options)?;
+        let mut follower = start_namenode(&env, name, &options)?;
         let addr = address(&follower.ready(MINUTE)?)?;
-        lab.boomfs(&["namenode", "add", &addr, "--namenodes", &cluster])?
+        env.boomfs(&["namenode", "add", &addr, "--namenodes", &cluster])?
             .ok()?;
         cluster = format!("{cluster},{addr}");
         followers.push(follower);
@@ -257,7 +257,7 @@ fn a_follower_streams_through_a_failover_and_is_scraped_without_a_leader() -> Re
         streams.push(stream);
     }
     leader.kill()?;
-    lab.boomfs(&["fs", "--namenodes", &cluster, "mkdir", "/after"])?
+    env.boomfs(&["fs", "--namenodes", &cluster, "mkdir", "/after"])?
         .ok()?;
     for mut stream in streams {
         assert!(stream.any(|message| message["added"] == json!([["after"]])));
@@ -275,8 +275,8 @@ fn a_follower_streams_through_a_failover_and_is_scraped_without_a_leader() -> Re
 
 #[test]
 fn saved_queries_become_metrics_and_fail_one_by_one() -> Result<()> {
-    let lab = lab()?;
-    fs::create_dir(lab.path("saved"))?;
+    let env = test_env()?;
+    fs::create_dir(env.path("saved"))?;
     let queries = [
         (
             "per-kind",
@@ -289,10 +289,10 @@ fn saved_queries_become_metrics_and_fail_one_by_one() -> Result<()> {
         ("ambiguous", "? r(N) :- usage(_), N in [1, 2];", 0.0),
     ];
     let options = "--http 127.0.0.1:0 --metrics-queries saved --metrics-interval 0.3";
-    let mut namenode = first_namenode(&lab, options)?;
+    let mut namenode = first_namenode(&env, options)?;
     let http = Http::of(&mut namenode)?;
     for (name, text, _) in queries {
-        fs::write(lab.path(&format!("saved/{name}.olg")), text)?;
+        fs::write(env.path(&format!("saved/{name}.olg")), text)?;
     }
     for (name, _, success) in queries {
         http.await_metric(
@@ -302,7 +302,7 @@ fn saved_queries_become_metrics_and_fail_one_by_one() -> Result<()> {
     }
     assert_eq!(http.metric(r#"boomfs_query_text{name="a\"\n\\"}"#)?, 1.0);
     let cluster = address(&namenode.ready(MINUTE)?)?;
-    lab.boomfs(&["fs", "--namenodes", &cluster, "mkdir", "/d"])?
+    env.boomfs(&["fs", "--namenodes", &cluster, "mkdir", "/d"])?
         .ok()?;
     http.await_metric(r#"boomfs_query_per_kind{file_kind="dir"}"#, 2.0)?;
     assert_eq!(
@@ -316,11 +316,11 @@ fn saved_queries_become_metrics_and_fail_one_by_one() -> Result<()> {
 #[test]
 fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let mut up = Up::start(&env, &["--datanodes", "1"])?;
     let http = Http::of(&mut up.process)?;
     assert!(up.process.stdout()[0].starts_with("ready"));
-    lab.sh(
+    env.sh(
         &up.mount,
         "mkdir d && head -c 5000 /dev/zero >d/f && sync d/f",
     )?;
@@ -359,19 +359,19 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
     let mut loans = http.query(&json!([{"text": "? l(P) :- loan(D), fqpath(P, D);"}]))?;
     assert!(loans.any(|message| message["added"] == json!([["/d"]])));
 
-    let second = lab.mountpoint("second")?;
+    let second = env.mountpoint("second")?;
     let command = "mount second --background --data data --http 127.0.0.1:0 --metrics-token-file t";
-    let mount = Http::announced(&lab.boomfs(&words(command))?.ok()?)?;
-    assert_eq!(mount.token, fs::read_to_string(lab.path("t"))?);
+    let mount = Http::announced(&env.boomfs(&words(command))?.ok()?)?;
+    assert_eq!(mount.token, fs::read_to_string(env.path("t"))?);
     assert_eq!(mount.status("POST /api/query", "", "")?, 404);
     fs::create_dir(second.join("e"))?;
     mount.await_metric(
         r#"boomfs_mount_request_duration_seconds_count{operation="mkdir"}"#,
         1.0,
     )?;
-    lab.boomfs(&["umount", "second"])?.ok()?;
+    env.boomfs(&["umount", "second"])?.ok()?;
 
-    let other_lab = crate::lab()?;
+    let other_lab = crate::test_env()?;
     let mut other = Up::start(&other_lab, &["--datanodes", "1"])?;
     Http::of(&mut other.process)?.await_metric("boomfs_cluster_inodes", 1.0)?;
     other.stop()?;

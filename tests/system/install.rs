@@ -1,23 +1,23 @@
 //! docs/INSTALL.md: configuration, readiness notification, completions and man pages.
 //! `packaging/smoke-test` covers the Debian package and unprivileged mounts.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Fuse, Lab, Port, Process, Up, fuse};
+use boomfs_tests::{Fuse, Port, Process, TestEnv, Up, fuse};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 
-/// The user's configuration file in a lab. It hides the machine's own.
+/// The user's configuration file in a test environment. It hides the machine's own.
 const FILE: &str = "config/boomfs/boomfs.toml";
 
-fn configure(lab: &Lab, text: &str) -> Result<()> {
-    fs::create_dir_all(lab.path("config/boomfs"))?;
-    Ok(fs::write(lab.path(FILE), text)?)
+fn configure(env: &TestEnv, text: &str) -> Result<()> {
+    fs::create_dir_all(env.path("config/boomfs"))?;
+    Ok(fs::write(env.path(FILE), text)?)
 }
 
 /// Runs a script, and checks its exit code and a part of its output.
-fn check(lab: &Lab, script: &str, code: i32, text: &str) -> Result<()> {
-    let ran = lab.script(&format!("unset BOOMFS_CONFIG; {script}"))?;
+fn check(env: &TestEnv, script: &str, code: i32, text: &str) -> Result<()> {
+    let ran = env.script(&format!("unset BOOMFS_CONFIG; {script}"))?;
     let found = ran.stdout.contains(text) || ran.stderr.contains(text);
     ensure!(
         ran.code == Some(code) && found,
@@ -27,12 +27,12 @@ fn check(lab: &Lab, script: &str, code: i32, text: &str) -> Result<()> {
 }
 
 /// Starts a process as systemd starts a service of `Type=notify`.
-fn start_service(lab: &Lab, args: &[&str]) -> Result<Process> {
+fn start_service(env: &TestEnv, args: &[&str]) -> Result<Process> {
     let name = args.join(" ");
-    let path = lab.path(&name);
+    let path = env.path(&name);
     let socket = UnixDatagram::bind(&path)?;
     socket.set_read_timeout(Some(MINUTE))?;
-    let mut command = lab.command(args);
+    let mut command = env.command(args);
     command.args(["--config", FILE]).env("NOTIFY_SOCKET", path);
     let process = Process::start(&name, &mut command)?;
     let mut message = [0; 8];
@@ -47,10 +47,10 @@ fn start_service(lab: &Lab, args: &[&str]) -> Result<Process> {
 
 #[test]
 fn services_start_from_one_file_and_notify_readiness() -> Result<()> {
-    let (lab, port) = (lab()?, Port::take()?);
+    let (env, port) = (test_env()?, Port::take()?);
     let addr = port.addr();
     configure(
-        &lab,
+        &env,
         &format!(
             "\u{feff}namenodes = ['{addr}']\r
         insecure = false
@@ -68,33 +68,33 @@ fn services_start_from_one_file_and_notify_readiness() -> Result<()> {
         ),
     )?;
     check(
-        &lab,
+        &env,
         "$BOOMFS namenode format --replication 1",
         0,
         "boomfs/nn",
     )?;
-    let _namenode = start_service(&lab, &["namenode"])?;
-    let _datanode = start_service(&lab, &["datanode", "--rack", "from-flag"])?;
+    let _namenode = start_service(&env, &["namenode"])?;
+    let _datanode = start_service(&env, &["datanode", "--rack", "from-flag"])?;
     check(
-        &lab,
+        &env,
         "echo hello >f; $BOOMFS fs put f /; $BOOMFS -v fs cat /f",
         0,
         "hello",
     )?;
-    check(&lab, "$BOOMFS status --json", 0, r#""host":"from-file""#)?;
+    check(&env, "$BOOMFS status --json", 0, r#""host":"from-file""#)?;
     check(
-        &lab,
+        &env,
         "$BOOMFS status --json --data config/boomfs/nn",
         0,
         r#""rack":"from-flag""#,
     )?;
     if fuse()? == Fuse::Works {
-        lab.mountpoint("mnt")?;
-        let mut mount = start_service(&lab, &["mount", "mnt"])?;
-        check(&lab, "cat mnt/f", 0, "hello")?;
-        check(&lab, "touch mnt/g", 1, "Read-only")?;
+        env.mountpoint("mnt")?;
+        let mut mount = start_service(&env, &["mount", "mnt"])?;
+        check(&env, "cat mnt/f", 0, "hello")?;
+        check(&env, "touch mnt/g", 1, "Read-only")?;
         check(
-            &lab,
+            &env,
             "$BOOMFS mount --stats --json mnt | head -1",
             0,
             "traffic",
@@ -106,13 +106,13 @@ fn services_start_from_one_file_and_notify_readiness() -> Result<()> {
 
 #[test]
 fn flags_override_the_environment_which_overrides_the_file() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     // Nothing listens on these ports, so the error shows which one was chosen.
     let ports = [Port::take()?, Port::take()?, Port::take()?, Port::take()?];
-    let [flag, env, named, file] = ports.each_ref().map(Port::addr);
-    configure(&lab, &format!("namenodes = '{file}'"))?;
-    fs::write(lab.path("status"), format!("namenodes = '{named}'"))?;
-    let with_env = format!("BOOMFS_NAMENODES={env} $BOOMFS");
+    let [flag, variable, named, file] = ports.each_ref().map(Port::addr);
+    configure(&env, &format!("namenodes = '{file}'"))?;
+    fs::write(env.path("status"), format!("namenodes = '{named}'"))?;
+    let with_env = format!("BOOMFS_NAMENODES={variable} $BOOMFS");
     for (script, chosen) in [
         ("BOOMFS_NAMENODES= $BOOMFS status", file.as_str()),
         ("$BOOMFS namenode transfer 1", &file),
@@ -122,7 +122,7 @@ fn flags_override_the_environment_which_overrides_the_file() -> Result<()> {
             "BOOMFS_DATA=other $BOOMFS status",
             "other has no cluster.json",
         ),
-        (&format!("{with_env} fs ls"), &env),
+        (&format!("{with_env} fs ls"), &variable),
         (&format!("{with_env} --config status status"), &named),
         (&format!("{with_env} fs ls --config status"), &named),
         (&format!("{with_env} status --namenodes {flag}"), &flag),
@@ -135,33 +135,33 @@ fn flags_override_the_environment_which_overrides_the_file() -> Result<()> {
             "within 0.2 s",
         ),
     ] {
-        check(&lab, script, 3, chosen)?;
+        check(&env, script, 3, chosen)?;
     }
     Ok(())
 }
 
 #[test]
 fn a_command_line_that_selects_a_cluster_ignores_the_file() -> Result<()> {
-    let lab = lab()?;
-    configure(&lab, "not TOML")?;
+    let env = test_env()?;
+    configure(&env, "not TOML")?;
     check(
-        &lab,
+        &env,
         "BOOMFS_INSECURE=1 $BOOMFS namenode format --data nn; ls nn",
         0,
         "authority.pem",
     )?;
-    check(&lab, "$BOOMFS status --help", 0, "Examples:")?;
+    check(&env, "$BOOMFS status --help", 0, "Examples:")?;
     if fuse()? == Fuse::Works {
-        let up = Up::start(&lab, &[])?;
+        let up = Up::start(&env, &[])?;
         check(
-            &lab,
+            &env,
             "ln -s data boomfs-data; $BOOMFS status",
             0,
             "sessions",
         )?;
         let quota = "$BOOMFS quota / --max-files 7; $BOOMFS quota --json";
         check(
-            &lab,
+            &env,
             quota,
             0,
             r#""max_files":7,"most_bytes":null,"most_files":7"#,
@@ -173,7 +173,7 @@ fn a_command_line_that_selects_a_cluster_ignores_the_file() -> Result<()> {
 
 #[test]
 fn configuration_errors_name_the_line_and_the_cause() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     for (text, error) in [
         ("\nnamenodes = [", "2: invalid TOML"),
         (
@@ -202,17 +202,17 @@ fn configuration_errors_name_the_line_and_the_cause() -> Result<()> {
             "3: scrub_rate is already set",
         ),
     ] {
-        configure(&lab, text)?;
-        check(&lab, "$BOOMFS status", 2, &format!("{FILE}:{error}"))?;
+        configure(&env, text)?;
+        check(&env, "$BOOMFS status", 2, &format!("{FILE}:{error}"))?;
     }
     check(
-        &lab,
+        &env,
         "$BOOMFS status --config absent",
         2,
         "cannot read configuration file absent",
     )?;
     check(
-        &lab,
+        &env,
         "BOOMFS_TIMEOUT=soon $BOOMFS status",
         2,
         "BOOMFS_TIMEOUT: invalid value",
@@ -221,15 +221,15 @@ fn configuration_errors_name_the_line_and_the_cause() -> Result<()> {
 
 #[test]
 fn every_setting_in_the_example_file_is_valid() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     let example = include_str!("../../packaging/boomfs.toml");
     let lines: Vec<_> = example
         .lines()
         .filter(|line| !line.starts_with("# "))
         .collect();
-    configure(&lab, &lines.join("\n").replace('#', ""))?;
+    configure(&env, &lines.join("\n").replace('#', ""))?;
     check(
-        &lab,
+        &env,
         &format!("$BOOMFS namenode format --data nn --config {FILE}"),
         0,
         "created cluster",
@@ -238,12 +238,12 @@ fn every_setting_in_the_example_file_is_valid() -> Result<()> {
 
 #[test]
 fn completions_and_man_pages_are_generated() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     let complete = "$BOOMFS completions bash >c
         bash -c '. ./c; COMP_WORDS=(boomfs fs mk); COMP_CWORD=2; _boomfs boomfs mk fs; echo $COMPREPLY'";
-    check(&lab, complete, 0, "mkdir")?;
+    check(&env, complete, 0, "mkdir")?;
     check(
-        &lab,
+        &env,
         "$BOOMFS manpages man; cat man/boomfs-fs-put.1",
         0,
         "boomfs fs put report.pdf",

@@ -1,8 +1,8 @@
 //! Conventions of the Linux VFS: lock ownership, signals, mappings, file handles and `statx`.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Mounts, Process, Up, eventually};
+use boomfs_tests::{Mounts, Process, TestEnv, Up, eventually};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::process::Signal;
@@ -13,18 +13,18 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 
-fn build_calls(lab: &Lab) -> Result<()> {
-    fs::write(lab.path("calls.c"), include_str!("calls.c"))?;
-    lab.sh(&lab.path("."), "cc -pthread -o calls calls.c")?;
+fn build_calls(env: &TestEnv) -> Result<()> {
+    fs::write(env.path("calls.c"), include_str!("calls.c"))?;
+    env.sh(&env.path("."), "cc -pthread -o calls calls.c")?;
     Ok(())
 }
 
-/// Mounts the lab's `up` cluster on `unseen`, from a pid namespace in which no caller is visible.
-pub(crate) fn mount_unseen(lab: &Lab) -> Result<Process> {
-    mount_unseen_with(lab, &[])
+/// Mounts the environment's `up` cluster on `unseen`, from a pid namespace in which no caller is visible.
+pub(crate) fn mount_unseen(env: &TestEnv) -> Result<Process> {
+    mount_unseen_with(env, &[])
 }
 
-pub(crate) fn mount_unseen_with(lab: &Lab, more: &[&str]) -> Result<Process> {
+pub(crate) fn mount_unseen_with(env: &TestEnv, more: &[&str]) -> Result<Process> {
     let mut command = Command::new("unshare");
     command
         .args([
@@ -34,27 +34,27 @@ pub(crate) fn mount_unseen_with(lab: &Lab, more: &[&str]) -> Result<Process> {
             env!("CARGO_BIN_EXE_boomfs"),
             "mount",
         ])
-        .arg(lab.mountpoint("unseen")?)
+        .arg(env.mountpoint("unseen")?)
         .arg("--data")
-        .arg(lab.path("data"))
+        .arg(env.path("data"))
         .args(more)
-        .env("XDG_CONFIG_HOME", lab.path("config"));
+        .env("XDG_CONFIG_HOME", env.path("config"));
     let mut mount = Process::start("a mount in a pid namespace", &mut command)?;
     mount.ready(MINUTE)?;
     Ok(mount)
 }
 
 /// Mounts on `guest` with the certificate that a token gives.
-pub(crate) fn mount_guest(lab: &Lab, up: &Up, token: &str) -> Result<Process> {
+pub(crate) fn mount_guest(env: &TestEnv, up: &Up, token: &str) -> Result<Process> {
     let status = up.status()?;
     let addr = status
         .pointer("/namenodes/0/addr")
         .and_then(|addr| addr.as_str())
         .context("no NameNode")?;
-    let mut command = lab.command(&["mount", "--namenodes", addr, "--token", token.trim()]);
+    let mut command = env.command(&["mount", "--namenodes", addr, "--token", token.trim()]);
     command
-        .arg(lab.mountpoint("guest")?)
-        .env("XDG_CONFIG_HOME", lab.path("guest-config"));
+        .arg(env.mountpoint("guest")?)
+        .env("XDG_CONFIG_HOME", env.path("guest-config"));
     let mut mount = Process::start("a restricted mount", &mut command)?;
     mount.ready(MINUTE)?;
     Ok(mount)
@@ -64,16 +64,16 @@ pub(crate) fn mount_guest(lab: &Lab, up: &Up, token: &str) -> Result<Process> {
 #[test]
 fn locks_behave_as_on_a_local_disk_in_any_pid_namespace() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    build_calls(&lab)?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    let _mount = mount_unseen(&lab)?;
+    let env = test_env()?;
+    build_calls(&env)?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let _mount = mount_unseen(&env)?;
     let script = "for d in . mnt unseen; do ./calls lock_lifetimes $d/a$d; done
         ./calls lock_waits b b; ./calls lock_waits mnt/b mnt/b; ./calls lock_waits mnt/c unseen/c
         flock mnt/d flock -n unseen/d true || echo refused
         flock unseen/e flock -n mnt/e true || echo refused
         flock mnt flock -n mnt true || echo refused";
-    assert_eq!(lab.sh(&lab.path("."), script)?, "refused\n".repeat(3));
+    assert_eq!(env.sh(&env.path("."), script)?, "refused\n".repeat(3));
     up.stop()
 }
 
@@ -92,15 +92,15 @@ fn await_stopped(pid: u32) -> Result<()> {
 #[test]
 fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    build_calls(&lab)?;
-    let mut mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    build_calls(&env)?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
     // Cached attributes let each call get as far as the request that it is named after.
     let cached = mounts.add(&["-o", "attr_timeout=600"])?;
     let (here, there) = (mounts.place(cached)?, mounts.place(0)?);
     let start = |name: &str, call: &str| -> Result<Process> {
         fs::write(there.join(name), "old")?;
-        let mut command = Command::new(lab.path("calls"));
+        let mut command = Command::new(env.path("calls"));
         command.arg("blocked_call").arg(here.join(name)).arg(call);
         let mut process = Process::start(name, &mut command)?;
         process.ready(MINUTE)?;
@@ -141,11 +141,11 @@ fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Re
     ensure!(survivor.wait(MINUTE)?.success(), "{:?}", survivor.stderr());
     waiting(0)?;
     assert_eq!(
-        lab.sh(there, "flock -n flock cat fsync survivor truncate")?,
+        env.sh(there, "flock -n flock cat fsync survivor truncate")?,
         "writtenlater"
     );
     // A leaked handle would keep the deleted inode.
-    lab.sh(here, "rm *")?;
+    env.sh(here, "rm *")?;
     eventually(MINUTE, "the removal of all inodes but the root", || {
         let space = rustix::fs::statvfs(there)?;
         ensure!(space.f_files - space.f_ffree == 1);
@@ -158,11 +158,11 @@ fn only_a_fatal_signal_ends_a_blocked_call_and_nothing_is_lost_or_leaked() -> Re
 #[test]
 fn unmapped_pages_and_per_call_appends_reach_other_mounts() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    build_calls(&lab)?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
-    lab.sh(
-        &lab.path("."),
+    let env = test_env()?;
+    build_calls(&env)?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    env.sh(
+        &env.path("."),
         "./calls map_after_close mount-0/mapped mount-1/mapped",
     )?;
     let [here, there] = mounts.files("log");
@@ -189,10 +189,10 @@ fn unmapped_pages_and_per_call_appends_reach_other_mounts() -> Result<()> {
 #[test]
 fn birth_time_and_block_size_are_reported() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let new = File::create(up.mount.join("f"))?.metadata()?;
-    lab.sh(&up.mount, "echo x >f; touch -d @5 f; mv f g")?;
+    env.sh(&up.mount, "echo x >f; touch -d @5 f; mv f g")?;
     let changed = fs::metadata(up.mount.join("g"))?;
     assert_eq!((changed.created()?, changed.mtime()), (new.modified()?, 5));
     let space = rustix::fs::statvfs(&up.mount)?;
@@ -204,23 +204,23 @@ fn birth_time_and_block_size_are_reported() -> Result<()> {
 #[test]
 fn file_handles_outlive_the_mount_and_stay_within_its_subtree() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    build_calls(&lab)?;
-    let top = lab.path(".").canonicalize()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    lab.sh(
+    let env = test_env()?;
+    build_calls(&env)?;
+    let top = env.path(".").canonicalize()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    env.sh(
         &up.mount,
         "umask 022; mkdir -p s/dir s/out s/a/b; printf text >s/file; touch s/gone",
     )?;
     let token = up.boomfs(&["token", "guest", "--dir", "/s"])?;
-    let mut guest = mount_guest(&lab, &up, &token)?;
+    let mut guest = mount_guest(&env, &up, &token)?;
     let each = "for n in file dir out gone; do";
-    lab.sh(&top, &format!("{each} ./calls save_handle mnt/s/$n >full.$n; ./calls save_handle guest/$n >part.$n; done"))?;
+    env.sh(&top, &format!("{each} ./calls save_handle mnt/s/$n >full.$n; ./calls save_handle guest/$n >part.$n; done"))?;
     guest.stop(MINUTE)?;
-    lab.sh(&up.mount, "mv s/dir s/file s/a/b; mv s/out .; rm s/gone")?;
-    let _mounts = (mount_guest(&lab, &up, &token)?, mount_unseen(&lab)?);
+    env.sh(&up.mount, "mv s/dir s/file s/a/b; mv s/out .; rm s/gone")?;
+    let _mounts = (mount_guest(&env, &up, &token)?, mount_unseen(&env)?);
     let open = |mount: &str, handles: &str| -> Result<String> {
-        let said = lab.sh(
+        let said = env.sh(
             &top,
             &format!("{each} ./calls open_handle {mount} <{handles}.$n; done"),
         )?;
@@ -236,16 +236,16 @@ fn file_handles_outlive_the_mount_and_stay_within_its_subtree() -> Result<()> {
 #[test]
 fn a_stop_flushes_more_open_files_than_it_closes_at_once() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     // In a process of its own: a child of the test would flush inherited descriptors when it starts.
-    let mut command = Command::new(lab.path("calls"));
-    build_calls(&lab)?;
+    let mut command = Command::new(env.path("calls"));
+    build_calls(&env)?;
     let mut writer = Process::start("a writer", command.arg("hold_written").arg(&up.mount))?;
     writer.ready(MINUTE)?;
     up.stop()?;
     writer.kill()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     for name in (0..300).map(|number| number.to_string()) {
         assert_eq!(fs::read_to_string(up.mount.join(&name))?, name);
     }

@@ -1,6 +1,6 @@
 //! Listing a directory that changes meanwhile.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::Result;
 use boomfs_tests::{Mounts, Up};
 use std::fs;
@@ -9,8 +9,8 @@ use std::fs;
 #[test]
 fn a_listing_ends_while_its_entries_are_replaced() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     for count in [60, 300] {
         let dir = up.mount.join(count.to_string());
         fs::create_dir(&dir)?;
@@ -33,11 +33,11 @@ fn a_listing_ends_while_its_entries_are_replaced() -> Result<()> {
 #[test]
 fn a_repeated_listing_shows_the_changes_of_another_mount_at_once() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("d");
     fs::create_dir(&there)?;
-    lab.sh(&there, "touch $(seq 300)")?;
+    env.sh(&there, "touch $(seq 300)")?;
     let mut open = rustix::fs::Dir::read_from(fs::File::open(&here)?)?;
     for added in 1..=5 {
         for _ in 0..3 {
@@ -55,11 +55,11 @@ fn a_repeated_listing_shows_the_changes_of_another_mount_at_once() -> Result<()>
 #[test]
 fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("d");
     fs::create_dir(&there)?;
-    lab.sh(&there, "touch $(seq 200)")?;
+    env.sh(&there, "touch $(seq 200)")?;
     for n in (1..=200).step_by(20) {
         (n..n + 18).try_for_each(|n| fs::metadata(here.join(n.to_string())).map(drop))?;
         let [grown, replaced] = [n + 18, n + 19].map(|n| n.to_string());
@@ -75,8 +75,8 @@ fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
 #[test]
 fn bench_covers_new_and_existing_directories_and_cleans_up() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let mount = up.mount.display().to_string();
     let args = [
         "bench",
@@ -88,7 +88,7 @@ fn bench_covers_new_and_existing_directories_and_cleans_up() -> Result<()> {
         "--threads=1",
         "--json",
     ];
-    let output = lab.boomfs(&args)?.ok()?;
+    let output = env.boomfs(&args)?.ok()?;
     let count = |kind| {
         output
             .matches(&format!(r#""directories":"{kind}""#))

@@ -1,6 +1,6 @@
 //! `flock` and `fcntl` locks between two mounts.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Mounts, within};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
@@ -28,8 +28,8 @@ fn count(file: &File) -> Result<()> {
 fn locked_updates_from_two_mounts_are_not_lost() -> Result<()> {
     const EACH: u64 = 40;
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 3, 3)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 3, 3)?;
     let places = mounts.files("counter");
     std::fs::write(&places[0], "00000000")?;
     let began = Instant::now();
@@ -63,8 +63,8 @@ fn locked_updates_from_two_mounts_are_not_lost() -> Result<()> {
 #[test]
 fn lock_excludes_other_mounts_until_its_mount_dies() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 3, 1)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 3, 1)?;
     let [here, there] = mounts.files("f");
     File::create(&here)?;
     let (mine, theirs) = (open(&here)?, open(&there)?);

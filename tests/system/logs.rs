@@ -1,15 +1,15 @@
 //! Logs that cannot be written.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_tests::{Port, Process, Up, eventually};
 use std::fs;
 
 #[test]
 fn exit_codes_do_not_depend_on_stderr() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     for (command, code) in [("umount .", 1), ("up --mount m -o fast", 2), ("status", 3)] {
-        let ran = lab.script(&format!("$BOOMFS {command} 2>/dev/full"))?;
+        let ran = env.script(&format!("$BOOMFS {command} 2>/dev/full"))?;
         ensure!(ran.code == Some(code), "{command}: {ran}");
     }
     Ok(())
@@ -18,27 +18,27 @@ fn exit_codes_do_not_depend_on_stderr() -> Result<()> {
 #[test]
 fn every_role_serves_while_its_log_disk_is_full() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let logs = lab.disk("logs", 1)?;
+    let env = test_env()?;
+    let logs = env.disk("logs", 1)?;
     // Room for a part of one audit line.
     fs::write(logs.join("audit"), format!("{:<4080}\n", "{}"))?;
     ensure!(fs::write(logs.join("filler"), vec![0; 2 << 20]).is_err());
-    lab.script("$BOOMFS namenode format --data nn --replication 1")?
+    env.script("$BOOMFS namenode format --data nn --replication 1")?
         .ok()?;
     let port = Port::take()?;
     let addr = port.addr();
     let start = |role: &str, args: &str| {
         let script = format!("exec $BOOMFS -v {role} {args} {addr} >>logs/{role} 2>&1");
-        Process::start(role, &mut lab.shell(&script))
+        Process::start(role, &mut env.shell(&script))
     };
     let mut namenode = start("namenode", "--data nn --audit logs/audit --listen")?;
     let mut datanode = start("datanode", "--data dn --namenodes")?;
-    lab.mountpoint("mnt")?;
+    env.mountpoint("mnt")?;
     let work = format!(
         "$BOOMFS -vv mount mnt --namenodes {addr} --background --log logs/mount >/dev/full
         echo kept >mnt/file; $BOOMFS umount mnt; $BOOMFS fs --namenodes {addr} cat /file"
     );
-    ensure!(lab.script(&work)?.ok()? == "kept\n");
+    ensure!(env.script(&work)?.ok()? == "kept\n");
 
     fs::remove_file(logs.join("filler"))?;
     eventually(MINUTE, "the buffered audit lines", || {
@@ -64,9 +64,9 @@ fn every_role_serves_while_its_log_disk_is_full() -> Result<()> {
 #[test]
 fn a_mount_survives_a_size_limit_and_a_stalled_log_reader() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    lab.mountpoint("other")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    env.mountpoint("other")?;
     for (name, setup) in [
         ("limited", "ulimit -f 0; exec 2>log"),
         (
@@ -75,9 +75,9 @@ fn a_mount_survives_a_size_limit_and_a_stalled_log_reader() -> Result<()> {
         ),
     ] {
         let script = format!("{setup}; exec $BOOMFS -vvv mount other --data data");
-        let mut mount = Process::start(name, &mut lab.shell(&script))?;
+        let mut mount = Process::start(name, &mut env.shell(&script))?;
         mount.ready(MINUTE)?;
-        lab.script(&format!("printf kept >other/{name}"))?.ok()?;
+        env.script(&format!("printf kept >other/{name}"))?.ok()?;
         mount.stop(MINUTE)?;
         ensure!(fs::read(up.mount.join(name))? == b"kept");
     }

@@ -66,12 +66,12 @@ mod unmount;
 mod upgrades;
 mod xattrs;
 
-use boomfs_tests::Lab;
+use boomfs_tests::TestEnv;
 use std::time::Duration;
 
 /// A deadline that only a failure should reach.
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn lab() -> anyhow::Result<Lab> {
-    Lab::new(env!("CARGO_BIN_EXE_boomfs"))
+fn test_env() -> anyhow::Result<TestEnv> {
+    TestEnv::new(env!("CARGO_BIN_EXE_boomfs"))
 }

@@ -3,9 +3,9 @@
 //! A program performs random steps. They are then replayed in a local directory until it matches the surviving tree, so
 //! the local filesystem is the oracle.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_tests::{Lab, Mounts, Numbers, eventually};
+use boomfs_tests::{Mounts, Numbers, TestEnv, eventually};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, FileTimes, Permissions};
@@ -275,8 +275,8 @@ struct Program {
 
 /// Kills two mounts under load and inspects the result through a third. With `existing`, they work in directories
 /// that they did not create.
-fn deaths(lab: &Lab, seed: u64, with_namenodes: bool, existing: bool) -> Result<()> {
-    let mut mounts = Mounts::start(lab, 3, 3)?;
+fn deaths(env: &TestEnv, seed: u64, with_namenodes: bool, existing: bool) -> Result<()> {
+    let mut mounts = Mounts::start(env, 3, 3)?;
     let mut working = vec![0, 1];
     if existing {
         working = vec![
@@ -328,7 +328,7 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool, existing: bool) -> Result<
         let place = mounts.place(witness)?.join(name);
         // Its session ends after 10 s of silence.
         let left = eventually(MINUTE, "what is left", || tree(&place))?;
-        let local = lab.path(&format!("local-{at}"));
+        let local = env.path(&format!("local-{at}"));
         let step = find(&run, &left, &local).with_context(|| format!("seed {seed}, mount {at}"))?;
         let (steps, certain) = (run.steps.len(), run.certain);
         println!(
@@ -343,21 +343,21 @@ fn deaths(lab: &Lab, seed: u64, with_namenodes: bool, existing: bool) -> Result<
 #[test]
 fn mount_crash_leaves_a_prefix_of_its_operations() -> Result<()> {
     require_fuse!();
-    deaths(&lab()?, seed(1), false, false)
+    deaths(&test_env()?, seed(1), false, false)
 }
 
 /// S32, S5.
 #[test]
 fn crash_of_mount_and_all_namenodes_leaves_a_prefix() -> Result<()> {
     require_fuse!();
-    deaths(&lab()?, seed(1_001), true, false)
+    deaths(&test_env()?, seed(1_001), true, false)
 }
 
 /// S43.
 #[test]
 fn a_mount_that_dies_in_existing_directories_leaves_a_prefix() -> Result<()> {
     require_fuse!();
-    deaths(&lab()?, seed(2_001), false, true)
+    deaths(&test_env()?, seed(2_001), false, true)
 }
 
 /// The seed of a run, or another one from `BOOMFS_SEED`.

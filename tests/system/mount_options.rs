@@ -1,12 +1,12 @@
 //! Generic mount options, compared with what the kernel shows for a tmpfs that is given the same ones.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Up};
+use boomfs_tests::{TestEnv, Up};
 use std::collections::BTreeSet;
 
-fn flags(lab: &Lab, dir: &str) -> Result<BTreeSet<String>> {
-    let shown = lab
+fn flags(env: &TestEnv, dir: &str) -> Result<BTreeSet<String>> {
+    let shown = env
         .script(&format!("findmnt -no OPTIONS $PWD/{dir}"))?
         .ok()?;
     let specific = ["default_permissions", "allow_other", "inode64", "seclabel"];
@@ -20,11 +20,11 @@ fn flags(lab: &Lab, dir: &str) -> Result<BTreeSet<String>> {
 #[test]
 fn a_remount_changes_only_the_flags_it_names() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     let first = "ro,noexec,nosuid,nodev,dirsync,nosymfollow,lazytime,noatime";
-    let up = Up::start(&lab, &["--datanodes", "1", "-o", first])?;
-    lab.mountpoint("local")?;
-    lab.script(&format!("mount -t tmpfs -o {first} local local"))?
+    let up = Up::start(&env, &["--datanodes", "1", "-o", first])?;
+    env.mountpoint("local")?;
+    env.script(&format!("mount -t tmpfs -o {first} local local"))?
         .ok()?;
     for change in [
         "defaults",
@@ -37,8 +37,8 @@ fn a_remount_changes_only_the_flags_it_names() -> Result<()> {
     ] {
         let both =
             format!("mount -o remount,{change} $PWD/local; $BOOMFS mount -o remount,{change} mnt");
-        lab.script(&both)?.ok()?;
-        assert_eq!(flags(&lab, "mnt")?, flags(&lab, "local")?, "{change}");
+        env.script(&both)?.ok()?;
+        assert_eq!(flags(&env, "mnt")?, flags(&env, "local")?, "{change}");
     }
     up.stop()
 }
@@ -46,15 +46,15 @@ fn a_remount_changes_only_the_flags_it_names() -> Result<()> {
 #[test]
 fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--insecure"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--insecure"])?;
     let status = up.status()?;
     let addr = status["namenodes"][0]["addr"]
         .as_str()
         .context("no address")?;
-    lab.mountpoint("other")?;
+    env.mountpoint("other")?;
     let options = "insecure,noexec,lazytime,dirsync,nosymfollow,iversion,mand,silent,default_permissions,timeout=50";
-    lab.script(&format!("mkdir sbin; ln -s $BOOMFS sbin/mount.boomfs; echo {addr} $PWD/other boomfs {options} >fstab"))?.ok()?;
+    env.script(&format!("mkdir sbin; ln -s $BOOMFS sbin/mount.boomfs; echo {addr} $PWD/other boomfs {options} >fstab"))?.ok()?;
     let shown = |words: &str| words.split(',').map(str::to_owned).collect::<BTreeSet<_>>();
     let always = "nosuid,nodev,relatime,lazytime,dirsync,nosymfollow";
 
@@ -63,7 +63,7 @@ fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
         if mount -nT fstab -o unknown $PWD/other; then exit 1; fi
         mount -snT fstab -o unknown,timeout=60 $PWD/other >&2; findmnt -no OPTIONS $PWD/other
         mount -nT fstab -o remount,exec,ro $PWD/other; findmnt -no OPTIONS $PWD/other";
-    let said = lab
+    let said = env
         .script(&format!("unshare -m sh -euc '{inside}'"))?
         .ok()?;
     let (mounted, remounted) = said.trim().split_once('\n').context("no remount")?;
@@ -82,13 +82,13 @@ fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
     let here = format!("/proc/{}/ns/mnt", std::process::id());
     let script =
         format!("unshare -m {helper} -N {here} -o {options},user=alice; {helper} -o remount,ro");
-    lab.script(&script)?.ok()?;
-    assert_eq!(flags(&lab, "other")?, shown(&format!("ro,noexec,{always}")));
+    env.script(&script)?.ok()?;
+    assert_eq!(flags(&env, "other")?, shown(&format!("ro,noexec,{always}")));
 
     // Without an fstab entry, mount.fuse runs the program under its own name, with the flags that the kernel shows.
     let direct = format!("$BOOMFS boomfs $PWD/other -o rw,remount,{always},user_id=0,allow_other");
-    lab.script(&direct)?.ok()?;
-    assert_eq!(flags(&lab, "other")?, shown(&format!("rw,{always}")));
-    lab.boomfs(&["umount", "other"])?.ok()?;
+    env.script(&direct)?.ok()?;
+    assert_eq!(flags(&env, "other")?, shown(&format!("rw,{always}")));
+    env.boomfs(&["umount", "other"])?.ok()?;
     up.stop()
 }

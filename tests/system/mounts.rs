@@ -1,8 +1,8 @@
 //! Mount points: missing, busy, dead, in the background.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::{Context, Result};
-use boomfs_tests::{Lab, Up, eventually};
+use boomfs_tests::{TestEnv, Up, eventually};
 use rustix::mount::mount_bind;
 use rustix::process::{Pid, Signal, getpgid, getsid, kill_process};
 use std::io::Write;
@@ -15,17 +15,17 @@ const SOON: Duration = Duration::from_secs(30);
 #[test]
 fn unusable_mount_point_is_named_in_the_error() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    std::fs::write(lab.path("file"), "x")?;
+    let env = test_env()?;
+    std::fs::write(env.path("file"), "x")?;
     for (mount, said) in [
         (
-            lab.path("no/such/place"),
+            env.path("no/such/place"),
             "no such directory; create it with: mkdir -p",
         ),
-        (lab.path("file"), "not a directory"),
+        (env.path("file"), "not a directory"),
         ("/proc".into(), "is already mounted there"),
     ] {
-        let ran = lab.boomfs(&["up", "--mount", &mount.display().to_string()])?;
+        let ran = env.boomfs(&["up", "--mount", &mount.display().to_string()])?;
         assert_eq!(ran.code, Some(1), "{ran}");
         assert!(
             ran.stderr.starts_with("boomfs: cannot mount on ") && ran.stderr.contains(said),
@@ -33,17 +33,17 @@ fn unusable_mount_point_is_named_in_the_error() -> Result<()> {
         );
         assert_eq!(ran.stderr.lines().count(), 1, "{ran}");
     }
-    assert!(!lab.path("boomfs-data").exists());
+    assert!(!env.path("boomfs-data").exists());
     Ok(())
 }
 
 #[test]
 fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let place = lab.path("made");
-    lab.watch_mount(&place);
-    let mut process = lab.start(&[
+    let env = test_env()?;
+    let place = env.path("made");
+    env.watch_mount(&place);
+    let mut process = env.start(&[
         "up",
         "--mount",
         &place.display().to_string(),
@@ -52,7 +52,7 @@ fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
     ])?;
     process.ready(SOON)?;
     std::fs::write(place.join("f"), "x")?;
-    let ran = lab.boomfs(&["mount", &place.display().to_string()])?;
+    let ran = env.boomfs(&["mount", &place.display().to_string()])?;
     assert_eq!(ran.code, Some(1), "{ran}");
     assert!(
         ran.stderr
@@ -67,9 +67,9 @@ fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
 #[test]
 fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    let other = lab.mountpoint("other")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let other = env.mountpoint("other")?;
     let place = other.display().to_string();
     let said = up.boomfs(&["mount", &place, "--background"])?;
     assert!(
@@ -84,9 +84,9 @@ fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
         std::fs::read_to_string(up.mount.join("f"))?,
         "from the other mount"
     );
-    lab.boomfs(&["umount", &place])?.ok()?;
+    env.boomfs(&["umount", &place])?.ok()?;
     assert_eq!(std::fs::read_dir(&other)?.count(), 0);
-    let again = lab.boomfs(&["umount", &place])?;
+    let again = env.boomfs(&["umount", &place])?;
     assert_eq!(again.code, Some(1), "{again}");
     assert!(again.stderr.contains("nothing is mounted there"), "{again}");
     // The mount process closes its session when it exits.
@@ -105,12 +105,12 @@ fn a_mount_in_the_background_serves_until_it_is_unmounted() -> Result<()> {
 #[test]
 fn background_mount_uses_the_process_group_of_its_caller() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     // No server listens there, so the child creates the mount point and then waits.
     let mount = ["mount", "made", "--background", "--insecure"];
     let nowhere = ["--namenodes", "127.0.0.1:1"];
-    let caller = lab.start(&[&mount[..], &nowhere].concat())?;
-    eventually(SOON, "a look", || Ok(lab.path("made").metadata()?))?;
+    let caller = env.start(&[&mount[..], &nowhere].concat())?;
+    eventually(SOON, "a look", || Ok(env.path("made").metadata()?))?;
     let pid = caller.pid();
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
     let child = Pid::from_raw(children.trim().parse()?).context("no child")?;
@@ -124,14 +124,14 @@ fn background_mount_uses_the_process_group_of_its_caller() -> Result<()> {
 #[test]
 fn bind_mounted_filesystem_stops_without_data_loss() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    let bound = lab.mountpoint("bound")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let bound = env.mountpoint("bound")?;
     mount_bind(&up.mount, &bound)?;
     let mut open = std::fs::File::create(bound.join("f"))?;
     open.write_all(b"not closed")?;
     up.stop()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     assert_eq!(std::fs::read_to_string(up.mount.join("f"))?, "not closed");
     up.stop()
 }
@@ -140,18 +140,18 @@ fn bind_mounted_filesystem_stops_without_data_loss() -> Result<()> {
 #[test]
 fn mount_helper_mounts_and_remounts() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    let helper = lab.path("mount.boomfs");
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let helper = env.path("mount.boomfs");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_boomfs"), &helper)?;
     let status = up.status()?;
     let namenode = status.pointer("/namenodes/0/addr");
     let namenode = namenode.and_then(serde_json::Value::as_str);
-    let place = lab.mountpoint("other")?;
+    let place = env.mountpoint("other")?;
     let mounts = |options: &str| -> Result<bool> {
         let mut mount = Command::new(&helper);
         mount.arg(namenode.context("no address")?).arg(&place);
-        mount.env("XDG_CONFIG_HOME", lab.path("config"));
+        mount.env("XDG_CONFIG_HOME", env.path("config"));
         let ended = mount.args(["-n", "-o", options]).output()?;
         Ok(ended.status.success())
     };
@@ -167,22 +167,22 @@ fn mount_helper_mounts_and_remounts() -> Result<()> {
     assert!(mounts("ro,remount")?);
     assert!(std::fs::write(place.join("f"), "y").is_err());
     let shown = place.display().to_string();
-    lab.boomfs(&["umount", &shown])?.ok()?;
+    env.boomfs(&["umount", &shown])?.ok()?;
     // The token was used, and stays in /etc/fstab.
     assert!(mounts(&first)?);
-    lab.boomfs(&["umount", &shown])?.ok()?;
+    env.boomfs(&["umount", &shown])?.ok()?;
     up.stop()
 }
 
 #[test]
 fn a_dead_mount_is_unmounted() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let mount = up.mount.clone();
     up.kill()?;
     assert!(std::fs::read_dir(&mount).is_err());
-    lab.boomfs(&["umount", &mount.display().to_string()])?
+    env.boomfs(&["umount", &mount.display().to_string()])?
         .ok()?;
     assert_eq!(std::fs::read_dir(&mount)?.count(), 0);
     Ok(())
@@ -191,18 +191,18 @@ fn a_dead_mount_is_unmounted() -> Result<()> {
 #[test]
 fn up_ends_when_its_mount_is_unmounted() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut up = Up::start(&lab, &["--datanodes", "1"])?;
-    lab.sh(&lab.path("."), &format!("umount {}", up.mount.display()))?;
+    let env = test_env()?;
+    let mut up = Up::start(&env, &["--datanodes", "1"])?;
+    env.sh(&env.path("."), &format!("umount {}", up.mount.display()))?;
     let status = up.process.wait(SOON)?;
     assert!(status.success(), "{status}: {:?}", up.process.stderr());
     Ok(())
 }
 
 /// A cluster with a second mount of it.
-fn two_mounts(lab: &Lab) -> Result<(Up<'_>, PathBuf)> {
-    let up = Up::start(lab, &["--datanodes", "1"])?;
-    let other = lab.mountpoint("other")?;
+fn two_mounts(env: &TestEnv) -> Result<(Up<'_>, PathBuf)> {
+    let up = Up::start(env, &["--datanodes", "1"])?;
+    let other = env.mountpoint("other")?;
     up.boomfs(&["mount", &other.display().to_string(), "--background"])?;
     Ok((up, other))
 }
@@ -211,8 +211,8 @@ fn two_mounts(lab: &Lab) -> Result<(Up<'_>, PathBuf)> {
 #[test]
 fn changed_file_is_reread_regardless_of_timestamps() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let (up, other) = two_mounts(&lab)?;
+    let env = test_env()?;
+    let (up, other) = two_mounts(&env)?;
     let then = std::time::UNIX_EPOCH + Duration::from_secs(1_000_000);
     for text in ["one", "two", "six"] {
         let mut file = std::fs::File::create(up.mount.join("f"))?;
@@ -224,7 +224,7 @@ fn changed_file_is_reread_regardless_of_timestamps() -> Result<()> {
             assert_eq!(std::fs::metadata(mount.join("f"))?.modified()?, then);
         }
     }
-    lab.boomfs(&["umount", &other.display().to_string()])?
+    env.boomfs(&["umount", &other.display().to_string()])?
         .ok()?;
     up.stop()
 }
@@ -233,8 +233,8 @@ fn changed_file_is_reread_regardless_of_timestamps() -> Result<()> {
 #[test]
 fn removed_working_directory_lists_as_empty() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let (up, other) = two_mounts(&lab)?;
+    let env = test_env()?;
+    let (up, other) = two_mounts(&env)?;
     for remover in [&up.mount, &other] {
         let place = up.mount.join("d");
         std::fs::create_dir(&place)?;
@@ -251,7 +251,7 @@ fn removed_working_directory_lists_as_empty() -> Result<()> {
             "{said}"
         );
     }
-    lab.boomfs(&["umount", &other.display().to_string()])?
+    env.boomfs(&["umount", &other.display().to_string()])?
         .ok()?;
     up.stop()
 }

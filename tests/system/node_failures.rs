@@ -1,8 +1,8 @@
 //! Killing nodes that run as separate processes.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result};
-use boomfs_tests::{Lab, Parts, Tree, differences, eventually, within};
+use boomfs_tests::{MultiProcess, TestEnv, Tree, differences, eventually, within};
 use serde_json::Value;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -37,18 +37,18 @@ fn write_slowly(path: &Path, content: &[u8], mut middle: impl FnMut() -> Result<
 #[test]
 fn copy_and_read_survive_a_datanode_kill() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut parts = Parts::start(&lab, 3)?;
+    let env = test_env()?;
+    let mut parts = MultiProcess::start(&env, 3)?;
     let content = bytes(12 << 20);
     let path = parts.mountpoint.join("big");
     write_slowly(&path, &content, || parts.kill_datanode(2))?;
     assert!(std::fs::read(&path)? == content, "the copy differs");
     parts.restart_datanode(2)?;
-    parts.settled(MINUTE, |status| {
+    parts.wait_status(MINUTE, |status| {
         number(status, "under_replicated") == Some(0)
     })?;
     // Kill a DataNode during a read that bypasses the page cache.
-    lab.sh(&parts.mountpoint, "touch big")?;
+    env.sh(&parts.mountpoint, "touch big")?;
     let mut file = std::fs::File::open(&path)?;
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     let mut read = vec![0; content.len()];
@@ -61,9 +61,9 @@ fn copy_and_read_survive_a_datanode_kill() -> Result<()> {
 }
 
 /// The numbers of the DataNodes that have replicas, in the order in which they were started.
-fn with_replicas(lab: &Lab, parts: &Parts) -> Result<Vec<usize>> {
+fn with_replicas(env: &TestEnv, parts: &MultiProcess) -> Result<Vec<usize>> {
     let ids = |query: &str| -> Result<Vec<u64>> {
-        let ran = lab.boomfs(&["query", query, "--json", "--namenodes", &parts.address])?;
+        let ran = env.boomfs(&["query", query, "--json", "--namenodes", &parts.address])?;
         let rows = ran.ok()?;
         let digits = rows.split(|c: char| !c.is_ascii_digit());
         let mut ids: Vec<u64> = digits.filter_map(|id| id.parse().ok()).collect();
@@ -81,8 +81,8 @@ fn with_replicas(lab: &Lab, parts: &Parts) -> Result<Vec<usize>> {
 #[test]
 fn open_file_is_rereplicated() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut parts = Parts::start(&lab, 4)?;
+    let env = test_env()?;
+    let mut parts = MultiProcess::start(&env, 4)?;
     let path = parts.mountpoint.join("log");
     let mut log = std::fs::File::create(&path)?;
     let mut wrote = String::new();
@@ -95,7 +95,7 @@ fn open_file_is_rereplicated() -> Result<()> {
     write()?;
     std::fs::File::open(&path)?.sync_all()?;
     let had = eventually(MINUTE, "a report of three replicas", || {
-        let had = with_replicas(&lab, &parts)?;
+        let had = with_replicas(&env, &parts)?;
         anyhow::ensure!(had.len() == 3, "{had:?}");
         Ok(had)
     })?;
@@ -115,7 +115,7 @@ fn open_file_is_rereplicated() -> Result<()> {
     parts.kill_datanode(had[0])?;
     parts.kill_datanode(had[2])?;
     let args = ["fs", "--namenodes", &parts.address, "cat", "/log"];
-    let read = lab.boomfs(&args)?.ok()?;
+    let read = env.boomfs(&args)?.ok()?;
     assert_eq!(read, wrote);
     Ok(())
 }
@@ -124,8 +124,8 @@ fn open_file_is_rereplicated() -> Result<()> {
 #[test]
 fn mount_waits_for_a_killed_namenode() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut parts = Parts::start(&lab, 3)?;
+    let env = test_env()?;
+    let mut parts = MultiProcess::start(&env, 3)?;
     let path = parts.mountpoint.join("open");
     let mut open = std::fs::OpenOptions::new()
         .create_new(true)
@@ -134,10 +134,10 @@ fn mount_waits_for_a_killed_namenode() -> Result<()> {
         .open(&path)?;
     open.write_all(b"before ")?;
     open.sync_all()?;
-    let tree = Tree::generate(&lab.path("tree"), 60, 4)?;
+    let tree = Tree::generate(&env.path("tree"), 60, 4)?;
     let (from, to) = (tree.path.clone(), parts.mountpoint.clone());
     thread::scope(|scope| -> Result<()> {
-        let copying = scope.spawn(|| copy(&lab, &from, &to));
+        let copying = scope.spawn(|| copy(&env, &from, &to));
         parts.namenode.kill()?;
         // Both the copy and this call wait for the restart.
         let mount = parts.mountpoint.clone();
@@ -167,13 +167,13 @@ fn mount_waits_for_a_killed_namenode() -> Result<()> {
 #[test]
 fn a_write_waits_for_the_first_datanode() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut parts = Parts::start(&lab, 0)?;
+    let env = test_env()?;
+    let mut parts = MultiProcess::start(&env, 0)?;
     let path = parts.mountpoint.join("early");
     let mount = parts.mountpoint.clone();
     thread::scope(|scope| -> Result<()> {
         // Write from another process: a child of the test would block while closing the inherited descriptor.
-        let writing = scope.spawn(|| lab.sh(&mount, "printf early > early && sync early"));
+        let writing = scope.spawn(|| env.sh(&mount, "printf early > early && sync early"));
         eventually(MINUTE, "the file", || Ok(path.metadata()?))?;
         parts.add_datanode()?;
         writing.join().ok().context("it panicked")?.map(|_| ())
@@ -182,24 +182,24 @@ fn a_write_waits_for_the_first_datanode() -> Result<()> {
     Ok(())
 }
 
-fn copy(lab: &Lab, from: &Path, to: &Path) -> Result<()> {
-    lab.sh(to, &format!("cp -a {} .", from.display()))
+fn copy(env: &TestEnv, from: &Path, to: &Path) -> Result<()> {
+    env.sh(to, &format!("cp -a {} .", from.display()))
         .map(|_| ())
 }
 
 #[test]
 fn with_four_datanodes_the_loss_of_one_is_repaired() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut parts = Parts::start(&lab, 4)?;
-    let tree = Tree::generate(&lab.path("tree"), 60, 5)?;
-    copy(&lab, &tree.path, &parts.mountpoint)?;
-    parts.settled(MINUTE, |status| {
+    let env = test_env()?;
+    let mut parts = MultiProcess::start(&env, 4)?;
+    let tree = Tree::generate(&env.path("tree"), 60, 5)?;
+    copy(&env, &tree.path, &parts.mountpoint)?;
+    parts.wait_status(MINUTE, |status| {
         number(status, "under_replicated") == Some(0)
     })?;
     parts.kill_datanode(1)?;
     // Blocks count as under-replicated as soon as the DataNode is declared dead.
-    let healthy = parts.settled(MINUTE, |status| {
+    let healthy = parts.wait_status(MINUTE, |status| {
         number(status, "live") == Some(3) && number(status, "under_replicated") == Some(0)
     })?;
     assert_eq!(number(&healthy, "missing"), Some(0), "{healthy}");

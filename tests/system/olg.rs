@@ -1,10 +1,10 @@
 //! `boomfs olg`: the tutorial, the prompt, and the shipped Paxos rules.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_drill::cluster::{Cluster, Plan};
-use boomfs_tests::Lab;
+use boomfs_tests::TestEnv;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use std::time::Duration;
 const TUTORIAL: &str = include_str!("../../docs/TUTORIAL.md");
 const BOOMFS: &str = env!("CARGO_BIN_EXE_boomfs");
 
-/// A lab with a copy of the examples and the rules that they include.
-fn with_examples() -> Result<Lab> {
-    let lab = lab()?;
+/// An environment with a copy of the examples and the rules that they include.
+fn with_examples() -> Result<TestEnv> {
+    let env = test_env()?;
     let files = "examples namenode/rules namenode/tests/suite/paxos_invariants.olg";
     let script = format!(
         "tar -C '{}' -c {files} | tar -x",
         env!("CARGO_MANIFEST_DIR")
     );
-    lab.script(&script)?.ok()?;
-    Ok(lab)
+    env.script(&script)?.ok()?;
+    Ok(env)
 }
 
 #[test]
 fn tutorial_output_matches_its_commands() -> Result<()> {
-    let lab = with_examples()?;
+    let env = with_examples()?;
     let blocks = TUTORIAL.split("```console\n").skip(1);
     let transcript: String = blocks
         .filter_map(|block| block.split("```").next())
@@ -36,7 +36,7 @@ fn tutorial_output_matches_its_commands() -> Result<()> {
     ensure!(steps.len() >= 6, "{steps:?}");
     for step in steps {
         let (command, shown) = step.split_once('\n').unwrap_or((step, ""));
-        let ran = lab.script(&format!("'{BOOMFS}' {command}"))?;
+        let ran = env.script(&format!("'{BOOMFS}' {command}"))?;
         ensure!(
             ran.stdout.trim_end() == shown.trim_end(),
             "{command}: {ran}"
@@ -48,10 +48,10 @@ fn tutorial_output_matches_its_commands() -> Result<()> {
     }
     for block in TUTORIAL.split("```overlog\n").skip(1) {
         let excerpt = block.split("```").next().unwrap_or_default();
-        let all = lab.script("cat examples/cart/*.olg")?.ok()?;
+        let all = env.script("cat examples/cart/*.olg")?.ok()?;
         ensure!(excerpt.lines().all(|line| all.contains(line)), "{excerpt}");
     }
-    let page = std::fs::read_to_string(lab.path("cart.html"))?;
+    let page = std::fs::read_to_string(env.path("cart.html"))?;
     ensure!(
         page.contains("<svg") && page.contains("by wanted_1"),
         "{page}"
@@ -61,10 +61,10 @@ fn tutorial_output_matches_its_commands() -> Result<()> {
 
 #[test]
 fn the_prompt_reads_a_pipe_and_reports_errors() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     let entries = "table t(A: int);\nevent e(A: int);\nt(A) :-\n  e(A);\ne(1);\n> f(2)\n\\dump t\n? s(sum<A>) :- t(A)\n";
-    std::fs::write(lab.path("entries"), entries)?;
-    let ran = lab.script(&format!("'{BOOMFS}' olg repl < entries"))?;
+    std::fs::write(env.path("entries"), entries)?;
+    let ran = env.script(&format!("'{BOOMFS}' olg repl < entries"))?;
     ensure!(
         ran.stdout == "t(1);\ns(1);\n" && ran.code == Some(1),
         "{ran}"
@@ -73,10 +73,10 @@ fn the_prompt_reads_a_pipe_and_reports_errors() -> Result<()> {
     Ok(())
 }
 
-/// Searches the Paxos rules in the lab with one fault and one competing election.
-fn search_paxos(lab: &Lab, options: &str) -> Result<Value> {
+/// Searches the Paxos rules in the environment with one fault and one competing election.
+fn search_paxos(env: &TestEnv, options: &str) -> Result<Value> {
     let bounds = "--nodes a,b,c --inputs 1 --faults 1 --search exhaustive --json";
-    let ran = lab.script(&format!(
+    let ran = env.script(&format!(
         "'{BOOMFS}' olg ldfi examples/paxos/core.olg {options} {bounds}"
     ))?;
     serde_json::from_str(&ran.stdout).with_context(|| ran.to_string())
@@ -93,7 +93,7 @@ fn the_paxos_rules_tolerate_any_one_fault() -> Result<()> {
 
 /// Whether a write that the leader acknowledges while it is cut off is lost when the others elect a new leader. The
 /// partition is made by running only one side at a time.
-fn loses_a_write(lab: &Lab, plan: &Plan) -> Result<bool> {
+fn loses_a_write(env: &TestEnv, plan: &Plan) -> Result<bool> {
     std::fs::create_dir(&plan.folder)?;
     let mut cluster = Cluster::start(plan)?;
     let all = cluster.addrs().join(",");
@@ -130,7 +130,7 @@ fn loses_a_write(lab: &Lab, plan: &Plan) -> Result<bool> {
     others
         .iter()
         .try_for_each(|at| cluster.start_namenode(*at))?;
-    let listing = lab.boomfs(&["fs", "--namenodes", &all, "ls", "/"])?.ok()?;
+    let listing = env.boomfs(&["fs", "--namenodes", &all, "ls", "/"])?.ok()?;
     Ok(!listing.contains("acknowledged"))
 }
 
@@ -140,11 +140,11 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
         "2 * Votes > size(Members);",
         "2 * Votes > size(Members) - 2;",
     );
-    let lab = with_examples()?;
-    let rules = lab.path("namenode/rules/paxos/leader.olg");
+    let env = with_examples()?;
+    let rules = env.path("namenode/rules/paxos/leader.olg");
     std::fs::write(&rules, std::fs::read_to_string(&rules)?.replace(from, to))?;
     let report = search_paxos(
-        &lab,
+        &env,
         "examples/paxos/agreement.olg --eot 16 --eff 16 --losses 0 --partitions 1",
     )?;
     let found = &report["counterexample"];
@@ -158,7 +158,7 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
         "{report}"
     );
 
-    let mutant = lab.path("mutant");
+    let mutant = env.path("mutant");
     std::fs::write(
         &mutant,
         format!("#!/bin/sh\nBOOMFS_PLANTED_RULE='{from}=>{to}' exec '{BOOMFS}' \"$@\"\n"),
@@ -166,18 +166,18 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
     std::fs::set_permissions(&mutant, std::fs::Permissions::from_mode(0o755))?;
     ensure!(
         loses_a_write(
-            &lab,
+            &env,
             &Plan {
                 binary: mutant,
-                ..lab.plan(3, 0)
+                ..env.plan(3, 0)
             }
         )?,
         "the mutant kept the write"
     );
-    drop(lab);
-    let lab = crate::lab()?;
+    drop(env);
+    let env = crate::test_env()?;
     ensure!(
-        !loses_a_write(&lab, &lab.plan(3, 0))?,
+        !loses_a_write(&env, &env.plan(3, 0))?,
         "the shipped rules lost a write"
     );
     Ok(())
@@ -185,7 +185,7 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
 
 #[test]
 fn the_lineage_drill_reads_each_write_from_one_survivor() -> Result<()> {
-    let lab = lab()?;
+    let env = test_env()?;
     let args = [
         "drill",
         "lineage",
@@ -200,7 +200,7 @@ fn the_lineage_drill_reads_each_write_from_one_survivor() -> Result<()> {
         "--html",
         "drill.html",
     ];
-    let report: Value = serde_json::from_str(&lab.boomfs(&args)?.ok()?)?;
+    let report: Value = serde_json::from_str(&env.boomfs(&args)?.ok()?)?;
     let what = |at: usize| report["faults"][at]["what"].as_str().unwrap_or_default();
     ensure!(
         what(0).contains("voted for slot") && what(1).contains("held block"),
@@ -212,6 +212,6 @@ fn the_lineage_drill_reads_each_write_from_one_survivor() -> Result<()> {
             .is_some_and(|terms| terms.len() >= 2),
         "{report}"
     );
-    ensure!(std::fs::read_to_string(lab.path("drill.html"))?.contains("class=\"leader\""));
+    ensure!(std::fs::read_to_string(env.path("drill.html"))?.contains("class=\"leader\""));
     Ok(())
 }

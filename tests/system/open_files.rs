@@ -3,9 +3,9 @@
 //! `BOOMFS_TEST_WRITERS` and `BOOMFS_TEST_READERS` set the number of open files, and `BOOMFS_TEST_NOFILE` the
 //! descriptor limit of the process that runs the cluster and the mount.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Mounts, Process, eventually};
+use boomfs_tests::{Mounts, Process, TestEnv, eventually};
 use rustix::fs::{Advice, fadvise};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::{self, File};
@@ -35,24 +35,24 @@ fn raise_descriptor_limit() -> Result<()> {
 }
 
 /// Starts `boomfs up` on `data` and `mnt` under a hard descriptor limit.
-fn limited_cluster(lab: &Lab) -> Result<Process> {
+fn limited_cluster(env: &TestEnv) -> Result<Process> {
     let limit = setting("BOOMFS_TEST_NOFILE", 1024)?;
     let script = format!("ulimit -n {limit} && exec \"$0\" up --data data --mount \"$1\"");
     let mut command = Command::new("sh");
     command
         .args(["-c", &script, env!("CARGO_BIN_EXE_boomfs")])
-        .arg(lab.mountpoint("mnt")?)
-        .env("XDG_CONFIG_HOME", lab.path("config"))
-        .current_dir(lab.path("."));
+        .arg(env.mountpoint("mnt")?)
+        .env("XDG_CONFIG_HOME", env.path("config"))
+        .current_dir(env.path("."));
     let mut up = Process::start("boomfs up", &mut command)?;
     up.ready(MINUTE)?;
     Ok(up)
 }
 
 /// Mounts that cluster on `other`.
-fn second_mount(lab: &Lab) -> Result<Process> {
-    let place = lab.mountpoint("other")?.display().to_string();
-    let mut mount = lab.start(&["mount", &place, "--data", "data"])?;
+fn second_mount(env: &TestEnv) -> Result<Process> {
+    let place = env.mountpoint("other")?.display().to_string();
+    let mut mount = env.start(&["mount", &place, "--data", "data"])?;
     mount.ready(MINUTE)?;
     Ok(mount)
 }
@@ -108,10 +108,10 @@ fn many_writers_lose_nothing() -> Result<()> {
     if let Ok(process) = std::env::var(WRITER) {
         return write_logs(process.parse()?, files, deadline);
     }
-    let lab = lab()?;
-    let mut up = limited_cluster(&lab)?;
-    let mut other = second_mount(&lab)?;
-    fs::create_dir(lab.path("mnt/logs"))?;
+    let env = test_env()?;
+    let mut up = limited_cluster(&env)?;
+    let mut other = second_mount(&env)?;
+    fs::create_dir(env.path("mnt/logs"))?;
     let began = Instant::now();
     let mut writers = Vec::new();
     for process in 0..PROCESSES {
@@ -123,13 +123,13 @@ fn many_writers_lose_nothing() -> Result<()> {
                 "--nocapture",
             ])
             .env(WRITER, process.to_string())
-            .current_dir(lab.path("."));
+            .current_dir(env.path("."));
         writers.push(Process::start("writer", &mut command)?);
     }
-    let log = |number: u32| lab.path(&format!("other/logs/{number}"));
+    let log = |number: u32| env.path(&format!("other/logs/{number}"));
     // Write-back creates the blocks in the first round and reopens them in the second. The third is flushed by close.
     for round in 0..ROUNDS {
-        fs::write(lab.path(&format!("round-{round}")), "")?;
+        fs::write(env.path(&format!("round-{round}")), "")?;
         for number in 0..files {
             await_size(&log(number), 100 * u64::from(round + 1), deadline)
                 .with_context(|| format!("boomfs up logged: {:?}", up.stderr().last()))?;
@@ -167,15 +167,15 @@ fn many_writers_lose_nothing() -> Result<()> {
 fn idle_readers_stay_within_512_mib() -> Result<()> {
     require_fuse!();
     raise_descriptor_limit()?;
-    let lab = lab()?;
-    let mut up = limited_cluster(&lab)?;
-    let mut other = second_mount(&lab)?;
+    let env = test_env()?;
+    let mut up = limited_cluster(&env)?;
+    let mut other = second_mount(&env)?;
     let contents: Vec<u8> = (0..1_u64 << 20).flat_map(u64::to_le_bytes).collect();
-    fs::write(lab.path("mnt/f"), &contents)?;
+    fs::write(env.path("mnt/f"), &contents)?;
     let mut readers = Vec::new();
     let mut buffer = vec![0; 128 << 10];
     for _ in 0..setting("BOOMFS_TEST_READERS", 120)? {
-        let mut reader = File::open(lab.path("other/f"))?;
+        let mut reader = File::open(env.path("other/f"))?;
         fadvise(&reader, 0, None, Advice::DontNeed)?;
         for expected in contents.chunks(buffer.len()).take(16) {
             reader.read_exact(&mut buffer)?;
@@ -199,8 +199,8 @@ fn idle_readers_stay_within_512_mib() -> Result<()> {
 #[test]
 fn an_open_reader_sees_every_change_that_fstat_shows() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("state");
     fs::write(&here, "v0")?;
     let reader = File::open(there)?;

@@ -1,6 +1,6 @@
 //! A partitioned namespace, through a mount and the command line.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_drill::cluster::Cluster;
 use boomfs_tests::{Port, Tree, Up, differences, eventually};
@@ -17,17 +17,17 @@ fn refusal<T>(result: Result<T>) -> String {
 #[test]
 fn programs_see_one_tree() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let tree = Tree::generate(&lab.path("tree"), 60, 3)?;
-    let up = Up::start(&lab, &TWO)?;
+    let env = test_env()?;
+    let tree = Tree::generate(&env.path("tree"), 60, 3)?;
+    let up = Up::start(&env, &TWO)?;
     let source = tree.path.display();
-    lab.sh(
+    env.sh(
         &up.mount,
         &format!("cp -a {source} a/ && cp -a a/tree . && mv a/tree deep/b/ && sync deep"),
     )?;
-    lab.sh(&up.mount, "head -c 3000000 /dev/urandom >a/big; cp a/big deep/b/big; cmp a/big deep/b/big; sync a/big")?;
+    env.sh(&up.mount, "head -c 3000000 /dev/urandom >a/big; cp a/big deep/b/big; cmp a/big deep/b/big; sync a/big")?;
     assert_eq!(
-        lab.sh(
+        env.sh(
             &up.mount,
             "chmod 710 a; ls -l | grep ' a$' | cut -c1-10; cd deep/b; cd -P ../../a; ls"
         )?,
@@ -38,23 +38,23 @@ fn programs_see_one_tree() -> Result<()> {
         ("mv deep other", "busy"),
         ("rm a/big; rmdir a", "busy"),
     ] {
-        let refusal = refusal(lab.sh(&up.mount, script));
+        let refusal = refusal(env.sh(&up.mount, script));
         ensure!(refusal.contains(error), "{refusal}");
     }
     up.kill()?;
 
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     assert_eq!(
         differences(&tree.path, &up.mount.join("deep/b/tree"))?,
         [""; 0]
     );
     assert_eq!(differences(&tree.path, &up.mount.join("tree"))?, [""; 0]);
-    lab.sh(&up.mount, "echo text >deep/b/f; ln -s /deep/b/f a/link")?;
+    env.sh(&up.mount, "echo text >deep/b/f; ln -s /deep/b/f a/link")?;
     assert_eq!(up.boomfs(&["fs", "cat", "/a/link"])?, "text\n");
     let files = up.boomfs(&["query", "--json", "? paths(Path) :- file(Path, _, _);"])?;
     assert_eq!(
         format!("{}\n", files.lines().count()),
-        lab.sh(&up.mount, "find . -type f -printf '\\n' | wc -l")?
+        env.sh(&up.mount, "find . -type f -printf '\\n' | wc -l")?
     );
     ensure!(
         files
@@ -74,9 +74,9 @@ fn programs_see_one_tree() -> Result<()> {
 #[test]
 fn administration_covers_every_partition() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     let up = Up::start(
-        &lab,
+        &env,
         &[
             "--partition",
             "/a",
@@ -87,7 +87,7 @@ fn administration_covers_every_partition() -> Result<()> {
         ],
     )?;
     up.boomfs(&["trash", "enable"])?;
-    lab.sh(
+    env.sh(
         &up.mount,
         "for n in $(seq 12); do echo $n >f$n; echo $n >a/f$n; done; mkdir a/q; rm f1 a/f1",
     )?;
@@ -104,7 +104,7 @@ fn administration_covers_every_partition() -> Result<()> {
     assert_eq!(up.status()?["datanodes"][0]["blocks"], 0);
 
     up.boomfs(&["backup", "backup"])?;
-    lab.script(
+    env.script(
         "cp backup root; rm backup.1
         $BOOMFS backup backup --force --partition /a --data data
         cmp backup root",
@@ -112,27 +112,27 @@ fn administration_covers_every_partition() -> Result<()> {
     .ok()?;
     let swapped = up.boomfs(&["backup", "backup.1", "--force", "--partition", "/"]);
     ensure!(refusal(swapped).contains("another cluster or partition"));
-    lab.sh(
+    env.sh(
         &up.mount,
         "echo later >a/later; echo later >later; sync later a/later",
     )?;
     up.stop()?;
     let refuses = |args: &str, why: &str| {
-        let refusal = refusal(lab.script(&format!("$BOOMFS restore {args}"))?.ok());
+        let refusal = refusal(env.script(&format!("$BOOMFS restore {args}"))?.ok());
         ensure!(refusal.contains(why), "{args}: {refusal}");
         Ok(())
     };
     refuses("backup.1 --data data --replace", "nothing was changed")?;
-    std::fs::remove_dir_all(lab.path("data/partition-1"))?;
+    std::fs::remove_dir_all(env.path("data/partition-1"))?;
     refuses(
         "backup --data data/partition-1",
         "that of the root partition",
     )?;
     refuses("backup.1 --data data/partition-2", "data/partition-1")?;
     refuses("backup.1 --data data/other", "inside the data directory")?;
-    lab.boomfs(&["restore", "backup.1", "--data", "data/partition-1"])?
+    env.boomfs(&["restore", "backup.1", "--data", "data/partition-1"])?
         .ok()?;
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     let status = up.status()?;
     let restoring = [&status, &status["partitions"][0], &status["partitions"][1]];
     assert_eq!(
@@ -152,7 +152,7 @@ fn administration_covers_every_partition() -> Result<()> {
     })?;
     assert_eq!(up.status()?["restoring"], false);
     assert_eq!(
-        lab.sh(
+        env.sh(
             &up.mount,
             "echo new >a/new; cat a/f1 a/f12 a/new later; ls a | grep -c later || true"
         )?,
@@ -165,8 +165,8 @@ fn administration_covers_every_partition() -> Result<()> {
 #[test]
 fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &TWO)?;
+    let env = test_env()?;
+    let up = Up::start(&env, &TWO)?;
     let refuses = |up: &Up, args: &[&str], why: &str| {
         let refusal = refusal(up.boomfs(&[&["partition"], args].concat()));
         ensure!(refusal.contains(why), "{args:?}: {refusal}");
@@ -174,12 +174,12 @@ fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
     };
     let shows = |up: &Up, script: &str, expected: &str| {
         eventually(MINUTE, script, || {
-            let shown = lab.sh(&up.mount, script)?;
+            let shown = env.sh(&up.mount, script)?;
             ensure!(shown == expected, "{shown}");
             Ok(())
         })
     };
-    lab.sh(&up.mount, "echo text >a/f; sync a/f")?;
+    env.sh(&up.mount, "echo text >a/f; sync a/f")?;
     let addr = up.status()?["partitions"][1]["addresses"][0].clone();
     let addr = addr.as_str().unwrap_or_default();
     refuses(&up, &["remove", "/"], "it is the root partition")?;
@@ -192,8 +192,8 @@ fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
     assert_eq!(up.status()?["verdict"], "healthy");
     for command in [&["status"][..], &["backup", "root.backup"]] {
         eventually(MINUTE, "the note", || {
-            let _ = std::fs::remove_file(lab.path("root.backup"));
-            let ran = lab.boomfs(&[command, &["--data", "data"]].concat())?;
+            let _ = std::fs::remove_file(env.path("root.backup"));
+            let ran = env.boomfs(&[command, &["--data", "data"]].concat())?;
             ensure!(ran.stderr.contains("not part of the tree"), "{ran}");
             Ok(())
         })?;
@@ -207,9 +207,9 @@ fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
     up.stop()?;
 
     // One group returns with its files, and the other is gone.
-    std::fs::remove_dir_all(lab.path("data/partition-2"))?;
-    let up = Up::start(&lab, &["--partition", "/deep/c", "--partition", "/new"])?;
-    ensure!(lab.path("data/partition-3").is_dir());
+    std::fs::remove_dir_all(env.path("data/partition-2"))?;
+    let up = Up::start(&env, &["--partition", "/deep/c", "--partition", "/new"])?;
+    ensure!(env.path("data/partition-3").is_dir());
     shows(&up, "cat deep/c/f", "text\n")?;
     up.boomfs(&["partition", "remove", "1", "--force", "--discard"])?;
     eventually(MINUTE, "the discard", || {
@@ -226,13 +226,13 @@ fn a_partition_is_removed_attached_again_and_discarded() -> Result<()> {
 
 #[test]
 fn running_cluster_adds_a_partition_and_refuses_invalid_requests() -> Result<()> {
-    let lab = lab()?;
-    let mut cluster = Cluster::start(&lab.plan(1, 1))?;
+    let env = test_env()?;
+    let mut cluster = Cluster::start(&env.plan(1, 1))?;
     let root = cluster.addrs().join(",");
-    let boomfs = |args: &[&str]| lab.boomfs(&[args, &["--namenodes", &root]].concat())?.ok();
+    let boomfs = |args: &[&str]| env.boomfs(&[args, &["--namenodes", &root]].concat())?.ok();
     let start = |name: &str, flag: &str, others: &str| {
         let port = Port::take()?;
-        let mut process = lab.start(&[
+        let mut process = env.start(&[
             "namenode",
             "--data",
             name,
@@ -250,7 +250,7 @@ fn running_cluster_adds_a_partition_and_refuses_invalid_requests() -> Result<()>
         Ok(())
     };
     let (first, mut process, _port) = start("first", "--partition-of", &root)?;
-    lab.boomfs(&["fs", "--namenodes", &root, "mkdir", "-p", "/full/d"])?
+    env.boomfs(&["fs", "--namenodes", &root, "mkdir", "-p", "/full/d"])?
         .ok()?;
     refuses(
         &["partition", "add", "/full", &first],
@@ -274,7 +274,7 @@ fn running_cluster_adds_a_partition_and_refuses_invalid_requests() -> Result<()>
         "it has joined the partition /a",
     )?;
     refuses(&["status", "--partition", "/b"], "the partitions are /, /a")?;
-    let mut stray = lab.start(&["datanode", "--data", "stray", "--namenodes", &first])?;
+    let mut stray = env.start(&["datanode", "--data", "stray", "--namenodes", &first])?;
     eventually(MINUTE, "the refusal", || {
         ensure!(
             stray
@@ -304,8 +304,8 @@ fn running_cluster_adds_a_partition_and_refuses_invalid_requests() -> Result<()>
     )?;
     // The only NameNode returns at another address.
     let (moved, _process, _port) = start("first", "--partition-of", &root)?;
-    std::fs::write(lab.path("text"), "text")?;
-    lab.boomfs(&["fs", "--namenodes", &root, "put", "text", "/a/text"])?
+    std::fs::write(env.path("text"), "text")?;
+    env.boomfs(&["fs", "--namenodes", &root, "put", "text", "/a/text"])?
         .ok()?;
     ensure!(boomfs(&["partition", "list"])?.contains(&moved));
     cluster.kill_datanode(0)
@@ -313,7 +313,7 @@ fn running_cluster_adds_a_partition_and_refuses_invalid_requests() -> Result<()>
 
 #[test]
 fn quorum_loss_in_one_partition_does_not_affect_the_others() -> Result<()> {
-    let ran = lab()?.boomfs(&[
+    let ran = test_env()?.boomfs(&[
         "drill",
         "kill-partition",
         "--rounds",

@@ -1,24 +1,30 @@
 //! Replica placement across hosts, and the failure of a whole host.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Process, eventually};
+use boomfs_tests::{Process, TestEnv, eventually};
 use serde_json::Value;
 
 /// Starts a NameNode and returns its process and address.
-pub fn namenode(lab: &Lab) -> Result<(Process, String)> {
-    let data = lab.path("namenode").display().to_string();
-    lab.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
-    let mut process = lab.start(&["namenode", "--data", &data, "--listen", "127.0.0.1:0"])?;
+pub fn namenode(env: &TestEnv) -> Result<(Process, String)> {
+    let data = env.path("namenode").display().to_string();
+    env.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
+    let mut process = env.start(&["namenode", "--data", &data, "--listen", "127.0.0.1:0"])?;
     let ready = process.ready(MINUTE)?;
     let address = ready.rsplit(' ').next().context("no address")?.to_owned();
     Ok((process, address))
 }
 
-/// Starts a DataNode in the lab.
-pub fn datanode(lab: &Lab, name: &str, host: &str, rack: &str, namenode: &str) -> Result<Process> {
-    let data = lab.path(name).display().to_string();
-    let mut process = lab.start(&[
+/// Starts a DataNode in the environment.
+pub fn datanode(
+    env: &TestEnv,
+    name: &str,
+    host: &str,
+    rack: &str,
+    namenode: &str,
+) -> Result<Process> {
+    let data = env.path(name).display().to_string();
+    let mut process = env.start(&[
         "datanode",
         "--data",
         &data,
@@ -34,20 +40,20 @@ pub fn datanode(lab: &Lab, name: &str, host: &str, rack: &str, namenode: &str) -
 }
 
 /// Rows of a query, as text.
-fn query(lab: &Lab, namenode: &str, text: &str) -> Result<Vec<String>> {
-    let ran = lab.boomfs(&["query", "--json", "--namenodes", namenode, text])?;
+fn query(env: &TestEnv, namenode: &str, text: &str) -> Result<Vec<String>> {
+    let ran = env.boomfs(&["query", "--json", "--namenodes", namenode, text])?;
     Ok(ran.ok()?.lines().map(str::to_owned).collect())
 }
 
 /// Replicas on a single host spread out when other hosts join, and then survive the loss of that host.
 #[test]
 fn replicas_leave_a_host_that_they_share() -> Result<()> {
-    let lab = lab()?;
-    let (_namenode, address) = namenode(&lab)?;
+    let env = test_env()?;
+    let (_namenode, address) = namenode(&env)?;
     let mut first = Vec::new();
     for number in 1..=3 {
         first.push(datanode(
-            &lab,
+            &env,
             &format!("a{number}"),
             "a",
             "east",
@@ -57,32 +63,32 @@ fn replicas_leave_a_host_that_they_share() -> Result<()> {
     let content: Vec<u8> = (0..300_000_u32)
         .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
         .collect();
-    std::fs::write(lab.path("content"), &content)?;
+    std::fs::write(env.path("content"), &content)?;
     let fs = |args: &[&str]| {
         let all = [&["fs", "--namenodes", &address], args].concat();
-        lab.boomfs(&all)?.ok()
+        env.boomfs(&all)?.ok()
     };
-    let here = lab.path("content").display().to_string();
+    let here = env.path("content").display().to_string();
     for number in 0..5 {
         fs(&["put", "--quiet", &here, &format!("/f{number}")])?;
     }
     let together = "? together(B) :- spread(B, Replicas, Hosts, _), Hosts < Replicas;";
-    let shared = query(&lab, &address, together)?;
+    let shared = query(&env, &address, together)?;
     ensure!(shared.len() == 5, "{shared:?}");
 
     let _others = [
-        datanode(&lab, "b", "b", "east", &address)?,
-        datanode(&lab, "c", "c", "west", &address)?,
-        datanode(&lab, "d", "d", "west", &address)?,
+        datanode(&env, "b", "b", "east", &address)?,
+        datanode(&env, "c", "c", "west", &address)?,
+        datanode(&env, "d", "d", "west", &address)?,
     ];
     let apart = "? apart(B) :- spread(B, 3, 3, 2);";
     eventually(MINUTE, "replicas on three hosts", || {
-        let rows = query(&lab, &address, apart)?;
+        let rows = query(&env, &address, apart)?;
         ensure!(rows.len() == 5, "{rows:?}");
         Ok(())
     })?;
     let status: Value = serde_json::from_str(
-        &lab.boomfs(&["status", "--json", "--namenodes", &address])?
+        &env.boomfs(&["status", "--json", "--namenodes", &address])?
             .ok()?,
     )?;
     let nodes = status.get("datanodes").and_then(Value::as_array);
@@ -103,7 +109,7 @@ fn replicas_leave_a_host_that_they_share() -> Result<()> {
     for process in &mut first {
         process.kill()?;
     }
-    let back = lab.path("back").display().to_string();
+    let back = env.path("back").display().to_string();
     for number in 0..5 {
         fs(&["get", "--quiet", &format!("/f{number}"), &back])?;
         ensure!(std::fs::read(&back)? == content, "f{number} differs");

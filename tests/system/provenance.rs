@@ -1,8 +1,8 @@
 //! Explanations and the trace on running clusters.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Lab, Process, Up, eventually};
+use boomfs_tests::{Process, TestEnv, Up, eventually};
 use serde_json::Value;
 
 /// Two fields of each JSON line, separated by a space.
@@ -18,28 +18,28 @@ fn pairs(output: &str, keys: [&str; 2]) -> Result<Vec<String>> {
     output.lines().map(pair).collect()
 }
 
-fn namenode(lab: &Lab, args: &str) -> Result<(Process, String)> {
+fn namenode(env: &TestEnv, args: &str) -> Result<(Process, String)> {
     let args = format!("namenode --listen 127.0.0.1:0 {args}");
-    let mut process = lab.start(&args.split(' ').collect::<Vec<_>>())?;
+    let mut process = env.start(&args.split(' ').collect::<Vec<_>>())?;
     let ready = process.ready(MINUTE)?;
     let (_, port) = ready.rsplit_once(':').context("no port")?;
     Ok((process, format!("127.0.0.1:{port}")))
 }
 
-fn boomfs(lab: &Lab, namenodes: &str, args: &str) -> Result<String> {
+fn boomfs(env: &TestEnv, namenodes: &str, args: &str) -> Result<String> {
     let script = match args.strip_prefix("fs ") {
         Some(args) => format!("$BOOMFS fs --namenodes {namenodes} {args}"),
         None => format!("$BOOMFS {args} --namenodes {namenodes}"),
     };
-    lab.script(&script)?.ok()
+    env.script(&script)?.ok()
 }
 
 #[test]
 fn paths_are_explained_by_directory_entries() -> Result<()> {
-    let lab = lab()?;
-    lab.script("$BOOMFS namenode format --data nn")?.ok()?;
-    let (_process, addr) = namenode(&lab, "--data nn")?;
-    let run = |args: &str| boomfs(&lab, &addr, args);
+    let env = test_env()?;
+    env.script("$BOOMFS namenode format --data nn")?.ok()?;
+    let (_process, addr) = namenode(&env, "--data nn")?;
+    let run = |args: &str| boomfs(&env, &addr, args);
     run("fs mkdir -p /a/b")?;
     let explain = |mode: &str, query: &str| {
         pairs(
@@ -83,9 +83,9 @@ fn paths_are_explained_by_directory_entries() -> Result<()> {
 #[test]
 fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1", "--trace"])?;
-    lab.sh(
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--trace"])?;
+    env.sh(
         &up.mount,
         "mkdir -p d/sub; chmod 777 d; touch d/a d/b d/c d/sub/f; mv d/a d/b; ! rmdir d/sub
          (cd d; setpriv --reuid 1234 --regid 1234 --clear-groups rm -f c); mv d e; rm -rf e/sub",
@@ -114,7 +114,7 @@ fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
     ensure!(!examples.is_empty());
     for example in examples {
         let command = example.replacen("boomfs", "$BOOMFS", 1);
-        lab.script(&format!("{command} --data {}", up.data.display()))?
+        env.script(&format!("{command} --data {}", up.data.display()))?
             .ok()?;
     }
     up.stop()
@@ -122,13 +122,13 @@ fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
 
 #[test]
 fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
-    let lab = lab()?;
-    lab.script("$BOOMFS namenode format --data nn1")?.ok()?;
+    let env = test_env()?;
+    env.script("$BOOMFS namenode format --data nn1")?.ok()?;
     // The first one is not traced. A follower whose digest differed from the leader's would stop.
-    let (first, nn1) = namenode(&lab, "--data nn1")?;
-    let (_second, nn2) = namenode(&lab, &format!("--data nn2 --join {nn1} --trace 30"))?;
-    let (_third, nn3) = namenode(&lab, &format!("--data nn3 --join {nn1} --trace 30"))?;
-    let run = |args: &str| boomfs(&lab, &format!("{nn1},{nn2},{nn3}"), args);
+    let (first, nn1) = namenode(&env, "--data nn1")?;
+    let (_second, nn2) = namenode(&env, &format!("--data nn2 --join {nn1} --trace 30"))?;
+    let (_third, nn3) = namenode(&env, &format!("--data nn3 --join {nn1} --trace 30"))?;
+    let run = |args: &str| boomfs(&env, &format!("{nn1},{nn2},{nn3}"), args);
     let query = |text: &str, keys| pairs(&run(&format!("query --json '{text}'"))?, keys);
     run(&format!("namenode add {nn2}"))?;
     run(&format!("namenode add {nn3}"))?;
@@ -169,7 +169,7 @@ fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
             "--namenodes",
             addr,
         ];
-        events.extend(pairs(&lab.boomfs(&args)?.ok()?, ["Event", "Rule"])?);
+        events.extend(pairs(&env.boomfs(&args)?.ok()?, ["Event", "Rule"])?);
     }
     for expected in [
         "transfer tells_transfer",

@@ -1,6 +1,6 @@
 //! Overlog queries about a live cluster.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::Result;
 use boomfs_tests::Up;
 use boomfs_wire::text;
@@ -19,9 +19,9 @@ fn rows(text: &str) -> Result<Vec<Value>> {
 #[test]
 fn queries_return_live_metadata() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
-    lab.sh(&up.mount, "mkdir -p a/b; for i in 1 2 3; do head -c ${i}000 /dev/zero > a/b/f$i; done; printf x > a/small; sync a/small a/b/*")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    env.sh(&up.mount, "mkdir -p a/b; for i in 1 2 3; do head -c ${i}000 /dev/zero > a/b/f$i; done; printf x > a/small; sync a/small a/b/*")?;
     let query = r#"? big(Path, Size) :- file(Path, _, Size), Size >= 2000;"#;
     let big = rows(&up.boomfs(&["query", query, "--json"])?)?;
     assert_eq!(
@@ -64,11 +64,11 @@ fn queries_return_live_metadata() -> Result<()> {
 #[test]
 fn a_watched_query_shows_a_change() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let data = up.data.display().to_string();
     let query = r#"? name(Name) :- dentry(1, Name, _, _);"#;
-    let mut watch = lab.start(&["query", query, "--watch", "--json", "--data", &data])?;
+    let mut watch = env.start(&["query", query, "--watch", "--json", "--data", &data])?;
     let soon = Duration::from_secs(60);
     watch.line(soon, |line| line.contains(r#""change":"start""#))?;
     std::fs::create_dir(up.mount.join("came"))?;
@@ -86,10 +86,10 @@ fn a_watched_query_shows_a_change() -> Result<()> {
 #[test]
 fn a_query_with_errors_is_refused() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let data = up.data.display().to_string();
-    let ran = lab.boomfs(&["query", "? nonsense(X);", "--data", &data])?;
+    let ran = env.boomfs(&["query", "? nonsense(X);", "--data", &data])?;
     assert_eq!(ran.code, Some(1), "{ran}");
     assert!(ran.stderr.contains("nonsense"), "{ran}");
     up.stop()
@@ -99,9 +99,9 @@ fn a_query_with_errors_is_refused() -> Result<()> {
 #[test]
 fn query_over_its_budget_is_aborted() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     let up = Up::start(
-        &lab,
+        &env,
         &[
             "--datanodes",
             "1",
@@ -111,10 +111,10 @@ fn query_over_its_budget_is_aborted() -> Result<()> {
             "4MiB",
         ],
     )?;
-    lab.sh(&up.mount, "mkdir d; cd d; touch $(seq 700)")?;
+    env.sh(&up.mount, "mkdir d; cd d; touch $(seq 700)")?;
     let data = up.data.display().to_string();
     let ends = |query: &[&str], why: &str| -> Result<()> {
-        let ran = lab.boomfs(&[&["query"], query, &["--data", &data]].concat())?;
+        let ran = env.boomfs(&[&["query"], query, &["--data", &data]].concat())?;
         assert_eq!(ran.code, Some(1), "{ran}");
         assert!(ran.stderr.contains(why), "{ran}");
         Ok(())
@@ -138,8 +138,8 @@ fn query_over_its_budget_is_aborted() -> Result<()> {
 #[test]
 fn names_that_are_not_utf8_stay_distinct() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let names: [&[u8]; 4] = [b"\"\\\n", b"\xef\xbf\xbdff", b"\xfe", b"\xff"];
     for name in names {
         std::fs::write(up.mount.join(OsStr::from_bytes(name)), "")?;

@@ -1,6 +1,6 @@
 //! Runs the queries of docs/QUERIES.md, and compares their results with `find`, `du` and the catalog.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Up, eventually};
 use serde_json::Value;
@@ -99,9 +99,9 @@ const ORACLES: [(&str, &str); 20] = [
 #[test]
 fn example_queries_agree_with_find_and_du() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
+    let env = test_env()?;
     let up = Up::start(
-        &lab,
+        &env,
         &[
             "--datanodes",
             "2",
@@ -113,7 +113,7 @@ fn example_queries_agree_with_find_and_du() -> Result<()> {
     )?;
     let (data, mount) = (up.data.display(), up.mount.display());
     let run = |script: &str| {
-        lab.script(&format!(
+        env.script(&format!(
             "export TZ=UTC DATA='{data}'; umask 022; cd '{mount}'{FUNCTIONS}{script}"
         ))
     };
@@ -153,8 +153,8 @@ fn example_queries_agree_with_find_and_du() -> Result<()> {
 #[test]
 fn the_guide_matches_the_catalog() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
     let ask = |query: &str| up.boomfs(&["query", "--json", query]);
     assert_eq!(
         ask("? sys_relation(Name, Kind, Description: ''), Kind != 'event';")?,
@@ -202,7 +202,7 @@ fn the_guide_matches_the_catalog() -> Result<()> {
     assert_eq!(watched.clone().count(), 3);
     for line in watched {
         let words: Vec<&str> = line.splitn(4, ' ').collect();
-        let mut watch = lab.start(&[
+        let mut watch = env.start(&[
             "query",
             words[2],
             words[3].trim_matches('\''),
@@ -210,7 +210,7 @@ fn the_guide_matches_the_catalog() -> Result<()> {
             &data,
         ])?;
         watch.line(MINUTE, |line| line.starts_with("= "))?;
-        lab.sh(&up.mount, "mkdir -p data; rm -f data/*; mktemp -p data")?;
+        env.sh(&up.mount, "mkdir -p data; rm -f data/*; mktemp -p data")?;
         watch.line(MINUTE, |line| line.starts_with("+ "))?;
         watch.stop(MINUTE)?;
     }

@@ -1,13 +1,13 @@
 //! `boomfs query`: formats, functions, scripts and the prompt.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Lab, Numbers, Process, Ran, Up, eventually};
+use boomfs_tests::{Numbers, Outcome, Process, TestEnv, Up, eventually};
 use std::collections::BTreeSet;
 use std::io::Write;
 
 struct Tool<'a> {
-    lab: &'a Lab,
+    env: &'a TestEnv,
     up: &'a Up<'a>,
 }
 
@@ -21,9 +21,9 @@ impl Tool<'_> {
     }
 
     /// Runs a shell script in which `q` is `boomfs query`.
-    fn shell(&self, script: &str) -> Result<Ran> {
+    fn shell(&self, script: &str) -> Result<Outcome> {
         let data = self.up.data.display();
-        self.lab.script(&format!(
+        self.env.script(&format!(
             "q() {{ \"$BOOMFS\" query --data '{data}' \"$@\"; }}; {script}"
         ))
     }
@@ -31,9 +31,9 @@ impl Tool<'_> {
 
 fn with_tool(test: impl FnOnce(Tool) -> Result<()>) -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "1"])?;
-    test(Tool { lab: &lab, up: &up })?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    test(Tool { env: &env, up: &up })?;
     up.stop()
 }
 
@@ -41,7 +41,7 @@ fn with_tool(test: impl FnOnce(Tool) -> Result<()>) -> Result<()> {
 fn output_formats_keep_names_distinct_and_textual() -> Result<()> {
     with_tool(|tool| {
         let names = r#"for n in 'a\376' 'a\377' 'a\\xfe' 'a\357\277\275fe' '=1' "'=1" '\033[2J'; do touch "$(printf "$n")"; done"#;
-        tool.lab.sh(&tool.up.mount, names)?;
+        tool.env.sh(&tool.up.mount, names)?;
         for (format, frame) in [("json", 0), ("csv", 1), ("table", 4)] {
             let text = tool.query(&["--format", format, "? r(N) :- dentry(_, N);"])?;
             assert_eq!(
@@ -184,7 +184,7 @@ fn a_script_keeps_its_helpers_and_stops_at_an_error() -> Result<()> {
     with_tool(|tool| {
         let script = "\\format csv\nn(1). // one; two\nn(X + 1) :- n(X), X < 2.\n?-\n n(N).\n\\sort N:desc\n\
                       ? n(N), S := ';';\n? inod(I);\n? n(N);\n";
-        std::fs::write(tool.lab.path("script.olg"), script)?;
+        std::fs::write(tool.env.path("script.olg"), script)?;
         for command in ["q -f script.olg", "q < script.olg"] {
             let ran = tool.shell(command)?;
             assert_eq!(
@@ -209,8 +209,8 @@ fn the_prompt_works_on_a_terminal() -> Result<()> {
         let mut keyboard = std::fs::File::options()
             .read(true)
             .write(true)
-            .open(tool.lab.path("keys"))?;
-        let mut command = tool.lab.shell(
+            .open(tool.env.path("keys"))?;
+        let mut command = tool.env.shell(
             r#"exec script -qec 'exec "$BOOMFS" query --data "$DATA"' /dev/null < keys > screen"#,
         );
         command.env("DATA", &tool.up.data).envs([
@@ -219,7 +219,7 @@ fn the_prompt_works_on_a_terminal() -> Result<()> {
             ("BOOMFS_HISTORY", "history"),
         ]);
         let mut terminal = Process::start("script", &mut command)?;
-        let screen = || std::fs::read(tool.lab.path("screen"));
+        let screen = || std::fs::read(tool.env.path("screen"));
         let mut seen = 0;
         // The keys, the output that they cause, and what must follow before more is typed.
         for (keys, output, then) in [
@@ -248,7 +248,7 @@ fn the_prompt_works_on_a_terminal() -> Result<()> {
         }
         keyboard.write_all(b"\\q\r")?;
         ensure!(terminal.wait(MINUTE)?.success());
-        ensure!(std::fs::read_to_string(tool.lab.path("history"))?.contains("inode(1, Mode: M);"));
+        ensure!(std::fs::read_to_string(tool.env.path("history"))?.contains("inode(1, Mode: M);"));
         Ok(())
     })
 }

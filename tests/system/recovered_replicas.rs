@@ -1,22 +1,22 @@
 //! `boomfs datanode recover`.
 
 use crate::placement::{datanode, namenode};
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_tests::eventually;
 
 #[test]
 fn a_trimmed_replica_is_recovered_when_the_other_is_lost() -> Result<()> {
-    let lab = lab()?;
-    let (_namenode, address) = namenode(&lab)?;
+    let env = test_env()?;
+    let (_namenode, address) = namenode(&env)?;
     let names = ["dn1", "dn2"];
-    let start = |name: &&str| datanode(&lab, name, "h", "r", &address);
+    let start = |name: &&str| datanode(&env, name, "h", "r", &address);
     let mut nodes = names.iter().map(start).collect::<Result<Vec<_>>>()?;
     let boomfs = |args: &[&str]| {
         let (command, rest) = args.split_at(if args[0] == "datanode" { 2 } else { 1 });
-        lab.boomfs(&[command, &["--namenodes", &address], rest].concat())
+        env.boomfs(&[command, &["--namenodes", &address], rest].concat())
     };
-    let content = lab.sh(&lab.path("."), "seq 50000 | tee content")?;
+    let content = env.sh(&env.path("."), "seq 50000 | tee content")?;
     boomfs(&["fs", "put", "--quiet", "content", "/file"])?.ok()?;
     assert_eq!(
         boomfs(&["datanode", "recover"])?.ok()?,
@@ -24,10 +24,10 @@ fn a_trimmed_replica_is_recovered_when_the_other_is_lost() -> Result<()> {
     );
     boomfs(&["fs", "setrep", "1", "/file"])?.ok()?;
     let (trimmed, deleted) = eventually(MINUTE, "a deleted replica", || {
-        let found = lab.sh(&lab.path("."), "ls dn?/trash/*")?;
+        let found = env.sh(&env.path("."), "ls dn?/trash/*")?;
         Ok((
             usize::from(found.starts_with("dn2")),
-            lab.path(found.trim()),
+            env.path(found.trim()),
         ))
     })?;
     nodes.remove(1 - trimmed).stop(MINUTE)?;

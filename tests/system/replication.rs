@@ -1,10 +1,10 @@
 //! Drains, maintenance, the balancer and replication policies.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino};
 use boomfs_drill::cluster::Cluster;
-use boomfs_tests::{Lab, Process, Ran, eventually};
+use boomfs_tests::{Outcome, Process, TestEnv, eventually};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,13 +18,13 @@ const FILE_BYTES: usize = 128 << 10;
 
 /// An administrator's view of a cluster.
 struct Admin<'a> {
-    lab: &'a Lab,
+    env: &'a TestEnv,
     namenodes: String,
 }
 
 impl Admin<'_> {
-    fn run(&self, args: &[&str]) -> Result<Ran> {
-        self.lab
+    fn run(&self, args: &[&str]) -> Result<Outcome> {
+        self.env
             .boomfs(&[args, &["--namenodes", &self.namenodes]].concat())
     }
 
@@ -68,7 +68,7 @@ impl Admin<'_> {
             "256M",
         ];
         let mut process = self
-            .lab
+            .env
             .start(&[&own[..], &["--namenodes", &self.namenodes]].concat())?;
         let ready = process.ready(MINUTE)?;
         Ok((
@@ -143,11 +143,11 @@ async fn load(client: &Client, files: &[Ino], log: Ino, stop: &AtomicBool) -> Re
 
 #[test]
 fn drain_and_balance_under_load_fail_nothing_and_even_out_six_datanodes() -> Result<()> {
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
-    let mut cluster = Cluster::start(&lab.plan(3, 0))?;
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
+    let mut cluster = Cluster::start(&env.plan(3, 0))?;
     let admin = Admin {
-        lab: &lab,
+        env: &env,
         namenodes: cluster.addrs().join(","),
     };
     let start = |n: usize| admin.datanode(&format!("dn{n}"), ["a", "b", "c"][n % 3]);
@@ -168,7 +168,7 @@ fn drain_and_balance_under_load_fail_nothing_and_even_out_six_datanodes() -> Res
     let query = format!(
         "? dropped(B, Have) :- under_replicated#insert(B, Have), block(B, Length: {FILE_BYTES});"
     );
-    let mut watch = lab.start(&[
+    let mut watch = env.start(&[
         "query",
         "--watch",
         "--json",
@@ -199,7 +199,7 @@ fn drain_and_balance_under_load_fail_nothing_and_even_out_six_datanodes() -> Res
             "--namenodes",
             &admin.namenodes,
         ];
-        let mut balance = lab.start(&balance)?;
+        let mut balance = env.start(&balance)?;
         admin.wait_for("? balancer_status(running, Moves: Moves), Moves > 0;")?;
         let leader = runtime.block_on(cluster.wait_leader())?;
         cluster.kill_namenode(leader)?;
@@ -260,10 +260,10 @@ fn drain_and_balance_under_load_fail_nothing_and_even_out_six_datanodes() -> Res
 
 #[test]
 fn policies_are_checked_budgeted_and_undone() -> Result<()> {
-    let lab = lab()?;
-    lab.boomfs(&["namenode", "format", "--data", "nn", "--replication", "2"])?
+    let env = test_env()?;
+    env.boomfs(&["namenode", "format", "--data", "nn", "--replication", "2"])?
         .ok()?;
-    let mut namenode = lab.start(&[
+    let mut namenode = env.start(&[
         "namenode",
         "--data",
         "nn",
@@ -279,18 +279,18 @@ fn policies_are_checked_budgeted_and_undone() -> Result<()> {
         .context("no address")?
         .to_owned();
     let admin = Admin {
-        lab: &lab,
+        env: &env,
         namenodes,
     };
     let _nodes = (0..4)
         .map(|n| admin.datanode(&format!("dn{n}"), "a"))
         .collect::<Result<Vec<_>>>()?;
     let fs = |args: &[&str]| {
-        lab.boomfs(&[&["fs", "--namenodes", &admin.namenodes], args].concat())?
+        env.boomfs(&[&["fs", "--namenodes", &admin.namenodes], args].concat())?
             .ok()
     };
     let data = contents(0, 2 << 20);
-    std::fs::write(lab.path("data"), &data)?;
+    std::fs::write(env.path("data"), &data)?;
     fs(&["mkdir", "/job"])?;
     for path in ["/hot", "/job/input", "/cold"] {
         fs(&["put", "--quiet", "data", path])?;
@@ -298,7 +298,7 @@ fn policies_are_checked_budgeted_and_undone() -> Result<()> {
     let has = |path: &str, n: u32| {
         format!("? file('{path}', I), fileblock(I, _, B), replicas(B, {n}, {n});")
     };
-    let policy = |name: &str, text: &str| std::fs::write(lab.path(name), text);
+    let policy = |name: &str, text: &str| std::fs::write(env.path(name), text);
 
     for (text, why) in [
         ("replication(I, 3) :- flie(_, I);", "bad.olg:1:"),
@@ -359,7 +359,7 @@ fn policies_are_checked_budgeted_and_undone() -> Result<()> {
         .context("no inode")?);
     tokio::runtime::Runtime::new()?.block_on(async {
         let client = Client::connect(
-            lab.plan(0, 0).io()?,
+            env.plan(0, 0).io()?,
             Config::new(vec![admin.namenodes.clone()], "reader"),
         )
         .await?;

@@ -1,10 +1,10 @@
 //! Rolling upgrades to a stand-in for the next release: the test binary with additional rules, the next rule level and
 //! the next directory format (`namenode/src/planted.rs`).
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_drill::cluster::{Cluster, Plan};
-use boomfs_tests::Lab;
+use boomfs_tests::TestEnv;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -12,9 +12,9 @@ use std::path::PathBuf;
 /// The next level rejects this name.
 const PROBE: &str = r#"if "$BOOMFS" fs mkdir "/$$." 2>&1; then echo created; fi | grep -Eo 'created|must not end with a dot'"#;
 
-fn next_release(lab: &Lab) -> Result<PathBuf> {
+fn next_release(env: &TestEnv) -> Result<PathBuf> {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/next_level.olg");
-    let (binary, path) = (env!("CARGO_BIN_EXE_boomfs"), lab.path("boomfs-next"));
+    let (binary, path) = (env!("CARGO_BIN_EXE_boomfs"), env.path("boomfs-next"));
     let script =
         format!("#!/bin/sh\nBOOMFS_PLANTED_LEVEL=$(cat '{rules}') exec '{binary}' \"$@\"\n");
     std::fs::write(&path, script)?;
@@ -24,14 +24,14 @@ fn next_release(lab: &Lab) -> Result<PathBuf> {
 
 #[test]
 fn the_drill_upgrades_rolls_back_and_finishes_without_a_failed_operation() -> Result<()> {
-    let lab = lab()?;
-    let (next, data) = (next_release(&lab)?, lab.path("drill"));
+    let env = test_env()?;
+    let (next, data) = (next_release(&env)?, env.path("drill"));
     let (next, data) = (next.display().to_string(), data.display().to_string());
     let load = ["--clients", "2", "--pause", "0.02", "--json", "-"];
     let upgrade = [
         "drill", "upgrade", "--to", &next, "--probe", PROBE, "--data", &data,
     ];
-    let mut drill = lab.start(&[&upgrade[..], &load].concat())?;
+    let mut drill = env.start(&[&upgrade[..], &load].concat())?;
     let status = drill.wait(MINUTE * 8)?;
     let (steps, report) = (drill.stderr().join("\n"), drill.stdout().join("\n"));
     ensure!(status.success(), "{steps}\n{report}");
@@ -54,11 +54,11 @@ fn the_drill_upgrades_rolls_back_and_finishes_without_a_failed_operation() -> Re
 
 #[test]
 fn a_new_cluster_starts_at_the_newest_level_and_an_older_release_cannot_join() -> Result<()> {
-    let lab = lab()?;
-    std::fs::create_dir(lab.path("cluster"))?;
+    let env = test_env()?;
+    std::fs::create_dir(env.path("cluster"))?;
     let cluster = Cluster::start(&Plan {
-        binary: next_release(&lab)?,
-        ..lab.plan(1, 0)
+        binary: next_release(&env)?,
+        ..env.plan(1, 0)
     })?;
     let addr = cluster.addrs().join(",");
     let status = boomfs_tests::eventually(MINUTE, "the confirmed level", || {
@@ -70,8 +70,8 @@ fn a_new_cluster_starts_at_the_newest_level_and_an_older_release_cannot_join() -
         Ok(status)
     })?;
     ensure!(status["state"] == "current", "{status}");
-    let data = lab.path("old").display().to_string();
-    let ran = lab.boomfs(&[
+    let data = env.path("old").display().to_string();
+    let ran = env.boomfs(&[
         "namenode",
         "--data",
         &data,
@@ -85,6 +85,6 @@ fn a_new_cluster_starts_at_the_newest_level_and_an_older_release_cannot_join() -
         ran.code == Some(1) && ran.stderr.contains(&refusal),
         "{ran}"
     );
-    ensure!(!lab.path("old/identity").exists());
+    ensure!(!env.path("old/identity").exists());
     Ok(())
 }

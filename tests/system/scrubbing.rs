@@ -1,8 +1,8 @@
 //! Scrubbing finds and repairs corruption in unread data.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_tests::{Parts, eventually};
+use boomfs_tests::{MultiProcess, eventually};
 use serde_json::Value;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -25,26 +25,26 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
 #[test]
 fn scrub_repairs_corruption_in_unread_data() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let parts = Parts::start(&lab, 3)?;
-    lab.sh(
+    let env = test_env()?;
+    let parts = MultiProcess::start(&env, 3)?;
+    env.sh(
         &parts.mountpoint,
         "head -c 3000000 /dev/urandom > file; sync file",
     )?;
     // A DataNode that was slow gets its replica a moment later.
-    parts.settled(MINUTE, |status| {
+    parts.wait_status(MINUTE, |status| {
         status.get("under_replicated") == Some(&Value::from(0))
     })?;
-    let node = lab.path("datanode-2");
+    let node = env.path("datanode-2");
     let replica = files(&node.join("blocks"))?.pop().context("no replica")?;
     let before = fs::read(&replica)?;
     let at = before.len() - 1_000_000;
     let flipped = [before.get(at).context("too short")? ^ 1];
     let file = OpenOptions::new().write(true).open(&replica)?;
     file.write_all_at(&flipped, at as u64)?;
-    lab.boomfs(&["datanode", "scrub", "--namenodes", &parts.address])?
+    env.boomfs(&["datanode", "scrub", "--namenodes", &parts.address])?
         .ok()?;
-    let status = parts.settled(MINUTE, |status| {
+    let status = parts.wait_status(MINUTE, |status| {
         let nodes = status.get("datanodes").and_then(Value::as_array);
         let bad = |node: &Value| node.get("bad").and_then(Value::as_u64);
         let found: u64 = nodes.into_iter().flatten().filter_map(bad).sum();

@@ -1,6 +1,6 @@
 //! Programs on two mounts that write one file.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Mounts, eventually, within};
 use rustix::fs::OFlags;
@@ -42,8 +42,8 @@ fn echo(path: &Path, line: &str) -> Result<()> {
 #[test]
 fn a_log_that_stays_open_is_appended_to_on_another_mount() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 3, 3)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 3, 3)?;
     let [here, there] = mounts.files("log");
     let mut open = log(&here)?;
     let mut lines = String::new();
@@ -102,8 +102,8 @@ fn synced_lines_from_two_mounts_are_not_interleaved() -> Result<()> {
 /// written `enough` lines, so starvation causes a timeout.
 fn append_on_two_mounts(open: fn(&Path) -> Result<File>, dots: usize, enough: usize) -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 3)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 3)?;
     let files = mounts.files("log");
     let done = Arc::new([const { AtomicUsize::new(0) }; 4]);
     let writers = [0, 1, 2, 3].map(|number: usize| {
@@ -161,8 +161,8 @@ fn append_on_two_mounts(open: fn(&Path) -> Result<File>, dots: usize, enough: us
 #[test]
 fn file_of_a_crashed_mount_can_be_appended_to() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut mounts = Mounts::start(&lab, 1, 3)?;
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 3)?;
     let [here, there] = mounts.files("log");
     let mut open = log(&here)?;
     open.write_all(b"synced\n")?;

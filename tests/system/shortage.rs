@@ -1,6 +1,6 @@
 //! Server processes that run out of descriptors or inodes.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Fuse, Up, eventually, fuse};
 use rustix::mount::{MountFlags, mount_remount};
@@ -24,8 +24,8 @@ fn a_closed_file_survives_emfile_on_all_servers() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
     let text = "0123456789\n".repeat(200_000);
     fs::write(up.mount.join("file"), &text)?;
     let pid = Pid::from_raw(up.process.pid().try_into()?).context("no process id")?;
@@ -59,10 +59,10 @@ fn a_cluster_restarts_and_recovers_on_a_disk_without_inodes() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = lab()?;
-    let disk = lab.disk("data", 2000)?;
+    let env = test_env()?;
+    let disk = env.disk("data", 2000)?;
     mount_remount(&disk, MountFlags::empty(), "nr_inodes=300")?;
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     let filler = disk.join("namenode/filler");
     fs::create_dir(&filler)?;
     let fill = |round: u32| {
@@ -71,19 +71,19 @@ fn a_cluster_restarts_and_recovers_on_a_disk_without_inodes() -> Result<()> {
             .count()
     };
     ensure!(fill(0) > 0);
-    lab.sh(
+    env.sh(
         &up.mount,
         "for n in $(seq 10 29); do echo $n >$n; done; sync *",
     )?;
     wait_for_health(&up, false)?;
     up.stop()?;
     fill(1);
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     let expected: String = (10..30).map(|n| format!("{n}\n")).collect();
-    ensure!(lab.sh(&up.mount, "cat *")? == expected);
+    ensure!(env.sh(&up.mount, "cat *")? == expected);
     fs::remove_dir_all(&filler)?;
     wait_for_health(&up, true)?;
-    lab.sh(&up.mount, "seq 300000 >large && sync large")?;
+    env.sh(&up.mount, "seq 300000 >large && sync large")?;
     up.stop()
 }
 
@@ -92,15 +92,15 @@ fn up_moves_nodes_whose_previous_ports_are_in_use() -> Result<()> {
     if fuse()? == Fuse::Skip {
         return Ok(());
     }
-    let lab = lab()?;
-    let up = Up::start(&lab, &[])?;
-    lab.sh(&up.mount, "seq 9 >file")?;
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    env.sh(&up.mount, "seq 9 >file")?;
     up.stop()?;
     let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
     let port = taken.local_addr()?.port();
     let edit = format!(r#"sed -i -E 's/:[0-9]+"/:{port}"/' data/cluster.json"#);
-    lab.sh(&lab.path("."), &edit)?;
-    let up = Up::start(&lab, &[])?;
-    lab.sh(&up.mount, "seq 9 | cmp - file")?;
+    env.sh(&env.path("."), &edit)?;
+    let up = Up::start(&env, &[])?;
+    env.sh(&up.mount, "seq 9 | cmp - file")?;
     up.stop()
 }

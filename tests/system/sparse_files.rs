@@ -1,6 +1,6 @@
 //! The space that sparse files are charged.
 
-use crate::lab;
+use crate::test_env;
 use anyhow::Result;
 use boomfs_tests::{Numbers, Up};
 use rustix::fs::{FallocateFlags, fallocate};
@@ -24,12 +24,12 @@ fn open(path: &Path) -> std::io::Result<File> {
 #[test]
 fn holes_count_neither_in_du_nor_against_a_quota() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let up = Up::start(&lab, &["--datanodes", "2", "--block-size", "1M"])?;
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "2", "--block-size", "1M"])?;
     fs::create_dir(up.mount.join("q"))?;
     up.boomfs(&["quota", "/q", "--bytes", "3M"])?;
     let (local, image) = (
-        lab.disk("local", 16)?.join("image"),
+        env.disk("local", 16)?.join("image"),
         up.mount.join("q/image"),
     );
     for path in [&local, &image] {
@@ -65,7 +65,7 @@ fn holes_count_neither_in_du_nor_against_a_quota() -> Result<()> {
     let copy = up.mount.join("q/copy");
     fs::copy(&image, &copy)?;
     up.stop()?;
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     assert_eq!([space(&image)?, space(&copy)?], [space(&local)?; 2]);
     assert!(fs::read(&copy)? == fs::read(&local)?);
     let quota: serde_json::Value = serde_json::from_str(&up.boomfs(&["quota", "--json"])?)?;

@@ -1,6 +1,6 @@
 //! Files and values as editors and shells on Windows save them.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 
 fn with_bom(text: &str) -> Vec<u8> {
@@ -14,16 +14,16 @@ fn utf16(text: &str) -> Vec<u8> {
 
 #[test]
 fn byte_order_marks_and_carriage_returns_are_accepted() -> Result<()> {
-    let lab = lab()?;
-    lab.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
-    let mut process = lab.start(&["namenode", "--data", "nn", "--listen", "127.0.0.1:0"])?;
+    let env = test_env()?;
+    env.boomfs(&["namenode", "format", "--data", "nn"])?.ok()?;
+    let mut process = env.start(&["namenode", "--data", "nn", "--listen", "127.0.0.1:0"])?;
     let ready = process.ready(MINUTE)?;
     let namenode = ready.rsplit(' ').next().unwrap_or_default();
     for save in [with_bom, utf16] {
-        let token = lab
+        let token = env
             .boomfs(&["token", "admin", "--namenodes", namenode])?
             .ok()?;
-        std::fs::write(lab.path("token"), with_bom(&token))?;
+        std::fs::write(env.path("token"), with_bom(&token))?;
         for (name, text) in [
             (
                 "policy.olg",
@@ -32,7 +32,7 @@ fn byte_order_marks_and_carriage_returns_are_accepted() -> Result<()> {
             ("query.olg", "? answer(N) :- N := 42;\n"),
             ("boomfs.toml", &format!("namenodes = '{namenode}'\n")),
         ] {
-            std::fs::write(lab.path(name), save(text))?;
+            std::fs::write(env.path(name), save(text))?;
         }
         let script = r#"
             cr=$(printf '\r')
@@ -42,7 +42,7 @@ fn byte_order_marks_and_carriage_returns_are_accepted() -> Result<()> {
             "$BOOMFS" policy add policy.olg --timeout "30$cr" --token "$(cat token)" >/dev/null
             "$BOOMFS" query --json -f query.olg
             "$BOOMFS" query --json <query.olg"#;
-        let answers = lab.script(script)?.ok()?;
+        let answers = env.script(script)?.ok()?;
         ensure!(answers == "{\"N\":42}\n".repeat(2), "{answers}");
     }
     process.stop(MINUTE)

@@ -1,8 +1,8 @@
 //! Closed files survive the orderly end of a mount.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Numbers, Parts, Process, Up};
+use boomfs_tests::{MultiProcess, Numbers, Process, Up};
 use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
@@ -33,9 +33,9 @@ fn verify(dir: &Path) -> Result<()> {
 #[test]
 fn a_mount_may_be_killed_as_soon_as_it_is_unmounted() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let parts = Parts::start(&lab, 1)?;
-    lab.script("mkdir sbin; ln -s $BOOMFS sbin/umount.fuse.boomfs")?
+    let env = test_env()?;
+    let parts = MultiProcess::start(&env, 1)?;
+    env.script("mkdir sbin; ln -s $BOOMFS sbin/umount.fuse.boomfs")?
         .ok()?;
     let installed =
         |command| format!("unshare -m sh -ec \"mount -n --bind sbin /sbin; {command}\"");
@@ -50,16 +50,16 @@ fn a_mount_may_be_killed_as_soon_as_it_is_unmounted() -> Result<()> {
     ];
     for (n, way) in ways.iter().enumerate() {
         let name = format!("m{n}");
-        let place = lab.mountpoint(&name)?;
-        let mut mount = lab.start(&["mount", &name, "--namenodes", &parts.address])?;
+        let place = env.mountpoint(&name)?;
+        let mut mount = env.start(&["mount", &name, "--namenodes", &parts.address])?;
         mount.ready(MINUTE)?;
         let datanode = &parts.datanodes[0];
         datanode.signal(Signal::STOP)?;
         // On a timer, since a mount is also free to wait in `close`.
         let resume = format!("sleep 0.5; kill -CONT {}", datanode.pid());
-        let mut resume = Process::start("resume", &mut lab.shell(&resume))?;
+        let mut resume = Process::start("resume", &mut env.shell(&resume))?;
         write(&place.join(&name))?;
-        lab.script(&format!("dir={name}; {way}; kill -KILL {}", mount.pid()))?
+        env.script(&format!("dir={name}; {way}; kill -KILL {}", mount.pid()))?
             .ok()?;
         resume.wait(MINUTE)?;
     }
@@ -70,10 +70,10 @@ fn a_mount_may_be_killed_as_soon_as_it_is_unmounted() -> Result<()> {
 #[test]
 fn an_idle_mount_is_unmounted_while_the_cluster_is_down() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut parts = Parts::start(&lab, 1)?;
+    let env = test_env()?;
+    let mut parts = MultiProcess::start(&env, 1)?;
     parts.namenode.kill()?;
-    lab.boomfs(&["umount", "mnt"])?.ok()?;
+    env.boomfs(&["umount", "mnt"])?.ok()?;
     ensure!(fs::read_dir(&parts.mountpoint)?.next().is_none());
     Ok(())
 }
@@ -82,11 +82,11 @@ fn an_idle_mount_is_unmounted_while_the_cluster_is_down() -> Result<()> {
 #[test]
 fn a_system_shutdown_keeps_every_file_whose_close_succeeded() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mut up = Up::start(&lab, &["--datanodes", "1"])?;
+    let env = test_env()?;
+    let mut up = Up::start(&env, &["--datanodes", "1"])?;
     let busy = "echo kept >f; f=$PWD/f; mkdir mnt/busy; cd mnt/busy; n=0
         while cp $f $n; do echo $n; n=$((n + 1)); done";
-    let mut writer = Process::start("writer", &mut lab.shell(busy))?;
+    let mut writer = Process::start("writer", &mut env.shell(busy))?;
     writer.line(MINUTE, |line| line == "10")?;
     write(&up.mount.join("d"))?;
     up.process.signal(Signal::TERM)?;
@@ -97,7 +97,7 @@ fn a_system_shutdown_keeps_every_file_whose_close_succeeded() -> Result<()> {
         up.process.stderr()
     );
     writer.wait(MINUTE)?;
-    let up = Up::start(&lab, &[])?;
+    let up = Up::start(&env, &[])?;
     verify(&up.mount.join("d"))?;
     for name in writer.stdout() {
         let found = fs::read_to_string(up.mount.join("busy").join(&name));

@@ -1,31 +1,31 @@
 //! Data directories of earlier releases, recorded by `tests/fixtures/record.sh`.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::trust::{Authority, Badge};
-use boomfs_tests::{Lab, Up, eventually};
+use boomfs_tests::{TestEnv, Up, eventually};
 use boomfs_wire::part;
 use std::fs;
 use std::os::unix::fs::FileExt;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
-fn unpack(fixture: &str) -> Result<Lab> {
-    let lab = lab()?;
-    lab.sh(
-        &lab.path("."),
+fn unpack(fixture: &str) -> Result<TestEnv> {
+    let env = test_env()?;
+    env.sh(
+        &env.path("."),
         &format!("tar -xzf '{FIXTURES}/{fixture}.tar.gz'"),
     )?;
     // Tests that start the same fixture must not reach each other's nodes on its recorded ports.
     let any_port = r#"find data -name cluster.json -exec sed -i -E 's/:[0-9]+"/:0"/' {} +"#;
-    lab.sh(&lab.path("."), any_port)?;
-    Ok(lab)
+    env.sh(&env.path("."), any_port)?;
+    Ok(env)
 }
 
 /// Runs a script of the fixtures, and compares its output with that of the fixture's release.
-fn compare(lab: &Lab, fixture: &str, script: &str) -> Result<()> {
+fn compare(env: &TestEnv, fixture: &str, script: &str) -> Result<()> {
     let binary = env!("CARGO_BIN_EXE_boomfs");
     // Keys may be added to JSON output.
     let without_new_keys = r#"sed -E 's/"max_(files|bytes)":[0-9]+,//g'"#;
@@ -33,13 +33,13 @@ fn compare(lab: &Lab, fixture: &str, script: &str) -> Result<()> {
         "{without_new_keys} '{FIXTURES}/{fixture}.{script}' >expected && \
          BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {without_new_keys} | diff expected -"
     );
-    lab.sh(&lab.path("."), &diff).map(drop)
+    env.sh(&env.path("."), &diff).map(drop)
 }
 
 /// The fixture opens with its contents, reaches the current rule level, and keeps new writes across a crash.
-fn upgrade<'a>(lab: &'a Lab, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
-    let up = Up::start(lab, flags)?;
-    compare(lab, fixture, "contents")?;
+fn upgrade<'a>(env: &'a TestEnv, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
+    let up = Up::start(env, flags)?;
+    compare(env, fixture, "contents")?;
     eventually(MINUTE, "the rule level", || {
         up.boomfs(&["upgrade", "finish"])?;
         let active = up.boomfs(&["query", "--json", "? rule_level(supported_level());"])?;
@@ -49,11 +49,11 @@ fn upgrade<'a>(lab: &'a Lab, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
     // Enough slots for the NameNodes to compare their digests. `up` ends if they differ.
     let work = "for n in $(seq 20); do echo $n >>large; done; chmod 2644 setgid; chown 4002 setgid; \
         sync large; stat -c %a setgid";
-    assert_eq!(lab.sh(&up.mount.join("first"), work)?, "2644\n");
-    let contents = || lab.sh(&lab.path("."), &format!("'{FIXTURES}/contents.sh' mnt"));
+    assert_eq!(env.sh(&up.mount.join("first"), work)?, "2644\n");
+    let contents = || env.sh(&env.path("."), &format!("'{FIXTURES}/contents.sh' mnt"));
     let before = contents()?;
     up.kill()?;
-    let up = Up::start(lab, flags)?;
+    let up = Up::start(env, flags)?;
     assert_eq!(contents()?, before);
     Ok(up)
 }
@@ -62,11 +62,11 @@ fn upgrade<'a>(lab: &'a Lab, fixture: &str, flags: &[&str]) -> Result<Up<'a>> {
 fn directories_of_format_3_open_with_their_contents() -> Result<()> {
     require_fuse!();
     for fixture in ["0.1.1/clean", "0.1.1/killed", "0.1.1/uneven"] {
-        let lab = unpack(fixture)?;
-        upgrade(&lab, fixture, &["--insecure"])
+        let env = unpack(fixture)?;
+        upgrade(&env, fixture, &["--insecure"])
             .context(fixture)?
             .stop()?;
-        let identity = fs::read(lab.path("data/namenode/identity"))?;
+        let identity = fs::read(env.path("data/namenode/identity"))?;
         ensure!(identity[6] > 3, "the old release must refuse the directory");
     }
     Ok(())
@@ -76,11 +76,11 @@ fn directories_of_format_3_open_with_their_contents() -> Result<()> {
 fn directories_of_format_4_open_with_their_contents() -> Result<()> {
     require_fuse!();
     for fixture in ["0.1.2/killed", "0.1.2/uneven"] {
-        let lab = unpack(fixture)?;
-        upgrade(&lab, fixture, &["--insecure"])
+        let env = unpack(fixture)?;
+        upgrade(&env, fixture, &["--insecure"])
             .context(fixture)?
             .stop()?;
-        let identity = fs::read(lab.path("data/namenode/identity"))?;
+        let identity = fs::read(env.path("data/namenode/identity"))?;
         ensure!(identity[6] > 4, "the old release must refuse the directory");
     }
     Ok(())
@@ -90,19 +90,19 @@ fn directories_of_format_4_open_with_their_contents() -> Result<()> {
 fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result<()> {
     require_fuse!();
     let (fixture, flags) = ("0.1.2/partitioned", ["--insecure"]);
-    let lab = unpack(fixture)?;
-    let up = Up::start(&lab, &flags)?;
-    compare(&lab, fixture, "contents")?;
-    compare(&lab, fixture, "administration")?;
+    let env = unpack(fixture)?;
+    let up = Up::start(&env, &flags)?;
+    compare(&env, fixture, "contents")?;
+    compare(&env, fixture, "administration")?;
     up.stop()?;
     for (file, data) in [("backup", "data"), ("backup.1", "data/partition-1")] {
-        let ran = lab.boomfs(&["restore", file, "--data", data, "--replace"])?;
+        let ran = env.boomfs(&["restore", file, "--data", data, "--replace"])?;
         ensure!(ran.code == Some(0), "{ran}");
     }
-    let up = upgrade(&lab, fixture, &flags)?;
+    let up = upgrade(&env, fixture, &flags)?;
     for deleted in ["first/deleted", "logs/second/deleted"] {
         up.boomfs(&["trash", "restore", &format!("/{deleted}")])?;
-        lab.sh(&up.mount, &format!("seq 30000 | cmp - {deleted}"))?;
+        env.sh(&up.mount, &format!("seq 30000 | cmp - {deleted}"))?;
     }
     up.stop()
 }
@@ -111,22 +111,22 @@ fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result
 fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
     require_fuse!();
     let (fixture, flags) = ("0.1.1/killed", ["--insecure", "--partition", "/new"]);
-    let lab = unpack(fixture)?;
+    let env = unpack(fixture)?;
     let refusal = format!(
         "{:?}",
-        Up::start(&lab, &["--insecure", "--partition", "/first"]).err()
+        Up::start(&env, &["--insecure", "--partition", "/first"]).err()
     );
     ensure!(refusal.contains("the directory is not empty"), "{refusal}");
-    let up = Up::start(&lab, &flags)?;
-    lab.sh(&up.mount, "cp -a first new/ && sync new")?;
+    let up = Up::start(&env, &flags)?;
+    env.sh(&up.mount, "cp -a first new/ && sync new")?;
     up.kill()?;
-    let up = Up::start(&lab, &flags)?;
-    lab.sh(&up.mount, "diff -r --no-dereference first new/first | grep -v '^File .* is a ' && exit 1; rm -r new/first")?;
+    let up = Up::start(&env, &flags)?;
+    env.sh(&up.mount, "diff -r --no-dereference first new/first | grep -v '^File .* is a ' && exit 1; rm -r new/first")?;
     up.boomfs(&["fsck", "--strict"])?;
     let old = format!(
         "'{FIXTURES}/contents.sh' mnt | diff '{FIXTURES}/{fixture}.contents' - | grep '^< [^.]\\|^< \\./' || true"
     );
-    assert_eq!(lab.sh(&lab.path("."), &old)?, "");
+    assert_eq!(env.sh(&env.path("."), &old)?, "");
     up.stop()
 }
 
@@ -134,8 +134,8 @@ fn a_directory_of_format_3_gains_a_partition() -> Result<()> {
 fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<()> {
     require_fuse!();
     for fixture in ["0.1.0/clean", "0.1.0/killed", "0.1.0/uneven"] {
-        let lab = unpack(fixture)?;
-        let up = upgrade(&lab, fixture, &[]).context(fixture)?;
+        let env = unpack(fixture)?;
+        let up = upgrade(&env, fixture, &[]).context(fixture)?;
         let log = up.process.stderr().join("\n");
         ensure!(log.contains("without authentication"), "{log}");
         up.stop()?;
@@ -147,10 +147,10 @@ fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<(
 fn released_commands_and_queries_give_the_same_results() -> Result<()> {
     require_fuse!();
     for fixture in ["0.1.1/clean", "0.1.2/clean"] {
-        let lab = unpack(fixture)?;
-        let up = Up::start(&lab, &["--insecure"])?;
-        compare(&lab, fixture, "contents").context(fixture)?;
-        compare(&lab, fixture, "commands").context(fixture)?;
+        let env = unpack(fixture)?;
+        let up = Up::start(&env, &["--insecure"])?;
+        compare(&env, fixture, "contents").context(fixture)?;
+        compare(&env, fixture, "commands").context(fixture)?;
         up.stop()?;
     }
     Ok(())
@@ -165,10 +165,10 @@ fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
 }
 
 fn upgrade_secure(fixture: &str) -> Result<()> {
-    let lab = unpack(fixture)?;
-    lab.mountpoint("mnt")?;
+    let env = unpack(fixture)?;
+    env.mountpoint("mnt")?;
     let is_refused = || {
-        let ran = lab.boomfs(&["up", "--mount", "mnt", "--data", "data"])?;
+        let ran = env.boomfs(&["up", "--mount", "mnt", "--data", "data"])?;
         ensure!(
             ran.code == Some(1) && ran.stderr.contains(AUTHORITY),
             "{ran}"
@@ -184,7 +184,7 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
         ("datanode-1", part::DATANODE, 52),
         ("datanode-2", part::DATANODE, 52),
     ] {
-        let dir = lab.path("data").join(name);
+        let dir = env.path("data").join(name);
         let mut nonce = [0; 8];
         fs::File::open(dir.join("identity"))?.read_exact_at(&mut nonce, offset)?;
         let badge = Badge {
@@ -198,8 +198,8 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
     }
     is_refused()?;
     keyring::write(
-        &lab.path("data/namenode").join(AUTHORITY),
+        &env.path("data/namenode").join(AUTHORITY),
         &authority.to_pem(),
     )?;
-    upgrade(&lab, fixture, &[])?.stop()
+    upgrade(&env, fixture, &[])?.stop()
 }

@@ -1,6 +1,6 @@
 //! Extended attributes and POSIX ACLs across two mounts.
 
-use crate::{MINUTE, lab};
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Mounts, eventually};
 use rustix::fs::{XattrFlags, getxattr, listxattr, removexattr, setxattr};
@@ -61,8 +61,8 @@ fn let_in(path: &Path) -> Result<()> {
 #[test]
 fn attributes_are_the_same_on_all_mounts() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [dir, dir_there] = mounts.files("d");
     fs::create_dir(&dir)?;
     let (here, there) = (dir.join("f"), dir_there.join("f"));
@@ -88,8 +88,8 @@ fn attributes_are_the_same_on_all_mounts() -> Result<()> {
 #[test]
 fn acls_grant_access_to_named_entries() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, there] = mounts.files("d");
     fs::create_dir(&here)?;
     fs::set_permissions(&here, Permissions::from_mode(0o700))?;
@@ -128,8 +128,8 @@ fn acls_grant_access_to_named_entries() -> Result<()> {
 #[test]
 fn write_clears_setuid_and_file_capabilities() -> Result<()> {
     require_fuse!();
-    let lab = lab()?;
-    let mounts = Mounts::start(&lab, 1, 1)?;
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
     let [here, _] = mounts.files("f");
     fs::write(&here, "x")?;
     for name in ["security.capability", "user.a"] {

@@ -12,8 +12,8 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Concurrent labs per core. Tests mostly wait, but an overloaded machine causes spurious elections and timeouts.
-const LABS_PER_CORE: usize = 3;
+/// Concurrent tests per core. Tests mostly wait, but an overloaded machine causes spurious elections and timeouts.
+const TESTS_PER_CORE: usize = 3;
 /// How long one command may take.
 const COMMAND: Duration = Duration::from_secs(120);
 
@@ -21,7 +21,7 @@ static OPEN: Mutex<usize> = Mutex::new(0);
 static CLOSED: Condvar = Condvar::new();
 
 /// The temporary directory of one test. Dropping it unmounts and removes its contents.
-pub struct Lab {
+pub struct TestEnv {
     binary: PathBuf,
     // Taken out to keep the directory if unmounting fails.
     folder: Option<TempDir>,
@@ -30,7 +30,7 @@ pub struct Lab {
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ran {
+pub struct Outcome {
     /// Its exit code; `None`: a signal ended it.
     pub code: Option<i32>,
     /// Its stdout.
@@ -39,7 +39,7 @@ pub struct Ran {
     pub stderr: String,
 }
 
-impl Ran {
+impl Outcome {
     /// Returns stdout if the command succeeded, and otherwise an error with all its output.
     pub fn ok(self) -> Result<String> {
         if self.code != Some(0) {
@@ -49,7 +49,7 @@ impl Ran {
     }
 }
 
-impl fmt::Display for Ran {
+impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -59,27 +59,27 @@ impl fmt::Display for Ran {
     }
 }
 
-impl Lab {
-    /// A lab for the binary at a path, which is `env!("CARGO_BIN_EXE_boomfs")` in tests of its package.
-    pub fn new(binary: &str) -> Result<Lab> {
+impl TestEnv {
+    /// An environment for the binary at a path, which is `env!("CARGO_BIN_EXE_boomfs")` in tests of its package.
+    pub fn new(binary: &str) -> Result<TestEnv> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
-        while *open >= LABS_PER_CORE * cores {
+        while *open >= TESTS_PER_CORE * cores {
             open = CLOSED.wait(open).unwrap_or_else(PoisonError::into_inner);
         }
         *open += 1;
         drop(open);
         let folder = tempfile::Builder::new().prefix("boomfs-test-").tempdir();
-        let mut lab = Lab {
+        let mut env = TestEnv {
             binary: PathBuf::from(binary),
             folder: None,
             mounts: Mutex::default(),
         };
-        lab.folder = Some(folder.context("cannot make a temporary folder")?);
-        Ok(lab)
+        env.folder = Some(folder.context("cannot make a temporary folder")?);
+        Ok(env)
     }
 
-    /// The plan of a multi-process cluster in the lab's directory.
+    /// The plan of a multi-process cluster in the environment's directory.
     pub fn plan(&self, namenodes: usize, datanodes: usize) -> Plan {
         Plan {
             binary: self.binary.clone(),
@@ -93,7 +93,7 @@ impl Lab {
         }
     }
 
-    /// A path in the lab's directory.
+    /// A path in the environment's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder
             .as_ref()
@@ -113,7 +113,7 @@ impl Lab {
         }
     }
 
-    /// Mounts a tmpfs of `mib` MiB in the lab's directory.
+    /// Mounts a tmpfs of `mib` MiB in the environment's directory.
     pub fn disk(&self, name: &str, mib: u64) -> Result<PathBuf> {
         let path = self.mountpoint(name)?;
         let size = CString::new(format!("size={mib}m"))?;
@@ -130,7 +130,7 @@ impl Lab {
         }
     }
 
-    /// A `boomfs` command that runs in the lab's directory.
+    /// A `boomfs` command that runs in the environment's directory.
     pub fn command<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Command {
         let mut command = self.isolated(&self.binary);
         command.args(args);
@@ -170,7 +170,7 @@ impl Lab {
         Process::start(&format!("boomfs {name}"), command.args(rest))
     }
 
-    /// A shell script that runs in the lab's directory with the lab's certificates. `$BOOMFS` is the binary.
+    /// A shell script that runs in this directory with its certificates. `$BOOMFS` is the binary.
     pub fn shell(&self, script: &str) -> Command {
         let mut command = self.isolated(Path::new("sh"));
         command
@@ -180,13 +180,13 @@ impl Lab {
         command
     }
 
-    /// Runs a [`Lab::shell`] script, for at most two minutes.
-    pub fn script(&self, script: &str) -> Result<Ran> {
+    /// Runs a [`TestEnv::shell`] script, for at most two minutes.
+    pub fn script(&self, script: &str) -> Result<Outcome> {
         run(script, &mut self.shell(script), COMMAND)
     }
 
     /// Runs `boomfs`, for at most two minutes. A nonzero exit code is not an error.
-    pub fn boomfs<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Ran> {
+    pub fn boomfs<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Outcome> {
         run("boomfs", &mut self.command(args), COMMAND)
     }
 
@@ -204,7 +204,7 @@ impl Lab {
     }
 }
 
-fn run(name: &str, command: &mut Command, deadline: Duration) -> Result<Ran> {
+fn run(name: &str, command: &mut Command, deadline: Duration) -> Result<Outcome> {
     let folder = tempfile::tempdir()?;
     let file = |name: &str| std::fs::File::create(folder.path().join(name));
     let read = |name: &str| {
@@ -223,7 +223,7 @@ fn run(name: &str, command: &mut Command, deadline: Duration) -> Result<Ran> {
         child.try_wait()?.context("it still runs")
     });
     match ended {
-        Ok(status) => Ok(Ran {
+        Ok(status) => Ok(Outcome {
             code: status.code(),
             stdout: read("out")?,
             stderr: read("err")?,
@@ -246,7 +246,7 @@ fn is_mounted(path: &Path) -> bool {
         .any(|line| line.split(' ').nth(4) == Some(path.as_ref()))
 }
 
-impl Drop for Lab {
+impl Drop for TestEnv {
     fn drop(&mut self) {
         let mounts =
             std::mem::take(&mut *self.mounts.lock().unwrap_or_else(PoisonError::into_inner));
