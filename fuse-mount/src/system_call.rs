@@ -53,13 +53,13 @@ pub(crate) struct SystemCall {
 
 enum Reading {
     Sleeping(SystemCall),
-    Counters,
+    Running,
     Invisible,
 }
 
 fn read(thread: u32) -> Reading {
     match procfs::system_call_line(thread) {
-        Some(line) => SystemCall::parse(&line).map_or(Reading::Counters, Reading::Sleeping),
+        Some(line) => SystemCall::parse(&line).map_or(Reading::Running, Reading::Sleeping),
         None => Reading::Invisible,
     }
 }
@@ -70,7 +70,7 @@ impl SystemCall {
         for _ in 0..PEEKS {
             match read(thread) {
                 Reading::Sleeping(call) => return Some(call),
-                Reading::Counters => std::thread::sleep(PEEK_INTERVAL),
+                Reading::Running => std::thread::sleep(PEEK_INTERVAL),
                 Reading::Invisible => break,
             }
         }
@@ -82,7 +82,7 @@ impl SystemCall {
         for _ in 0..POLLS {
             match read(thread) {
                 Reading::Sleeping(call) => return Some(call),
-                Reading::Counters => tokio::time::sleep(POLL_INTERVAL).await,
+                Reading::Running => tokio::time::sleep(POLL_INTERVAL).await,
                 Reading::Invisible => break,
             }
         }
