@@ -1,12 +1,16 @@
 //! The state that all connections of a gateway share.
 
 use crate::accounts::Accounts;
-use crate::data::Writers;
+use crate::writers::Writers;
 use crate::topology::Topology;
 use boomfs_client::Client;
 use boomfs_io::Io;
 use boomfs_wire::GatewayInfo;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// The time for a new connection to authenticate. It includes a failover of the NameNodes.
+pub const HANDSHAKE: Duration = Duration::from_secs(60);
 
 pub struct Context {
     pub io: Io,

@@ -4,13 +4,10 @@ pub mod packet;
 mod read;
 mod write;
 
-pub use write::Writers;
-
-use crate::context::Context;
+use crate::context::{Context, HANDSHAKE};
 use crate::proto::data::{
     BaseHeader, ChecksumBlock, ReadBlock, Response, VERSION, WriteBlock, op, status,
 };
-use crate::server::HANDSHAKE;
 use crate::tokens;
 use boomfs_client::{FileReader, Ino};
 use boomfs_io::{Place, ReadHalf, WriteHalf};

@@ -19,6 +19,7 @@ mod rpc;
 mod server;
 mod tokens;
 mod topology;
+mod writers;
 
 pub use accounts::LocalAccounts;
 pub use exception::Exception;

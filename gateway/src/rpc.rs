@@ -4,11 +4,10 @@ pub mod digest;
 pub mod frame;
 mod handshake;
 
-use crate::context::Context;
+use crate::context::{Context, HANDSHAKE};
 use crate::exception::{Exception, class};
 use crate::namenode::{self, Call};
 use crate::proto::rpc::{CLIENT_PROTOCOL, MethodHeader, PROTOBUF, RequestHeader, call, detail};
-use crate::server::HANDSHAKE;
 use boomfs_io::{Place, ReadHalf, WriteHalf, address};
 use bytes::Bytes;
 use frame::Fatal;

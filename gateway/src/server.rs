@@ -1,8 +1,8 @@
 //! Starting and stopping a gateway, and accepting its connections.
 
 use crate::accounts::{Accounts, LocalAccounts};
-use crate::context::Context;
-use crate::data::Writers;
+use crate::context::{Context, HANDSHAKE};
+use crate::writers::Writers;
 use crate::topology::Topology;
 use crate::{data, proto, rpc};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
@@ -15,8 +15,6 @@ use tokio::task::JoinSet;
 
 /// How often the list of gateways and DataNodes is fetched.
 const REFRESH: Duration = Duration::from_secs(1);
-/// The time for a new connection to authenticate. It includes a failover of the NameNodes.
-pub const HANDSHAKE: Duration = Duration::from_secs(60);
 /// Connections that have not authenticated yet, in total and per address.
 const UNAUTHENTICATED: (usize, usize) = (4096, 1024);
 

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::proto::data::{
     Ack, CLOSE_RECOVERY, HEARTBEAT, PacketHeader, Response, WriteBlock, status,
 };
+use crate::writers::Turn;
 use boomfs_client::{FileWriter, Ino};
 use boomfs_io::{Io, ReadHalf, WriteHalf};
 use prost::Message;
@@ -18,8 +19,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit, mpsc, oneshot};
 
-/// The most unacknowledged data of all writes, in bytes.
-const BUFFERED: usize = 96 << 20;
 /// The most unacknowledged packets of one write.
 const WINDOW: usize = 256;
 
@@ -27,83 +26,6 @@ impl WriteBlock {
     /// A client that recovers a pipeline names the new epoch beside the block's old one.
     pub fn epoch(&self) -> u64 {
         self.new_generation.max(self.header.base.block.generation)
-    }
-}
-
-/// The writes in progress. A file has one at a time, because all writers of a client share a buffer and a lease.
-pub struct Writers {
-    files: Mutex<BTreeMap<Ino, Latest>>,
-    buffered: Semaphore,
-}
-
-/// The latest write of a file.
-struct Latest {
-    epoch: u64,
-    /// Dropping it tells the write to stop.
-    _running: oneshot::Receiver<()>,
-    lock: Arc<tokio::sync::Mutex<()>>,
-}
-
-/// The right to write a file in this gateway.
-pub struct Turn<'a> {
-    writers: &'a Writers,
-    ino: Ino,
-    /// Closed when a later write wants the file.
-    superseded: oneshot::Sender<()>,
-    _guard: Option<OwnedMutexGuard<()>>,
-}
-
-impl Default for Writers {
-    fn default() -> Writers {
-        Writers {
-            files: Mutex::default(),
-            buffered: Semaphore::new(BUFFERED),
-        }
-    }
-}
-
-impl Writers {
-    fn files(&self) -> MutexGuard<'_, BTreeMap<Ino, Latest>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Stops the file's current write and waits for it to end. `None` if that write has a later epoch.
-    pub async fn turn(&self, ino: Ino, epoch: u64) -> Option<Turn<'_>> {
-        let (superseded, _running) = oneshot::channel();
-        let lock = {
-            let mut files = self.files();
-            let lock = match files.get(&ino) {
-                Some(latest) if latest.epoch > epoch => return None,
-                Some(latest) => Arc::clone(&latest.lock),
-                None => Arc::default(),
-            };
-            files.insert(
-                ino,
-                Latest {
-                    epoch,
-                    _running,
-                    lock: Arc::clone(&lock),
-                },
-            );
-            lock
-        };
-        let mut turn = Turn {
-            writers: self,
-            ino,
-            superseded,
-            _guard: None,
-        };
-        turn._guard = Some(lock.lock_owned().await);
-        Some(turn)
-    }
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        let mut files = self.writers.files();
-        if !self.superseded.is_closed() {
-            files.remove(&self.ino);
-        }
     }
 }
 
