@@ -1,8 +1,8 @@
 //! The state that all connections of a gateway share.
 
 use crate::accounts::Accounts;
-use crate::writers::Writers;
 use crate::topology::Topology;
+use crate::writers::Writers;
 use boomfs_client::Client;
 use boomfs_io::Io;
 use boomfs_wire::GatewayInfo;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The time for a new connection to authenticate. It includes a failover of the NameNodes.
-pub const HANDSHAKE: Duration = Duration::from_secs(60);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Context {
     pub io: Io,

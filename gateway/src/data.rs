@@ -4,7 +4,7 @@ pub mod packet;
 mod read;
 mod write;
 
-use crate::context::{Context, HANDSHAKE};
+use crate::context::{Context, HANDSHAKE_TIMEOUT};
 use crate::proto::data::{
     BaseHeader, ChecksumBlock, ReadBlock, Response, VERSION, WriteBlock, op, status,
 };
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
 /// How long a client may stall a transfer, as in HDFS.
-const STALL: Duration = Duration::from_secs(480);
+const STALL_TIMEOUT: Duration = Duration::from_secs(480);
 
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub async fn serve(
     context: &Context,
     input: BufReader<ReadHalf>,
     output: WriteHalf,
-    place: Place,
+    slot: Place,
 ) -> io::Result<()> {
     let mut connection = Connection {
         context,
@@ -63,7 +63,7 @@ pub async fn serve(
         output,
         reader: None,
     };
-    let (status, message) = match connection.run(place).await {
+    let (status, message) = match connection.run(slot).await {
         Ok(()) => return Ok(()),
         Err(Failure::Io(error)) => return Err(error),
         Err(Failure::Status(status, message)) => (status, message),
@@ -80,11 +80,13 @@ pub async fn serve(
 
 impl Connection<'_> {
     /// Serves requests until one ends the connection. Only a read leaves it open.
-    async fn run(&mut self, mut place: Place) -> Result<(), Failure> {
+    async fn run(&mut self, mut slot: Place) -> Result<(), Failure> {
         let io = &self.context.io;
-        let first = place.during(io.timeout(HANDSHAKE, self.request())).await?;
+        let first = slot
+            .during(io.timeout(HANDSHAKE_TIMEOUT, self.request()))
+            .await?;
         let mut next = first.map_err(io::Error::from)??;
-        drop(place);
+        drop(slot);
         loop {
             match next {
                 (ino, Request::Read(request)) => self.read(ino, &request).await?,
@@ -96,7 +98,10 @@ impl Connection<'_> {
                 read_delimited::<Response>(&mut self.input).await?;
                 self.request().await
             };
-            next = io.timeout(STALL, again).await.map_err(io::Error::from)??;
+            next = io
+                .timeout(STALL_TIMEOUT, again)
+                .await
+                .map_err(io::Error::from)??;
         }
     }
 
@@ -133,7 +138,7 @@ impl Connection<'_> {
         let bytes = response.encode_length_delimited_to_vec();
         self.context
             .io
-            .timeout(STALL, self.output.write_all(&bytes))
+            .timeout(STALL_TIMEOUT, self.output.write_all(&bytes))
             .await?
     }
 }

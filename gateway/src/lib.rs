@@ -1,5 +1,6 @@
 //! The HDFS gateway. To Hadoop clients it is an active NameNode (Hadoop RPC version 9) and a DataNode (DataTransfer
 //! version 28), both on one port. It translates their calls to a boomfs [`Client`](boomfs_client::Client).
+//! This crate is internal and has no supported API.
 //!
 //! **Invariant:** a gateway keeps no state that a client depends on. Leases, the retry cache, accounts and tokens are in
 //! the NameNodes' tables, so a client can continue any call or write through another gateway.
@@ -8,11 +9,13 @@
 
 mod accounts;
 mod block;
+#[doc(hidden)]
 pub mod client_config;
 mod context;
 mod data;
 mod exception;
 mod namenode;
+#[doc(hidden)]
 pub mod probe;
 mod proto;
 mod rpc;
@@ -21,6 +24,9 @@ mod tokens;
 mod topology;
 mod writers;
 
-pub use accounts::LocalAccounts;
-pub use exception::Exception;
-pub use server::{Auth, Config, Gateway, StartError};
+#[doc(hidden)]
+pub use {
+    accounts::LocalAccounts,
+    exception::Exception,
+    server::{Auth, Config, Gateway, StartError},
+};

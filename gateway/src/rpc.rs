@@ -4,7 +4,7 @@ pub mod digest;
 pub mod frame;
 mod handshake;
 
-use crate::context::{Context, HANDSHAKE};
+use crate::context::{Context, HANDSHAKE_TIMEOUT};
 use crate::exception::{Exception, class};
 use crate::namenode::{self, Call};
 use crate::proto::rpc::{CLIENT_PROTOCOL, MethodHeader, PROTOBUF, RequestHeader, call, detail};
@@ -45,13 +45,16 @@ pub async fn serve(
     mut input: BufReader<ReadHalf>,
     mut output: WriteHalf,
     peer: &str,
-    mut place: Place,
+    mut slot: Place,
 ) -> io::Result<()> {
     let io = &context.io;
-    let login = io.timeout(HANDSHAKE, handshake::run(context, &mut input, &mut output));
-    let ended = match place.during(login).await?? {
+    let login = io.timeout(
+        HANDSHAKE_TIMEOUT,
+        handshake::run(context, &mut input, &mut output),
+    );
+    let ended = match slot.during(login).await?? {
         Ok(login) => {
-            drop(place);
+            drop(slot);
             let connection = Connection {
                 context,
                 login,

@@ -1,9 +1,9 @@
 //! Starting and stopping a gateway, and accepting its connections.
 
 use crate::accounts::{Accounts, LocalAccounts};
-use crate::context::{Context, HANDSHAKE};
-use crate::writers::Writers;
+use crate::context::{Context, HANDSHAKE_TIMEOUT};
 use crate::topology::Topology;
+use crate::writers::Writers;
 use crate::{data, proto, rpc};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
 use boomfs_io::{Io, Listener, Place, Strangers, Stream, address};
@@ -179,9 +179,9 @@ async fn accept(context: Arc<Context>, listener: Listener) {
             }
         };
         while connections.try_join_next().is_some() {}
-        let (context, place) = (Arc::clone(&context), strangers.take(&peer));
+        let (context, slot) = (Arc::clone(&context), strangers.take(&peer));
         connections.spawn(boomfs_io::boxed(async move {
-            if let Err(error) = serve(&context, stream, &peer, place).await {
+            if let Err(error) = serve(&context, stream, &peer, slot).await {
                 tracing::debug!(peer, "HDFS connection ended: {error}");
             }
         }));
@@ -193,15 +193,15 @@ async fn serve(
     context: &Arc<Context>,
     stream: Stream,
     peer: &str,
-    mut place: Place,
+    mut slot: Place,
 ) -> std::io::Result<()> {
     let (input, output) = stream.into_split();
     let mut input = BufReader::new(input);
-    let first = context.io.timeout(HANDSHAKE, input.fill_buf());
+    let first = context.io.timeout(HANDSHAKE_TIMEOUT, input.fill_buf());
     let [high, _] = proto::data::VERSION.to_be_bytes();
-    match place.during(first).await???.first() {
+    match slot.during(first).await???.first() {
         None => Ok(()),
-        Some(byte) if *byte == high => data::serve(context, input, output, place).await,
-        Some(_) => rpc::serve(context, input, output, peer, place).await,
+        Some(byte) if *byte == high => data::serve(context, input, output, slot).await,
+        Some(_) => rpc::serve(context, input, output, peer, slot).await,
     }
 }

@@ -10,12 +10,12 @@ const BUFFERED: usize = 96 << 20;
 
 /// The writes in progress. A file has one at a time, because all writers of a client share a buffer and a lease.
 pub struct Writers {
-    files: Mutex<BTreeMap<Ino, Latest>>,
+    files: Mutex<BTreeMap<Ino, LatestWrite>>,
     pub buffered: Semaphore,
 }
 
 /// The latest write of a file.
-struct Latest {
+struct LatestWrite {
     epoch: u64,
     /// Dropping it tells the write to stop.
     _running: oneshot::Receiver<()>,
@@ -23,7 +23,7 @@ struct Latest {
 }
 
 /// The right to write a file in this gateway.
-pub struct Turn<'a> {
+pub struct WriteGuard<'a> {
     writers: &'a Writers,
     ino: Ino,
     /// Closed when a later write wants the file.
@@ -41,12 +41,12 @@ impl Default for Writers {
 }
 
 impl Writers {
-    fn files(&self) -> MutexGuard<'_, BTreeMap<Ino, Latest>> {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<Ino, LatestWrite>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops the file's current write and waits for it to end. `None` if that write has a later epoch.
-    pub async fn turn(&self, ino: Ino, epoch: u64) -> Option<Turn<'_>> {
+    pub async fn acquire(&self, ino: Ino, epoch: u64) -> Option<WriteGuard<'_>> {
         let (superseded, _running) = oneshot::channel();
         let lock = {
             let mut files = self.files();
@@ -57,7 +57,7 @@ impl Writers {
             };
             files.insert(
                 ino,
-                Latest {
+                LatestWrite {
                     epoch,
                     _running,
                     lock: Arc::clone(&lock),
@@ -65,18 +65,18 @@ impl Writers {
             );
             lock
         };
-        let mut turn = Turn {
+        let mut guard = WriteGuard {
             writers: self,
             ino,
             superseded,
             _guard: None,
         };
-        turn._guard = Some(lock.lock_owned().await);
-        Some(turn)
+        guard._guard = Some(lock.lock_owned().await);
+        Some(guard)
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         let mut files = self.writers.files();
         if !self.superseded.is_closed() {

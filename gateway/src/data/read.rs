@@ -1,7 +1,7 @@
 //! Reading a block, and computing its checksum.
 
 use super::packet::{self, CHUNK, CRC32C};
-use super::{Connection, Failure, STALL};
+use super::{Connection, Failure, STALL_TIMEOUT};
 use crate::proto::data::{
     BlockChecksum, COMPOSITE_CRC, Checksum, ChecksumBlock, PacketHeader, ReadBlock, ReadInfo,
     Response, checksum, status,
@@ -122,7 +122,7 @@ impl Connection<'_> {
             let sent = self
                 .context
                 .io
-                .timeout(STALL, self.output.write_all_buf(&mut bytes))
+                .timeout(STALL_TIMEOUT, self.output.write_all_buf(&mut bytes))
                 .await;
             sent.map_err(io::Error::from)??;
             before.clear();

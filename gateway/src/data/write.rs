@@ -4,20 +4,18 @@
 //! groups, while later ones are being received.
 
 use super::packet::Packet;
-use super::{Connection, Failure, STALL};
+use super::{Connection, Failure, STALL_TIMEOUT};
 use crate::context::Context;
 use crate::proto::data::{
     Ack, CLOSE_RECOVERY, HEARTBEAT, PacketHeader, Response, WriteBlock, status,
 };
-use crate::writers::Turn;
+use crate::writers::WriteGuard;
 use boomfs_client::{FileWriter, Ino};
 use boomfs_io::{Io, ReadHalf, WriteHalf};
 use prost::Message;
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncWriteExt, BufReader};
-use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{SemaphorePermit, mpsc};
 
 /// The most unacknowledged packets of one write.
 const WINDOW: usize = 256;
@@ -54,9 +52,9 @@ impl Connection<'_> {
                 "a later pipeline is writing the file".to_owned(),
             )
         };
-        let mut turn = context
+        let mut guard = context
             .writers
-            .turn(ino, request.epoch())
+            .acquire(ino, request.epoch())
             .await
             .ok_or_else(stale)?;
         let writer = context.client.open_stream(ino, request.epoch()).await?;
@@ -69,7 +67,7 @@ impl Connection<'_> {
                 request,
                 has_written: false,
             };
-            let receiving = receiver.run(&mut self.input, &mut turn, sender);
+            let receiving = receiver.run(&mut self.input, &mut guard, sender);
             let nodes = 1 + request.targets.len();
             tokio::join!(
                 receiving,
@@ -96,15 +94,15 @@ impl<'a> Receiver<'a, '_> {
     async fn run(
         mut self,
         input: &mut BufReader<ReadHalf>,
-        turn: &mut Turn<'_>,
+        guard: &mut WriteGuard<'_>,
         sender: mpsc::Sender<Received<'a>>,
     ) {
         loop {
             let packet = tokio::select! {
                 biased;
-                () = turn.superseded.closed() => return,
+                () = guard.superseded.closed() => return,
                 () = sender.closed() => return,
-                packet = self.context.io.timeout(STALL, Packet::read(input)) => packet,
+                packet = self.context.io.timeout(STALL_TIMEOUT, Packet::read(input)) => packet,
             };
             let received = match packet.unwrap_or_else(|late| Err(late.into())) {
                 Ok(packet) => self.buffer(packet).await,
@@ -190,7 +188,7 @@ async fn acknowledge(
             Err(Failure::Io(error)) => return Err(error),
             Err(Failure::Status(status, why)) => (ack(HEARTBEAT - 1, status), Some(why)),
         };
-        io.timeout(STALL, output.write_all(&acks)).await??;
+        io.timeout(STALL_TIMEOUT, output.write_all(&acks)).await??;
         if let Some(why) = failure {
             // The protocol has no place for the message.
             tracing::warn!(ino = %writer.ino(), "write for an HDFS client failed: {why}");

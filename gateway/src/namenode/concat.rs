@@ -88,15 +88,15 @@ async fn append_sources(call: &Call<'_>, request: &Concat) -> Result<()> {
     };
     let (_, epoch) = stream_of(call.command(path, fence).await?)?;
     let superseded = || Exception::new(class::STANDBY, "a retry of the call has taken over");
-    let turn = context
+    let guard = context
         .writers
-        .turn(ino, epoch)
+        .acquire(ino, epoch)
         .await
         .ok_or_else(superseded)?;
     let writer = call.about(path, context.client.open_stream(ino, epoch).await)?;
     let copied = copy(call, &writer, &client, start, &sources).await;
     let copied = call.about(path, copied.and(writer.close().await));
-    drop(turn);
+    drop(guard);
     let close = Op::CloseStream {
         ino,
         client,
