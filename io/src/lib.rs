@@ -30,6 +30,7 @@ mod unauthenticated;
 pub mod watch;
 
 pub use node::Io;
+pub use task::Boxed;
 #[doc(hidden)]
 pub use {
     file::{DirItem, File, LockGuard, Open, Space},
@@ -39,7 +40,7 @@ pub use {
     node::Elapsed,
     shares::{Share, Shares},
     shortage::{is_full, is_shortage, shortage_errno},
-    task::{Boxed, boxed, spawn},
+    task::{boxed, spawn},
     unauthenticated::{ConnectionSlot as Place, UnauthenticatedSlots as Strangers},
     unauthenticated::{ConnectionSlot, UnauthenticatedSlots},
 };

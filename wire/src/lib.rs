@@ -25,6 +25,6 @@ pub use ids::{BlockId, ClusterId, Generation, Ino, NodeId, SessionId};
 #[doc(hidden)]
 pub use messages::*;
 pub use messages::{
-    Acl, At, Attr, Caller, Entry, FileLock, Identity, Kind, Mode, Name, NameNodeStatus, NodeStatus,
-    Partition, QueryMode, QueryPage, QueryRequest, Seek, SetTime, Site, StatFs, Status, Xattr,
+    Acl, At, Attr, Caller, Entry, Failure, FileLock, Kind, Mode, Name, QueryMode, QueryPage,
+    QueryRequest, Seek, SetTime, StatFs, Xattr,
 };
