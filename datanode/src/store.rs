@@ -37,7 +37,6 @@ use layout::{CHUNK64, Header, Layout};
 use mutex::lock;
 use replica::Place;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -117,9 +117,6 @@ pub struct Cluster {
 
 impl Cluster {
     /// Bootstraps the first NameNode, adds the others, and starts the DataNodes.
-    ///
-    /// # Errors
-    /// A node fails to start or join.
     pub fn start(plan: &Plan) -> Result<Cluster> {
         let mut cluster = Cluster {
             plan: plan.clone(),
@@ -167,9 +164,6 @@ impl Cluster {
     }
 
     /// Starts an HDFS gateway with token authentication.
-    ///
-    /// # Errors
-    /// It fails to start.
     pub fn add_gateway(&mut self) -> Result<()> {
         let args = vec!["--namenodes".to_owned(), self.addrs().join(",")];
         let gateway = self.part("gateway", self.gateways.len() + 1, args)?;
@@ -183,25 +177,16 @@ impl Cluster {
     }
 
     /// Kills a gateway.
-    ///
-    /// # Errors
-    /// It is not running.
     pub fn kill_gateway(&mut self, at: usize) -> Result<()> {
         kill(&mut self.gateways, at)
     }
 
     /// Pauses (SIGSTOP) or resumes a gateway.
-    ///
-    /// # Errors
-    /// It is not running.
     pub fn pause_gateway(&self, at: usize, pause: bool) -> Result<()> {
         self::pause(&self.gateways, at, pause)
     }
 
     /// Restarts a gateway on its previous address.
-    ///
-    /// # Errors
-    /// It fails to start.
     pub fn start_gateway(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.gateways, at)?;
         if let Some(part) = self.gateways.get_mut(at) {
@@ -279,9 +264,6 @@ impl Cluster {
     }
 
     /// Starts a `boomfs` command in the background.
-    ///
-    /// # Errors
-    /// The process cannot be spawned.
     pub fn begin(&self, args: &[&str]) -> Result<Running> {
         let what = args.join(" ");
         let process = Process::start(&what, self.plan.command().args(args))?;
@@ -318,33 +300,21 @@ impl Cluster {
     }
 
     /// Kills a NameNode.
-    ///
-    /// # Errors
-    /// The node is not running.
     pub fn kill_namenode(&mut self, at: usize) -> Result<()> {
         kill(&mut self.namenodes, at)
     }
 
     /// Kills a DataNode.
-    ///
-    /// # Errors
-    /// The node is not running.
     pub fn kill_datanode(&mut self, at: usize) -> Result<()> {
         kill(&mut self.datanodes, at)
     }
 
     /// Pauses (SIGSTOP) or resumes a NameNode.
-    ///
-    /// # Errors
-    /// The node is not running.
     pub fn pause_namenode(&self, at: usize, pause: bool) -> Result<()> {
         self::pause(&self.namenodes, at, pause)
     }
 
     /// Pauses (SIGSTOP) or resumes a DataNode.
-    ///
-    /// # Errors
-    /// The node is not running.
     pub fn pause_datanode(&self, at: usize, pause: bool) -> Result<()> {
         self::pause(&self.datanodes, at, pause)
     }
@@ -395,9 +365,6 @@ impl Cluster {
     }
 
     /// Restarts a NameNode with its previous data directory and address.
-    ///
-    /// # Errors
-    /// The node fails to start.
     pub fn start_namenode(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.namenodes, at)?;
         if let Some(part) = self.namenodes.get_mut(at) {
@@ -407,9 +374,6 @@ impl Cluster {
     }
 
     /// Restarts all stopped NameNodes concurrently.
-    ///
-    /// # Errors
-    /// A node fails to start.
     pub fn start_namenodes(&mut self) -> Result<()> {
         let ended: Vec<usize> = (0..self.namenodes.len())
             .filter(|at| self.namenodes.get(*at).is_some_and(|n| n.process.is_none()))
@@ -441,9 +405,6 @@ impl Cluster {
     }
 
     /// Replaces a killed NameNode with a new member that has an empty data directory.
-    ///
-    /// # Errors
-    /// The node fails to start or join.
     pub fn replace_namenode(&mut self, at: usize, node: NodeId) -> Result<()> {
         self.renew_namenode(at)?;
         let (all, node) = (self.addrs(), node.0.to_string());
@@ -454,9 +415,6 @@ impl Cluster {
     }
 
     /// Restarts a killed NameNode with an empty data directory, without making it a member.
-    ///
-    /// # Errors
-    /// The node fails to start.
     pub fn renew_namenode(&mut self, at: usize) -> Result<()> {
         let folder = self.data("namenode", at);
         std::fs::remove_dir_all(&folder)
@@ -484,9 +442,6 @@ impl Cluster {
     }
 
     /// Restarts a DataNode with its previous data directory and address.
-    ///
-    /// # Errors
-    /// The node fails to start.
     pub fn start_datanode(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.datanodes, at)?;
         if let Some(part) = self.datanodes.get_mut(at) {

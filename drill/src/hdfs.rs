@@ -19,9 +19,6 @@ const RECORD: u64 = 48 << 10;
 const KEPT: usize = 64;
 
 /// Issues a credential for root.
-///
-/// # Errors
-/// The cluster cannot be reached, or refuses.
 pub async fn credential(io: &Io, namenodes: Vec<String>) -> Result<Credential> {
     let client = Client::connect(io.clone(), Config::new(namenodes, "drill")).await?;
     let (root, name) = (Caller::default(), "root".to_owned());

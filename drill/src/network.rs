@@ -96,9 +96,6 @@ impl Network {
     }
 
     /// Adds the next node.
-    ///
-    /// # Errors
-    /// `ip` fails.
     pub fn add(&mut self) -> Result<()> {
         let at = self.nodes;
         let (namespace, port, end) = (
@@ -122,9 +119,6 @@ impl Network {
     }
 
     /// Partitions or reconnects a node.
-    ///
-    /// # Errors
-    /// `ip` fails.
     pub fn cut(&self, at: usize, on: bool) -> Result<()> {
         let state = if on { "down" } else { "up" };
         ip(&["link", "set", &self.port(at), state]).map(|_| ())

@@ -37,9 +37,6 @@ pub struct ScheduledFault {
 
 impl FaultPlan {
     /// Reads a schedule file; see docs/DRILLS.md.
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid.
     pub fn read(path: &Path) -> Result<FaultPlan> {
         let what = || format!("schedule {}", path.display());
         let text = boomfs_io::text::read(path).with_context(what)?;

@@ -56,9 +56,6 @@ impl Target {
     }
 
     /// Kills, starts, pauses or resumes the gateway at index `at`.
-    ///
-    /// # Errors
-    /// The action is unsupported or fails.
     pub fn gateway(&mut self, at: usize, action: Action) -> Result<()> {
         match (self, action) {
             (Target::Own(cluster), Action::Kill) => cluster.kill_gateway(at),
@@ -169,9 +166,6 @@ impl Target {
     }
 
     /// Applies an action to the NameNode at index `at`.
-    ///
-    /// # Errors
-    /// The action is unsupported or fails.
     pub fn namenode(&mut self, at: usize, action: Action) -> Result<()> {
         let cluster = match self {
             Target::Own(cluster) => cluster,
@@ -188,9 +182,6 @@ impl Target {
     }
 
     /// Restarts all killed NameNodes: concurrently in a local cluster, sequentially in an existing one.
-    ///
-    /// # Errors
-    /// A node fails to start.
     pub fn start_namenodes(&mut self) -> Result<()> {
         match self {
             Target::Own(cluster) => cluster.start_namenodes(),
@@ -239,9 +230,6 @@ impl Target {
     }
 
     /// Kills, starts, pauses or resumes the DataNode at index `at`.
-    ///
-    /// # Errors
-    /// The action is unsupported or fails.
     pub fn datanode(&mut self, at: usize, action: Action) -> Result<()> {
         let cluster = match self {
             Target::Own(cluster) => cluster,

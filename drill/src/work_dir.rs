@@ -22,9 +22,6 @@ fn at(base: Ino, name: &[u8]) -> At {
 
 impl WorkDir {
     /// Creates the directory.
-    ///
-    /// # Errors
-    /// The cluster cannot be reached, or refuses.
     pub async fn make(io: Io, namenodes: Vec<String>) -> Result<WorkDir> {
         let name = format!("boomfs-drill.{:016x}", io.random_u64());
         let client = Client::connect(io, Config::new(namenodes, "drill")).await?;

@@ -30,9 +30,6 @@ impl File {
     }
 
     /// Up to `len` bytes from `offset`; fewer only where the file ends.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         match &self.0 {
             Inner::Real(file) => real::read_at(file.clone(), offset, len).await,
@@ -51,9 +48,6 @@ impl File {
 
     /// The first offset at or after `offset` that may hold data (`SEEK_DATA`). If only a hole follows, the result is at
     /// or beyond the end of the file.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn next_data(&self, offset: u64) -> io::Result<u64> {
         match &self.0 {
             Inner::Real(file) => real::next_data(file.clone(), offset).await,
@@ -62,9 +56,6 @@ impl File {
     }
 
     /// The unallocated byte ranges from an offset on, in order. Empty if the filesystem does not report holes.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn holes(&self, offset: u64) -> io::Result<Vec<Range<u64>>> {
         match &self.0 {
             Inner::Real(file) => real::holes(file.clone(), offset).await,
@@ -73,9 +64,6 @@ impl File {
     }
 
     /// Makes byte ranges read as zeros and frees their space where the filesystem can. The length does not change.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn punch(&self, ranges: Vec<Range<u64>>) -> io::Result<()> {
         match &self.0 {
             Inner::Real(file) => real::punch(file.clone(), ranges).await,
@@ -127,9 +115,6 @@ impl File {
     }
 
     /// Length in bytes.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn len(&self) -> io::Result<u64> {
         match &self.0 {
             Inner::Real(file) => Ok(file.metadata()?.len()),
@@ -138,9 +123,6 @@ impl File {
     }
 
     /// Truncates the file, or extends it with a hole.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn set_len(&self, n: u64) -> io::Result<()> {
         match &self.0 {
             Inner::Real(file) => real::set_len(file.clone(), n).await,

@@ -45,9 +45,6 @@ pub fn read(path: &Path) -> io::Result<Option<Credentials>> {
 }
 
 /// The `.pem` files in a directory. A missing directory counts as empty.
-///
-/// # Errors
-/// It cannot be read.
 #[doc(hidden)]
 pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let items = match fs::read_dir(dir) {
@@ -76,9 +73,6 @@ pub fn read_all(dir: &Path) -> io::Result<Vec<Credentials>> {
 }
 
 /// Creates the parent directory and checks that it is writable. Call this before spending a single-use join token.
-///
-/// # Errors
-/// Any I/O error.
 #[doc(hidden)]
 pub fn prepare(path: &Path) -> io::Result<()> {
     temporary(path).map(drop).map_err(named(path))
@@ -92,9 +86,6 @@ fn temporary(path: &Path) -> io::Result<NamedTempFile> {
 }
 
 /// Atomically writes a file that only its owner can read, creating its directory if necessary.
-///
-/// # Errors
-/// Any I/O error.
 #[doc(hidden)]
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
     let written = || {

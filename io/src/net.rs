@@ -153,9 +153,6 @@ impl Stream {
     /// Closes the connection if sent data stays unacknowledged for `limit` (`TCP_USER_TIMEOUT`). Otherwise exponential
     /// retransmission backoff can stall it long after a partition heals. Simulated connections resume immediately, so
     /// this does not affect them.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub fn end_when_stuck(&self, limit: Duration) -> io::Result<()> {
         let ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         let tcp = match &self.inner {

@@ -123,9 +123,6 @@ impl Io {
     }
 
     /// Runs a future, and drops it if it does not complete within `d`.
-    ///
-    /// # Errors
-    /// [`Elapsed`] on timeout.
     pub async fn timeout<F: Future>(&self, d: Duration, f: F) -> Result<F::Output, Elapsed> {
         let elapsed = |_| Elapsed(d);
         match &self.inner {
@@ -140,9 +137,6 @@ impl Io {
     /// Runs a disk-bound task on a dedicated thread, where file calls block directly instead of going through the
     /// thread pool. The task can use timers but not sockets, and must end by itself. In a simulation it is an ordinary
     /// task.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
     pub fn spawn_apart(
         &self,
         name: &str,
@@ -168,9 +162,6 @@ impl Io {
     }
 
     /// 32 cryptographically secure random bytes. In a simulation they derive from the seed.
-    ///
-    /// # Errors
-    /// The system's random number generator failed.
     pub fn random_secret(&self) -> io::Result<[u8; 32]> {
         let mut secret = [0; 32];
         match &self.inner {
@@ -265,9 +256,6 @@ impl Io {
     }
 
     /// Durably creates a directory and its missing parents.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn create_dir_all(&self, p: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::create_dir_all(p).await,
@@ -276,9 +264,6 @@ impl Io {
     }
 
     /// A directory's entries, sorted by name. Invalid UTF-8 is converted to replacement characters.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn read_dir(&self, p: &Path) -> io::Result<Vec<DirItem>> {
         match &self.inner {
             Inner::Real(_) => real::read_dir(p).await,
@@ -288,9 +273,6 @@ impl Io {
 
     /// Renames a file or directory; replaces a file. Survives a crash after [`Io::sync_dir`] of
     /// the target's directory.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::rename(from, to).await,
@@ -299,9 +281,6 @@ impl Io {
     }
 
     /// Removes a file. Open handles remain valid.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn remove_file(&self, p: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(_) => real::remove_file(p).await,
@@ -335,9 +314,6 @@ impl Io {
     }
 
     /// Reads a whole file into memory.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn read_file(&self, p: &Path) -> io::Result<Vec<u8>> {
         match &self.inner {
             Inner::Real(_) => real::read_file(p).await,
@@ -436,9 +412,6 @@ impl Io {
     }
 
     /// Free inodes of the filesystem that a path is on; `None` if it has no fixed number.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn free_inodes(&self, p: &Path) -> io::Result<Option<u64>> {
         match &self.inner {
             Inner::Real(_) => real::free_inodes(p).await,
@@ -447,9 +420,6 @@ impl Io {
     }
 
     /// Space of the filesystem that a path is on.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub async fn space(&self, p: &Path) -> io::Result<Space> {
         match &self.inner {
             Inner::Real(_) => real::space(p).await,

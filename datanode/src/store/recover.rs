@@ -27,7 +27,6 @@ use boomfs_wire::{BlockId, ClusterId, NodeId};
 use bytes::Bytes;
 use plan::Plan;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

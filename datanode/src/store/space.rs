@@ -120,9 +120,6 @@ pub(crate) struct DiskSpace {
 
 impl DiskSpace {
     /// Scans the trash and measures free space, without modifying anything.
-    ///
-    /// # Errors
-    /// The trash cannot be listed.
     pub async fn open(
         io: &Io,
         names: &Paths,

@@ -5,9 +5,6 @@ use anyhow::Result;
 
 impl Cluster {
     /// Gives `path` as many NameNodes of its own as the root partition has.
-    ///
-    /// # Errors
-    /// A node fails to start or join.
     pub fn add_partition(&mut self, path: &str) -> Result<()> {
         let root = self.addrs().join(",");
         for at in 0..self.namenodes.len() {

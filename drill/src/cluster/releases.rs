@@ -24,9 +24,6 @@ fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 
 impl Cluster {
     /// Sets the binary for a NameNode's later starts.
-    ///
-    /// # Errors
-    /// There is no such node.
     pub fn install_on_namenode(&mut self, at: usize, binary: &Path) -> Result<()> {
         let node = self.namenodes.get_mut(at).context("no such NameNode")?;
         binary.clone_into(&mut node.binary);

@@ -33,9 +33,6 @@ pub fn issue_time_ns(io: &Io) -> i64 {
 
 impl PrivateKey {
     /// Generates a key.
-    ///
-    /// # Errors
-    /// The system's random number generator failed.
     pub fn new(io: &Io) -> io::Result<PrivateKey> {
         let document = [&PKCS8[..], &io.random_secret()?].concat();
         PrivateKey::read(&document)
@@ -99,9 +96,6 @@ fn authority_params(number: u64) -> io::Result<CertificateParams> {
 
 impl Authority {
     /// Creates the CA of a new cluster.
-    ///
-    /// # Errors
-    /// The system's random number generator failed.
     pub fn found(io: &Io) -> io::Result<Authority> {
         let (params, key) = (authority_params(io.random_u64())?, PrivateKey::new(io)?.0);
         let certificate = params.self_signed(&key);

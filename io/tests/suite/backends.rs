@@ -2,7 +2,6 @@
 
 use boomfs_io::sim::World;
 use boomfs_io::{Io, Open};
-use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
