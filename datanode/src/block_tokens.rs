@@ -1,13 +1,14 @@
 //! Verification of block access tokens ([`Grant`]), without a round trip to the NameNode that issued them.
 
 use crate::errno::{EACCES, EINVAL, Res, fail};
+use crate::mutex::lock;
 use boomfs_io::seal::SealingKey;
 use boomfs_io::{Met, watch};
 use boomfs_wire::{
     BlockId, Failure, GRANT_EXPIRED, Generation, Grant, GrantKeys, NodeId, ToDataNode, part,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
@@ -110,7 +111,7 @@ impl Authorizer {
             keys: keys.collect(),
             until_ns: now_ns.saturating_add(received.life_ns),
         };
-        let mut all = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.received);
         all.insert(namenode.to_owned(), received);
     }
 
@@ -243,7 +244,7 @@ impl Authorizer {
                 "the block access token is not valid for this DataNode",
             )
         })?;
-        let all = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.received);
         let fresh = all
             .values()
             .filter(|received| received.until_ns > visit.now_ns);

@@ -4,6 +4,7 @@ use crate::block_tokens::Authorizer;
 use crate::downstream::IdlePool;
 use crate::errno::{EAGAIN, EINVAL, Res, fail};
 use crate::metrics::Metrics;
+use crate::mutex::lock;
 use crate::namenodes::NameNodes;
 use crate::partitions::Partitions;
 use crate::read_rates::ReadRates;
@@ -13,7 +14,7 @@ use crate::store::Store;
 use boomfs_io::{Io, Met, watch};
 use boomfs_wire::{BlockId, ClusterId, DiskState, NodeAddr, NodeId};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Maximum suspect replicas awaiting verification.
 const MAX_SUSPECTS: usize = 64;
@@ -147,7 +148,7 @@ impl Context {
     /// Verifies a replica in the background. Corruption is reported to the NameNodes.
     pub fn suspect(self: &Arc<Self>, block: BlockId) {
         {
-            let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut suspects = lock(&self.suspects);
             if suspects.len() >= MAX_SUSPECTS || !suspects.insert(block) {
                 return;
             }
@@ -159,10 +160,7 @@ impl Context {
             {
                 tracing::warn!("verification of a suspect replica failed: {e}");
             }
-            let mut suspects = context
-                .suspects
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut suspects = lock(&context.suspects);
             suspects.remove(&block);
         });
     }

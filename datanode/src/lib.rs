@@ -1,4 +1,5 @@
-//! The DataNode: a store of checksummed block replicas, and its server. This crate is internal and has no supported API.
+//! The DataNode: a store of checksummed block replicas, and its server.
+//! This crate is internal and has no supported API.
 //!
 //! * `store` keeps replicas in a data directory; `docs/FORMATS.md` specifies the files.
 //! * `server` handles [`boomfs_wire::ToDataNode`]: write pipelines and verified reads.
@@ -24,6 +25,7 @@ mod errno;
 mod error;
 mod link;
 mod metrics;
+mod mutex;
 mod namenodes;
 mod node;
 mod partition_links;

@@ -330,7 +330,7 @@ impl Link {
         }
     }
 
-    /// Tells a NameNode of the root partition which other partitions are known here, unless that is what it was `last_sent`.
+    /// Tells a NameNode of the root partition which other partitions are known here, if that has changed.
     async fn report_partitions(
         &self,
         writer: &mut WriteHalf,

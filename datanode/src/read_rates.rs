@@ -1,9 +1,10 @@
 //! How fast clients read each block. Replication policies see the result as `read_rate`.
 
+use crate::mutex::lock;
 use boomfs_wire::{BlockId, MAX_READ_RATES};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// The rates are updated this often.
 const WINDOW_NS: u64 = 2_500_000_000;
@@ -29,12 +30,8 @@ struct State {
 pub(crate) struct ReadRates(Mutex<State>);
 
 impl ReadRates {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn count(&self, block: BlockId, bytes: u64) {
-        let read = &mut self.state().read;
+        let read = &mut lock(&self.0).read;
         if read.len() < MAX_COUNTED || read.contains_key(&block) {
             *read.entry(block).or_default() += bytes;
         }
@@ -42,7 +39,7 @@ impl ReadRates {
 
     /// The current rates. Ends the window if it is due.
     pub fn rates(&self, now_ns: u64) -> Vec<(BlockId, u64)> {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let elapsed_ns = now_ns.saturating_sub(*state.since_ns.get_or_insert(now_ns));
         if elapsed_ns >= WINDOW_NS {
             let mut rates = std::mem::take(&mut state.read);

@@ -1,9 +1,10 @@
 //! Incremental block reports: a bounded queue of replica changes for each NameNode.
 
+use crate::mutex::lock;
 use boomfs_io::{Io, watch};
 use boomfs_wire::{BlockId, ReplicaInfo};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -68,7 +69,7 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 
     fn put(&self, block: BlockId, change: Change, urgent: bool) -> u64 {
@@ -150,7 +151,7 @@ pub(crate) struct Ticket(Vec<(Arc<Queue>, u64)>);
 
 impl Reporter {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Vec<Arc<Queue>>>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queues)
     }
 
     /// Adds the queue of a NameNode.

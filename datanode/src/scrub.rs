@@ -4,6 +4,7 @@
 //! resume after a restart.
 
 use crate::metrics::Metrics;
+use crate::mutex::lock;
 use crate::store::{Replica, Store, detached};
 use boomfs_io::{Io, watch};
 use boomfs_wire::frame::{decode_record, encode_record};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -110,14 +111,10 @@ impl Scrubber {
         }
     }
 
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a pass at the full rate. Returns false if scrubbing is disabled.
     pub fn start_now(&self) -> bool {
         {
-            let mut progress = self.progress();
+            let mut progress = lock(&self.progress);
             *progress = Progress {
                 next: BlockId(0),
                 began_ns: self.io.now_ns(),
@@ -136,7 +133,7 @@ impl Scrubber {
 
     /// Fills in the scrub status. `all` is the size of a pass in bytes.
     pub fn fill_disk_state(&self, all: u64, disk: &mut DiskState) {
-        let progress = self.progress();
+        let progress = lock(&self.progress);
         let percent = u128::from(progress.read) * 100 / u128::from(all.max(1));
         disk.scrubbed_ns = progress.before_ns;
         disk.scrub_percent = u32::try_from(percent).unwrap_or(u32::MAX).min(99);
@@ -152,7 +149,7 @@ impl Scrubber {
 
     /// Whether pacing allows another `bytes` of a pass of `all` bytes.
     fn is_due(&self, bytes: u64, all: u64) -> bool {
-        let mut progress = self.progress();
+        let mut progress = lock(&self.progress);
         let passed = self.passed(&mut progress);
         let wanted = u128::from(progress.read) + u128::from(bytes);
         progress.now || wanted * self.how.round.as_nanos() <= u128::from(all) * passed.as_nanos()
@@ -160,7 +157,7 @@ impl Scrubber {
 
     /// Starts the next pass if it is due. Called after the last block.
     fn end_round(&self) -> bool {
-        let mut progress = self.progress();
+        let mut progress = lock(&self.progress);
         let passed = self.passed(&mut progress);
         if !progress.now && passed < self.how.round {
             return false;
@@ -178,7 +175,7 @@ impl Scrubber {
 
     /// The progress to persist.
     fn to_save(&self) -> Progress {
-        let progress = self.progress();
+        let progress = lock(&self.progress);
         Progress {
             bad: self.bad(&progress),
             ..*progress
@@ -261,7 +258,7 @@ async fn resume(scrubber: &Scrubber, store: &Store) {
             Some(replica) if scrubber.is_due(cost(&replica), size(store)) => {
                 let (block, cost) = (replica.block, cost(&replica));
                 scrubber.read(replica).await;
-                let mut progress = scrubber.progress();
+                let mut progress = lock(&scrubber.progress);
                 // A new pass may have been requested during the read.
                 if progress.next == now.next && progress.began_ns == now.began_ns {
                     progress.next = BlockId(block.0 + 1);
@@ -341,7 +338,7 @@ mod tests {
             for block in 1..=10 {
                 write(&context, block).await;
             }
-            let began_ns = context.scrubber.progress().began_ns;
+            let began_ns = lock(&context.scrubber.progress).began_ns;
             let third = run_for(&context, 530).await;
             assert!((3..=4).contains(&third.next.0), "{third:?}");
             context.store.close().await;
@@ -350,7 +347,7 @@ mod tests {
         world.run(async {
             let io = world.node("dn");
             let context = open(&io).await;
-            let known = *context.scrubber.progress();
+            let known = *lock(&context.scrubber.progress);
             assert!((3..=4).contains(&known.next.0), "{known:?}");
             let bad_replica_info = Path::new("/data/blocks/0/000/0000000000000009");
             world.corrupt("dn", bad_replica_info, 5000, 1).unwrap();

@@ -1,10 +1,11 @@
 //! A pool of connections to other DataNodes. Without it, every small file would need a new connection.
 
 use super::Downstream;
+use crate::mutex::lock;
 use boomfs_io::Io;
 use boomfs_wire::NodeAddr;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// The pool holds at most `MAX_IDLE` connections, and one per `DESCRIPTORS_EACH` of the descriptor limit.
@@ -18,13 +19,9 @@ const KEPT: Duration = Duration::from_secs(20);
 pub(crate) struct IdlePool(Mutex<VecDeque<(u64, Downstream)>>);
 
 impl IdlePool {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, Downstream)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a pooled connection. The peer may have closed it.
     pub fn take(&self, io: &Io, node: &NodeAddr) -> Option<Downstream> {
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.0);
         drop_old(io, &mut waiting);
         // The most recently used connection is the most likely to be alive.
         let at = waiting.iter().rposition(|(_, d)| d.node() == node)?;
@@ -33,7 +30,7 @@ impl IdlePool {
 
     /// Returns a connection to the pool. It must have no unread replies.
     pub fn keep(&self, io: &Io, downstream: Downstream) {
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.0);
         drop_old(io, &mut waiting);
         let share = io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH;
         while waiting.len() as u64 >= share.clamp(1, MAX_IDLE) {

@@ -4,11 +4,12 @@ use crate::context::Context;
 use crate::downstream::Downstream;
 use crate::errno::{EAGAIN, EBUSY, EIO, Res, fail};
 use crate::metrics::count;
+use crate::mutex::lock;
 use boomfs_wire::{
     BlockId, FromDataNode, Generation, Grant, MAX_READ, NodeAddr, NodeId, Part, ToDataNode,
 };
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -47,7 +48,7 @@ impl Copier {
     ) {
         let key = (block, target.node);
         {
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = lock(&self.known);
             if known.len() >= MAX_WAITING || !known.insert(key) {
                 return;
             }
@@ -65,11 +66,7 @@ impl Copier {
                     }
                 }
             }
-            copier
-                .known
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(&key);
+            lock(&copier.known).remove(&key);
         });
     }
 

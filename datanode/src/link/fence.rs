@@ -5,9 +5,10 @@
 
 use super::ended::LinkEnd;
 use crate::context::Context;
+use crate::mutex::lock;
 use boomfs_io::Met;
 use boomfs_wire::{FromNameNode, ToNameNode};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// A restore raises the ballot's bits above these.
 const EPOCH_SHIFT: u32 = 32;
@@ -43,13 +44,9 @@ impl Fence {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Checks a new connection before the handshake.
     pub fn connect(&self, context: &Context, peer: &Met) -> Result<(), LinkEnd> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         (state.peer, state.ballot, state.asked) = (Some(peer.clone()), 0, false);
         let is_avoided =
             |(avoided, until_ns): &(Met, u64)| avoided == peer && context.io.mono_ns() < *until_ns;
@@ -63,10 +60,10 @@ impl Fence {
 
     /// Checks the ballot in the reply to the handshake.
     pub async fn welcome(&self, context: &Context, ballot: u64) -> Result<(), LinkEnd> {
-        self.state().ballot = ballot;
+        lock(&self.state).ballot = ballot;
         self.check(context).await.inspect_err(|_| {
             let until_ns = context.io.mono_ns().saturating_add(AVOID_NS);
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             state.avoided = state.peer.clone().map(|peer| (peer, until_ns));
         })
     }
@@ -74,8 +71,10 @@ impl Fence {
     /// Notes a message from the NameNode.
     pub fn receive(&self, message: &FromNameNode) {
         match message {
-            FromNameNode::Leads { ballot } => self.state().ballot = *ballot,
-            FromNameNode::Revoked { numbers } if numbers.is_empty() => self.state().asked = true,
+            FromNameNode::Leads { ballot } => lock(&self.state).ballot = *ballot,
+            FromNameNode::Revoked { numbers } if numbers.is_empty() => {
+                lock(&self.state).asked = true
+            }
             _ => {}
         }
     }
@@ -83,7 +82,7 @@ impl Fence {
     /// Fails if the NameNode has been replaced.
     pub async fn check(&self, context: &Context) -> Result<(), LinkEnd> {
         let epoch = context.store.ballot(self.partition).await >> EPOCH_SHIFT;
-        let state = self.state();
+        let state = lock(&self.state);
         let is_earlier = state.ballot != 0 && state.ballot >> EPOCH_SHIFT < epoch;
         let is_revoked = |peer| context.authorizer.is_revoked(peer, None);
         if is_earlier || state.peer.as_ref().is_some_and(is_revoked) {
@@ -94,7 +93,7 @@ impl Fence {
 
     /// The stored revocations, if the NameNode has asked for them.
     pub fn reply(&self, context: &Context) -> Option<ToNameNode> {
-        std::mem::take(&mut self.state().asked).then(|| ToNameNode::Revoked {
+        std::mem::take(&mut lock(&self.state).asked).then(|| ToNameNode::Revoked {
             numbers: context.authorizer.revoked().get().iter().copied().collect(),
         })
     }

@@ -1,11 +1,12 @@
 //! Receives messages under per-certificate memory budgets, so that a slow or busy sender delays only itself.
 
+use crate::mutex::lock;
 use boomfs_io::Io;
 use boomfs_wire::ToDataNode;
 use boomfs_wire::frame::{FrameError, read_message_after, read_prefix};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::sync::Semaphore;
@@ -38,7 +39,7 @@ impl Budgets {
         let Some(certificate) = certificate else {
             return Arc::new(Semaphore::new(MAX_MESSAGE));
         };
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.known);
         if let Some(budget) = known.get(&certificate).and_then(Weak::upgrade) {
             return budget;
         }

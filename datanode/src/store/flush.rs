@@ -4,7 +4,7 @@ use super::Store;
 use super::checkpoint::{OldJournals, ns};
 use super::recheck::Recheck;
 use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
-use crate::store::mutex::lock;
+use crate::mutex::lock;
 use crate::store::replica::Replica;
 use boomfs_wire::{BlockId, Failure, ReplicaInfo};
 use std::collections::BTreeSet;

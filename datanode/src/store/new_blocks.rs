@@ -5,12 +5,12 @@
 
 use super::journal::Record;
 use super::layout::chunks_of;
-use super::mutex::lock;
 use super::replica::{MAX_JOURNALED, MAX_PENDING, Replica, images_of};
 use super::sparse::{Piece, footprint_of};
 use super::{Retired, Store, new_header};
 use crate::errno::{EEXIST, Res, fail};
 use crate::metrics::{add, count};
+use crate::mutex::lock;
 use boomfs_wire::{BlockId, Failure, NewBlock};
 use bytes::Bytes;
 use std::collections::BTreeSet;

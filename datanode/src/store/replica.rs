@@ -23,11 +23,11 @@ use super::journal::{Image, Record};
 use super::layout::{
     CHUNK64, HEADER_LEN, Header, Layout, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
 };
-use super::mutex::lock;
 use super::shared::Shared;
 use super::sparse::{Holes, Piece, is_zero};
 use crate::errno::{EINVAL, EIO, ENOENT, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
+use crate::mutex::lock;
 use boomfs_io::{File, Open};
 use boomfs_wire::{BlockId, CHUNK, Generation, MAX_READ, ReplicaInfo, Seek};
 use bytes::Bytes;

@@ -2,12 +2,12 @@
 
 use super::journal::{Journal, Record, STEP};
 use super::layout::Paths;
-use super::mutex::lock;
 use super::recheck::Recheck;
 use super::space::DiskSpace;
 use crate::errno::{self, Res, fail};
 use crate::error::Error;
 use crate::metrics::Metrics;
+use crate::mutex::lock;
 use crate::reporter::Reporter;
 use boomfs_io::{Io, LockGuard, watch};
 use boomfs_wire::{BlockId, Generation};

@@ -8,9 +8,9 @@
 
 use super::journal::Record;
 use super::layout::{CHUNK64, Paths};
-use super::mutex::lock;
 use crate::errno::{ENOSPC, Res, fail};
 use crate::error::Error;
+use crate::mutex::lock;
 use boomfs_io::{Io, Space, is_full, is_shortage};
 use boomfs_wire::{BlockId, DiskState, Generation};
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Tracks whether the store is waiting out a shortage, so that requests which time out behind it report the cause.
 
-use super::mutex::lock;
+use crate::mutex::lock;
 use boomfs_io::{Io, is_full, shortage_errno};
 use std::io;
 use std::sync::Mutex;

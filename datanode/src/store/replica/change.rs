@@ -3,10 +3,10 @@
 use super::{MAX_JOURNALED, Meta, Replica, crcs_of_zeros, image};
 use crate::errno::{EEXIST, EFBIG, EINVAL, ENOSPC, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
+use crate::mutex::lock;
 use crate::store::layout::{
     CHUNK64, HEADER_LEN, Header, chunk_len, chunk_start, chunks_of, encode_slots,
 };
-use crate::store::mutex::lock;
 use crate::store::sparse::{Piece, is_zero};
 use boomfs_io::File;
 use boomfs_wire::{CHUNK, Generation};

@@ -2,8 +2,8 @@
 
 use super::{Replica, first_mismatch};
 use crate::errno::{EIO, Res, disk, fail};
+use crate::mutex::lock;
 use crate::store::layout::{chunk_start, chunks_of};
-use crate::store::mutex::lock;
 use crate::store::recover::tail::{rewrite, shorten, verify_tail};
 use crate::store::sparse::Holes;
 use boomfs_io::File;

@@ -2,8 +2,8 @@
 
 use super::{Replica, image};
 use crate::errno::{EIO, Res, disk};
+use crate::mutex::lock;
 use crate::store::layout::{chunk_start, chunks_of};
-use crate::store::mutex::lock;
 use crate::store::sparse::Piece;
 use boomfs_io::File;
 use bytes::Bytes;

@@ -5,8 +5,8 @@
 
 use super::{Replica, image};
 use crate::errno::Res;
+use crate::mutex::lock;
 use crate::store::layout::{chunk_len, chunks_of};
-use crate::store::mutex::lock;
 use crate::store::sparse::Piece;
 use boomfs_wire::{CHUNK, Generation};
 use std::io;

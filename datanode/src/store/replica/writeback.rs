@@ -7,8 +7,8 @@
 use super::{Replica, is_transient};
 use crate::errno::disk;
 use crate::metrics::count;
+use crate::mutex::lock;
 use crate::store::layout::{chunk_len, chunks_of};
-use crate::store::mutex::lock;
 use crate::store::sparse::{Piece, write_chunks};
 use boomfs_io::File;
 use boomfs_wire::Failure;

@@ -1,4 +1,4 @@
-//! Locking of the store's in-memory state.
+//! Locking of in-memory state.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
