@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
-/// Runs a drill and passes progress messages to `progress`. If `stop` completes, undoes active faults and ends early.
+/// Runs a drill and passes messages to `progress`. If `stop` completes, undoes active faults and ends early.
 ///
 /// # Errors
 /// The cluster fails to start or recover, or the drill is stopped. Data loss is returned in the report instead.
@@ -189,7 +189,7 @@ async fn drive(
     let gateways = target.gateways();
     if !gateways.is_empty() {
         let credential = hdfs::credential(&shared.io, addrs.clone()).await?;
-        let path = format!("/{}/hdfs-pipeline", ground.name);
+        let path = format!("/{}/hdfs-pipeline", work_dir.name);
         hdfs::await_full_pipelines(&shared.io, &gateways, &credential, &path).await?;
         for number in 1..=settings.clients {
             let dir = format!("/{}/hdfs-{number}", work_dir.name);

@@ -117,7 +117,7 @@ pub fn fault_names() -> Vec<&'static str> {
     FAULTS.iter().map(|(name, _)| *name).collect()
 }
 
-/// Runs the mix on local processes and mounts, and passes progress messages to `progress`. Of `plan`, it uses the binary
+/// Runs the mix on local processes and mounts, and passes messages to `progress`. Of `plan`, it uses the binary
 /// and the directories. If `stop` completes, it ends early.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! Certificates and TLS configuration.
 //!
-//! Each cluster has its own CA. It issues certificates that name a [`Principal`]: a role, such as "datanode", and an ID.
+//! Each cluster has its own CA. Its certificates name a [`Principal`]: a role, such as "datanode", and an ID.
 //! An [`Io`](crate::Io) with [`Keys`] uses TLS 1.3 on all connections, and the connecting side specifies the role that
 //! it expects. Simulated nodes exchange the same information in plaintext.
 

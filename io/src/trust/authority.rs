@@ -132,7 +132,8 @@ impl Authority {
         pem::encode_many(&[key, Pem::new(CERTIFICATE, &*self.certificate)])
     }
 
-    /// Issues a certificate for a public key, valid for [`CERTIFICATE_LIFETIME`]. Returns the PEM chain for [`Credentials::new`].
+    /// Issues a certificate for a public key, valid for [`CERTIFICATE_LIFETIME`]. Returns the PEM chain for
+    /// [`Credentials::new`].
     ///
     /// # Errors
     /// The key or role is invalid.

@@ -58,7 +58,7 @@ pub enum Peer {
     Newcomer {
         /// The join token, unless an existing certificate authorizes the request.
         token: Vec<u8>,
-        /// The requested role; see [`part`].
+        /// The requested role; see [`role`](super::role).
         part: String,
         /// The requested certificate ID. For a NameNode or DataNode, this is its nonce.
         number: u64,
