@@ -446,7 +446,7 @@ fn outputs(program: &Program) -> Vec<RelId> {
     let reads = program
         .rules
         .iter()
-        .flat_map(|rule| overlog::oracle::reads(&rule.body));
+        .flat_map(|rule| overlog::semantics::reads(&rule.body));
     let read: BTreeSet<RelId> = reads.map(|(id, _)| id).collect();
     let derived: BTreeSet<RelId> = program.rules.iter().map(|rule| rule.head.rel).collect();
     let is_output = |id: &RelId| {

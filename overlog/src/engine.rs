@@ -8,6 +8,7 @@ pub mod flows;
 mod gaps;
 pub mod index;
 pub mod lazy;
+pub(crate) mod listeners;
 pub mod load;
 pub mod machine;
 mod offsets;

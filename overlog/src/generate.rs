@@ -5,15 +5,16 @@ mod expr;
 mod function;
 mod head;
 mod on_demand;
+mod plans;
 mod types;
 
 use crate::api::RunError;
 use crate::ir::{Action, FnId, Program, RelId, Relation};
-use crate::plan::{EventRule, Indexes, Schedule, fingerprint};
+use crate::plan::{EventRule, Schedule, fingerprint};
 use function::Function;
+use plans::{Plans, add};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use types::{Ty, row_type, shape_name, shape_type};
 
 /// Generates a Rust module that exports `RULES` for `overlog::node::Planned::compiled`.
@@ -85,18 +86,6 @@ impl Rules for Compiled {
     }
 }
 ";
-
-/// The inputs of code generation.
-struct Plans<'p> {
-    program: &'p Program,
-    schedule: &'p Schedule,
-    indexes: &'p Indexes,
-    /// The on-demand views that can be compiled. `asked` records the variants that rules use.
-    functions: BTreeSet<RelId>,
-    asked: RefCell<BTreeSet<on_demand::Asked>>,
-    /// The emitted items that several relations may share.
-    shared: RefCell<BTreeSet<String>>,
-}
 
 /// The arguments of all functions that run rules.
 const ARGS: &str = "e: &mut Events<'t>, t: &'t Tables<'_>, out: &mut Effects<'_>";
@@ -439,9 +428,4 @@ type Agenda = [u64; {words}];
             format_args!("    p{at}_{last}(e, t, out, 0, sizes[{last}])\n}}\n"),
         );
     }
-}
-
-/// Appends text. Writing to a `String` cannot fail.
-fn add(out: &mut String, text: std::fmt::Arguments<'_>) {
-    let _ = out.write_fmt(text);
 }

@@ -14,6 +14,8 @@ pub mod digest;
 #[cfg(feature = "engine")]
 pub mod engine;
 pub mod eval;
+#[cfg(feature = "engine")]
+mod exact_sum;
 pub mod expr;
 pub mod format;
 pub mod functions;
@@ -32,6 +34,8 @@ mod prepared;
 pub mod provenance;
 #[cfg(feature = "engine")]
 pub mod query;
+#[cfg(feature = "engine")]
+pub mod semantics;
 pub mod value;
 
 pub use check::{

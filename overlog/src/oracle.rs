@@ -1,34 +1,47 @@
 //! A naive reference evaluator for testing the engine. It uses nested loops, recomputes views from scratch and shares
 //! no planning code with the engine. It suits only small states.
 
-mod agg;
 mod body;
 mod change;
 mod eval;
-pub(crate) mod exact;
 mod head;
 mod rel;
-mod strata;
 mod tick;
 mod views;
 
-use crate::api::{Change, Options, Output, RunError, Time, check_input};
+use crate::api::{Change, Message, Options, Output, RunError, Time, check_input};
 use crate::check::CompiledQuery;
 use crate::functions::Function;
 use crate::ir::{Action, Program, RelId, RelKind, Rule, TableClass};
 use crate::packed::Row;
 use crate::value::Value;
 use body::Solver;
+use change::Conflicts;
 use head::{Errors, tuples};
 use rel::{Rel, Tuple, World, put, rel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tick::{Done, Events};
 use views::{Known, Limits, Views, cycle, ids};
 
-pub use agg::aggregate;
-pub use change::merge;
-pub use strata::{Component, components, reads};
+pub use crate::semantics::{Component, aggregate, components, merge, reads};
+
+/// Rows of events.
+type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
+
+/// The outputs of a tick.
+#[derive(Default)]
+struct Done {
+    /// Events of the next tick.
+    next: Events,
+    messages: BTreeSet<Message>,
+    observed: BTreeSet<(RelId, Tuple)>,
+    errors: Errors,
+    conflicts: Conflicts,
+    violations: BTreeSet<(String, Vec<Value>)>,
+    /// The names of the rules that produced rows.
+    fired: BTreeSet<String>,
+    rows: u64,
+}
 
 /// A node that runs a program naively. The same interface as the engine's.
 pub struct Node {

@@ -5,7 +5,7 @@ use crate::ir::{
     Action, AggOp, Aggregate, Arg, Atom, Expr, HeadArg, Program, RelId, RelKind, Rule, RuleId,
     Term, Type, VarId,
 };
-use crate::packed;
+use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub mod graph;
@@ -13,12 +13,14 @@ pub mod guards;
 pub mod indexes;
 pub mod joins;
 pub mod lag;
+mod operands;
 pub mod order;
 pub mod schedule;
 
 pub use graph::Strata;
 pub use guards::Guard;
 pub use indexes::{IndexDef, IndexId, Indexes};
+pub use operands::{Col, Operand, Range, bound_columns, columns, operand};
 pub use schedule::Schedule;
 
 /// A hash that ties compiled rules to the program from which they were generated.
@@ -39,35 +41,6 @@ pub fn fingerprint(program: &Program) -> u64 {
     add(&program.relations.len().to_be_bytes());
     add(&program.rules.len().to_be_bytes());
     hash
-}
-
-/// A value that is known when a step runs.
-#[derive(Clone, Debug)]
-pub enum Operand {
-    /// A variable's slot.
-    Slot(usize),
-    /// A packed constant.
-    Const(Vec<u8>),
-}
-
-/// How a step treats one column.
-#[derive(Clone, Debug)]
-pub enum Col {
-    /// Ignore the value.
-    Skip,
-    /// Store the value in a slot.
-    Bind(usize),
-    /// Require the value to equal an operand.
-    Check(Operand),
-}
-
-/// Bounds on the column after a prefix. The flag marks a bound as exclusive.
-#[derive(Clone, Debug, Default)]
-pub struct Range {
-    /// The lower bound.
-    pub low: Option<(Operand, bool)>,
-    /// The upper bound.
-    pub high: Option<(Operand, bool)>,
 }
 
 /// Where the rows of an atom come from.
@@ -566,51 +539,4 @@ fn is_safe(term: &Term) -> bool {
         Term::Test(Expr::Binary(op, a, b)) => lag::compares(*op) && is_plain(a) && is_plain(b),
         _ => false,
     }
-}
-
-fn bind(var: VarId, bound: &mut BTreeSet<VarId>) -> Col {
-    let slot = var.0 as usize;
-    if bound.insert(var) {
-        Col::Bind(slot)
-    } else {
-        Col::Check(Operand::Slot(slot))
-    }
-}
-
-/// Columns of an atom whose value is known.
-pub fn bound_columns(atom: &Atom, bound: &BTreeSet<VarId>) -> BTreeSet<usize> {
-    atom.args
-        .iter()
-        .enumerate()
-        .filter(|(_, a)| match a {
-            Arg::Var(v) => bound.contains(v),
-            Arg::Const(_) => true,
-            Arg::Any => false,
-        })
-        .map(|(c, _)| c)
-        .collect()
-}
-
-/// The operand for an argument; `None` for a wildcard.
-pub fn operand(arg: &Arg) -> Option<Operand> {
-    match arg {
-        Arg::Var(v) => Some(Operand::Slot(v.0 as usize)),
-        Arg::Const(v) => {
-            let mut bytes = Vec::new();
-            packed::pack(v, &mut bytes);
-            Some(Operand::Const(bytes))
-        }
-        Arg::Any => None,
-    }
-}
-
-/// Decides how to treat each column, and adds new variables to `bound`.
-pub fn columns(args: &[Arg], bound: &mut BTreeSet<VarId>) -> Vec<Col> {
-    args.iter()
-        .map(|a| match a {
-            Arg::Any => Col::Skip,
-            Arg::Var(v) => bind(*v, bound),
-            Arg::Const(_) => operand(a).map_or(Col::Skip, Col::Check),
-        })
-        .collect()
 }

@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::plan::{Strata, graph};
 use crate::query::{Database, Limits, Stream};
 use crate::{Prepared, Row, Value};
-use body::Body;
+use body::{Body, Goal};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,20 +82,6 @@ fn start(
     })
 }
 
-/// A relation and the values of some of its columns. With all of them, it is one row.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Goal {
-    rel: RelId,
-    columns: Vec<Option<Value>>,
-}
-
-impl Goal {
-    fn of(rel: RelId, row: &Row) -> Goal {
-        let columns = row.values().into_iter().map(Some).collect();
-        Goal { rel, columns }
-    }
-}
-
 /// A node of the tree.
 #[derive(Default)]
 struct Line {
@@ -137,7 +123,7 @@ struct Explainer<'a> {
     program: &'a Program,
     strata: Strata,
     /// One derivation per row. None depends on its own row, directly or through others.
-    derivations: BTreeMap<Goal, search::Derivation<'a>>,
+    derivations: BTreeMap<Goal, body::Derivation<'a>>,
     /// Rows whose proof is in the output.
     shown: BTreeSet<Goal>,
     /// Goals whose absence is explained in the output.

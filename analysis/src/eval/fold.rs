@@ -3,7 +3,7 @@
 use super::{Bit, Logic};
 use overlog::Value;
 use overlog::ir::AggOp;
-use overlog::oracle::aggregate;
+use overlog::semantics::aggregate;
 use std::collections::BTreeMap;
 
 /// Folds each possible subset of `items` into each of `states`, and returns the results with their conditions. `add`

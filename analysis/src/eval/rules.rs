@@ -3,7 +3,7 @@
 use crate::error::{Result, located};
 use overlog::diag::code;
 use overlog::ir::{Action, Arg, Expr, Program, RelId, RelKind, Rule, RuleId, Term, VarId};
-use overlog::oracle::{Component, components, reads};
+use overlog::semantics::{Component, components, reads};
 use std::collections::BTreeSet;
 
 pub(crate) struct Rules {

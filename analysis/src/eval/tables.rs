@@ -5,7 +5,7 @@ use super::fold::fold;
 use super::{Bit, Logic, Rel, Row};
 use overlog::Value;
 use overlog::ir::{AggOp, HeadArg, Relation};
-use overlog::oracle::{aggregate, merge};
+use overlog::semantics::{aggregate, merge};
 use std::collections::BTreeMap;
 
 /// A tick's pending changes to one table.

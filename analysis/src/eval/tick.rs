@@ -6,7 +6,7 @@ use super::{Batch, Bit, Found, Logic, Mode, Rel, Row, Rules, World};
 use crate::error::{Result, invalid};
 use overlog::Value;
 use overlog::ir::{Action, RelId, RelKind, TableClass};
-use overlog::oracle::Component;
+use overlog::semantics::Component;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The limit on the ticks of a run, and on the iterations of a fixpoint.

@@ -1,9 +1,9 @@
 //! Aggregates over packed values.
 
 use crate::eval::{Slots, eval_into};
+use crate::exact_sum::ExactSum;
 use crate::functions::{EvalError, Function};
 use crate::ir::{AggOp, Aggregate, Expr};
-use crate::oracle::exact::ExactSum;
 use crate::packed;
 use crate::value::Value;
 use hashbrown::HashSet;

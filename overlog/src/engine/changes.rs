@@ -1,8 +1,8 @@
 //! The end of a tick: deletions, then insertions, then updates of each table, key by key.
 
 use crate::engine::views::merge_value;
+use crate::exact_sum::ExactSum;
 use crate::ir::{Column, Lattice, RelId, Relation, RuleId};
-use crate::oracle::exact::ExactSum;
 use crate::packed::{self, Row};
 use crate::value::Value;
 use hashbrown::{DefaultHashBuilder, HashTable};

@@ -4,6 +4,7 @@ use crate::api::{Options, RunError};
 use crate::digest::{self, Digest};
 use crate::engine::compaction::{FEW_ROWS, ViewBacklog};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
+use crate::engine::listeners::{Listener, Listeners};
 use crate::engine::load::Loader;
 use crate::engine::recent::Recent;
 use crate::engine::spine::{RowTrace, Tick};
@@ -14,7 +15,6 @@ use crate::functions::Function;
 use crate::ir::{Program, RelId, RelKind, Rule, TableClass, Term};
 use crate::packed::Row;
 use crate::plan::{self, IndexDef, IndexId, Indexes};
-use crate::query::Feeds;
 use differential_dataflow::trace::TraceReader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -22,6 +22,8 @@ use std::sync::Arc;
 use timely::communication::allocator::{Allocator, thread::Thread};
 use timely::progress::frontier::AntichainRef;
 use timely::worker::Worker;
+
+pub use crate::engine::tables::Delta;
 
 /// A batch holds at least this many ticks of the current size, which reduces merging. Adding a batch advances every
 /// merge by eight times its size, rounded up to a power of two, so larger batches cause longer pauses.
@@ -32,9 +34,6 @@ const MANY: usize = 16_384;
 
 /// For each table: the tables that must advance with it, and the views that must follow.
 type Downstream = BTreeMap<RelId, (BTreeSet<RelId>, BTreeSet<usize>)>;
-
-/// A relation, a row, and whether the row was inserted (true) or deleted (false).
-pub type Delta = (RelId, Row, bool);
 
 /// Tables and kept views.
 pub struct Flows {
@@ -72,7 +71,7 @@ pub struct Flows {
     touched: BTreeSet<RelId>,
     /// The views of each subscription.
     watched: BTreeMap<RelId, Vec<RelId>>,
-    pub(crate) feeds: Feeds,
+    pub(crate) listeners: Listeners<dyn Listener>,
 }
 
 impl Flows {
@@ -135,7 +134,7 @@ impl Flows {
                 .filter(|r| program.relation(*r).is_view())
                 .collect(),
             watched: BTreeMap::new(),
-            feeds: Feeds::default(),
+            listeners: Listeners::new(),
             program,
         };
         // Views can have rows even if all tables are empty, through facts, negation and aggregates.
@@ -164,7 +163,7 @@ impl Flows {
             let signed = changes
                 .iter()
                 .map(|(_, row, came)| (row, if *came { 1 } else { -1 }));
-            self.feeds.changed(*rel, signed);
+            self.listeners.changed(*rel, signed);
             if self.feeds_views(*rel) {
                 self.backlog.changes += changes.len();
             }
@@ -213,10 +212,10 @@ impl Flows {
         if let Some(seed) = self.seeds.get(&rel) {
             loader.rows().for_each(|row| self.digest.add(*seed, row));
         }
-        if self.feeds.any() {
+        if self.listeners.active().next().is_some() {
             let rows = loader.rows().map(|row| Row::from_bytes(row.to_vec()));
             let rows: Vec<Row> = rows.collect();
-            self.feeds.changed(rel, rows.iter().map(|row| (row, 1)));
+            self.listeners.changed(rel, rows.iter().map(|row| (row, 1)));
         }
         if let Some(table) = self.tables.get_mut(&rel) {
             table.load(&loader, self.now + 1);
@@ -342,7 +341,7 @@ impl Flows {
             .chunk_by(|a, b| a.0 == b.0)
         {
             if let Some((rel, ..)) = changes.first() {
-                self.feeds.changed(
+                self.listeners.changed(
                     *rel,
                     changes.iter().map(|(_, row, diff)| (row, *diff as i64)),
                 );

@@ -6,7 +6,6 @@ use crate::engine::recent::Recent;
 use crate::engine::spine::{
     Batch, Diff, Room, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, build_batch,
 };
-use crate::engine::state::Delta;
 use crate::ir::{RelId, Relation, Type};
 use crate::packed::{self, Row};
 use crate::plan::{IndexDef, IndexId, Indexes};
@@ -23,6 +22,9 @@ use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::generic::OperatorInfo;
 use timely::dataflow::operators::vec::Map;
 use timely::progress::{Antichain, Stamp, Timestamp};
+
+/// A relation, a row, and whether the row was inserted (true) or deleted (false).
+pub type Delta = (RelId, Row, bool);
 
 /// Rows with times and multiplicities inside a dataflow.
 pub type Rows<'scope, T> = VecCollection<'scope, T, Row, Diff>;

@@ -8,20 +8,19 @@ mod local;
 mod merge;
 mod operators;
 mod pattern;
+mod sink;
 mod totals;
 mod variables;
 
-use crate::engine::spine::{Diff, RowTrace, Tick};
+use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::tables::{Rows, arrange_by, restore_order};
-use crate::ir::{Program, RelId, Rule};
-use crate::packed::Row;
+use crate::ir::{Program, RelId};
 use crate::plan::graph::reads;
 use crate::plan::{IndexId, Indexes};
-use body::Builder;
+use body::{Builder, rules_of};
 use differential_dataflow::AsCollection;
 use differential_dataflow::operators::iterate::Variable;
 pub use merge::{merge_rows, merge_value};
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use timely::dataflow::operators::Probe;
@@ -31,31 +30,7 @@ use timely::dataflow::{ProbeHandle, Scope};
 use timely::order::Product;
 use timely::worker::Worker;
 
-/// Collects the output of view dataflows.
-#[derive(Clone, Default)]
-pub struct Sink {
-    /// Inserted and deleted rows.
-    pub changes: Rc<RefCell<Vec<(RelId, Row, Diff)>>>,
-    /// Rule names and messages.
-    pub errors: Rc<RefCell<Vec<(String, String)>>>,
-    /// The rows that still changed in the last permitted iteration. A view listed here did not converge.
-    pub restless: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
-}
-
-impl Sink {
-    fn note_restless(&self, rel: RelId, row: &Row, diff: Diff) {
-        let mut restless = self.restless.borrow_mut();
-        let rows = restless.entry(rel).or_default();
-        let sum = rows.entry(row.clone()).or_default();
-        *sum += diff;
-        if *sum == 0 {
-            rows.remove(row);
-        }
-        if rows.is_empty() {
-            restless.remove(&rel);
-        }
-    }
-}
+pub use sink::Sink;
 
 /// The dataflow of one view, or of views that depend on one another.
 pub struct ViewFlow {
@@ -152,13 +127,6 @@ impl ViewFlow {
             dataflow,
         })
     }
-}
-
-fn rules_of<'a>(program: &'a Program, members: &'a [RelId]) -> impl Iterator<Item = &'a Rule> {
-    program
-        .rules
-        .iter()
-        .filter(|r| r.head.action == crate::ir::Action::Derive && members.contains(&r.head.rel))
 }
 
 /// Views with their rows.

@@ -1,8 +1,7 @@
 //! The body of a rule as nested loops.
 
-use super::Plans;
-use super::expr::{constant, convert, equal};
-use super::types::Ty;
+use super::plans::Plans;
+use super::types::{Ty, constant, convert, equal};
 use crate::ir::{Aggregate, Expr, RelId, RelKind, Rule, Type};
 use crate::plan::{Body, Col, Driven, EventRule, IndexId, Operand, Range, Source, Step};
 use std::collections::{BTreeMap, BTreeSet};

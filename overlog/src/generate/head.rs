@@ -1,7 +1,7 @@
 //! Generates code for rule heads.
 
-use super::expr::convert;
 use super::function::{Accumulator, Function};
+use super::types::convert;
 use crate::ir::{Action, HeadArg};
 use crate::plan::Body;
 

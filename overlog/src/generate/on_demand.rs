@@ -1,15 +1,12 @@
 //! Compiles on-demand views to one function per set of bound columns.
 
 use super::function::Function;
+use super::plans::{Asked, Plans, add};
 use super::types::{Ty, row_type};
-use super::{Plans, add};
 use crate::api::RunError;
 use crate::ir::{Action, HeadArg, RelId, Rule, RuleId, VarId};
 use crate::plan::{Body, EventRule, graph, known_body, slots};
 use std::collections::BTreeSet;
-
-/// A view and its bound columns.
-pub type Asked = (RelId, Vec<bool>);
 
 /// The name of its function.
 pub fn name((view, known): &Asked) -> String {

@@ -1,6 +1,7 @@
 //! Value representations in generated code.
 
 use crate::ir::{RelId, Relation, Type};
+use crate::packed;
 
 /// Values in compiled rules: ints and bools are native, and all others stay packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,4 +79,51 @@ fn lifetime(relation: &Relation) -> &'static str {
 pub fn literal(bytes: &[u8]) -> String {
     let escaped: String = bytes.iter().map(|b| format!("\\x{b:02x}")).collect();
     format!("b\"{escaped}\".as_slice()")
+}
+
+/// A packed constant.
+pub fn constant(bytes: &[u8]) -> (String, Ty) {
+    match packed::type_of(bytes) {
+        Some(Type::Int) => {
+            let int = packed::unpack_int(bytes).unwrap_or_default();
+            // The magnitude of `i64::MIN` is not a valid literal.
+            let text = match int {
+                i64::MIN => "i64::MIN".to_string(),
+                _ => format!("{int}_i64"),
+            };
+            (text, Ty::Int)
+        }
+        Some(Type::Bool) => ((bytes == [packed::TRUE]).to_string(), Ty::Bool),
+        Some(ty) => (literal(bytes), Ty::Packed(ty)),
+        None => (literal(bytes), Ty::ANY),
+    }
+}
+
+/// Converts a value between representations.
+pub fn convert(value: String, have: Ty, want: Ty) -> String {
+    match (have, want) {
+        (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) | (Ty::Packed(_), Ty::ANY) => value,
+        (Ty::Packed(a), Ty::Packed(b)) if a == b => value,
+        (Ty::Packed(_), Ty::Packed(ty)) => format!("typed({value}, Type::{ty:?})?"),
+        (Ty::Packed(_), Ty::Int) => format!("as_int({value})?"),
+        (Ty::Packed(_), Ty::Bool) => format!("as_bool({value})?"),
+        (Ty::Int, Ty::ANY) => format!("t.pack({value})"),
+        (Ty::Bool, Ty::ANY) => format!("boolean({value})"),
+        // The checker admits other combinations only where they fail at run time.
+        (_, want) => format!("{{ let _ = {value}; None::<{}>? }}", want.rust()),
+    }
+}
+
+/// An equality test between any two representations.
+pub fn equal(a: &str, ta: Ty, b: &str, tb: Ty) -> String {
+    match (ta, tb) {
+        (Ty::Packed(_), Ty::Packed(_)) | (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) => {
+            format!("{a} == {b}")
+        }
+        (Ty::Packed(_), Ty::Int) => format!("is_int({a}, {b})"),
+        (Ty::Int, Ty::Packed(_)) => format!("is_int({b}, {a})"),
+        (Ty::Packed(_), Ty::Bool) => format!("is({a}, {b})"),
+        (Ty::Bool, Ty::Packed(_)) => format!("is({b}, {a})"),
+        _ => format!("{{ let _ = ({a}, {b}); false }}"),
+    }
 }

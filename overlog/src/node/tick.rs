@@ -1,21 +1,42 @@
 //! One tick: evaluates the event rules stratum by stratum against unchanged tables, then applies the changes.
 
+use super::Node;
 use super::heads::{Found, drive, finish_groups, in_order};
-use super::{Done, Node, Pending, plan};
 use crate::api::{Message, RunError, Time};
-use crate::compiled::{Effects, Rules, Tables};
+use crate::compiled::{Effects, Inputs, Rules, Tables};
 use crate::engine::changes::{Changes, Set};
 use crate::engine::machine::Stop;
 use crate::engine::state::Delta;
 use crate::engine::tables::{columns_of, end_of, key_of};
 use crate::ir::{Action, Program, RelId, Rule, RuleId};
 use crate::packed::{self, Row};
-use crate::plan::{Driven, Guard, Schedule};
-use crate::query::Feeds;
+use crate::plan::{Driven, EventRule, Guard, Schedule};
 use crate::value::Value;
 use bumpalo::Bump;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+
+/// The input events of the next tick.
+pub(super) type Pending = Inputs;
+
+/// The outputs of a tick.
+#[derive(Default)]
+pub(super) struct Done {
+    pub(super) next: Pending,
+    pub(super) messages: BTreeSet<Message>,
+    pub(super) observed: Vec<(RelId, Row)>,
+    pub(super) errors: BTreeSet<(String, String)>,
+    pub(super) conflicts: BTreeSet<(String, Row, Row)>,
+    pub(super) violations: BTreeSet<(String, Row)>,
+    pub(super) watch: Vec<String>,
+    pub(super) fired: BTreeSet<RuleId>,
+    capture: Capture,
+    rows: u64,
+}
+
+fn plan(schedule: &Schedule, at: usize) -> Option<&EventRule> {
+    schedule.plans.get(at)
+}
 
 /// The pending strata, and the pending rules whose effects apply after the tick.
 #[derive(Default)]
@@ -73,7 +94,7 @@ impl Node {
         done: &mut Done,
         undo: &mut Vec<Delta>,
     ) -> Result<(), RunError> {
-        done.capture.events.extend(Feeds::wanted(&self.state));
+        done.capture.events.extend(self.feeds.wanted());
         if let Some(tracer) = &self.tracer {
             done.capture.events.extend(tracer.events());
             done.capture.firings = Some(Vec::new());
@@ -96,7 +117,7 @@ impl Node {
         if let (Some(tracer), Some(firings)) = (&mut self.tracer, firings) {
             tracer.tick(&mut self.state, self.ticks, &rows, firings);
         }
-        Feeds::tick(&self.state, &rows, self.runs + 1);
+        self.feeds.tick(&self.state, &rows, self.runs + 1);
         self.change_tables(changes, done, undo)?;
         self.report_divergence(done);
         Ok(())

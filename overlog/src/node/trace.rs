@@ -3,7 +3,6 @@
 //! A probe is an event rule that reads the tick's events and the tables as they were before the tick. Its rows go only
 //! to the host. Probes have their own work limit, so they cannot change the outcome of a run.
 
-use super::Node;
 use super::heads::{Found, drive, finish_groups};
 use crate::api::RunError;
 use crate::engine::events::EventRows;
@@ -49,26 +48,24 @@ pub(super) struct Tracer {
     names: Vec<Row>,
     events: BTreeMap<RelId, EventRows>,
     machine: Machine,
-    ticks: Vec<TracedTick>,
+    pub(super) ticks: Vec<TracedTick>,
 }
 
-impl Node {
-    /// Starts tracing. `program` includes the node's program first, and then declares more events. The rules that
-    /// derive those are the probes. If it declares `event fired(Rule: string)`, that event lists the rules that
-    /// produced a row in the tick.
-    ///
-    /// # Errors
-    /// A probe cannot be planned, or reads a relation that the node does not have.
-    pub fn trace(&mut self, program: Arc<Program>) -> Result<(), RunError> {
-        let own = |rel| self.program.find(&program.relation(rel).name);
+impl Tracer {
+    pub(super) fn new(
+        traced: &Program,
+        indexes: &Indexes,
+        program: Arc<Program>,
+    ) -> Result<Tracer, RunError> {
+        let own = |rel| traced.find(&program.relation(rel).name);
         let fired = program.find("fired").filter(|rel| own(*rel).is_none());
         let mut event_indexes = BTreeMap::new();
         let mut planner = Planner {
             program: &program,
-            indexes: self.state.indexes(),
+            indexes,
             event_indexes: &mut event_indexes,
             noted: &mut BTreeMap::new(),
-            late: &lag::late_views(&self.program),
+            late: &lag::late_views(traced),
         };
         let (mut probes, mut inputs) = (Vec::new(), BTreeMap::new());
         for (id, rule) in (0..).map(RuleId).zip(&program.rules) {
@@ -97,8 +94,8 @@ impl Node {
             let columns = program.relation(*rel).columns.len();
             (*rel, EventRows::new(columns, &indexes, &[]))
         });
-        let rules = self.program.rules.iter();
-        self.tracer = Some(Tracer {
+        let rules = traced.rules.iter();
+        Ok(Tracer {
             events: events.collect(),
             names: rules.map(|r| Row::new(&[Value::str(&r.name)])).collect(),
             program,
@@ -107,28 +104,16 @@ impl Node {
             fired,
             machine: Machine::default(),
             ticks: Vec::new(),
-        });
-        Ok(())
+        })
     }
 
-    /// Returns the ticks traced since the last call, except those of runs that failed.
-    pub fn take_trace(&mut self) -> Vec<TracedTick> {
-        let Some(tracer) = &mut self.tracer else {
-            return Vec::new();
-        };
-        tracer.discard_from(self.ticks + 1);
-        std::mem::take(&mut tracer.ticks)
-    }
-}
-
-impl Tracer {
     /// The node's events that probes read.
     pub(super) fn events(&self) -> impl Iterator<Item = RelId> {
         self.inputs.keys().copied()
     }
 
     /// A failed run gives its tick numbers back, which identifies its records.
-    fn discard_from(&mut self, number: u64) {
+    pub(super) fn discard_from(&mut self, number: u64) {
         let valid = self.ticks.partition_point(|tick| tick.number < number);
         self.ticks.truncate(valid);
     }

@@ -1,10 +1,10 @@
 //! Bodies of rules: all bindings that make the terms hold, by nested loops.
 
-use super::agg::aggregate;
 use super::eval::{Vars, eval, lookup, ready, truth};
 use super::rel::{World, rel};
 use crate::functions::Function;
 use crate::ir::{Aggregate, Arg, Atom, Expr, Term, VarId};
+use crate::semantics::aggregate;
 use crate::value::Value;
 
 /// The relations and functions that a body can use.

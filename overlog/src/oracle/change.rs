@@ -1,9 +1,10 @@
 //! The end of a tick: deletions, then insertions, then updates of one table.
 
-use super::agg::sum;
 use super::head::{Cell, Errors};
 use super::rel::{Tuple, project};
-use crate::ir::{Lattice, RelId, Relation};
+use crate::ir::{RelId, Relation};
+use crate::semantics::merge;
+use crate::semantics::sum;
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,30 +91,6 @@ pub(super) fn merge_rows<'a>(
         });
         let merged = merged.collect();
         rows.insert(key, merged);
-    }
-}
-
-/// Merges two values of a lattice column.
-pub fn merge(lattice: Lattice, a: &Value, b: &Value) -> Value {
-    match lattice {
-        Lattice::Max => a.max(b).clone(),
-        Lattice::Min => a.min(b).clone(),
-        Lattice::Or => Value::Bool(*a == Value::Bool(true) || *b == Value::Bool(true)),
-        Lattice::And => Value::Bool(*a == Value::Bool(true) && *b == Value::Bool(true)),
-        Lattice::Set => {
-            let items = a
-                .as_list()
-                .unwrap_or_default()
-                .iter()
-                .chain(b.as_list().unwrap_or_default());
-            Value::list(
-                items
-                    .cloned()
-                    .collect::<BTreeSet<_>>()
-                    .into_iter()
-                    .collect::<Vec<_>>(),
-            )
-        }
     }
 }
 

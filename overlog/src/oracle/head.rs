@@ -1,11 +1,11 @@
 //! Evaluates rule heads for each binding or group.
 
-use super::agg::aggregate;
 use super::body::{Binding, Solver};
 use super::eval::eval;
 use super::rel::Tuple;
 use crate::functions::Function;
 use crate::ir::{Aggregate, HeadArg, Program, Rule};
+use crate::semantics::aggregate;
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

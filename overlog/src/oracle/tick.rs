@@ -1,35 +1,17 @@
 //! One tick: computes the fixpoint of the event rules, then applies the table changes.
 
 use super::body::Solver;
-use super::change::{AllWanted, Conflicts, Wanted, apply};
-use super::head::{Errors, heads, tuples};
+use super::change::{AllWanted, Wanted, apply};
+use super::head::{heads, tuples};
 use super::rel::{Tuple, World, put, rel};
-use super::strata::Component;
 use super::views::{ids, rule_of};
-use super::{Node, State, limits};
+use super::{Done, Events, Node, State, limits};
 use crate::api::{Message, RunError, Time};
 use crate::ir::{Action, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
+use crate::semantics::Component;
 use crate::value::Value;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Rows of events.
-pub(super) type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
-
-/// The outputs of a tick.
-#[derive(Default)]
-pub(super) struct Done {
-    /// Events of the next tick.
-    pub(super) next: Events,
-    pub(super) messages: BTreeSet<Message>,
-    pub(super) observed: BTreeSet<(RelId, Tuple)>,
-    pub(super) errors: Errors,
-    pub(super) conflicts: Conflicts,
-    pub(super) violations: BTreeSet<(String, Vec<Value>)>,
-    /// The names of the rules that produced rows.
-    pub(super) fired: BTreeSet<String>,
-    rows: u64,
-}
+use std::collections::BTreeSet;
 
 impl Node {
     pub(super) fn tick(

@@ -4,10 +4,10 @@ use super::body::Solver;
 use super::change::merge_rows;
 use super::head::{Errors, tuples};
 use super::rel::{Tuple, World, put, rel};
-use super::strata::{Component, components, reads};
 use crate::api::RunError;
 use crate::ir::{Action, Program, RelId, RelKind, Rule, RuleId, Term};
 use crate::plan::graph::restless;
+use crate::semantics::{Component, components, reads};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// All views of a program, each component after those it reads.

@@ -1,7 +1,8 @@
 //! The access patterns of joins in kept views.
 
 use crate::ir::{Action, Program, RelId, RelKind, Term, VarId};
-use crate::plan::{bound_columns, order};
+use crate::plan::operands::bound_columns;
+use crate::plan::order;
 use std::collections::BTreeSet;
 
 /// Calls `note` with the relation and key columns of each join in a kept view.

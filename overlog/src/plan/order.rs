@@ -1,7 +1,8 @@
 //! Orders the terms of a body: cheap filters first, then the most selective lookups.
 
 use crate::ir::{Arg, Atom, BinaryOp, Expr, Program, RelKind, Term, VarId};
-use crate::plan::{Indexes, Operand, Range, bound_columns, operand};
+use crate::plan::Indexes;
+use crate::plan::operands::{Operand, Range, bound_columns, operand};
 use std::collections::BTreeSet;
 
 /// A body's positive event atoms and their positions. `sys_tick` is not an event.

@@ -4,8 +4,9 @@ use crate::api::RunError;
 use crate::ir::{Action, Atom, HeadArg, Program, RelId, RelKind, Rule, RuleId, Term, VarId};
 use crate::plan::indexes::{Need, used_columns};
 use crate::plan::joins::join_needs;
+use crate::plan::operands::bound_columns;
 use crate::plan::order::{self, order_terms};
-use crate::plan::{EventRule, Indexes, Planner, Strata, bound_columns, graph, lag};
+use crate::plan::{EventRule, Indexes, Planner, Strata, graph, lag};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The planned event rules of a program.

@@ -1,15 +1,26 @@
 //! Rule bodies with some variables bound, and the queries that bind the others.
 
-use super::{Explainer, Goal};
-use crate::Value;
 use crate::expr::Env;
 use crate::ir::{
     Action, Aggregate, Arg, Atom, BinaryOp, Expr, Head, HeadArg, RelId, Rule, Term, Type, Var,
     VarId,
 };
-use crate::plan::order::binds;
-use std::collections::BTreeSet;
+use crate::{Row, Value};
 use std::rc::Rc;
+
+/// A relation and the values of some of its columns. With all of them, it is one row.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Goal {
+    pub(super) rel: RelId,
+    pub(super) columns: Vec<Option<Value>>,
+}
+
+impl Goal {
+    pub(super) fn of(rel: RelId, row: &Row) -> Goal {
+        let columns = row.values().into_iter().map(Some).collect();
+        Goal { rel, columns }
+    }
+}
 
 /// The body of a rule or of one of its aggregates.
 #[derive(Clone)]
@@ -19,7 +30,7 @@ pub(super) struct Body<'a> {
     pub terms: Rc<[Term]>,
     /// Conditions that the explanation added.
     pub constraints: Vec<Term>,
-    values: Vec<Option<Value>>,
+    pub(super) values: Vec<Option<Value>>,
 }
 
 impl Env for Body<'_> {
@@ -233,51 +244,10 @@ pub(super) fn equal(a: Expr, b: Expr) -> Term {
     Term::Test(Expr::Binary(BinaryOp::Eq, Box::new(a), Box::new(b)))
 }
 
-impl<'a> Explainer<'a> {
-    /// Up to `limit` ways to bind the remaining variables so that all terms hold.
-    pub(super) async fn solve(&self, body: &Body<'a>, limit: u64) -> Result<Vec<Body<'a>>, String> {
-        let mut free = BTreeSet::new();
-        body.terms.iter().for_each(|term| binds(term, &mut free));
-        free.retain(|var| body.get(*var).is_none());
-        let head: Vec<_> = free
-            .iter()
-            .map(|var| HeadArg::Expr(Expr::Var(*var)))
-            .collect();
-        let mut solutions = Vec::new();
-        for row in self.rows(&body.query(&head), limit).await? {
-            self.database.spend(body.values.len() as u64).await?;
-            let mut solution = body.clone();
-            solution.constraints = Vec::new();
-            for (var, value) in free.iter().zip(row.values()) {
-                solution.bind(*var, &value);
-            }
-            solutions.push(solution);
-        }
-        Ok(solutions)
-    }
-
-    /// An aggregate over all solutions, or `None` if there are none.
-    pub(super) async fn reduce(
-        &self,
-        body: &Body<'a>,
-        agg: Aggregate,
-    ) -> Result<Option<Value>, String> {
-        let rows = self.rows(&body.query(&[HeadArg::Agg(agg)]), 1).await?;
-        Ok(rows.first().and_then(|row| row.values().pop()))
-    }
-
-    /// A row that matches the goal.
-    pub(super) async fn find(&self, goal: &Goal) -> Result<Option<Goal>, String> {
-        let rule = &self.query.rule;
-        let args = goal.columns.iter().cloned();
-        let atom = Atom {
-            rel: goal.rel,
-            args: args
-                .map(|value| value.map_or(Arg::Any, Arg::Const))
-                .collect(),
-            span: rule.span.clone(),
-        };
-        let found = self.solve(&Body::new(rule, &[Term::Atom(atom)]), 1).await?;
-        Ok(found.first().and_then(|body| body.premises().next()))
-    }
+#[derive(Clone)]
+pub(super) enum Derivation<'a> {
+    /// A fact of the program.
+    Fact,
+    /// A solved body, or the group of a rule with aggregates in its head.
+    Instance(Body<'a>),
 }

@@ -3,9 +3,9 @@
 //! The terms of a rule are tried one by one, starting from the goal's values. The first failing term is the one that no
 //! solution of the terms before it satisfies.
 
-use super::body::Body;
+use super::body::{Body, Goal};
 use super::invert::match_head;
-use super::{Explainer, Goal, Line, text};
+use super::{Explainer, Line, text};
 use crate::expr::{Env, eval};
 use crate::ir::{Arg, Atom, BinaryOp, Expr, HeadArg, Rule, Term, VarId};
 use crate::plan::order::expr_vars;

@@ -1,8 +1,8 @@
 //! Writes the proof of a row.
 
-use super::body::Body;
-use super::search::{Derivation, is_grouped};
-use super::{Explainer, Goal, Line, text};
+use super::body::{Body, Derivation, Goal};
+use super::search::is_grouped;
+use super::{Explainer, Line, text};
 use crate::expr::Env;
 use crate::ir::{HeadArg, Term};
 

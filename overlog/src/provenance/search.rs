@@ -3,21 +3,16 @@
 //! Rows of lower strata are known to have such a derivation. Within a recursive stratum the search goes backwards from
 //! the goal, breadth first, and accepts a derivation only after it has accepted one for each premise.
 
-use super::body::Body;
-use super::{Explainer, Goal};
-use crate::ir::{HeadArg, Rule, Term};
+use super::Explainer;
+use super::body::{Body, Derivation, Goal};
+use crate::Value;
+use crate::expr::Env;
+use crate::ir::{Aggregate, Arg, Atom, Expr, HeadArg, Rule, Term};
+use crate::plan::order::binds;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Instances tried per rule and row at first, and the factor by which that grows if all of them are circular.
 const WIDTH: u64 = 16;
-
-#[derive(Clone)]
-pub(super) enum Derivation<'a> {
-    /// A fact of the program.
-    Fact,
-    /// A solved body, or the group of a rule with aggregates in its head.
-    Instance(Body<'a>),
-}
 
 /// Candidate derivations, each filed under one premise that has no accepted derivation yet.
 type Waiting<'a> = BTreeMap<Goal, Vec<(Goal, Derivation<'a>)>>;
@@ -146,5 +141,54 @@ impl<'a> Explainer<'a> {
             }
         }
         Ok(vec![body])
+    }
+}
+
+impl<'a> Explainer<'a> {
+    /// Up to `limit` ways to bind the remaining variables so that all terms hold.
+    pub(super) async fn solve(&self, body: &Body<'a>, limit: u64) -> Result<Vec<Body<'a>>, String> {
+        let mut free = BTreeSet::new();
+        body.terms.iter().for_each(|term| binds(term, &mut free));
+        free.retain(|var| body.get(*var).is_none());
+        let head: Vec<_> = free
+            .iter()
+            .map(|var| HeadArg::Expr(Expr::Var(*var)))
+            .collect();
+        let mut solutions = Vec::new();
+        for row in self.rows(&body.query(&head), limit).await? {
+            self.database.spend(body.values.len() as u64).await?;
+            let mut solution = body.clone();
+            solution.constraints = Vec::new();
+            for (var, value) in free.iter().zip(row.values()) {
+                solution.bind(*var, &value);
+            }
+            solutions.push(solution);
+        }
+        Ok(solutions)
+    }
+
+    /// An aggregate over all solutions, or `None` if there are none.
+    pub(super) async fn reduce(
+        &self,
+        body: &Body<'a>,
+        agg: Aggregate,
+    ) -> Result<Option<Value>, String> {
+        let rows = self.rows(&body.query(&[HeadArg::Agg(agg)]), 1).await?;
+        Ok(rows.first().and_then(|row| row.values().pop()))
+    }
+
+    /// A row that matches the goal.
+    pub(super) async fn find(&self, goal: &Goal) -> Result<Option<Goal>, String> {
+        let rule = &self.query.rule;
+        let args = goal.columns.iter().cloned();
+        let atom = Atom {
+            rel: goal.rel,
+            args: args
+                .map(|value| value.map_or(Arg::Any, Arg::Const))
+                .collect(),
+            span: rule.span.clone(),
+        };
+        let found = self.solve(&Body::new(rule, &[Term::Atom(atom)]), 1).await?;
+        Ok(found.first().and_then(|body| body.premises().next()))
     }
 }

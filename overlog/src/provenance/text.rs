@@ -1,7 +1,6 @@
 //! Formats rows, terms and rules as Overlog.
 
-use super::Goal;
-use super::body::Body;
+use super::body::{Body, Goal};
 use crate::Prepared;
 use crate::expr::{Env, symbol};
 use crate::ir::{

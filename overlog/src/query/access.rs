@@ -2,6 +2,7 @@
 
 use super::clause::{Vars, atoms, is_known, is_ready};
 use super::context::Context;
+use super::plan::{Access, Estimate, Limit, Lookup, PathKey, Route};
 use super::statistics::count;
 use super::table::{Arrangement, Table};
 use crate::engine::index::Seek;
@@ -18,56 +19,6 @@ pub(super) const INSERT: f64 = 8.0;
 const PATH: f64 = 5.0;
 /// The cost of starting the evaluation of a view.
 const DEMAND: f64 = 40.0;
-
-/// A limit of a range, and whether it is excluded.
-pub(super) type Limit = Option<(Expr, bool)>;
-
-/// A seek in one column order.
-#[derive(Clone)]
-pub(super) struct Route {
-    pub order: Vec<usize>,
-    pub prefix: Vec<Operand>,
-    /// Limits of the column after the prefix. The conditions that they come from are still tested.
-    pub low: Limit,
-    pub high: Limit,
-    /// What to do with the columns after the prefix.
-    pub cols: Vec<Col>,
-}
-
-/// A read of a stored or derived relation.
-#[derive(Clone)]
-pub(super) struct Lookup {
-    pub rel: RelId,
-    pub arrangement: usize,
-    /// The prefix identifies one row of an arrangement.
-    pub unique: bool,
-    pub route: Route,
-    /// The route through a temporary index, which is built if `route` reads too many rows in vain.
-    pub indexed: Option<Route>,
-    /// The columns and values for which a view is evaluated.
-    pub demand: (Vec<usize>, Vec<Operand>),
-}
-
-/// What is known when the view of paths is read.
-#[derive(Clone)]
-pub(super) enum PathKey {
-    Path(Operand),
-    Node(Operand),
-    Prefix(Option<Expr>),
-}
-
-#[derive(Clone)]
-pub(super) enum Access {
-    Lookup(Box<Lookup>),
-    Paths(PathKey, Vec<Col>),
-}
-
-/// A total cost and a number of rows.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Estimate {
-    pub cost: f64,
-    pub rows: f64,
-}
 
 /// An atom at some point of a plan.
 pub(super) struct Site<'a> {

@@ -1,15 +1,14 @@
 //! What the parts of one query share: its relations, plans, counters and output.
 
-use super::access::Estimate;
+use super::api::Page;
 use super::catalog::Catalog;
 use super::clause::Clause;
-use super::evaluate::Demanded;
+use super::collections::Map;
 use super::meter::Meter;
 use super::paths::{Paths, Tree};
-use super::planner::Plans;
+use super::plan::{Estimate, Plans};
 use super::statistics::Statistics;
 use super::table::{Arrangement, Table};
-use super::{Page, with_stack};
 use crate::engine::index::Snapshot;
 use crate::eval::{Slots, eval_into};
 use crate::functions::Function;
@@ -24,6 +23,23 @@ use std::sync::Arc;
 
 const PAGE_ROWS: usize = 500;
 const PAGE_BYTES: usize = 256 << 10;
+
+/// Bytes that the variables of one binding may take.
+pub(super) const MAX_BINDING: usize = 64 << 20;
+
+pub(super) fn too_large() -> String {
+    format!(
+        "the values of one row take more than {} MiB; use smaller values",
+        MAX_BINDING >> 20
+    )
+}
+
+/// The rows of a view for the values that have been asked for.
+pub(super) struct Demanded {
+    pub(super) table: Rc<Table>,
+    pub(super) done: Map<()>,
+    pub(super) steps: u64,
+}
 
 /// A boxed coroutine.
 pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
@@ -144,8 +160,8 @@ impl Context {
             if let Err(error) = eval_into(e, slots, self.functions(), out) {
                 return self.tolerate(clause, Err(error.0));
             }
-            if out.len() > super::runner::MAX_BINDING {
-                return Err(super::runner::too_large());
+            if out.len() > MAX_BINDING {
+                return Err(too_large());
             }
         }
         Ok(true)
@@ -188,4 +204,9 @@ impl Context {
             self.statistics.clear();
         }
     }
+}
+
+/// Runs a function that recurses to a depth that the query decides.
+pub(super) fn with_stack<R>(f: impl FnOnce() -> R) -> R {
+    stacker::maybe_grow(512 << 10, 4 << 20, f)
 }

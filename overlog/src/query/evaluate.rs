@@ -3,7 +3,7 @@
 use super::catalog::View;
 use super::clause::{Clause, Vars, atoms};
 use super::collections::{Log, Map, project};
-use super::context::{Context, Scope, Task, boxed};
+use super::context::{Context, Demanded, Scope, Task, boxed};
 use super::groups::Groups;
 use super::runner::Runner;
 use super::table::Table;
@@ -17,13 +17,6 @@ use std::rc::Rc;
 
 /// Rows and demands of a view after which those derived so far are forgotten.
 const DEMANDS_KEPT: usize = 1 << 18;
-
-/// The rows of a view for the values that have been asked for.
-pub(super) struct Demanded {
-    table: Rc<Table>,
-    done: Map<()>,
-    steps: u64,
-}
 
 /// Rows that are new in each view of a component.
 pub(super) type Frontier = BTreeMap<RelId, Log>;

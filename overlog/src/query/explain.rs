@@ -1,10 +1,9 @@
 //! Describes the plan of a query.
 
-use super::Selection;
-use super::access::{Access, Lookup, PathKey, Route};
+use super::api::Selection;
 use super::clause::{Clause, Vars, atom_vars};
 use super::context::Context;
-use super::planner::{Op, Plan};
+use super::plan::{Access, Lookup, Op, PathKey, Plan, Route};
 use crate::expr::symbol;
 use crate::ir::{Arg, Atom, Expr, RelId, Term, UnaryOp, VarId};
 use std::rc::Rc;

@@ -4,13 +4,14 @@ use super::collections::Log;
 use super::context::Snapshots;
 use super::meter::{Meter, Reservation};
 use super::sources::Sources;
+use crate::engine::listeners::{Listener, Listeners};
 use crate::engine::machine::World;
 use crate::engine::state::State;
 use crate::ir::RelId;
 use crate::packed::Row;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::task::Poll;
 
 /// A subscription to events skips ahead when this many changes have accumulated without an event.
@@ -26,8 +27,8 @@ pub(super) struct Moment {
 }
 
 /// The input of one subscription.
-pub(super) struct Feed {
-    pub sources: Sources,
+pub(crate) struct Feed {
+    pub(super) sources: Sources,
     meter: Rc<Meter>,
     changes: RefCell<BTreeMap<RelId, Log>>,
     events: RefCell<BTreeMap<RelId, Log>>,
@@ -41,7 +42,7 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    pub fn new(sources: Sources, meter: &Rc<Meter>, run: u64) -> Rc<Feed> {
+    pub(super) fn new(sources: Sources, meter: &Rc<Meter>, run: u64) -> Rc<Feed> {
         let logs = |rels: &mut dyn Iterator<Item = &RelId>| {
             RefCell::new(rels.map(|rel| (*rel, Log::new(meter))).collect())
         };
@@ -58,7 +59,7 @@ impl Feed {
     }
 
     /// Waits for the next moment.
-    pub fn next(&self) -> impl Future<Output = Moment> {
+    pub(super) fn next(&self) -> impl Future<Output = Moment> {
         std::future::poll_fn(|_| {
             // The rows of one page belong to one run.
             let was_waiting = self.waiting.replace(true);
@@ -124,71 +125,52 @@ impl Feed {
     }
 }
 
+impl Listener for Feed {
+    fn is_active(&self) -> bool {
+        !self.meter.has_overflowed()
+    }
+
+    fn changed(&self, rel: RelId, rows: &mut dyn Iterator<Item = (&Row, i64)>) {
+        if !self.sources.watched.contains(&rel) {
+            return;
+        }
+        let mut changes = self.changes.borrow_mut();
+        let mut log = changes.get_mut(&rel);
+        for (row, diff) in rows {
+            self.backlog.set(self.backlog.get() + 1);
+            if let Some(log) = &mut log {
+                log.push(row.as_bytes(), diff);
+            }
+            // An edge has the rows whose net change has its sign.
+            for (edge, _, sign) in self.sources.edges.iter().filter(|(_, of, _)| *of == rel) {
+                self.note_event(*edge, row.as_bytes(), diff * sign);
+            }
+        }
+    }
+}
+
 /// The feeds of a node's subscriptions.
-#[derive(Clone, Default)]
-pub(crate) struct Feeds(Vec<Weak<Feed>>);
+pub(crate) type Feeds = Listeners<Feed>;
 
 impl Feeds {
-    pub(super) fn add(&mut self, feed: &Rc<Feed>) {
-        self.0.retain(|feed| feed.strong_count() > 0);
-        self.0.push(Rc::downgrade(feed));
-    }
-
-    fn live(&self) -> impl Iterator<Item = Rc<Feed>> {
-        self.0
-            .iter()
-            .filter_map(Weak::upgrade)
-            .filter(|feed| !feed.meter.has_overflowed())
-    }
-
-    fn of_events(state: &State) -> Vec<Rc<Feed>> {
-        state
-            .flows()
-            .feeds
-            .live()
+    fn of_events(&self) -> Vec<Rc<Feed>> {
+        let feeds = self.active();
+        feeds
             .filter(|feed| !feed.sources.events.is_empty())
             .collect()
     }
 
-    /// Whether any subscription exists.
-    pub(crate) fn any(&self) -> bool {
-        self.live().next().is_some()
-    }
-
-    /// Records changes of a table or kept view.
-    pub(crate) fn changed<'r>(
-        &self,
-        rel: RelId,
-        rows: impl ExactSizeIterator<Item = (&'r Row, i64)> + Clone,
-    ) {
-        for feed in self
-            .live()
-            .filter(|feed| feed.sources.watched.contains(&rel))
-        {
-            feed.backlog.set(feed.backlog.get() + rows.len());
-            if let Some(log) = feed.changes.borrow_mut().get_mut(&rel) {
-                rows.clone()
-                    .for_each(|(row, diff)| log.push(row.as_bytes(), diff));
-            }
-            // An edge has the rows whose net change has its sign.
-            for (edge, _, sign) in feed.sources.edges.iter().filter(|(_, of, _)| *of == rel) {
-                rows.clone()
-                    .for_each(|(row, diff)| feed.note_event(*edge, row.as_bytes(), diff * sign));
-            }
-        }
-    }
-
     /// The events that rules must report for the subscriptions.
-    pub(crate) fn wanted(state: &State) -> Vec<RelId> {
-        Feeds::of_events(state)
+    pub(crate) fn wanted(&self) -> Vec<RelId> {
+        self.of_events()
             .iter()
             .flat_map(|feed| feed.sources.derived_events())
             .collect()
     }
 
     /// Records the events of a tick, before its changes are applied.
-    pub(crate) fn tick(state: &State, events: &[(RelId, Row)], run: u64) {
-        for feed in Feeds::of_events(state) {
+    pub(crate) fn tick(&self, state: &State, events: &[(RelId, Row)], run: u64) {
+        for feed in self.of_events() {
             if !feed.sources.edges.is_empty() {
                 feed.sources.catch_up(state);
             }
@@ -217,9 +199,9 @@ impl Feeds {
     }
 
     /// Forgets the events of a run that has been rolled back.
-    pub(crate) fn roll_back(state: &State, run: u64) {
-        Feeds::tick(state, &[], run);
-        for feed in Feeds::of_events(state) {
+    pub(crate) fn roll_back(&self, state: &State, run: u64) {
+        self.tick(state, &[], run);
+        for feed in self.of_events() {
             let mut moments = feed.moments.borrow_mut();
             let logs = moments
                 .iter_mut()

@@ -4,14 +4,13 @@ use super::clause::Clause;
 use super::collections::{Key, Least, Map, invert};
 use super::context::Context;
 use super::meter::{Meter, Reservation};
-use super::ranking::{Presorted, ranking};
-use super::runner::{Output, Runner};
+use super::ranking::rank;
 use crate::engine::agg::{Acc, int_total};
 use crate::engine::tables::end_of;
 use crate::eval::Slots;
+use crate::exact_sum::ExactSum;
 use crate::functions::MAX_BYTES;
 use crate::ir::{AggOp, Aggregate, Expr, HeadArg};
-use crate::oracle::exact::ExactSum;
 use crate::packed::{self, Row};
 use crate::value::Value;
 use hashbrown::HashMap;
@@ -23,18 +22,6 @@ const HASHED: usize = 1 << 14;
 
 /// Runners-up that a subscription keeps for an ungrouped ranking, to replace retracted values.
 const RUNNERS_UP: usize = 4_096;
-
-/// For an aggregate that selects extreme values: how many, and whether the greatest.
-pub(super) fn rank(agg: &Aggregate) -> Option<(usize, bool)> {
-    match (agg.op, agg.args.first()) {
-        (AggOp::Min | AggOp::Any | AggOp::ArgMin, _) => Some((1, false)),
-        (AggOp::Max | AggOp::ArgMax, _) => Some((1, true)),
-        (AggOp::Top | AggOp::Least, Some(Expr::Const(n))) => {
-            Some((n.value().as_int()?.max(1) as usize, agg.op == AggOp::Top))
-        }
-        _ => None,
-    }
-}
 
 /// The slot of the first expression, if it is a variable.
 fn first_slot<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Option<usize> {
@@ -69,7 +56,7 @@ struct Column {
 
 /// The groups of a clause. A contribution is a group's key followed by the arguments of all aggregates.
 pub(super) struct Groups {
-    clause: Rc<Clause>,
+    pub(super) clause: Rc<Clause>,
     key_columns: usize,
     /// Whether the key and the arguments of each aggregate are at most one variable, so nothing has to be evaluated.
     borrows_slots: bool,
@@ -163,27 +150,6 @@ impl Groups {
 
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.all.keys()
-    }
-
-    /// Adds the bindings of a run.
-    pub async fn load(&mut self, context: &Context, runner: &mut Runner) -> Result<(), String> {
-        let presorted = ranking(&self.clause)
-            .and_then(|(key, _, greatest)| Presorted::new(&runner.plan, key, greatest));
-        let Some(mut order) = presorted else {
-            return runner
-                .run_into(context, Output::Groups(self))
-                .await
-                .map(drop);
-        };
-        runner
-            .run(context, &mut |slots| {
-                if order.is_boundary(slots) && self.close_ranking(true) {
-                    return Ok(false);
-                }
-                self.add_binding(context, slots).map(|()| true)
-            })
-            .await
-            .map(drop)
     }
 
     /// Adds the contribution of a binding. An error leaves the groups unchanged.

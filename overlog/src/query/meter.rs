@@ -1,6 +1,6 @@
 //! Accounting of a query's work and memory, and the points at which it yields.
 
-use super::Limits;
+use super::api::Limits;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;

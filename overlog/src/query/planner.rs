@@ -1,8 +1,9 @@
 //! Orders the terms of a clause by estimated cost: a branch-and-bound search that starts with the greedy order.
 
-use super::access::{Access, Estimate, FILTER, Site, conditions};
+use super::access::{FILTER, Site, conditions};
 use super::clause::{Clause, Vars, can_run, is_ready};
-use super::context::Context;
+use super::context::{Context, with_stack};
+use super::plan::{Estimate, Op, Plan, Step};
 use crate::ir::{Arg, BinaryOp, Expr, HeadArg, Term, VarId};
 use crate::plan::order::binds;
 use crate::plan::{Col, columns};
@@ -15,43 +16,6 @@ const SEARCHED: u64 = 300;
 const SEARCHED_IN_ALL: u64 = 3_000;
 /// The most plans that a query remembers.
 const CACHED: usize = 4_096;
-
-pub(super) enum Op {
-    Read {
-        access: Access,
-        negated: bool,
-    },
-    Test(Expr),
-    Assign(Col, Expr),
-    /// With what to do with the position and the element.
-    Unnest(Expr, Vec<Col>),
-    /// With the plan of the nested body, whose clause has the aggregate as its head.
-    Aggregate(Col, Rc<Plan>),
-}
-
-pub(super) struct Step {
-    pub op: Op,
-    /// The position of its term in the clause.
-    pub term: usize,
-    /// The variables that are bound before it.
-    pub bound: Vars,
-    /// Its own cost, and the bindings after it.
-    pub estimate: Estimate,
-}
-
-/// Nested loops that enumerate the bindings of a clause.
-pub(super) struct Plan {
-    pub clause: Rc<Clause>,
-    /// The variables that are bound at the start.
-    pub given: Vars,
-    /// The terms that are left out.
-    pub omitted: Vec<usize>,
-    pub steps: Vec<Rc<Step>>,
-    pub estimate: Estimate,
-}
-
-/// Plans by the address of their clause, which they keep alive.
-pub(super) type Plans = BTreeMap<(*const Clause, Vars, Vec<usize>), Rc<Plan>>;
 
 #[derive(Clone)]
 struct Partial {
@@ -173,7 +137,7 @@ impl Search<'_> {
             }
             let mut next = partial.clone();
             self.push(&mut next, step);
-            let next = super::with_stack(|| self.complete(next));
+            let next = with_stack(|| self.complete(next));
             if best
                 .as_ref()
                 .is_none_or(|best| next.estimate.cost < best.estimate.cost)

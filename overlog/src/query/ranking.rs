@@ -3,18 +3,28 @@
 //! A band is an ordinary condition, so the planner applies it before joins and paths. Its limits come from a sample.
 //! They affect only the speed: bands are read until the ranking is full, and together they cover all values.
 
-use super::access::{Access, PathKey};
 use super::clause::{Clause, Vars, atoms, column_of};
 use super::context::Context;
-use super::groups::rank;
-use super::planner::{Op, Plan};
+use super::plan::{Access, Op, PathKey, Plan};
 use super::statistics::sample;
 use crate::engine::slots::Values;
 use crate::eval::Slots;
-use crate::ir::{AggOp, BinaryOp, Expr, HeadArg, Term};
+use crate::ir::{AggOp, Aggregate, BinaryOp, Expr, HeadArg, Term};
 use crate::packed;
 use crate::plan::Col;
 use std::rc::Rc;
+
+/// For an aggregate that selects extreme values: how many, and whether the greatest.
+pub(super) fn rank(agg: &Aggregate) -> Option<(usize, bool)> {
+    match (agg.op, agg.args.first()) {
+        (AggOp::Min | AggOp::Any | AggOp::ArgMin, _) => Some((1, false)),
+        (AggOp::Max | AggOp::ArgMax, _) => Some((1, true)),
+        (AggOp::Top | AggOp::Least, Some(Expr::Const(n))) => {
+            Some((n.value().as_int()?.max(1) as usize, agg.op == AggOp::Top))
+        }
+        _ => None,
+    }
+}
 
 /// The first band has about `2 * rows / samples` rows. A sample near the square root balances the two costs.
 fn sample_size(rows: usize) -> usize {

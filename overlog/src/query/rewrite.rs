@@ -251,7 +251,7 @@ impl Catalog {
             .iter()
             .all(|rel| rel.0 as usize >= self.program.relations.len());
         let may_fail =
-            matches!(agg.op, AggOp::Top | AggOp::Least) && super::groups::rank(agg).is_none();
+            matches!(agg.op, AggOp::Top | AggOp::Least) && super::ranking::rank(agg).is_none();
         if is_done || may_fail || !group.is_subset(&joined(body)) {
             return None;
         }

@@ -1,13 +1,13 @@
 //! Executes a plan as nested loops. The runner is a coroutine that yields whenever its slice is used up.
 
-use super::access::{Access, INSERT, Limit, Lookup, PathKey};
-
+use super::access::INSERT;
 use super::collections::Map;
-use super::context::{Context, Scope, Task, boxed};
+use super::context::{Context, MAX_BINDING, Scope, Task, boxed, too_large};
 use super::groups::Groups;
 use super::meter::Reservation;
 use super::paths::{PathReader, text};
-use super::planner::{Op, Plan, Step};
+use super::plan::{Access, Limit, Lookup, Op, PathKey, Plan, Step};
+use super::ranking::{Presorted, ranking};
 use super::scan::{Consumed, Scan};
 use super::table::{Index, Next, Reader, Table, Version, after};
 use crate::engine::machine::apply;
@@ -34,15 +34,6 @@ const SCAN_PAUSE: isize = 32;
 const TOLERATED: usize = 8;
 /// The most results of a nested aggregate that are remembered.
 const REMEMBERED: usize = 1 << 16;
-/// Bytes that the variables of one binding may take.
-pub(super) const MAX_BINDING: usize = 64 << 20;
-
-pub(super) fn too_large() -> String {
-    format!(
-        "the values of one row take more than {} MiB; use smaller values",
-        MAX_BINDING >> 20
-    )
-}
 
 /// The state of one step.
 #[derive(Default)]
@@ -526,5 +517,28 @@ impl Frame {
             _ => return Next::End,
         };
         if matched { Next::Row } else { Next::Skip }
+    }
+}
+
+impl Groups {
+    /// Adds the bindings of a run.
+    pub async fn load(&mut self, context: &Context, runner: &mut Runner) -> Result<(), String> {
+        let presorted = ranking(&self.clause)
+            .and_then(|(key, _, greatest)| Presorted::new(&runner.plan, key, greatest));
+        let Some(mut order) = presorted else {
+            return runner
+                .run_into(context, Output::Groups(self))
+                .await
+                .map(drop);
+        };
+        runner
+            .run(context, &mut |slots| {
+                if order.is_boundary(slots) && self.close_ranking(true) {
+                    return Ok(false);
+                }
+                self.add_binding(context, slots).map(|()| true)
+            })
+            .await
+            .map(drop)
     }
 }

@@ -6,7 +6,7 @@
 use super::clause::Vars;
 use super::context::Context;
 use super::groups::Groups;
-use super::planner::{Op, Plan};
+use super::plan::{Op, Plan};
 use super::table::{Next, Reader, after};
 use crate::engine::slots::Values;
 use crate::eval::{Slots, take_handled, test};

@@ -1,6 +1,6 @@
 //! Produces the result of a query: duplicate elimination, order and limit.
 
-use super::Selection;
+use super::api::Selection;
 use super::clause::Clause;
 use super::collections::{Least, Map, invert};
 use super::context::Context;

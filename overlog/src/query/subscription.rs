@@ -1,6 +1,6 @@
 //! The coroutines of subscriptions: to the changes of a result, and to events.
 
-use super::Selection;
+use super::api::Selection;
 use super::catalog::relations;
 use super::clause::Clause;
 use super::collections::Log;

@@ -3,7 +3,7 @@
 use super::pattern::{Pattern, Values};
 use crate::eval;
 use crate::functions::{EvalError, Function};
-use crate::ir::{Expr, Term, VarId};
+use crate::ir::{Expr, Term};
 use crate::packed::{self, Row};
 
 /// The rows of `output` that result from a term that reads no relation.
@@ -60,10 +60,6 @@ pub(super) fn pack_all(
         eval::eval(e, values, functions)?.write(&mut out);
     }
     Ok(Row::from_bytes(out))
-}
-
-pub(super) fn slot(v: VarId) -> usize {
-    v.0 as usize
 }
 
 pub(super) fn owned(bytes: &[u8]) -> Row {

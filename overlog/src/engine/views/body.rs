@@ -7,8 +7,8 @@
 use super::merge::merge_rows;
 use super::operators::{distinct, distinct_keys, join, reduce};
 use super::pattern::{Column, Pattern, Values};
+use super::sink::Sink;
 use super::variables::{Vars, derives_once, head_vars, term_vars, width};
-use super::{Sink, rules_of};
 use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{Rows, arrange_by, arrange_pairs, key_of, restore_order};
 use crate::functions::EvalError;
@@ -401,4 +401,14 @@ pub(super) fn rows_of<'scope, T: Timestamp + Lattice>(
     let order = indexes.get(id).order.clone();
     let arranged = import(id)?;
     Some(arranged.as_collection(move |k, v| restore_order(k, v, &order)))
+}
+
+pub(super) fn rules_of<'a>(
+    program: &'a Program,
+    members: &'a [RelId],
+) -> impl Iterator<Item = &'a Rule> {
+    program
+        .rules
+        .iter()
+        .filter(|r| r.head.action == crate::ir::Action::Derive && members.contains(&r.head.rel))
 }

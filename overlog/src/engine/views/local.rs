@@ -1,9 +1,9 @@
 //! Dataflow operators for conditions, assignments and list elements, and for the errors that they can cause.
 
-use super::binding::{owned, run_local, slot};
+use super::binding::{owned, run_local};
 use super::body::{Bindings, Builder, Failed};
 use super::operators::distinct;
-use super::pattern::{Pattern, Values};
+use super::pattern::{Pattern, Values, slot};
 use super::variables::{error_var, width};
 use crate::engine::tables::Rows;
 use crate::eval::Slots;

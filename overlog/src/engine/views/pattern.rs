@@ -1,6 +1,5 @@
 //! Matches rows against the arguments of an atom, inside the operators of a dataflow.
 
-use super::binding::slot;
 use crate::eval::{self, Slots};
 use crate::ir::{Arg, Expr, VarId};
 use crate::packed::{self, Row};
@@ -106,4 +105,8 @@ impl Pattern {
         parts.for_each(|part| out.extend_from_slice(part));
         Row::from_bytes(out)
     }
+}
+
+pub(super) fn slot(v: VarId) -> usize {
+    v.0 as usize
 }

@@ -2,8 +2,9 @@
 //! the inputs are not stored.
 
 use super::body::Pairs;
+use super::operators;
+use super::sink::Sink;
 use super::variables::{has_one_match, plain_vars};
-use super::{Sink, operators};
 use crate::engine::agg::int_total;
 use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{arrange_pairs, columns_of};

@@ -1,7 +1,7 @@
-//! Aggregates over a list of contributions.
+//! Aggregates over a list of contributions, and lattice merges.
 
-use super::exact::ExactSum;
-use crate::ir::AggOp;
+use crate::exact_sum::ExactSum;
+use crate::ir::{AggOp, Lattice};
 use crate::value::Value;
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ pub fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Option<Value
 }
 
 /// The sum of ints or of floats.
-pub(super) fn sum(items: &[&Value]) -> Result<Value, String> {
+pub(crate) fn sum(items: &[&Value]) -> Result<Value, String> {
     match total(items)? {
         Total::Ints(n) => i64::try_from(n)
             .map(Value::Int)
@@ -110,5 +110,29 @@ fn total(items: &[&Value]) -> Result<Total, String> {
         (true, true) => Err("cannot sum a mix of ints and floats".to_owned()),
         (_, false) => Ok(Total::Ints(ints)),
         (false, true) => Ok(Total::Floats(floats.round())),
+    }
+}
+
+/// Merges two values of a lattice column.
+pub fn merge(lattice: Lattice, a: &Value, b: &Value) -> Value {
+    match lattice {
+        Lattice::Max => a.max(b).clone(),
+        Lattice::Min => a.min(b).clone(),
+        Lattice::Or => Value::Bool(*a == Value::Bool(true) || *b == Value::Bool(true)),
+        Lattice::And => Value::Bool(*a == Value::Bool(true) && *b == Value::Bool(true)),
+        Lattice::Set => {
+            let items = a
+                .as_list()
+                .unwrap_or_default()
+                .iter()
+                .chain(b.as_list().unwrap_or_default());
+            Value::list(
+                items
+                    .cloned()
+                    .collect::<BTreeSet<_>>()
+                    .into_iter()
+                    .collect::<Vec<_>>(),
+            )
+        }
     }
 }

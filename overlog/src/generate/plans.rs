@@ -1,0 +1,27 @@
+//! The plans of a program, which all generated functions share.
+
+use crate::ir::{Program, RelId};
+use crate::plan::{Indexes, Schedule};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+/// A view and its bound columns.
+pub type Asked = (RelId, Vec<bool>);
+
+/// The inputs of code generation.
+pub(super) struct Plans<'p> {
+    pub(super) program: &'p Program,
+    pub(super) schedule: &'p Schedule,
+    pub(super) indexes: &'p Indexes,
+    /// The on-demand views that can be compiled. `asked` records the variants that rules use.
+    pub(super) functions: BTreeSet<RelId>,
+    pub(super) asked: RefCell<BTreeSet<Asked>>,
+    /// The emitted items that several relations may share.
+    pub(super) shared: RefCell<BTreeSet<String>>,
+}
+
+/// Appends text. Writing to a `String` cannot fail.
+pub(super) fn add(out: &mut String, text: std::fmt::Arguments<'_>) {
+    let _ = out.write_fmt(text);
+}

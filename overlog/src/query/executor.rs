@@ -1,0 +1,210 @@
+//! Starts and advances queries and subscriptions.
+
+use super::api::{Limits, Page, Selection, Status};
+use super::catalog::{check_size, relations};
+use super::context::{Context, boxed, with_stack};
+use super::feed::{Feed, Feeds};
+use super::meter::{Garbage, Meter};
+use super::paths::Tree;
+use super::sources::Sources;
+use super::stream::{Database, Stream};
+use crate::Prepared;
+use crate::engine::machine::World;
+use crate::engine::state::State;
+use crate::packed::Row;
+use crate::plan::graph::reads_through;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+/// The parts of a node that its queries use. `Node` has the same methods, and documents them.
+pub(crate) struct Executor<'a> {
+    pub state: &'a mut State,
+    pub feeds: &'a mut Feeds,
+    pub tree: Option<&'a Tree>,
+    pub garbage: &'a Garbage,
+    pub runs: u64,
+}
+
+impl Executor<'_> {
+    pub fn select(
+        &self,
+        query: &Prepared,
+        selection: &Selection,
+        limits: Limits,
+    ) -> Result<Stream, String> {
+        let context = self.context(query, &at_rest(query, self.sources(query))?, limits, false)?;
+        let (rule, selection) = (query.rule.clone(), selection.clone());
+        Ok(self.stream(Rc::clone(&context), None, async move {
+            context
+                .select(
+                    &context.catalog.clause(&rule, true),
+                    &selection,
+                    &mut |row| context.emit(row, true),
+                )
+                .await
+        }))
+    }
+
+    pub fn follow(
+        &mut self,
+        query: &Prepared,
+        initial: bool,
+        limits: Limits,
+    ) -> Result<Stream, String> {
+        let sources = self.sources(query);
+        let incremental = sources.events.is_empty();
+        let sources = if incremental {
+            at_rest(query, sources)?
+        } else {
+            sources
+        };
+        let context = self.context(query, &sources, limits, incremental)?;
+        let (feed, rule) = (
+            Feed::new(sources, &context.meter, self.runs),
+            query.rule.clone(),
+        );
+        self.feeds.add(Rc::clone(&feed));
+        self.state.flows_mut().listeners.add(feed.clone());
+        Ok(
+            self.stream(Rc::clone(&context), Some(Rc::clone(&feed)), async move {
+                let clause = context.catalog.clause(&rule, true);
+                match incremental {
+                    true => context.follow_changes(clause, &feed, initial).await,
+                    false => context.follow_events(clause, &feed).await,
+                }
+            }),
+        )
+    }
+
+    pub fn explain(&self, query: &Prepared, selection: &Selection) -> Result<Vec<String>, String> {
+        let context = self.context(
+            query,
+            &self.sources(query),
+            Limits { steps: 0, bytes: 0 },
+            false,
+        )?;
+        // All plans share one search budget, because this does not yield.
+        context.searched.set(Some(0));
+        Ok(with_stack(|| {
+            context.explain(&context.catalog.clause(&query.rule, true), selection)
+        }))
+    }
+
+    pub fn task<F: Future<Output = Result<Vec<Row>, String>> + 'static>(
+        &self,
+        query: &Prepared,
+        limits: Limits,
+        start: impl FnOnce(Database) -> F,
+    ) -> Result<Stream, String> {
+        let sources = Sources::of(
+            &query.program,
+            reads_through(&query.program, &query.rule.body),
+            self.tree,
+        );
+        let context = self.context(query, &at_rest(query, sources)?, limits, false)?;
+        let rows = start(Database(Rc::clone(&context)));
+        Ok(self.stream(Rc::clone(&context), None, async move {
+            for row in rows.await? {
+                context.emit(row.as_bytes(), true);
+                context.meter.tick(0).await;
+            }
+            Ok(())
+        }))
+    }
+
+    pub fn advance(&self, stream: &mut Stream, steps: u64) -> Result<Page, String> {
+        if let Poll::Ready(outcome) = self.poll(stream, steps) {
+            (stream.task, stream.feed) = (Err(outcome), None);
+        }
+        let status = match (&stream.task, &stream.feed) {
+            (Err(outcome), _) => outcome.clone().map(|()| Status::Finished)?,
+            (_, Some(feed)) if feed.waiting.get() && !feed.has_moments() => Status::UpToDate,
+            _ => Status::Working,
+        };
+        let run = stream
+            .feed
+            .as_ref()
+            .map_or(stream.run, |feed| feed.run.get());
+        Ok(Page {
+            run,
+            status,
+            ..stream.context.page.take().0
+        })
+    }
+
+    fn poll(&self, stream: &mut Stream, steps: u64) -> Poll<Result<(), String>> {
+        let (Ok(task), meter) = (&mut stream.task, &stream.context.meter) else {
+            return Poll::Pending;
+        };
+        if let Some(feed) = stream.feed.as_ref().filter(|feed| feed.waiting.get()) {
+            if feed.is_behind() {
+                feed.capture(self.state, self.runs);
+            }
+            feed.sources.check(self.state)?;
+        }
+        meter.check()?;
+        // Work that rules did on this thread is not the query's.
+        crate::eval::take_handled();
+        meter.begin_slice(steps);
+        let outcome = task
+            .as_mut()
+            .poll(&mut std::task::Context::from_waker(Waker::noop()));
+        meter.check()?;
+        // Memory is freed at least as fast as a query can allocate it.
+        self.garbage.reclaim(steps as usize / 4);
+        outcome
+    }
+
+    fn sources(&self, query: &Prepared) -> Sources {
+        Sources::of(&query.program, relations(&query.rule.body), self.tree)
+    }
+
+    fn context(
+        &self,
+        query: &Prepared,
+        sources: &Sources,
+        limits: Limits,
+        incremental: bool,
+    ) -> Result<Rc<Context>, String> {
+        check_size(&query.rule)?;
+        let (snapshots, meter) = (
+            sources.snapshots(self.state),
+            Meter::new(limits, self.garbage),
+        );
+        sources.check(self.state)?;
+        Context::new(
+            &query.program,
+            self.state.indexes(),
+            snapshots,
+            self.tree,
+            meter,
+            incremental,
+        )
+        .map(Rc::new)
+    }
+
+    fn stream(
+        &self,
+        context: Rc<Context>,
+        feed: Option<Rc<Feed>>,
+        task: impl Future<Output = Result<(), String>> + 'static,
+    ) -> Stream {
+        Stream {
+            context,
+            task: Ok(boxed(task)),
+            feed,
+            run: self.runs,
+        }
+    }
+}
+
+/// Fails if a source exists only during a tick.
+fn at_rest(query: &Prepared, sources: Sources) -> Result<Sources, String> {
+    match sources.events.first().or(sources.tick.as_ref()) {
+        Some(rel) => Err(format!(
+            "{} is an event and has no stored rows; watch the query to see events as they occur",
+            query.program.relation(*rel).name
+        )),
+        None => Ok(sources),
+    }
+}

@@ -1,0 +1,8 @@
+//! Direct definitions of aggregates, lattices and strata, for the oracle and the analysis tools. The engine has its own.
+
+mod aggregate;
+mod strata;
+
+pub(crate) use aggregate::sum;
+pub use aggregate::{aggregate, merge};
+pub use strata::{Component, components, reads};
