@@ -6,24 +6,15 @@
 mod lower;
 mod parser;
 
+pub(crate) use lower::{Dedalus, TIME};
+
 use crate::error::{Result, located};
 use crate::files;
-use overlog::Value;
 use overlog::diag::code;
-use overlog::ir::{Program, RelId, Source};
+use overlog::ir::{Program, Source};
 use parser::Statement;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-
-/// The relation with one row, the current round.
-pub(crate) const TIME: &str = "$time";
-
-/// A checked Dedalus program.
-pub(crate) struct Dedalus {
-    pub(crate) program: Program,
-    /// Each fact with its round.
-    pub(crate) facts: Vec<(u32, RelId, Vec<Value>)>,
-}
 
 /// Reads files and their includes as one program. Each file is read once.
 pub(crate) fn load(roots: &[Source]) -> Result<Dedalus> {
@@ -58,4 +49,13 @@ pub(crate) fn load(roots: &[Source]) -> Result<Dedalus> {
         }
     }
     lower::lower(sources, &clauses)
+}
+
+/// Compiles Dedalus files as one program, without its facts.
+///
+/// # Errors
+/// The program is invalid.
+pub fn compile_dedalus(files: &[Source]) -> Result<Program> {
+    let program = load(files)?.program;
+    Ok(crate::eval::Rules::new(program, &BTreeSet::new())?.program)
 }

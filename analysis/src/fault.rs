@@ -1,7 +1,6 @@
 //! Faults, and the bounds within which a search chooses them.
 
 use crate::error::{Result, count, invalid};
-use crate::script;
 use std::collections::BTreeSet;
 
 /// Everything that one node sends to another in one round.
@@ -92,7 +91,7 @@ impl Fault {
 
     /// Parses the output of [`Fault::command`].
     pub(crate) fn parse(text: &str, nodes: &[String]) -> Result<Fault> {
-        let node = |name| script::node(name, nodes);
+        let node = |name| node_index(name, nodes);
         let link = |from, to, round| {
             if from == to {
                 return invalid(format!(
@@ -100,7 +99,7 @@ impl Fault {
                 ));
             }
             Ok(Link {
-                round: script::round(round)?,
+                round: parse_round(round)?,
                 from: node(from)?,
                 to: node(to)?,
             })
@@ -108,14 +107,14 @@ impl Fault {
         let words: Vec<&str> = text.split_whitespace().collect();
         Ok(match *words.as_slice() {
             ["lose", from, to, at] => Fault::Lose(link(from, to, at)?),
-            ["delay", from, to, at, by] => Fault::Delay(link(from, to, at)?, script::round(by)?),
+            ["delay", from, to, at, by] => Fault::Delay(link(from, to, at)?, parse_round(by)?),
             ["duplicate", from, to, at, by] => {
-                Fault::Duplicate(link(from, to, at)?, script::round(by)?)
+                Fault::Duplicate(link(from, to, at)?, parse_round(by)?)
             }
-            ["crash", name, at] => Fault::Crash(node(name)?, script::round(at)?),
-            ["restart", name, at] => Fault::Restart(node(name)?, script::round(at)?),
-            ["isolate", name, at] => Fault::Isolate(node(name)?, script::round(at)?),
-            ["rejoin", name, at] => Fault::Rejoin(node(name)?, script::round(at)?),
+            ["crash", name, at] => Fault::Crash(node(name)?, parse_round(at)?),
+            ["restart", name, at] => Fault::Restart(node(name)?, parse_round(at)?),
+            ["isolate", name, at] => Fault::Isolate(node(name)?, parse_round(at)?),
+            ["rejoin", name, at] => Fault::Rejoin(node(name)?, parse_round(at)?),
             _ => {
                 return invalid(format!(
                     "invalid fault {text:?}: it must be `lose FROM TO ROUND`, `delay|duplicate FROM TO ROUND BY` or `crash|restart|isolate|rejoin NODE ROUND`"
@@ -241,5 +240,28 @@ impl Bounds {
             parts.push(format!("at most {} in all", count(most, "fault")));
         }
         parts.join(", ")
+    }
+}
+
+/// The largest round number.
+pub const MAX_ROUND: u32 = 100_000;
+
+pub(crate) fn parse_round(text: &str) -> Result<u32> {
+    match text.parse() {
+        Ok(round @ 1..=MAX_ROUND) => Ok(round),
+        _ => invalid(format!(
+            "invalid round {text:?}: it must be a number from 1 to {MAX_ROUND}"
+        )),
+    }
+}
+
+/// The index of a node.
+pub(crate) fn node_index(name: &str, nodes: &[String]) -> Result<usize> {
+    match nodes.iter().position(|node| node == name) {
+        Some(at) => Ok(at),
+        None => invalid(format!(
+            "unknown node {name}; the nodes are {}, and --nodes sets them",
+            nodes.join(", ")
+        )),
     }
 }

@@ -1,11 +1,12 @@
 //! Reads programs and their includes from disk.
 
 use crate::error::{Error, Result};
-use crate::script;
 use overlog::ir::{Program, Source};
 use overlog::{CompileOptions, Sources, Value};
 use std::collections::BTreeSet;
 use std::path::Path;
+
+pub use crate::dedalus::compile_dedalus;
 
 /// The name of the generated source that includes the files of a command line.
 const MAIN: &str = "(command line)";
@@ -68,7 +69,7 @@ pub fn include(
             })?);
         }
         for name in wanted.into_iter().filter(|name| tried.insert(name.clone())) {
-            match text(Path::new(&name)).map(|text| script::definitions(&text)) {
+            match text(Path::new(&name)).map(|text| definitions(&text)) {
                 Ok(text) => {
                     sources.add(name, text.clone());
                     added.push(text);
@@ -99,7 +100,7 @@ pub(crate) fn gather(files: &[Source]) -> Result<(Sources, Vec<String>)> {
     let (mut sources, mut main, mut texts) = (Sources::new(), String::new(), Vec::new());
     for file in files {
         main += &format!("include {};\n", Value::str(&file.name));
-        let text = script::definitions(&file.text);
+        let text = definitions(&file.text);
         sources.add(&file.name, text.clone());
         texts.push(text);
     }
@@ -123,11 +124,15 @@ pub fn compile(files: &[Source]) -> Result<Program> {
     }
 }
 
-/// Compiles Dedalus files as one program, without its facts.
-///
-/// # Errors
-/// The program is invalid.
-pub fn compile_dedalus(files: &[Source]) -> Result<Program> {
-    let program = crate::dedalus::load(files)?.program;
-    Ok(crate::eval::Rules::new(program, &BTreeSet::new())?.program)
+/// Whether a line is a script line.
+pub fn is_command(line: &str) -> bool {
+    line.starts_with(['>', '?']) || line.trim_start().starts_with('\\')
+}
+
+/// A file's text with its script lines left empty.
+pub fn definitions(text: &str) -> String {
+    let lines = text.split_inclusive('\n');
+    lines
+        .map(|line| if is_command(line) { "\n" } else { line })
+        .collect()
 }

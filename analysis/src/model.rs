@@ -7,18 +7,28 @@ mod spec;
 
 pub(crate) use execution::{Execution, Outcome, Phase, Sent, State, Violation};
 
-use crate::dedalus;
 use crate::deployment::{Deployment, Setup};
 use crate::error::{Result, invalid};
-use crate::eval::{Batch, Bit, Logic, Mode, Row, Rules};
-use crate::files;
+use crate::eval::{Batch, Bit, Logic, Mode, Row, Rules, Shared, World};
 use crate::script::{self, Command, Input, Place};
+use crate::{dedalus, files};
 use overlog::Value;
 use overlog::ir::{Fact, RelId, Source};
 use spec::Spec;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+
+/// The result of a run.
+struct Output {
+    world: Shared<World>,
+    /// Messages by receiver, and by whether they wait for the sync. Those for the disk have the sender as receiver.
+    sent: BTreeMap<(usize, bool), Batch>,
+    /// Observed events and violations.
+    seen: Batch,
+    /// Messages to addresses outside the simulation, by whether they wait for the sync.
+    replies: BTreeMap<bool, Batch>,
+}
 
 /// A program, its nodes, its inputs and its specification.
 pub struct Model {
@@ -45,7 +55,7 @@ pub(crate) struct System {
     scripted: Vec<Input>,
     spec: Spec,
     /// The results of plain runs, by the digest of their inputs.
-    memo: RefCell<hashbrown::HashMap<u128, Rc<nodes::Output>>>,
+    memo: RefCell<hashbrown::HashMap<u128, Rc<Output>>>,
 }
 
 impl Model {

@@ -7,12 +7,15 @@
 mod flow;
 mod monotone;
 mod points;
-mod render;
+mod report;
 
 use crate::error::{Result, invalid};
 use flow::Flow;
 use overlog::ir::{Program, RelId};
 use std::collections::{BTreeMap, BTreeSet};
+
+pub use points::{Kind, Label, Point};
+pub use report::Analysis;
 
 /// What the analysis may take for granted. It does not check these.
 #[derive(Clone, Debug, Default)]
@@ -24,75 +27,6 @@ pub struct Assumptions {
     pub seals: Vec<(String, String)>,
     /// Whether nodes are replicas that receive the same messages and should agree.
     pub replicated: bool,
-}
-
-/// The operation at a point of order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum Kind {
-    /// `notin`.
-    Negation,
-    /// An aggregate or a lattice value that is not only compared with a threshold.
-    Aggregation,
-    /// `delete`.
-    Deletion,
-    /// An insertion or update that replaces a value.
-    Overwrite,
-    /// `+=`, which counts a duplicate twice.
-    Increment,
-    /// A reading of the time of arrival.
-    Clock,
-    /// A join of an event with rows that may arrive before or after it.
-    Join,
-}
-
-/// The anomaly that a relation can show, in order of severity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Label {
-    /// Rows appear in any order, but are the same in the end.
-    Async,
-    /// Two runs with the same inputs can have different rows.
-    Run,
-    /// Replicas can have different rows in one run.
-    Inst,
-    /// The stored state of replicas can differ permanently.
-    Diverge,
-}
-
-/// A non-monotone operation on asynchronous data.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Point {
-    /// The name of the rule.
-    pub rule: String,
-    /// The rule's file.
-    pub file: String,
-    /// The rule's line.
-    pub line: usize,
-    /// The operation.
-    pub kind: Kind,
-    /// The relation that the operation reads or changes.
-    pub relation: String,
-    /// The relations from a message or input to the rule's head.
-    pub path: Vec<String>,
-    /// The events and columns to seal. If it is empty, ordering is needed.
-    pub seals: Vec<(String, String)>,
-    /// Whether the assumptions include all those seals.
-    pub sealed: bool,
-    /// The anomaly that the point can cause.
-    pub label: Label,
-    head: RelId,
-}
-
-/// The result of the analysis.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Analysis {
-    /// The points of order, in source order.
-    pub points: Vec<Point>,
-    /// The label of each relation that depends on messages or inputs.
-    pub labels: BTreeMap<String, Label>,
-    edges: BTreeSet<render::Edge>,
 }
 
 /// Analyzes a program.
@@ -166,7 +100,7 @@ pub fn analyze(program: &Program, assumptions: &Assumptions) -> Result<Analysis>
         .into_iter()
         .map(|(id, label)| (program.relation(id).name.clone(), label));
     Ok(Analysis {
-        edges: render::edges(&flow, &points),
+        edges: report::edges(&flow, &points),
         labels: labels
             .filter(|(name, _)| !name.starts_with('$') && !name.contains('#'))
             .collect(),

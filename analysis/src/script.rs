@@ -1,10 +1,13 @@
 //! Script lines: the lines of a file that start with `>`, `?` or `\`.
 
 use crate::error::{Error, Result, invalid};
-use crate::fault::Fault;
+use crate::fault::{Fault, node_index, parse_round};
 use crate::files;
-use overlog::ir::{Program, RelKind, Source};
-use overlog::{Value, ir::RelId};
+use overlog::Value;
+use overlog::ir::{Program, RelId, RelKind, Source};
+
+pub use crate::fault::MAX_ROUND;
+pub use crate::files::{definitions, is_command};
 
 /// The script commands, for `\?`.
 pub const HELP: &str = "> [@NODE] EVENT; ..          Run one round with these events
@@ -14,9 +17,6 @@ pub const HELP: &str = "> [@NODE] EVENT; ..          Run one round with these ev
 \\at ROUND [@NODE] EVENT; ..  Schedule events for a round
 \\lose FROM TO ROUND          Schedule a fault; also \\delay and \\duplicate FROM TO ROUND BY,
                              and \\crash, \\restart, \\isolate and \\rejoin NODE ROUND";
-
-/// The largest round number.
-pub const MAX_ROUND: u32 = 100_000;
 
 /// A parsed script line.
 pub(crate) enum Command<'a> {
@@ -37,33 +37,11 @@ pub(crate) struct Input {
     pub(crate) row: Vec<Value>,
 }
 
-/// Whether a line is a script line.
-pub fn is_command(line: &str) -> bool {
-    line.starts_with(['>', '?']) || line.trim_start().starts_with('\\')
-}
-
-/// A file's text with its script lines left empty.
-pub fn definitions(text: &str) -> String {
-    let lines = text.split_inclusive('\n');
-    lines
-        .map(|line| if is_command(line) { "\n" } else { line })
-        .collect()
-}
-
 /// Splits off the first word.
 fn word(text: &str) -> (&str, &str) {
     let text = text.trim();
     let (first, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (first, rest.trim())
-}
-
-pub(crate) fn round(text: &str) -> Result<u32> {
-    match text.parse() {
-        Ok(round @ 1..=MAX_ROUND) => Ok(round),
-        _ => invalid(format!(
-            "invalid round {text:?}: it must be a number from 1 to {MAX_ROUND}"
-        )),
-    }
 }
 
 pub(crate) fn parse<'a>(line: &'a str, nodes: &[String]) -> Result<Command<'a>> {
@@ -76,14 +54,14 @@ pub(crate) fn parse<'a>(line: &'a str, nodes: &[String]) -> Result<Command<'a>> 
     };
     if let ("at", rest) = word(command) {
         let (at, events) = word(rest);
-        return Ok(Command::Input(Some(round(at)?), events));
+        return Ok(Command::Input(Some(parse_round(at)?), events));
     }
     let command = command.split("//").next().unwrap_or_default();
     let command = command.trim_end().trim_end_matches(';');
     Ok(match word(command) {
         ("dump", name) => Command::Dump(name),
         ("step", "") => Command::Step(1),
-        ("step", rounds) => Command::Step(round(rounds)?),
+        ("step", rounds) => Command::Step(parse_round(rounds)?),
         (name, _) if Fault::is_name(name) => Command::Fault(Fault::parse(command, nodes)?),
         (name, _) => {
             return invalid(format!(
@@ -91,17 +69,6 @@ pub(crate) fn parse<'a>(line: &'a str, nodes: &[String]) -> Result<Command<'a>> 
             ));
         }
     })
-}
-
-/// The index of a node.
-pub(crate) fn node(name: &str, nodes: &[String]) -> Result<usize> {
-    match nodes.iter().position(|node| node == name) {
-        Some(at) => Ok(at),
-        None => invalid(format!(
-            "unknown node {name}; the nodes are {}, and --nodes sets them",
-            nodes.join(", ")
-        )),
-    }
 }
 
 /// Where a script line is.
@@ -139,7 +106,7 @@ pub(crate) fn inputs(
     text: &str,
 ) -> Result<Vec<Input>> {
     let (given, events) = match text.strip_prefix('@').map(word) {
-        Some((name, events)) => (Some(node(name.trim_matches('"'), nodes)?), events),
+        Some((name, events)) => (Some(node_index(name.trim_matches('"'), nodes)?), events),
         None => (None, text),
     };
     let tokens = overlog::lexer::lex(0, events).0;
@@ -178,7 +145,7 @@ fn input(
     let location = relation.location.and_then(|at| row.get(at)?.as_bytes());
     let node = match (given, location) {
         (Some(node), _) => node,
-        (None, Some(address)) => node(&String::from_utf8_lossy(address), nodes)?,
+        (None, Some(address)) => node_index(&String::from_utf8_lossy(address), nodes)?,
         (None, None) if nodes.len() == 1 => 0,
         (None, None) => {
             let first = nodes.first().map_or("", String::as_str);

@@ -1,7 +1,6 @@
 //! Checks Dedalus clauses and lowers them to rules.
 
 use super::parser::{Clause, Predicate, Term as Syntax, Time};
-use super::{Dedalus, TIME};
 use crate::error::{Error, Result, count, located};
 use overlog::Value;
 use overlog::diag::code;
@@ -9,6 +8,16 @@ use overlog::ir::{
     Action, Aggregate, Arg, Atom, Column, Expr, Head, HeadArg, Program, RelId, RelKind, Relation,
     Rule, Source, Span, Term, Type, Var, VarId,
 };
+
+/// The relation with one row, the current round.
+pub(crate) const TIME: &str = "$time";
+
+/// A checked Dedalus program.
+pub(crate) struct Dedalus {
+    pub(crate) program: Program,
+    /// Each fact with its round.
+    pub(crate) facts: Vec<(u32, RelId, Vec<Value>)>,
+}
 
 struct Lowering {
     out: Dedalus,

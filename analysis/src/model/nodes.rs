@@ -1,6 +1,6 @@
 //! The rounds of the nodes of an Overlog program.
 
-use super::{Execution, Outcome, State, System};
+use super::{Execution, Outcome, Output, State, System};
 use crate::deployment::Route;
 use crate::error::Result;
 use crate::eval::{Batch, Bit, Found, Host, Mode, Ran, Rel, Row, Shared, World, digest};
@@ -12,17 +12,6 @@ use std::rc::Rc;
 
 /// The maximum number of remembered runs.
 const MEMO_RUNS: usize = 50_000;
-
-/// The result of a run.
-pub(super) struct Output {
-    world: Shared<World>,
-    /// Messages by receiver, and by whether they wait for the sync. Those for the disk have the sender as receiver.
-    sent: BTreeMap<(usize, bool), Batch>,
-    /// Observed events and violations.
-    seen: Batch,
-    /// Messages to addresses outside the simulation, by whether they wait for the sync.
-    replies: BTreeMap<bool, Batch>,
-}
 
 /// What starts a run.
 #[derive(Hash)]

@@ -2,10 +2,67 @@
 
 use super::flow::{Flow, atoms};
 use super::monotone::Growing;
-use super::{Kind, Label, Point};
 use crate::eval::{arguments, variables};
 use overlog::ir::{Action, AggOp, Arg, Atom, HeadArg, Lattice, RelId, RelKind, Rule, Term, VarId};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The operation at a point of order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Kind {
+    /// `notin`.
+    Negation,
+    /// An aggregate or a lattice value that is not only compared with a threshold.
+    Aggregation,
+    /// `delete`.
+    Deletion,
+    /// An insertion or update that replaces a value.
+    Overwrite,
+    /// `+=`, which counts a duplicate twice.
+    Increment,
+    /// A reading of the time of arrival.
+    Clock,
+    /// A join of an event with rows that may arrive before or after it.
+    Join,
+}
+
+/// The anomaly that a relation can show, in order of severity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Label {
+    /// Rows appear in any order, but are the same in the end.
+    Async,
+    /// Two runs with the same inputs can have different rows.
+    Run,
+    /// Replicas can have different rows in one run.
+    Inst,
+    /// The stored state of replicas can differ permanently.
+    Diverge,
+}
+
+/// A non-monotone operation on asynchronous data.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Point {
+    /// The name of the rule.
+    pub rule: String,
+    /// The rule's file.
+    pub file: String,
+    /// The rule's line.
+    pub line: usize,
+    /// The operation.
+    pub kind: Kind,
+    /// The relation that the operation reads or changes.
+    pub relation: String,
+    /// The relations from a message or input to the rule's head.
+    pub path: Vec<String>,
+    /// The events and columns to seal. If it is empty, ordering is needed.
+    pub seals: Vec<(String, String)>,
+    /// Whether the assumptions include all those seals.
+    pub sealed: bool,
+    /// The anomaly that the point can cause.
+    pub label: Label,
+    pub(super) head: RelId,
+}
 
 /// A non-monotone operation in a rule.
 struct Operation<'a> {

@@ -1,11 +1,22 @@
 //! The analysis as text, JSON and a Graphviz graph.
 
 use super::flow::{Flow, atoms};
-use super::{Analysis, Kind, Label, Point};
+use super::points::{Kind, Label, Point};
 use crate::error::count;
 use overlog::ir::{Action, RelKind};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The result of the analysis.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Analysis {
+    /// The points of order, in source order.
+    pub points: Vec<Point>,
+    /// The label of each relation that depends on messages or inputs.
+    pub labels: BTreeMap<String, Label>,
+    pub(super) edges: BTreeSet<Edge>,
+}
 
 /// A dependency between two relations.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

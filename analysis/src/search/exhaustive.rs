@@ -1,6 +1,7 @@
 //! Exhaustive search: advances all executions together, one phase at a time, and merges equal states.
 
-use super::{End, Searcher, Stop};
+use super::searcher::{End, Searcher};
+use super::settings::Stop;
 use crate::error::Result;
 use crate::eval::{Logic, Mode, digest};
 use crate::fault::{Bounds, CLASSES, Fault};

@@ -6,7 +6,7 @@
 //! execution so far. The solver proposes a smallest such schedule, which is run next.
 
 use super::sat::{Answer, Sat};
-use super::{End, Searcher};
+use super::searcher::{End, Searcher};
 use crate::error::Result;
 use crate::eval::{Logic, Mode};
 use crate::fault::Schedule;

@@ -1,6 +1,6 @@
 //! Random search, the baseline for the other strategies.
 
-use super::{End, Searcher};
+use super::searcher::{End, Searcher};
 use crate::error::Result;
 use crate::fault::{Bounds, CLASSES, Fault, Schedule};
 

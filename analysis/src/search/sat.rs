@@ -1,6 +1,6 @@
 //! The SAT encoding of lineage and of fault budgets.
 
-use super::Stop;
+use super::settings::Stop;
 use crate::eval::{Bit, Gate, Logic};
 use crate::fault::{Bounds, Fault, Schedule};
 use batsat::{BasicSolver, Lit, SolverInterface, lbool};
