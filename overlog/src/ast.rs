@@ -1,7 +1,7 @@
 //! The syntax tree, before name resolution and lowering.
 
-use crate::ir::{AggOp, BinaryOp, Lattice, Span, Type, UnaryOp};
-use crate::value::Value;
+use crate::value::{Type, Value};
+use std::ops::Range;
 
 /// A name and its source location.
 #[derive(Clone, Debug)]
@@ -322,4 +322,86 @@ impl Expr {
         e.depth += e.children().iter().map(|x| x.depth).max().unwrap_or(0);
         e
     }
+}
+
+/// A source location.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Span {
+    /// Index into the sources of the program.
+    pub source: u32,
+    /// Byte range in its text.
+    pub range: Range<usize>,
+}
+
+/// How a lattice column merges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lattice {
+    /// The greater value.
+    Max,
+    /// The lesser value.
+    Min,
+    /// Logical or.
+    Or,
+    /// Logical and.
+    And,
+    /// Union of sorted lists without repeats.
+    Set,
+}
+
+/// An aggregate function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AggOp {
+    /// `count<*>`: one for each distinct combination of body rows.
+    CountAll,
+    /// `count<X>`: distinct values.
+    Count,
+    /// One contribution from each distinct combination of body rows.
+    Sum,
+    /// Mean as a float; one contribution from each distinct combination of body rows.
+    Avg,
+    /// The least value.
+    Min,
+    /// The greatest value.
+    Max,
+    /// Sorted; one contribution from each distinct combination of body rows.
+    List,
+    /// Sorted, without repeats.
+    Set,
+    /// The least value.
+    Any,
+    /// Least Y of the least X.
+    ArgMin,
+    /// Greatest Y of the greatest X.
+    ArgMax,
+    /// The N greatest X, ascending, without repeats.
+    Top,
+    /// The N least X, ascending, without repeats.
+    Least,
+}
+
+/// An operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum UnaryOp {
+    Not,
+    Neg,
+}
+
+/// An operator. Comparisons use the total order of values; `Add` is for ints, floats, strings and lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum BinaryOp {
+    Add,
+    Sub,
+    Mul,
+    Div,
+    Rem,
+    Eq,
+    Ne,
+    Lt,
+    Le,
+    Gt,
+    Ge,
+    And,
+    Or,
 }

@@ -18,6 +18,7 @@ mod named;
 mod patterns;
 mod prefix;
 mod prepare;
+mod program;
 mod query;
 mod replicated;
 mod rules;
@@ -28,17 +29,35 @@ mod tests;
 mod types;
 mod warn;
 
-use crate::ast::{self, Item};
-use crate::diag::{Diagnostic, Diagnostics, Severity, code, sort};
+use crate::ast;
+use crate::definitions::Named;
+use crate::diag::{Diagnostic, Severity, code};
 use crate::functions::{Function, builtins};
 use crate::ir::{FnId, Program, RelId, RelKind, Relation, Span, Type};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
-pub use definitions::Definitions;
+pub use crate::definitions::Definitions;
 pub use load::Sources;
 pub use prepare::{Host, prepare_query};
+pub use program::compile;
 pub use query::{CompiledQuery, compile_query};
+
+/// The checker's state for what a query adds to the program.
+#[derive(Default)]
+struct Additions {
+    /// The host's sources. The program's precede them.
+    host_sources: Range<usize>,
+    /// Names of the host's functions.
+    functions: Vec<String>,
+    /// Relations whose names were taken by helpers.
+    shadowed: BTreeMap<String, RelId>,
+    /// The common type of the values that rules and facts have put in each column so far.
+    types: BTreeMap<(RelId, usize), (Type, Option<Named>)>,
+    /// The weight of the constants computed so far.
+    computed: usize,
+}
 
 /// The meaning of a legacy `define` without keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,28 +76,6 @@ pub struct CompileOptions {
     pub dialect: Dialect,
 }
 
-/// Compiles the source `main` and its includes, and returns the program and its warnings. `functions` supplements the
-/// built-in functions.
-///
-/// # Errors
-/// Returns all errors and warnings, sorted by location.
-pub fn compile(
-    main: &str,
-    sources: &Sources,
-    functions: &[Function],
-    options: CompileOptions,
-) -> Result<(Program, Vec<Diagnostic>), Diagnostics> {
-    let loaded = load::load(main, sources);
-    let mut checker = Checker::new(functions, options);
-    checker.program.sources = loaded.sources;
-    // Queries may call host functions that no rule uses.
-    checker.program.functions = functions.to_vec();
-    checker.diags = loaded.diags;
-    checker.broken = loaded.broken;
-    checker.items(&loaded.items);
-    checker.finish()
-}
-
 /// Attributes of a relation that only the checker needs.
 #[derive(Clone, Debug, Default)]
 struct Info {
@@ -95,7 +92,7 @@ struct Info {
     /// A helper relation of a query that has no declaration.
     inferred: bool,
     /// The enumeration or record type of each column. May be empty if no column has one.
-    named: Vec<Option<definitions::Named>>,
+    named: Vec<Option<Named>>,
 }
 
 struct Checker<'a> {
@@ -113,7 +110,7 @@ struct Checker<'a> {
     /// A query is being checked, not a program.
     query: bool,
     /// Present if the query may add relations to the program.
-    additions: Option<prepare::Additions>,
+    additions: Option<Additions>,
 }
 
 impl<'a> Checker<'a> {
@@ -131,62 +128,6 @@ impl<'a> Checker<'a> {
             query: false,
             additions: None,
         }
-    }
-
-    fn items(&mut self, items: &[Item]) {
-        self.declare_system();
-        let items = &expand::Expander::new(self).program(items);
-        self.declare_all(items);
-        self.declare_aliases(items);
-        self.check_functions();
-        self.name_rules(items);
-        for item in items {
-            let before = self.diags.len();
-            if let Item::Invariant {
-                name,
-                args,
-                body,
-                span,
-            } = item
-            {
-                self.invariant(name, args, body, span);
-                self.blame_calls(before, span);
-            }
-        }
-        for item in items {
-            let before = self.diags.len();
-            match item {
-                Item::Rule(rule) => {
-                    self.rule(rule);
-                    self.blame_calls(before, &rule.span);
-                }
-                Item::Fact(atom) => self.fact(atom),
-                Item::Watch { rel, flags } => self.watch(rel, flags.as_ref()),
-                _ => {}
-            }
-        }
-        self.keep_views();
-        self.key_invariants();
-        self.check_strata();
-        self.check_replicated();
-        // Rejected rules are missing from the program, which would cause spurious warnings.
-        if !self.failed() {
-            self.warn();
-        }
-    }
-
-    fn finish(mut self) -> Result<(Program, Vec<Diagnostic>), Diagnostics> {
-        let columns = self.infos.iter().map(|info| info.named.clone()).collect();
-        self.defs_mut().columns = columns;
-        self.program.definitions = self.defs.clone();
-        sort(&mut self.diags);
-        if self.failed() {
-            return Err(Diagnostics {
-                list: self.diags,
-                sources: self.program.sources,
-            });
-        }
-        Ok((self.program, self.diags))
     }
 
     fn failed(&self) -> bool {

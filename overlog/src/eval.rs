@@ -1,12 +1,12 @@
 //! Evaluates expressions on packed values. Values that are only copied or compared are never decoded.
 
-use crate::expr;
-use crate::functions::fast;
-use crate::functions::{EvalError, Function, MAX_BYTES};
+use crate::functions::{EvalError, Function, MAX_BYTES, fast};
 use crate::ir::{BinaryOp, Expr, UnaryOp};
-use crate::packed;
 use crate::value::Value;
+use crate::{expr, packed};
 use std::cell::Cell;
+
+pub use crate::functions::fast::Ev;
 
 /// Values of at least this many bytes count toward [`take_handled`].
 const LONG: usize = 1 << 10;
@@ -45,61 +45,7 @@ impl Slots for Vec<&[u8]> {
     }
 }
 
-/// An intermediate result.
-#[derive(Debug)]
-pub enum Ev<'a> {
-    /// A borrowed packed value.
-    Ref(&'a [u8]),
-    /// An int.
-    Int(i64),
-    /// A Boolean.
-    Bool(bool),
-    /// An owned packed value.
-    Own(Vec<u8>),
-}
-
 impl Ev<'_> {
-    /// Appends the packed value.
-    pub fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Ev::Ref(b) => out.extend_from_slice(b),
-            Ev::Own(b) => out.extend_from_slice(b),
-            Ev::Int(i) => packed::pack_int(*i, out),
-            Ev::Bool(b) => packed::pack(&Value::Bool(*b), out),
-        }
-    }
-
-    /// Calls a closure with the packed bytes.
-    pub(crate) fn with<R>(&self, f: impl FnOnce(&[u8]) -> R) -> R {
-        match self.packed() {
-            Some(b) => f(b),
-            None => {
-                let mut bytes = Vec::with_capacity(9);
-                self.write(&mut bytes);
-                f(&bytes)
-            }
-        }
-    }
-
-    /// The packed bytes, if it has them.
-    pub(crate) fn packed(&self) -> Option<&[u8]> {
-        match self {
-            Ev::Ref(b) => Some(b),
-            Ev::Own(b) => Some(b),
-            Ev::Int(_) | Ev::Bool(_) => None,
-        }
-    }
-
-    /// Its int, if it is one.
-    pub(crate) fn int(&self) -> Option<i64> {
-        match self {
-            Ev::Int(i) => Some(*i),
-            Ev::Bool(_) => None,
-            Ev::Ref(b) => packed::unpack_int(b),
-            Ev::Own(b) => packed::unpack_int(b),
-        }
-    }
-
     fn truth(&self) -> Option<bool> {
         match self {
             Ev::Bool(b) => Some(*b),

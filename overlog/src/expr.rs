@@ -2,7 +2,7 @@
 
 use crate::functions::{EvalError, Function, MAX_BYTES, MAX_ITEMS, call};
 use crate::ir::{BinaryOp, Expr, UnaryOp, VarId};
-use crate::value::Value;
+use crate::value::{Value, shown};
 
 /// Where the values of variables come from.
 pub trait Env {
@@ -221,24 +221,5 @@ pub(crate) fn symbol(op: BinaryOp) -> &'static str {
         BinaryOp::Ge => ">=",
         BinaryOp::And => "&&",
         BinaryOp::Or => "||",
-    }
-}
-
-/// Formats a value for an error message, abbreviating long ones.
-pub(crate) fn shown(x: &Value) -> String {
-    const LONGEST: usize = 60;
-    match x {
-        Value::List(l) if l.len() > 8 => format!("a list of {} elements", l.len()),
-        Value::Str(b) | Value::Bytes(b) | Value::Addr(b) if b.len() > LONGEST => {
-            format!("a value of {} bytes", b.len())
-        }
-        _ => {
-            let text = x.to_string();
-            if text.chars().count() > LONGEST {
-                format!("{}..", text.chars().take(LONGEST).collect::<String>())
-            } else {
-                text
-            }
-        }
     }
 }

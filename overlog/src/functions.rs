@@ -5,20 +5,13 @@ pub mod fast;
 #[cfg(test)]
 mod tests;
 
-use crate::expr::shown;
-use crate::functions::fast::Fast;
-use crate::ir::Type;
-use crate::value::Value;
+use crate::value::{Type, Value, shown};
+use fast::Fast;
 use std::fmt;
 use std::sync::Arc;
 
+pub use crate::value::{MAX_BYTES, MAX_ITEMS};
 pub use builtin::builtins;
-
-/// The maximum length of a string produced by `+` or a built-in function.
-pub const MAX_BYTES: usize = 1 << 24;
-
-/// The maximum length of a list produced by `+` or a built-in function.
-pub const MAX_ITEMS: usize = 1 << 20;
 
 /// An evaluation error. It drops the affected binding and never stops a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

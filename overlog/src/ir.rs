@@ -1,13 +1,15 @@
 //! The intermediate representation: a program after name resolution, type inference and lowering. It is the only input
 //! of the planner, the engine and the oracle.
 
-use crate::check::Definitions;
+use crate::definitions::Definitions;
 use crate::functions::Function;
 use crate::packed;
 use crate::value::Value;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
+
+pub use crate::ast::{AggOp, BinaryOp, Lattice, Span, UnaryOp};
+pub use crate::value::Type;
 
 /// Index of a relation in [`Program::relations`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,15 +56,6 @@ pub struct Source {
     pub name: String,
     /// The text.
     pub text: String,
-}
-
-/// A source location.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Span {
-    /// Index into [`Program::sources`].
-    pub source: u32,
-    /// Byte range in its text.
-    pub range: Range<usize>,
 }
 
 /// A declared relation.
@@ -139,35 +132,6 @@ pub struct Column {
     pub lattice: Option<Lattice>,
 }
 
-/// The type of a column or variable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Type {
-    Bool,
-    Int,
-    Float,
-    Str,
-    Bytes,
-    Addr,
-    List,
-    Any,
-}
-
-/// How a lattice column merges.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lattice {
-    /// The greater value.
-    Max,
-    /// The lesser value.
-    Min,
-    /// Logical or.
-    Or,
-    /// Logical and.
-    And,
-    /// Union of sorted lists without repeats.
-    Set,
-}
-
 /// A rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
@@ -242,37 +206,6 @@ pub struct Aggregate {
     pub op: AggOp,
     /// Its arguments: none for `count<*>`; two for `argmin`, `argmax`, `top`, `least` (N, X); else one.
     pub args: Vec<Expr>,
-}
-
-/// An aggregate function.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AggOp {
-    /// `count<*>`: one for each distinct combination of body rows.
-    CountAll,
-    /// `count<X>`: distinct values.
-    Count,
-    /// One contribution from each distinct combination of body rows.
-    Sum,
-    /// Mean as a float; one contribution from each distinct combination of body rows.
-    Avg,
-    /// The least value.
-    Min,
-    /// The greatest value.
-    Max,
-    /// Sorted; one contribution from each distinct combination of body rows.
-    List,
-    /// Sorted, without repeats.
-    Set,
-    /// The least value.
-    Any,
-    /// Least Y of the least X.
-    ArgMin,
-    /// Greatest Y of the greatest X.
-    ArgMax,
-    /// The N greatest X, ascending, without repeats.
-    Top,
-    /// The N least X, ascending, without repeats.
-    Least,
 }
 
 /// A term of a body.
@@ -382,33 +315,6 @@ pub enum Expr {
     Call(FnId, Vec<Expr>),
 }
 
-/// An operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum UnaryOp {
-    Not,
-    Neg,
-}
-
-/// An operator. Comparisons use the total order of values; `Add` is for ints, floats, strings and lists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum BinaryOp {
-    Add,
-    Sub,
-    Mul,
-    Div,
-    Rem,
-    Eq,
-    Ne,
-    Lt,
-    Le,
-    Gt,
-    Ge,
-    And,
-    Or,
-}
-
 /// An initial row. It is inserted when the store is created or, for a volatile table, at every startup.
 #[derive(Clone, Debug)]
 pub struct Fact {
@@ -477,35 +383,5 @@ impl Relation {
     /// Has a column that merges.
     pub fn has_lattice(&self) -> bool {
         self.columns.iter().any(|c| c.lattice.is_some())
-    }
-}
-
-impl Type {
-    /// Whether a value has this type.
-    pub fn admits(self, value: &Value) -> bool {
-        match self {
-            Type::Any => true,
-            Type::Bool => matches!(value, Value::Bool(_)),
-            Type::Int => matches!(value, Value::Int(_)),
-            Type::Float => matches!(value, Value::Float(_)),
-            Type::Str => matches!(value, Value::Str(_)),
-            Type::Bytes => matches!(value, Value::Bytes(_)),
-            Type::Addr => matches!(value, Value::Addr(_)),
-            Type::List => matches!(value, Value::List(_)),
-        }
-    }
-
-    /// Its name in the language.
-    pub fn name(self) -> &'static str {
-        match self {
-            Type::Any => "any",
-            Type::Bool => "bool",
-            Type::Int => "int",
-            Type::Float => "float",
-            Type::Str => "string",
-            Type::Bytes => "bytes",
-            Type::Addr => "addr",
-            Type::List => "list",
-        }
     }
 }

@@ -9,6 +9,7 @@ pub mod catalog;
 pub mod check;
 #[cfg(feature = "engine")]
 pub mod compiled;
+mod definitions;
 pub mod diag;
 pub mod digest;
 #[cfg(feature = "engine")]

@@ -10,7 +10,7 @@
 //! | string, bytes, addr | `30`, `31`, `32`, the bytes with `00` as `00 ff`, and `00 00` |
 //! | list | `40`, the elements, `00` |
 
-use crate::value::Value;
+use crate::value::{Type, Value};
 use std::fmt;
 
 pub(crate) const LIST_END: u8 = 0x00;
@@ -375,8 +375,7 @@ impl<'a> Iterator for ListItems<'a> {
 }
 
 /// The type of a packed value.
-pub fn type_of(bytes: &[u8]) -> Option<crate::ir::Type> {
-    use crate::ir::Type;
+pub fn type_of(bytes: &[u8]) -> Option<Type> {
     Some(match bytes.first()? {
         &FALSE | &TRUE => Type::Bool,
         0x07..=0x18 => Type::Int,

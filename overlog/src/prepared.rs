@@ -1,6 +1,5 @@
 //! A checked query together with the program that it runs against.
 
-use crate::check::CompiledQuery;
 use crate::ir::{Program, Rule};
 use std::sync::Arc;
 
@@ -13,17 +12,4 @@ pub struct Prepared {
     pub rule: Rule,
     /// The names of the result's columns.
     pub columns: Vec<String>,
-}
-
-impl Prepared {
-    /// Prepares a query that has no helper rules.
-    pub fn of(program: &Program, query: CompiledQuery) -> Prepared {
-        let mut program = program.clone();
-        (program.functions, program.sources) = (query.functions, query.sources);
-        Prepared {
-            program: Arc::new(program),
-            rule: query.rule,
-            columns: query.columns,
-        }
-    }
 }

@@ -4,6 +4,12 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
+/// The maximum length of a string produced by `+` or a built-in function.
+pub const MAX_BYTES: usize = 1 << 24;
+
+/// The maximum length of a list produced by `+` or a built-in function.
+pub const MAX_ITEMS: usize = 1 << 20;
+
 /// A value. All values have one total order: by type (bool, int, float, string, bytes, addr,
 /// list), then by value; a list compares element by element.
 ///
@@ -229,5 +235,68 @@ fn write_quoted(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+/// The type of a column or variable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Type {
+    Bool,
+    Int,
+    Float,
+    Str,
+    Bytes,
+    Addr,
+    List,
+    Any,
+}
+
+impl Type {
+    /// Whether a value has this type.
+    pub fn admits(self, value: &Value) -> bool {
+        match self {
+            Type::Any => true,
+            Type::Bool => matches!(value, Value::Bool(_)),
+            Type::Int => matches!(value, Value::Int(_)),
+            Type::Float => matches!(value, Value::Float(_)),
+            Type::Str => matches!(value, Value::Str(_)),
+            Type::Bytes => matches!(value, Value::Bytes(_)),
+            Type::Addr => matches!(value, Value::Addr(_)),
+            Type::List => matches!(value, Value::List(_)),
+        }
+    }
+
+    /// Its name in the language.
+    pub fn name(self) -> &'static str {
+        match self {
+            Type::Any => "any",
+            Type::Bool => "bool",
+            Type::Int => "int",
+            Type::Float => "float",
+            Type::Str => "string",
+            Type::Bytes => "bytes",
+            Type::Addr => "addr",
+            Type::List => "list",
+        }
+    }
+}
+
+/// Formats a value for an error message, abbreviating long ones.
+pub(crate) fn shown(x: &Value) -> String {
+    const LONGEST: usize = 60;
+    match x {
+        Value::List(l) if l.len() > 8 => format!("a list of {} elements", l.len()),
+        Value::Str(b) | Value::Bytes(b) | Value::Addr(b) if b.len() > LONGEST => {
+            format!("a value of {} bytes", b.len())
+        }
+        _ => {
+            let text = x.to_string();
+            if text.chars().count() > LONGEST {
+                format!("{}..", text.chars().take(LONGEST).collect::<String>())
+            } else {
+                text
+            }
+        }
     }
 }

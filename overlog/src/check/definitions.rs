@@ -5,97 +5,16 @@
 
 use super::Checker;
 use crate::ast::{self, ColumnDecl, FunctionBody, Ident, Item};
+use crate::definitions::{Definitions, Field, Function, Named, Record, WordSet};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{Lattice, Span, Type};
 use crate::parser::{is_constant, is_type};
-use crate::value::Value;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Lower-case names that are values or part of the syntax.
 const NO_WORDS: &[&str] = &[
     "true", "false", "nan", "inf", "infinity", "null", "in", "notin",
 ];
-
-/// A program's constants, functions and named types.
-#[derive(Clone, Debug, Default)]
-pub struct Definitions {
-    /// The value is `None` if the definition had an error.
-    pub(super) constants: BTreeMap<String, Option<Value>>,
-    pub(super) functions: BTreeMap<String, Arc<Function>>,
-    pub(super) sets: Vec<WordSet>,
-    pub(super) records: Vec<Record>,
-    /// The values of all enumerations.
-    pub(super) words: BTreeSet<String>,
-    /// The named type of each column, by relation.
-    pub(super) columns: Vec<Vec<Option<Named>>>,
-}
-
-/// A function or predicate whose own calls are already inlined.
-#[derive(Clone, Debug)]
-pub(super) struct Function {
-    pub(super) params: Vec<String>,
-    pub(super) body: FunctionBody,
-    /// The nesting depth of its aggregates.
-    pub(super) nesting: u32,
-    pub(super) span: Span,
-}
-
-/// `words name = a | b;`
-#[derive(Clone, Debug)]
-pub(super) struct WordSet {
-    pub(super) name: String,
-    pub(super) words: Vec<String>,
-}
-
-/// `record name(Field: type);`
-#[derive(Clone, Debug)]
-pub(super) struct Record {
-    pub(super) name: String,
-    pub(super) fields: Vec<Field>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Field {
-    pub(super) name: String,
-    pub(super) ty: Type,
-    pub(super) named: Option<Named>,
-}
-
-/// A user-defined type. It exists only at compile time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Named {
-    /// An enumeration, represented as a string.
-    Words(usize),
-    /// A record, represented as a list.
-    Record(usize),
-}
-
-impl Definitions {
-    pub(super) fn named(&self, name: &str) -> Option<Named> {
-        let set = self.sets.iter().position(|s| s.name == name);
-        let record = || self.records.iter().position(|r| r.name == name);
-        set.map(Named::Words)
-            .or_else(|| record().map(Named::Record))
-    }
-
-    pub(super) fn name_of(&self, named: Named) -> &str {
-        match named {
-            Named::Words(at) => self.sets.get(at).map_or("", |s| s.name.as_str()),
-            Named::Record(at) => self.records.get(at).map_or("", |r| r.name.as_str()),
-        }
-    }
-
-    pub(super) fn words_of(&self, set: usize) -> &[String] {
-        self.sets.get(set).map_or(&[], |s| s.words.as_slice())
-    }
-
-    pub(super) fn fields_of(&self, record: usize) -> &[Field] {
-        self.records
-            .get(record)
-            .map_or(&[], |r| r.fields.as_slice())
-    }
-}
 
 impl Checker<'_> {
     /// Declares enumerations and records.

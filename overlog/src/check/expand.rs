@@ -5,9 +5,9 @@
 
 use super::Checker;
 use super::constants::weight;
-use super::definitions::Function;
 use super::scope::Builder;
 use crate::ast::{self, Agg, Arg, ArgValue, Atom, Expr, ExprKind, FunctionBody, Ident, Item, Term};
+use crate::definitions::Function;
 use crate::diag::code;
 use crate::ir::{AggOp, BinaryOp, Span, UnaryOp};
 use crate::parser::{MAX_DEPTH, is_constant, is_variable};

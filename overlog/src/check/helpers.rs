@@ -1,10 +1,10 @@
 //! The helper relations of a query: views that exist for that query only and need no declaration.
 
-use super::definitions::Named;
 use super::expand::Expander;
 use super::prepare::MAX_PARTS;
 use super::{Checker, Info};
 use crate::ast::{Arg, ArgValue, Atom, DeclKind, ExprKind, Item, Modifier, Term};
+use crate::definitions::Named;
 use crate::diag::code;
 use crate::ir::{Column, RelId, RelKind, Relation, Type};
 use crate::parser::{Query, Script};

@@ -6,11 +6,11 @@
 //!
 //! [`erase_named`]: Builder::erase_named
 
-use super::definitions::{Field, Named};
 use super::scope::{Builder, RArg, RExpr, RKind, RTerm};
 use super::types::named as shown;
 use super::{join, nearest};
 use crate::ast::Ident;
+use crate::definitions::{Field, Named};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{AggOp, BinaryOp, RelId, Span, Type, VarId};
 use crate::value::Value;

@@ -5,9 +5,9 @@
 //! and then look up the entry, not scan `dentry`. So unless its variables are bound from the start, such a list can act
 //! as either, and the planner chooses.
 
-use super::definitions::Named;
-use super::scope::{Builder, RArg, RExpr, RKind, RTerm};
+use super::scope::{Builder, RArg, RExpr, RKind, RTerm, is_list, is_pattern};
 use crate::ast::{self, ArgValue, Expr, ExprKind, Ident, Term};
+use crate::definitions::Named;
 use crate::diag::code;
 use crate::ir::{BinaryOp, RelId, Span, Type, VarId};
 use crate::value::Value;
@@ -341,18 +341,6 @@ fn binary(op: BinaryOp, a: RExpr, b: RExpr) -> RExpr {
     RExpr::new(RKind::Binary(op, Box::new(a), Box::new(b)), &span)
 }
 
-/// Whether the expression is a list or record constructor.
-pub(super) fn is_list(e: &Expr) -> bool {
-    matches!(
-        e.kind,
-        ExprKind::List(_) | ExprKind::Record(..) | ExprKind::Open(_)
-    )
-}
-
-fn is_pattern(e: &Expr) -> bool {
-    matches!(e.kind, ExprKind::Pattern(..))
-}
-
 /// Whether the term may contain a pattern.
 fn has_list(term: &Term) -> bool {
     let list = |e: &Expr| is_list(e) || is_pattern(e);
@@ -365,12 +353,6 @@ fn has_list(term: &Term) -> bool {
         Term::Match(..) => true,
         _ => false,
     }
-}
-
-pub(super) fn has_pattern(atom: &ast::Atom) -> bool {
-    atom.args
-        .iter()
-        .any(|arg| matches!(&arg.value, ArgValue::Expr(e) if is_pattern(e)))
 }
 
 /// Visits a pattern's variables from left to right.

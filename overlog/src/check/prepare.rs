@@ -1,15 +1,12 @@
 //! Checks a query with helper statements, and builds the program that it runs against.
 
-use super::Checker;
-use super::definitions::Named;
+use super::{Additions, Checker};
 use crate::Prepared;
 use crate::ast::{Ident, Term};
 use crate::diag::{Diagnostic, Diagnostics, code, sort};
 use crate::functions::Function;
-use crate::ir::{Action, Program, RelId, Rule, Span, Type};
+use crate::ir::{Action, Program, RelId, Rule, Span};
 use crate::parser::{parse, parse_script};
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes of query text.
@@ -27,21 +24,6 @@ pub struct Host<'a> {
     pub sources: &'a [(&'a str, &'a str)],
     /// Functions. Calls with constant arguments are evaluated once, when the query is checked.
     pub functions: &'a [Function],
-}
-
-/// The checker's state for what a query adds to the program.
-#[derive(Default)]
-pub(super) struct Additions {
-    /// The host's sources. The program's precede them.
-    host_sources: Range<usize>,
-    /// Names of the host's functions.
-    pub(super) functions: Vec<String>,
-    /// Relations whose names were taken by helpers.
-    pub(super) shadowed: BTreeMap<String, RelId>,
-    /// The common type of the values that rules and facts have put in each column so far.
-    pub(super) types: BTreeMap<(RelId, usize), (Type, Option<Named>)>,
-    /// The weight of the constants computed so far.
-    pub(super) computed: usize,
 }
 
 /// Checks helper statements (rules, facts, `view`, `const`, `fn`) followed by one query.

@@ -1,15 +1,17 @@
 //! Checks queries against a compiled program.
 
 use super::expand::Expander;
-use super::patterns::{is_list, variables};
-use super::scope::Builder;
+use super::patterns::variables;
+use super::scope::{Builder, is_list};
 use super::{Checker, CompileOptions, Info};
 use crate::ast::{self, ArgValue, ExprKind, Ident, Modifier, Term};
 use crate::diag::{Diagnostics, Severity, code, sort};
 use crate::functions::Function;
 use crate::ir::{self, Action, Head, Program, RelId, RelKind, Source, Span};
 use crate::parser::{Query, parse_query};
+use crate::prepared::Prepared;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A checked query.
 #[derive(Clone, Debug)]
@@ -362,5 +364,18 @@ fn named_variables(body: Vec<Term>, span: &Span) -> ast::Rule {
         head,
         body,
         span: span.clone(),
+    }
+}
+
+impl Prepared {
+    /// Prepares a query that has no helper rules.
+    pub fn of(program: &Program, query: CompiledQuery) -> Prepared {
+        let mut program = program.clone();
+        (program.functions, program.sources) = (query.functions, query.sources);
+        Prepared {
+            program: Arc::new(program),
+            rule: query.rule,
+            columns: query.columns,
+        }
     }
 }

@@ -4,9 +4,8 @@
 //! existential under `notin` and an error elsewhere.
 
 use super::Checker;
-use super::definitions::Named;
-use super::patterns::{has_pattern, is_list};
-use crate::ast::{self, ArgValue, ExprKind, Ident, Term};
+use crate::ast::{self, ArgValue, Expr, ExprKind, Ident, Term};
+use crate::definitions::Named;
 use crate::diag::{Diagnostic, code};
 use crate::expr::{NoVars, eval};
 use crate::ir::{AggOp, BinaryOp, FnId, RelId, Span, Type, UnaryOp, VarId};
@@ -754,4 +753,22 @@ impl<'c, 'a> Builder<'c, 'a> {
 /// A variable's name without the suffix that inlining added.
 fn plain(name: &str) -> &str {
     name.split('.').next().unwrap_or_default()
+}
+
+/// Whether the expression is a list or record constructor.
+pub(super) fn is_list(e: &Expr) -> bool {
+    matches!(
+        e.kind,
+        ExprKind::List(_) | ExprKind::Record(..) | ExprKind::Open(_)
+    )
+}
+
+pub(super) fn is_pattern(e: &Expr) -> bool {
+    matches!(e.kind, ExprKind::Pattern(..))
+}
+
+pub(super) fn has_pattern(atom: &ast::Atom) -> bool {
+    atom.args
+        .iter()
+        .any(|arg| matches!(&arg.value, ArgValue::Expr(e) if is_pattern(e)))
 }

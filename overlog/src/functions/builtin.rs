@@ -1,11 +1,9 @@
 //! The built-in functions. docs/OVERLOG.md has a table of them.
 
-use super::{EvalError, Function, MAX_BYTES, MAX_ITEMS};
-use crate::expr::shown;
-use crate::functions::fast;
+use crate::functions::{EvalError, Function, MAX_BYTES, MAX_ITEMS, fast};
 use crate::ir::Type::{Addr, Any, Bool, Bytes, Float, Int, List, Str};
 use crate::packed::Row;
-use crate::value::Value;
+use crate::value::{Value, shown};
 use std::sync::OnceLock;
 
 type Outcome = Result<Value, EvalError>;

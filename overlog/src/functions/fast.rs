@@ -1,10 +1,22 @@
 //! Fast paths on packed values for common functions and operators. Each returns the same result as the general
 //! implementation, or `None` to defer to it for errors and unusual inputs.
 
-use crate::eval::Ev;
-use crate::functions::{MAX_BYTES, MAX_ITEMS};
 use crate::packed;
+use crate::value::{MAX_BYTES, MAX_ITEMS, Value};
 use std::cmp::Ordering;
+
+/// An intermediate result.
+#[derive(Debug)]
+pub enum Ev<'a> {
+    /// A borrowed packed value.
+    Ref(&'a [u8]),
+    /// An int.
+    Int(i64),
+    /// A Boolean.
+    Bool(bool),
+    /// An owned packed value.
+    Own(Vec<u8>),
+}
 
 /// A function on packed values.
 pub type Fast = for<'a> fn(&[Ev<'a>]) -> Option<Ev<'a>>;
@@ -199,5 +211,48 @@ pub fn compare(a: &Ev<'_>, b: &Ev<'_>) -> Option<Ordering> {
         (Ev::Int(a), b) => Some(a.cmp(&packed::unpack_int(b.packed()?)?)),
         (a, Ev::Int(b)) => Some(packed::unpack_int(a.packed()?)?.cmp(b)),
         _ => Some(a.packed()?.cmp(b.packed()?)),
+    }
+}
+
+impl Ev<'_> {
+    /// Appends the packed value.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Ev::Ref(b) => out.extend_from_slice(b),
+            Ev::Own(b) => out.extend_from_slice(b),
+            Ev::Int(i) => packed::pack_int(*i, out),
+            Ev::Bool(b) => packed::pack(&Value::Bool(*b), out),
+        }
+    }
+
+    /// Calls a closure with the packed bytes.
+    pub(crate) fn with<R>(&self, f: impl FnOnce(&[u8]) -> R) -> R {
+        match self.packed() {
+            Some(b) => f(b),
+            None => {
+                let mut bytes = Vec::with_capacity(9);
+                self.write(&mut bytes);
+                f(&bytes)
+            }
+        }
+    }
+
+    /// The packed bytes, if it has them.
+    pub(crate) fn packed(&self) -> Option<&[u8]> {
+        match self {
+            Ev::Ref(b) => Some(b),
+            Ev::Own(b) => Some(b),
+            Ev::Int(_) | Ev::Bool(_) => None,
+        }
+    }
+
+    /// Its int, if it is one.
+    pub(crate) fn int(&self) -> Option<i64> {
+        match self {
+            Ev::Int(i) => Some(*i),
+            Ev::Bool(_) => None,
+            Ev::Ref(b) => packed::unpack_int(b),
+            Ev::Own(b) => packed::unpack_int(b),
+        }
     }
 }
