@@ -103,7 +103,10 @@ impl Deployment {
                 nodes.join(", ")
             ));
         }
-        let (own, everyone) = (filled(&program, "sim_self")?, filled(&program, "sim_node")?);
+        let (own, everyone) = (
+            simulator_table(&program, "sim_self")?,
+            simulator_table(&program, "sim_node")?,
+        );
         let row = |rel, address: &Value| Fact {
             rel,
             row: vec![address.clone()],
@@ -162,7 +165,7 @@ fn periods(program: &Program) -> impl Iterator<Item = (RelId, i64)> {
 }
 
 /// A table that the simulator fills, if the program declares it.
-fn filled(program: &Program, name: &str) -> Result<Option<RelId>> {
+fn simulator_table(program: &Program, name: &str) -> Result<Option<RelId>> {
     let Some(id) = program.find(name) else {
         return Ok(None);
     };

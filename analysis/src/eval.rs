@@ -16,4 +16,4 @@ pub(crate) use body::persists;
 pub(crate) use logic::{Bit, Gate, Label, Logic, Mode};
 pub(crate) use rows::{Batch, Found, Rel, Row, Shared, World, digest};
 pub(crate) use rules::{Rules, arguments, variables};
-pub(crate) use tick::{Host, Ran};
+pub(crate) use tick::{Host, RunOutput};

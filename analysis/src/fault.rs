@@ -207,7 +207,7 @@ impl Bounds {
     }
 
     /// Whether one more fault fits the limits.
-    pub(crate) fn has_room(&self, chosen: &[Fault], fault: Fault) -> bool {
+    pub(crate) fn has_budget(&self, chosen: &[Fault], fault: Fault) -> bool {
         let same = chosen.iter().filter(|f| f.class() == fault.class());
         let failures = chosen.iter().filter(|f| f.is_failure());
         self.limit(fault).is_none_or(|most| same.count() < most)

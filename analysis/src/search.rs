@@ -39,10 +39,10 @@ pub fn search(model: &Model, settings: &Search, progress: &mut dyn FnMut(&str)) 
     if searcher.candidates.is_empty() {
         report.bounds.inputs = 0;
     }
-    let calm = searcher.execute(&mut Logic::new(Mode::Plain), &mut |_| false)?;
-    searcher.goals = matches!(model.kind, Kind::Dedalus(_)).then(|| calm.post.clone());
+    let fault_free = searcher.execute(&mut Logic::new(Mode::Plain), &mut |_| false)?;
+    searcher.goals = matches!(model.kind, Kind::Dedalus(_)).then(|| fault_free.post.clone());
     let is_violated = searcher
-        .violation(&calm, &mut Logic::new(Mode::Plain))
+        .violation(&fault_free, &mut Logic::new(Mode::Plain))
         .is_some();
     let can_change = !searcher.candidates.is_empty() && bounds.inputs > 0;
     report.warnings.extend(
@@ -53,7 +53,7 @@ pub fn search(model: &Model, settings: &Search, progress: &mut dyn FnMut(&str)) 
     );
     let end = match settings.strategy {
         _ if is_violated => End::Found(Schedule::new()),
-        _ if calm.post.is_empty() && !model.can_fail() && !can_change => End::Vacuous,
+        _ if fault_free.post.is_empty() && !model.can_fail() && !can_change => End::Vacuous,
         Strategy::Lineage => searcher.lineage()?,
         Strategy::Exhaustive => searcher.exhaustive()?,
         Strategy::Random => searcher.random()?,

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Without a last round, the number of rounds to wait for messages to cease.
-const SETTLE_ROUNDS: u32 = 100;
+const MAX_DRAIN_ROUNDS: u32 = 100;
 
 /// A line of output.
 #[derive(Clone, Debug, PartialEq)]
@@ -182,7 +182,7 @@ impl Session {
         if dump.is_empty() && !self.printed {
             return self.dump("", out);
         }
-        self.settle(out)?;
+        self.drain(out)?;
         dump.iter().try_for_each(|name| self.dump(name, out))
     }
 
@@ -315,7 +315,7 @@ impl Session {
     }
 
     /// Runs rounds until nothing is scheduled, and either no message is in flight or a round only repeats the last.
-    fn settle(&mut self, out: Out<'_>) -> Result<()> {
+    fn drain(&mut self, out: Out<'_>) -> Result<()> {
         self.cluster(out)?;
         if let Some(eot) = self.eot {
             return (self.round..eot).try_for_each(|_| self.step(out));
@@ -332,7 +332,7 @@ impl Session {
             self.step(out)?;
         }
         let mut before = Vec::new();
-        for _ in 0..SETTLE_ROUNDS {
+        for _ in 0..MAX_DRAIN_ROUNDS {
             let cluster = self.cluster(out)?;
             let flying = cluster
                 .mail
@@ -371,7 +371,7 @@ impl Session {
                 "cannot dump {name}: it is not a table or view; the program has: {names}"
             ));
         }
-        self.settle(out)?;
+        self.drain(out)?;
         let (round, cluster) = (self.round, self.cluster(out)?);
         for (id, _) in chosen {
             for (at, node) in cluster.nodes().enumerate() {
@@ -401,7 +401,7 @@ impl Session {
             Some(overlog::parser::Query::Atom(atom)) => atom.rel.text,
             _ => "result".to_owned(),
         };
-        self.settle(out)?;
+        self.drain(out)?;
         let (round, cluster) = (self.round, self.cluster(out)?);
         for (at, node) in cluster.nodes().enumerate() {
             let mut running = node

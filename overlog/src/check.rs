@@ -2,7 +2,7 @@
 //!
 //! 1. Collect constants, functions, enumerations and records (`definitions`), and inline them (`expand`).
 //! 2. Declare relations (`declare`).
-//! 3. Check each rule (`rules`, using `scope`, `patterns`, `types`, `named` and `heads`).
+//! 3. Check each rule (`rules`, using `scope`, `patterns`, `types`, `named_types` and `heads`).
 //! 4. Analyze the whole program (`kept`, `strata`, `replicated`, `warn`).
 
 mod aliases;
@@ -14,7 +14,7 @@ mod heads;
 mod helpers;
 mod kept;
 mod load;
-mod named;
+mod named_types;
 mod patterns;
 mod prefix;
 mod prepare;
@@ -78,7 +78,7 @@ pub struct CompileOptions {
 
 /// Attributes of a relation that only the checker needs.
 #[derive(Clone, Debug, Default)]
-struct Info {
+struct RelationInfo {
     /// Declared in legacy syntax.
     original: bool,
     /// Declared `kept`.
@@ -100,7 +100,7 @@ struct Checker<'a> {
     names: BTreeMap<String, RelId>,
     defs: Arc<Definitions>,
     /// One for each relation.
-    infos: Vec<Info>,
+    infos: Vec<RelationInfo>,
     host: &'a [Function],
     options: CompileOptions,
     diags: Vec<Diagnostic>,
@@ -156,11 +156,11 @@ impl<'a> Checker<'a> {
         self.program.relation(id)
     }
 
-    fn info(&self, id: RelId) -> Info {
+    fn info(&self, id: RelId) -> RelationInfo {
         self.infos.get(id.0 as usize).cloned().unwrap_or_default()
     }
 
-    fn add_relation(&mut self, relation: Relation, info: Info) -> RelId {
+    fn add_relation(&mut self, relation: Relation, info: RelationInfo) -> RelId {
         let id = RelId(u32::try_from(self.program.relations.len()).unwrap_or(u32::MAX));
         self.names.insert(relation.name.clone(), id);
         self.program.relations.push(relation);
@@ -261,16 +261,16 @@ impl<'a> Checker<'a> {
             eager: base.eager,
             span: base.span,
         };
-        let Info {
+        let RelationInfo {
             original, named, ..
         } = self.info(of);
         Some(self.add_relation(
             relation,
-            Info {
+            RelationInfo {
                 original,
                 named,
                 read_only: true,
-                ..Info::default()
+                ..RelationInfo::default()
             },
         ))
     }

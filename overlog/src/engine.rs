@@ -3,20 +3,22 @@
 pub mod agg;
 pub mod changes;
 mod compaction;
+pub mod dataflows;
 pub mod events;
-pub mod flows;
 mod gaps;
 pub mod index;
+pub mod interpreter;
 pub mod lazy;
 pub(crate) mod listeners;
 pub mod load;
-pub mod machine;
 mod offsets;
 pub mod query;
-pub mod recent;
 pub mod slots;
 pub mod spine;
 pub mod state;
 pub mod tables;
 pub mod views;
 pub mod watch;
+pub mod write_buffer;
+
+pub use {dataflows as flows, interpreter as machine, write_buffer as recent};

@@ -2,7 +2,7 @@
 
 use crate::functions::{EvalError, Function, MAX_BYTES, MAX_ITEMS, call};
 use crate::ir::{BinaryOp, Expr, UnaryOp, VarId};
-use crate::value::{Value, shown};
+use crate::value::{Value, abbreviated};
 
 /// Where the values of variables come from.
 pub trait Env {
@@ -82,10 +82,13 @@ pub fn unary(op: UnaryOp, x: &Value) -> Result<Value, EvalError> {
             .map(Value::Int)
             .ok_or_else(|| overflow("-", x, None)),
         (UnaryOp::Neg, Value::Float(f)) => Ok(Value::float(-f)),
-        (UnaryOp::Not, _) => Err(EvalError(format!("`!` expects a bool, found {}", shown(x)))),
+        (UnaryOp::Not, _) => Err(EvalError(format!(
+            "`!` expects a bool, found {}",
+            abbreviated(x)
+        ))),
         (UnaryOp::Neg, _) => Err(EvalError(format!(
             "`-` expects a number, found {}",
-            shown(x)
+            abbreviated(x)
         ))),
     }
 }
@@ -143,8 +146,8 @@ fn arithmetic(op: BinaryOp, x: &Value, y: &Value) -> Result<Value, EvalError> {
         _ if op == BinaryOp::Add => concat(x, y),
         _ => Err(EvalError(format!(
             "{} {sign} {}: the operands must be two ints or two floats",
-            shown(x),
-            shown(y)
+            abbreviated(x),
+            abbreviated(y)
         ))),
     }
 }
@@ -171,8 +174,8 @@ fn concat(x: &Value, y: &Value) -> Result<Value, EvalError> {
         }
         _ => Err(EvalError(format!(
             "{} + {}: the operands must have the same type (int, float, string, bytes or list)",
-            shown(x),
-            shown(y)
+            abbreviated(x),
+            abbreviated(y)
         ))),
     }
 }
@@ -181,8 +184,8 @@ fn index(list: &Value, at: &Value) -> Result<Value, EvalError> {
     let (Value::List(items), Value::Int(i)) = (list, at) else {
         return Err(EvalError(format!(
             "{}[{}]: indexing requires a list and an int",
-            shown(list),
-            shown(at)
+            abbreviated(list),
+            abbreviated(at)
         )));
     };
     let item = usize::try_from(*i).ok().and_then(|i| items.get(i));
@@ -196,7 +199,7 @@ fn index(list: &Value, at: &Value) -> Result<Value, EvalError> {
 
 fn truth(x: &Value) -> Result<bool, EvalError> {
     x.as_bool()
-        .ok_or_else(|| EvalError(format!("expected a bool, found {}", shown(x))))
+        .ok_or_else(|| EvalError(format!("expected a bool, found {}", abbreviated(x))))
 }
 
 fn overflow(sign: &str, x: &Value, y: Option<&Value>) -> EvalError {

@@ -25,7 +25,7 @@ pub fn format(source: &str) -> Result<String, Diagnostics> {
             sources: vec![Source { name, text }],
         });
     }
-    let mut page = Page::default();
+    let mut page = Layout::default();
     let mut statement = Vec::new();
     for piece in pieces(source, &lex(0, source).0) {
         let last = matches!(piece.text.as_str(), ";" | "");
@@ -64,7 +64,7 @@ struct Piece {
 }
 
 #[derive(Default)]
-struct Page {
+struct Layout {
     out: String,
     /// Where the last statement begins.
     last: usize,
@@ -72,7 +72,7 @@ struct Page {
     commented: bool,
 }
 
-impl Page {
+impl Layout {
     /// Writes a statement with its `;`, or the comments at the end of the source.
     fn statement(&mut self, pieces: &mut Vec<Piece>) {
         let mut pieces = std::mem::take(pieces);

@@ -5,7 +5,7 @@ pub mod fast;
 #[cfg(test)]
 mod tests;
 
-use crate::value::{Type, Value, shown};
+use crate::value::{Type, Value, abbreviated};
 use fast::Fast;
 use std::fmt;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ pub fn call(function: &Function, args: &[Value]) -> Result<Value, EvalError> {
             let (name, at, ty) = (&function.name, at + 1, ty.name());
             return Err(EvalError(format!(
                 "{name}: argument {at} must have type {ty}, found {}",
-                shown(value)
+                abbreviated(value)
             )));
         }
     }
@@ -87,7 +87,7 @@ pub fn call(function: &Function, args: &[Value]) -> Result<Value, EvalError> {
         let (name, ty) = (&function.name, function.result.name());
         return Err(EvalError(format!(
             "{name} must return {ty}, but returned {}",
-            shown(&result)
+            abbreviated(&result)
         )));
     }
     Ok(result)

@@ -5,8 +5,8 @@ use crate::Digest;
 use crate::api::{Options, RunError};
 use crate::compiled::Rules;
 use crate::engine::index;
+use crate::engine::interpreter::{Machine, World};
 use crate::engine::load::Loader;
-use crate::engine::machine::{Machine, World};
 use crate::engine::state::State;
 use crate::functions::Function;
 use crate::ir::{Program, RelId, Rule, RuleId};
@@ -34,7 +34,7 @@ pub struct Node {
     /// The event rules, if they were compiled.
     rules: Option<&'static dyn Rules>,
     /// Fallbacks to the interpreter, counted by the rule that caused them.
-    given_up: BTreeMap<RuleId, u64>,
+    fallbacks: BTreeMap<RuleId, u64>,
     state: State,
     /// The view of paths that the host has declared.
     tree: Option<Tree>,
@@ -46,14 +46,14 @@ pub struct Node {
     /// Storage for a tick's values and pending changes.
     arena: Bump,
     /// A reusable buffer for a rule's output.
-    found: heads::Found,
+    found: heads::RuleOutput,
     tracer: Option<trace::Tracer>,
     runs: u64,
     ticks: u64,
     /// The rows of each invariant when it was last checked.
     violated: BTreeMap<RelId, BTreeSet<Row>>,
     /// Non-converging views that were already reported.
-    restless: BTreeSet<RelId>,
+    diverged: BTreeSet<RelId>,
     /// Undelivered changes of subscriptions.
     watched: BTreeMap<RelId, BTreeMap<Row, bool>>,
 }
@@ -133,7 +133,7 @@ impl Node {
             options,
             schedule,
             rules: planned.rules,
-            given_up: BTreeMap::new(),
+            fallbacks: BTreeMap::new(),
             state,
             tree: None,
             garbage: Garbage::default(),
@@ -141,12 +141,12 @@ impl Node {
             taken: vec![OnceCell::new(); planned.indexes.len()],
             machine: Machine::default(),
             arena: Bump::new(),
-            found: heads::Found::default(),
+            found: heads::RuleOutput::default(),
             tracer: None,
             runs: 0,
             ticks: 0,
             violated: BTreeMap::new(),
-            restless: BTreeSet::new(),
+            diverged: BTreeSet::new(),
             watched: BTreeMap::new(),
         })
     }
@@ -154,7 +154,7 @@ impl Node {
     /// The number of ticks that fell back to the interpreter, by the name of the compiled rule that bailed out.
     pub fn given_up(&self) -> BTreeMap<&str, u64> {
         let name = |rule: &RuleId| Some(self.program.rules.get(rule.0 as usize)?.name.as_str());
-        let all = self.given_up.iter();
+        let all = self.fallbacks.iter();
         all.filter_map(|(rule, n)| Some((name(rule)?, *n)))
             .collect()
     }
@@ -269,7 +269,7 @@ impl Node {
         };
         let (added, removed): (Vec<_>, Vec<_>) = std::mem::take(changed)
             .into_iter()
-            .partition(|(_, came)| *came);
+            .partition(|(_, inserted)| *inserted);
         let rows = |list: Vec<(Row, bool)>| list.into_iter().map(|(row, _)| row).collect();
         Ok((rows(added), rows(removed)))
     }
@@ -284,11 +284,11 @@ impl Node {
         if self.watched.is_empty() {
             return;
         }
-        for (rel, row, came) in deltas {
+        for (rel, row, inserted) in deltas {
             if let Some(waiting) = self.watched.get_mut(rel)
                 && waiting
-                    .insert(row.clone(), *came)
-                    .is_some_and(|before| before != *came)
+                    .insert(row.clone(), *inserted)
+                    .is_some_and(|before| before != *inserted)
             {
                 waiting.remove(row);
             }

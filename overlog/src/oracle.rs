@@ -21,7 +21,7 @@ use head::{Errors, tuples};
 use rel::{Rel, Tuple, World, put, rel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use views::{Known, Limits, Views, cycle, ids};
+use views::{Limits, ViewStatus, Views, cycle, ids};
 
 pub use crate::semantics::{Component, aggregate, components, merge, reads};
 
@@ -30,7 +30,7 @@ type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
 
 /// The outputs of a tick.
 #[derive(Default)]
-struct Done {
+struct TickOutput {
     /// Events of the next tick.
     next: Events,
     messages: BTreeSet<Message>,
@@ -63,7 +63,7 @@ struct State {
     world: World,
     /// The world at the end of the last tick.
     before: World,
-    known: Known,
+    known: ViewStatus,
     /// Errors of views that were reported.
     reported: BTreeMap<usize, Errors>,
     /// The rows of each invariant when it was last checked.
@@ -104,7 +104,7 @@ impl Node {
         let state = State {
             before: world.clone(),
             world,
-            known: Known::default(),
+            known: ViewStatus::default(),
             reported: BTreeMap::new(),
             violated: BTreeMap::new(),
             runs: 0,
@@ -158,7 +158,7 @@ impl Node {
         );
         self.state.before = self.state.world.clone();
         let mut state = self.state.clone();
-        let mut done = Done::default();
+        let mut done = TickOutput::default();
         self.change_tables(&mut state.world, &self.facts(new), &mut done);
         self.views.refresh_all(
             &self.program,
@@ -180,7 +180,7 @@ impl Node {
             let row = [Value::Int(time.wall_ns), Value::Bool(new)];
             events.entry(id).or_default().insert(Tuple::from(row));
         }
-        self.settle(state, events, done, time)
+        self.run_to_completion(state, events, done, time)
     }
 
     /// Performs a run: one tick with these events, and all ticks that it causes.
@@ -203,7 +203,7 @@ impl Node {
                 .or_default()
                 .insert(Tuple::from(row.values()));
         }
-        self.settle(self.state.clone(), events, Done::default(), time)
+        self.run_to_completion(self.state.clone(), events, TickOutput::default(), time)
     }
 
     /// The rows of a table or view, sorted.
@@ -253,11 +253,11 @@ impl Node {
     }
 
     /// Runs ticks until no events remain. The errors and conflicts in `earlier` are reported with the first tick.
-    fn settle(
+    fn run_to_completion(
         &mut self,
         mut state: State,
         first: Events,
-        earlier: Done,
+        earlier: TickOutput,
         time: Time,
     ) -> Result<Output, RunError> {
         state.runs += 1;
@@ -278,7 +278,7 @@ impl Node {
             let fired = done.fired.clone();
             events = collect(done, &mut output);
             if events.is_empty() {
-                events = collect(self.at_rest(&mut state), &mut output);
+                events = collect(self.check_invariants(&mut state), &mut output);
             }
             if events.is_empty() {
                 break;
@@ -297,8 +297,8 @@ impl Node {
     }
 
     /// Checks the invariants that are views.
-    fn at_rest(&self, state: &mut State) -> Done {
-        let mut done = Done::default();
+    fn check_invariants(&self, state: &mut State) -> TickOutput {
+        let mut done = TickOutput::default();
         for id in ids(&self.program) {
             let relation = self.program.relation(id);
             if !matches!(
@@ -356,7 +356,7 @@ fn limits(options: &Options) -> Limits {
 }
 
 /// Appends a tick to the output and returns the next tick's events.
-fn collect(done: Done, output: &mut Output) -> Events {
+fn collect(done: TickOutput, output: &mut Output) -> Events {
     output.messages.extend(done.messages);
     output.observed.extend(
         done.observed

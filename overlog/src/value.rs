@@ -283,7 +283,7 @@ impl Type {
 }
 
 /// Formats a value for an error message, abbreviating long ones.
-pub(crate) fn shown(x: &Value) -> String {
+pub(crate) fn abbreviated(x: &Value) -> String {
     const LONGEST: usize = 60;
     match x {
         Value::List(l) if l.len() > 8 => format!("a list of {} elements", l.len()),

@@ -13,6 +13,7 @@ mod suite {
     mod compare;
     mod declarations;
     mod definitions;
+    mod divergence;
     mod docs;
     mod errors;
     mod format;
@@ -27,5 +28,4 @@ mod suite {
     mod subject;
     mod time;
     mod trace;
-    mod unknown;
 }

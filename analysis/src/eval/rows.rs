@@ -48,15 +48,15 @@ impl<T: Hash> Hash for Shared<T> {
 
 /// A 128-bit hash. Searches treat states with equal digests as equal.
 pub(crate) fn digest(value: &impl Hash) -> u128 {
-    let mut lanes = Lanes(0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344);
+    let mut lanes = DoubleHasher(0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344);
     value.hash(&mut lanes);
     u128::from(lanes.0) << 64 | u128::from(lanes.1)
 }
 
 /// Two independent multiply-and-fold hashes.
-struct Lanes(u64, u64);
+struct DoubleHasher(u64, u64);
 
-impl Hasher for Lanes {
+impl Hasher for DoubleHasher {
     fn write_u64(&mut self, word: u64) {
         let fold = |a: u64, b: u64| {
             let product = u128::from(a) * u128::from(b);
@@ -96,12 +96,12 @@ impl Rel {
             }
             same
         });
-        let mut room = logic.width();
+        let mut remaining = logic.width();
         rows.retain(|(_, bit)| match *bit {
             Bit::FALSE => false,
             bit if logic.value(bit) => true,
-            _ if room > 0 => {
-                room -= 1;
+            _ if remaining > 0 => {
+                remaining -= 1;
                 true
             }
             bit => logic.pin(bit) != Bit::FALSE,

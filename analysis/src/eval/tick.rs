@@ -27,7 +27,7 @@ pub(crate) struct Host<'a> {
 
 /// The outputs of runs.
 #[derive(Default)]
-pub(crate) struct Ran {
+pub(crate) struct RunOutput {
     /// Messages to other nodes.
     pub(crate) sent: Found,
     /// The rows of observed events, and those of `sys_violation`.
@@ -75,7 +75,7 @@ impl Rules {
         host: &Host<'_>,
         world: &mut World,
         mut events: Batch,
-        out: &mut Ran,
+        out: &mut RunOutput,
         logic: &mut Logic,
     ) -> Result<()> {
         let (mut ticks, mut hypothetical) = (0, 0);
@@ -106,7 +106,7 @@ impl Rules {
     }
 
     /// Reports the rows of the invariants that are views.
-    pub(crate) fn check(&self, world: &World, out: &mut Ran) {
+    pub(crate) fn check(&self, world: &World, out: &mut RunOutput) {
         for (id, violation) in self.invariants.iter().zip(self.violation.iter().cycle()) {
             let name = Value::str(&self.program.relation(*id).name);
             for (row, bit) in world.rows(*id) {
@@ -122,7 +122,7 @@ impl Rules {
         host: &Host<'_>,
         stored: &mut World,
         events: &Batch,
-        out: &mut Ran,
+        out: &mut RunOutput,
         logic: &mut Logic,
     ) -> Result<Batch> {
         let mut world = stored.clone();
@@ -179,7 +179,7 @@ impl Rules {
         &self,
         host: &Host<'_>,
         world: &World,
-        out: &mut Ran,
+        out: &mut RunOutput,
         logic: &mut Logic,
     ) -> (Found, BTreeMap<RelId, Changes<'_>>) {
         let (mut next, mut changes) = (Found::new(), BTreeMap::<RelId, Changes<'_>>::new());

@@ -3,7 +3,7 @@
 use super::{Kind, Model};
 use crate::dedalus::TIME;
 use crate::error::Result;
-use crate::eval::{Batch, Bit, Found, Host, Label, Logic, Ran, Rel, Row, Shared, World};
+use crate::eval::{Batch, Bit, Found, Host, Label, Logic, Rel, Row, RunOutput, Shared, World};
 use crate::fault::{Bounds, Fault, Link};
 use crate::script::{Input, fact};
 use overlog::Value;
@@ -255,7 +255,10 @@ impl Execution<'_> {
             facts: &Batch::default(),
             now_ns: 0,
         };
-        let (mut world, mut ran) = (World::new(rules.program.relations.len()), Ran::default());
+        let (mut world, mut ran) = (
+            World::new(rules.program.relations.len()),
+            RunOutput::default(),
+        );
         let mut next = rules.tick(&host, &mut world, &events, &mut ran, self.logic)?;
         if round == self.bounds.eot {
             state.trace = Batch::new(ran.seen, self.logic);

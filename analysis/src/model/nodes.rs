@@ -3,7 +3,7 @@
 use super::{Execution, Outcome, Output, State, System};
 use crate::deployment::Route;
 use crate::error::Result;
-use crate::eval::{Batch, Bit, Found, Host, Mode, Ran, Rel, Row, Shared, World, digest};
+use crate::eval::{Batch, Bit, Found, Host, Mode, Rel, Row, RunOutput, Shared, World, digest};
 use crate::fault::Fault;
 use crate::script::Input;
 use overlog::Value;
@@ -208,7 +208,7 @@ impl Execution<'_> {
                 )
             }
         };
-        let mut ran = Ran::default();
+        let mut ran = RunOutput::default();
         rules.run(&host, &mut world, events, &mut ran, self.logic)?;
         let (mut sent, mut replies) = (BTreeMap::<_, Found>::new(), BTreeMap::<_, Found>::new());
         for (id, row, bit) in ran.sent {
@@ -254,7 +254,7 @@ impl Execution<'_> {
             }
         }
         self.logic.place.clear();
-        let (world, mut ran) = (spec.evaluate(trace, self.logic)?, Ran::default());
+        let (world, mut ran) = (spec.evaluate(trace, self.logic)?, RunOutput::default());
         spec.rules.check(&world, &mut ran);
         let own = Rel::new(
             ran.seen

@@ -94,8 +94,8 @@ impl Counterexample {
         let (violation, lineage) = match violation {
             Violation::Post(row) => {
                 let (pre, post) = (fact("pre", row), fact("post", row));
-                let (calm, good, _) = explain(searcher, &inputs)?;
-                let cut = Derivation::of(&calm, good.post.bit(row), &|link| !delivered(link));
+                let (fault_free, good, _) = explain(searcher, &inputs)?;
+                let cut = Derivation::of(&fault_free, good.post.bit(row), &|link| !delivered(link));
                 let lineage = vec![
                     (format!("Why {post} holds without faults"), cut),
                     here(&pre, outcome.pre.bit(row)),

@@ -141,7 +141,7 @@ impl Searcher<'_> {
     fn is_fixed(&self, bounds: &Bounds, chosen: &[Fault], round: u32) -> bool {
         let failures = chosen.iter().filter(|fault| fault.is_failure()).count();
         let can_fail = round < bounds.eff && bounds.faults.is_none_or(|most| failures < most);
-        let can_give = bounds.has_room(chosen, Fault::Input(0))
+        let can_give = bounds.has_budget(chosen, Fault::Input(0))
             && self.candidates.iter().any(|input| input.round == round);
         !can_fail && !can_give
     }
@@ -183,7 +183,7 @@ impl Searcher<'_> {
     ) -> Result<Branch> {
         let ((mut state, mut chosen), mut asked) = (branch.clone(), 0);
         let mut occurs = |fault| {
-            if !bounds.has_room(&chosen, fault) {
+            if !bounds.has_budget(&chosen, fault) {
                 return false;
             }
             asked += 1;

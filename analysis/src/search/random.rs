@@ -5,9 +5,9 @@ use crate::error::Result;
 use crate::fault::{Bounds, CLASSES, Fault, Schedule};
 
 /// The SplitMix64 generator of Steele, Lea and Flood.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -37,7 +37,7 @@ impl Dice {
         let mut chosen = Vec::new();
         while !drawn.is_empty() {
             let fault = self.take(&mut drawn);
-            chosen.extend(bounds.has_room(&chosen, fault).then_some(fault));
+            chosen.extend(bounds.has_budget(&chosen, fault).then_some(fault));
         }
         chosen.into_iter().collect()
     }
@@ -46,7 +46,7 @@ impl Dice {
 impl Searcher<'_> {
     /// Draws from the faults that could have had an effect in some earlier execution.
     pub(super) fn random(&mut self) -> Result<End> {
-        let (mut dice, mut known) = (Dice(self.settings.seed), Schedule::new());
+        let (mut dice, mut known) = (Rng(self.settings.seed), Schedule::new());
         loop {
             if let Some(stop) = self.spent() {
                 return Ok(End::Stopped(stop));

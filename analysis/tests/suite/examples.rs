@@ -134,9 +134,9 @@ fn carts() {
 
 #[test]
 fn the_examples_are_formatted() {
-    for folder in ["broadcast", "cart", "commit", "kv", "paxos"] {
+    for directory in ["broadcast", "cart", "commit", "kv", "paxos"] {
         for entry in std::fs::read_dir(format!(
-            "{}/../examples/{folder}",
+            "{}/../examples/{directory}",
             env!("CARGO_MANIFEST_DIR")
         ))
         .unwrap()

@@ -4,9 +4,9 @@ use super::{run, searched, setup, source};
 use overlog_analysis::{Bounds, Model, Search, Strategy, Verdict, search};
 use std::collections::BTreeSet;
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self
             .0
@@ -47,7 +47,7 @@ m(@P, X) :- go(_, X), sim_self(Me), sim_node(P), P != Me;
 bag(X) :- m(_, X);
 "#;
 
-fn overlog_rule(dice: &mut Dice) -> String {
+fn overlog_rule(dice: &mut Rng) -> String {
     let trigger = dice.pick(&[
         "m(_, X)",
         "m(_, X)",
@@ -205,7 +205,7 @@ fn agree(model: &Model, bounds: &Bounds, expected: bool, context: &str) {
 }
 
 /// Some rows that differ between executions, then some that do not.
-fn targets(finals: &[Vec<String>], dice: &mut Dice) -> Vec<String> {
+fn targets(finals: &[Vec<String>], dice: &mut Rng) -> Vec<String> {
     let all: BTreeSet<&String> = finals
         .iter()
         .flatten()
@@ -224,7 +224,7 @@ fn targets(finals: &[Vec<String>], dice: &mut Dice) -> Vec<String> {
 fn searches_agree_with_the_engine_on_overlog_programs() {
     let mut verdicts = [0, 0];
     for seed in seeds(3) {
-        let mut dice = Dice(seed);
+        let mut dice = Rng(seed);
         let text: String = (0..7).map(|_| overlog_rule(&mut dice)).collect();
         let program = source("program.olg", &format!("{DECLARATIONS}{text}"));
         let (bounds, schedules) = schedules(seed, true);
@@ -271,7 +271,7 @@ fn searches_agree_with_the_engine_on_overlog_programs() {
     assert!(verdicts.iter().all(|n| *n > 1), "{verdicts:?}");
 }
 
-fn dedalus_rule(dice: &mut Dice) -> String {
+fn dedalus_rule(dice: &mut Rng) -> String {
     let (head, first, second) = (dice.below(4), dice.below(4), dice.below(4));
     let condition = match dice.below(6) {
         0 => format!("r{second}(N, Y)"),
@@ -298,7 +298,7 @@ fn searches_agree_with_enumeration_on_dedalus_programs() {
         r2(N, X)@next :- r1(N, X); size(N, count<X>) :- r2(N, X);"#;
     let mut verdicts = [0, 0];
     for seed in seeds(24) {
-        let mut dice = Dice(seed);
+        let mut dice = Rng(seed);
         let text: String = (0..6).map(|_| dedalus_rule(&mut dice)).collect();
         let (pre, post) = (dice.below(4), dice.below(4));
         let text = format!(

@@ -1,6 +1,6 @@
 //! Declarations: relations, their columns, keys and locations.
 
-use super::{Checker, Dialect, Info};
+use super::{Checker, Dialect, RelationInfo};
 use crate::ast::{self, Decl, DeclKind, Ident, Item, Key, Modifier, Term};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{Column, RelId, RelKind, Relation, Span, TableClass, Type, Watch};
@@ -60,9 +60,9 @@ impl Checker<'_> {
             };
             self.add_relation(
                 relation,
-                Info {
+                RelationInfo {
                     read_only: true,
-                    ..Info::default()
+                    ..RelationInfo::default()
                 },
             );
         }
@@ -162,7 +162,7 @@ impl Checker<'_> {
             self.lattice_rule(decl, &columns, &keys, &kind);
         }
         let flag = |word: &str| decl.flags.iter().any(|f| f.text == word);
-        let info = Info {
+        let info = RelationInfo {
             original: decl.original,
             kept: flag("kept"),
             lazy: flag("lazy"),
@@ -460,10 +460,10 @@ impl Checker<'_> {
         };
         self.add_relation(
             relation,
-            Info {
+            RelationInfo {
                 read_only: true,
                 kept: true,
-                ..Info::default()
+                ..RelationInfo::default()
             },
         );
     }

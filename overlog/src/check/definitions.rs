@@ -1,6 +1,6 @@
 //! Constants, functions, enumerations (`words`) and records.
 //!
-//! `expand` and `named` remove all uses of them from the rules. A [`Program`](crate::ir::Program) retains the
+//! `expand` and `named_types` remove all uses of them from the rules. A [`Program`](crate::ir::Program) retains the
 //! definitions so that queries can use them.
 
 use super::Checker;
@@ -187,7 +187,7 @@ impl Checker<'_> {
     }
 
     /// Adds the call site to errors inside inlined functions. Drops errors already reported for the definition.
-    pub(super) fn blame_calls(&mut self, before: usize, statement: &Span) {
+    pub(super) fn add_call_sites(&mut self, before: usize, statement: &Span) {
         let here = |span: &Span| {
             span.source == statement.source
                 && statement.range.start <= span.range.start
@@ -204,8 +204,8 @@ impl Checker<'_> {
                 self.diags.push(diag);
                 continue;
             };
-            let said = |d: &Diagnostic| d.code == diag.code && d.span == diag.span;
-            if !self.diags.iter().any(said) {
+            let diagnostics_of = |d: &Diagnostic| d.code == diag.code && d.span == diag.span;
+            if !self.diags.iter().any(diagnostics_of) {
                 let call = self.line_of(statement);
                 let message = format!("{} (in {name}, called at {call})", diag.message);
                 self.diags.push(Diagnostic { message, ..diag });

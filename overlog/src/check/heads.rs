@@ -2,7 +2,7 @@
 
 use super::scope::{Builder, RAgg, RArg, RExpr, RKind};
 use super::types::{conversion, named};
-use super::{Checker, Info, join};
+use super::{Checker, RelationInfo, join};
 use crate::ast::{self, ArgValue, ExprKind, Modifier};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{
@@ -461,10 +461,10 @@ impl Checker<'_> {
         };
         self.add_relation(
             relation,
-            Info {
+            RelationInfo {
                 kept: true,
                 read_only: true,
-                ..Info::default()
+                ..RelationInfo::default()
             },
         )
     }
@@ -487,9 +487,9 @@ impl Checker<'_> {
         };
         let id = self.add_relation(
             event,
-            Info {
+            RelationInfo {
                 read_only: true,
-                ..Info::default()
+                ..RelationInfo::default()
             },
         );
         let (vars, atom): (Vec<Var>, Atom) = self.whole_row(id, span);

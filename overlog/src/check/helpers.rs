@@ -2,7 +2,7 @@
 
 use super::expand::Expander;
 use super::prepare::MAX_PARTS;
-use super::{Checker, Info};
+use super::{Checker, RelationInfo};
 use crate::ast::{Arg, ArgValue, Atom, DeclKind, ExprKind, Item, Modifier, Term};
 use crate::definitions::Named;
 use crate::diag::code;
@@ -127,9 +127,9 @@ impl Checker<'_> {
         };
         self.add_relation(
             relation,
-            Info {
+            RelationInfo {
                 inferred: true,
-                ..Info::default()
+                ..RelationInfo::default()
             },
         );
     }

@@ -1,6 +1,6 @@
 //! Decides which views are kept (materialized), and generates invariants for their keys.
 
-use super::{Checker, Info};
+use super::{Checker, RelationInfo};
 use crate::diag::code;
 use crate::ir::{
     Action, Arg, Atom, BinaryOp, Expr, Head, HeadArg, RelId, RelKind, Relation, Rule, Term, Var,
@@ -155,10 +155,10 @@ impl Checker<'_> {
         };
         let rel = self.add_relation(
             invariant,
-            Info {
+            RelationInfo {
                 kept: true,
                 read_only: true,
-                ..Info::default()
+                ..RelationInfo::default()
             },
         );
         let args = first

@@ -21,7 +21,7 @@ impl Sources {
 
     /// Registers a text. A later one of the same name replaces it.
     pub fn add(&mut self, name: impl Into<String>, text: impl Into<String>) {
-        self.texts.insert(normal(&name.into()), text.into());
+        self.texts.insert(normalize_path(&name.into()), text.into());
     }
 
     /// The sources that `main` includes, directly or indirectly, and that the host has yet to register.
@@ -45,7 +45,7 @@ impl Sources {
     /// `main` and the names and wildcards that it includes, directly or indirectly.
     fn reachable(&self, main: &str) -> BTreeSet<String> {
         let mut seen = BTreeSet::new();
-        let mut todo = vec![normal(main)];
+        let mut todo = vec![normalize_path(main)];
         while let Some(name) = todo.pop() {
             if !seen.insert(name.clone()) {
                 continue;
@@ -59,7 +59,7 @@ impl Sources {
             {
                 todo.push(
                     self.find(&name, &path)
-                        .unwrap_or_else(|| beside(&name, &path)),
+                        .unwrap_or_else(|| resolve_path(&name, &path)),
                 );
             }
         }
@@ -82,7 +82,7 @@ impl Sources {
 
     /// Resolves an include path: first relative to the including source, then as a registered name.
     fn find(&self, includer: &str, path: &str) -> Option<String> {
-        [beside(includer, path), normal(path)]
+        [resolve_path(includer, path), normalize_path(path)]
             .into_iter()
             .find(|name| self.texts.contains_key(name))
     }
@@ -95,18 +95,18 @@ fn wildcard(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Resolves a path against the directory of a source.
-fn beside(includer: &str, path: &str) -> String {
+fn resolve_path(includer: &str, path: &str) -> String {
     match includer.rfind('/') {
-        Some(at) if !path.starts_with('/') => normal(&format!(
+        Some(at) if !path.starts_with('/') => normalize_path(&format!(
             "{}/{path}",
             includer.get(..at).unwrap_or_default()
         )),
-        _ => normal(path),
+        _ => normalize_path(path),
     }
 }
 
 /// Removes `.` and `..` components.
-fn normal(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -136,7 +136,7 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
         diags: Vec::new(),
         broken: BTreeSet::new(),
     };
-    let main = normal(main);
+    let main = normalize_path(main);
     if !sources.texts.contains_key(&main) {
         // An empty source gives the diagnostic a location.
         loaded.sources.push(Source {
@@ -164,14 +164,14 @@ pub(super) fn load(main: &str, sources: &Sources) -> Loaded {
             };
             let path = String::from_utf8_lossy(path);
             let Some(found) = sources.find(&file.name, &path) else {
-                let matches = sources.matching(&beside(&file.name, &path));
+                let matches = sources.matching(&resolve_path(&file.name, &path));
                 if !matches.is_empty() {
                     stack.push(file);
                     file = File::including(matches, prefix.as_ref(), span);
                     continue;
                 }
                 let message = format!("included file {path} was not found");
-                let hint = format!("the path resolves to {}", beside(&file.name, &path));
+                let hint = format!("the path resolves to {}", resolve_path(&file.name, &path));
                 loaded
                     .diags
                     .push(Diagnostic::error(code::NO_SOURCE, span, message).hint(hint));

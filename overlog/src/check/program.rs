@@ -47,7 +47,7 @@ impl<'a> Checker<'a> {
             } = item
             {
                 self.invariant(name, args, body, span);
-                self.blame_calls(before, span);
+                self.add_call_sites(before, span);
             }
         }
         for item in items {
@@ -55,7 +55,7 @@ impl<'a> Checker<'a> {
             match item {
                 Item::Rule(rule) => {
                     self.rule(rule);
-                    self.blame_calls(before, &rule.span);
+                    self.add_call_sites(before, &rule.span);
                 }
                 Item::Fact(atom) => self.fact(atom),
                 Item::Watch { rel, flags } => self.watch(rel, flags.as_ref()),

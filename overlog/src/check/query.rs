@@ -3,7 +3,7 @@
 use super::expand::Expander;
 use super::patterns::variables;
 use super::scope::{Builder, is_list};
-use super::{Checker, CompileOptions, Info};
+use super::{Checker, CompileOptions, RelationInfo};
 use crate::ast::{self, ArgValue, ExprKind, Ident, Modifier, Term};
 use crate::diag::{Diagnostics, Severity, code, sort};
 use crate::functions::Function;
@@ -87,9 +87,9 @@ impl<'a> Checker<'a> {
                 .unwrap_or_default();
             checker.add_relation(
                 relation.clone(),
-                Info {
+                RelationInfo {
                     named,
-                    ..Info::default()
+                    ..RelationInfo::default()
                 },
             );
         }

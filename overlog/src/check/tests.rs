@@ -44,15 +44,15 @@ fn build(text: &str) -> Result<(Program, String), Diagnostics> {
     let jol = text.starts_with("// jol");
     let dialect = if jol { Dialect::Jol } else { Dialect::Overlog };
     let (program, warnings) = compile("t.olg", &sources, &host(), CompileOptions { dialect })?;
-    let said: Vec<String> = warnings
+    let diagnostics_of: Vec<String> = warnings
         .iter()
         .map(|d| d.render(&program.sources))
         .collect();
-    Ok((program, said.join("\n")))
+    Ok((program, diagnostics_of.join("\n")))
 }
 
 /// What is said of a program: its diagnostics, or `ok`.
-fn said(text: &str) -> String {
+fn diagnostics_of(text: &str) -> String {
     match build(text) {
         Ok((_, warnings)) if warnings.is_empty() => "ok\n".to_owned(),
         Ok((_, warnings)) => warnings,
@@ -120,7 +120,7 @@ fn golden_diagnostics() {
             let (program, _) = build(program).unwrap();
             compile_query(&program, query.trim()).map_or_else(|d| d.render(), |_| "ok".to_owned())
         }
-        None => said(text),
+        None => diagnostics_of(text),
     });
     let covered: BTreeSet<&str> = cases
         .iter()
@@ -527,26 +527,26 @@ proptest! {
     #[test]
     fn token_soup_never_panics(words in prop::collection::vec(0..SOUP.len(), 0..80)) {
         let text = words.into_iter().map(|w| SOUP[w]).collect::<Vec<_>>().join(" ");
-        let _ = said(&text);
+        let _ = diagnostics_of(&text);
     }
 
     #[test]
     fn statements_of_soup_never_panic(words in prop::collection::vec(0..SOUP.len(), 0..20)) {
         let body = words.into_iter().map(|w| SOUP[w]).collect::<Vec<_>>().join(" ");
         let text = format!("table t(A: int, B: int) keys(A); event e(X: int); view v(A: int); t(X, Y) :- e(X), {body};");
-        let _ = said(&text);
+        let _ = diagnostics_of(&text);
         let (program, _) = build("table t(A: int, B: int) keys(A); event e(X: int); view v(A: int);").unwrap();
         let _ = compile_query(&program, &body).map_err(|d| d.render());
     }
 
     #[test]
     fn bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let _ = said(&String::from_utf8_lossy(&bytes));
+        let _ = diagnostics_of(&String::from_utf8_lossy(&bytes));
     }
 
     #[test]
     fn text_never_panics(text in "\\PC{0,200}") {
-        let _ = said(&text);
+        let _ = diagnostics_of(&text);
     }
 }
 

@@ -408,7 +408,7 @@ pub(super) fn of(value: &Value) -> Type {
 
 /// A value with its type, for messages.
 pub(super) fn named(value: &Value) -> String {
-    format!("{} {}", of(value).name(), crate::value::shown(value))
+    format!("{} {}", of(value).name(), crate::value::abbreviated(value))
 }
 
 /// A hint on converting between two types.

@@ -55,10 +55,10 @@ impl Checker<'_> {
                 .collect()
         };
         let own = events(rule);
-        let mut said = BTreeSet::new();
+        let mut diagnostics_of = BTreeSet::new();
         for arg in &rule.head.args {
             if let HeadArg::Expr(e) = arg {
-                expr_vars(e, &mut said);
+                expr_vars(e, &mut diagnostics_of);
             }
         }
         for term in &rule.body {
@@ -68,7 +68,7 @@ impl Checker<'_> {
             let told = atom
                 .args
                 .iter()
-                .any(|a| matches!(a, Arg::Var(v) if said.contains(v)));
+                .any(|a| matches!(a, Arg::Var(v) if diagnostics_of.contains(v)));
             let changed = |r: &Rule| {
                 r.head.rel == atom.rel
                     && matches!(r.head.action, Action::Insert | Action::Update)

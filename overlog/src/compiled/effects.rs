@@ -33,9 +33,9 @@ impl<'e> Effects<'e> {
         }
     }
 
-    /// Starts a row or key with a capacity of `room` bytes.
-    pub fn row(&self, room: usize) -> Writer<'e> {
-        Writer::new(self.arena, room)
+    /// Starts a row or key with a capacity of `capacity` bytes.
+    pub fn row(&self, capacity: usize) -> Writer<'e> {
+        Writer::new(self.arena, capacity)
     }
 
     /// Queues the insertion of a row whose first `key` bytes are its key.

@@ -236,7 +236,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     /// Like `add` for a constant `wanted`, which allows excess values to be dropped immediately.
     pub fn add_fixed(&mut self, wanted: i64, value: T) {
         self.add(wanted, value);
-        self.cut();
+        self.truncate();
     }
 
     /// Whether larger values can no longer change the result of a `least` with a constant limit.
@@ -244,7 +244,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
         self.items.len() >= self.limit
     }
 
-    fn cut(&mut self) {
+    fn truncate(&mut self) {
         while self.items.len() > self.limit {
             if GREATEST {
                 self.items.pop_first();
@@ -256,7 +256,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
 
     /// The values as a packed list, in ascending order.
     pub fn end(mut self, arena: &Bump) -> B<'_> {
-        self.cut();
+        self.truncate();
         list(arena, self.items.into_iter())
     }
 }

@@ -112,9 +112,9 @@ impl<T: Copy + Eq + Hash> Filled<'_, T> {
 const NONE: u32 = u32::MAX;
 
 /// A hash index on some columns of an event.
-pub struct Index<'t, K>(Option<&'t mut Places<'t, K>>);
+pub struct Index<'t, K>(Option<&'t mut HashChains<'t, K>>);
 
-struct Places<'t, K> {
+struct HashChains<'t, K> {
     /// The key of each row.
     keys: Vec<'t, K>,
     /// The next row with the same key.
@@ -149,9 +149,9 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
         }
     }
 
-    fn places(&mut self, capacity: usize, arena: &'t Bump) -> &mut Places<'t, K> {
+    fn places(&mut self, capacity: usize, arena: &'t Bump) -> &mut HashChains<'t, K> {
         self.0.get_or_insert_with(|| {
-            arena.alloc(Places {
+            arena.alloc(HashChains {
                 keys: Vec::with_capacity_in(capacity, arena),
                 next: Vec::with_capacity_in(capacity, arena),
                 ends: HashTable::new_in(arena),
@@ -172,7 +172,7 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
     }
 }
 
-impl<K: Copy + Eq + Hash> Places<'_, K> {
+impl<K: Copy + Eq + Hash> HashChains<'_, K> {
     fn add(&mut self, key: K, hasher: &DefaultHashBuilder) {
         let Ok(at) = u32::try_from(self.keys.len()) else {
             return;

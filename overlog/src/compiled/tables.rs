@@ -2,7 +2,7 @@
 
 use crate::compiled::{B, Key, Pack, Writer, values};
 use crate::engine::index::{Cursor, Snapshot};
-use crate::engine::machine::World;
+use crate::engine::interpreter::World;
 use crate::engine::state::State;
 use crate::eval::{Ev, apply};
 use crate::ir::{RelId, RuleId};
@@ -148,9 +148,9 @@ impl<'s> Tables<'s> {
         value.pack(|bytes| -> B<'_> { self.arena.alloc_slice_copy(bytes) })
     }
 
-    /// Starts a list with a capacity of `room` bytes.
-    pub fn list(&self, room: usize) -> Writer<'_> {
-        let mut out = Writer::new(self.arena, room);
+    /// Starts a list with a capacity of `capacity` bytes.
+    pub fn list(&self, capacity: usize) -> Writer<'_> {
+        let mut out = Writer::new(self.arena, capacity);
         out.begin_list();
         out
     }

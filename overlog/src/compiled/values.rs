@@ -1,6 +1,6 @@
 //! Values in compiled rules: ints and bools are native, and all others stay packed.
 
-use crate::engine::recent::Point;
+use crate::engine::write_buffer::Point;
 use crate::functions::fast;
 use crate::ir::Type;
 use crate::packed;
@@ -147,9 +147,9 @@ pub fn join<'t>(arena: &'t Bump, a: B<'t>, b: B<'t>) -> Option<B<'t>> {
 pub struct Writer<'t>(bumpalo::collections::Vec<'t, u8>);
 
 impl<'t> Writer<'t> {
-    /// Creates a writer with a capacity of `room` bytes.
-    pub fn new(arena: &'t Bump, room: usize) -> Writer<'t> {
-        Writer(bumpalo::collections::Vec::with_capacity_in(room, arena))
+    /// Creates a writer with a capacity of `capacity` bytes.
+    pub fn new(arena: &'t Bump, capacity: usize) -> Writer<'t> {
+        Writer(bumpalo::collections::Vec::with_capacity_in(capacity, arena))
     }
 
     /// Appends packed values.
@@ -285,9 +285,9 @@ impl Key {
     fn put(&mut self, bytes: &[u8]) {
         let end = self.len + bytes.len();
         if self.long.is_empty()
-            && let Some(room) = self.short.get_mut(self.len..end)
+            && let Some(free) = self.short.get_mut(self.len..end)
         {
-            room.copy_from_slice(bytes);
+            free.copy_from_slice(bytes);
             self.len = end;
             return;
         }

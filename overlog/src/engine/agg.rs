@@ -218,7 +218,7 @@ impl Acc {
                 *limit = (*limit).max(usize::try_from(wanted).unwrap_or_default());
                 items.insert(second.to_vec());
                 if *fixed {
-                    cut(items, *limit, *greatest);
+                    truncate(items, *limit, *greatest);
                 }
             }
             Acc::Failed(_) => {}
@@ -266,7 +266,7 @@ impl Acc {
                 greatest,
                 ..
             } => {
-                cut(&mut items, limit, greatest);
+                truncate(&mut items, limit, greatest);
                 write_list(items.iter(), &mut out);
             }
             Acc::Failed(error) => return Err(error),
@@ -275,7 +275,7 @@ impl Acc {
     }
 }
 
-fn cut(items: &mut BTreeSet<Vec<u8>>, limit: usize, greatest: bool) {
+fn truncate(items: &mut BTreeSet<Vec<u8>>, limit: usize, greatest: bool) {
     while items.len() > limit {
         if greatest {
             items.pop_first();

@@ -1,7 +1,7 @@
 //! Point lookups and ordered range scans on snapshots of arrangements, outside any dataflow.
 
-use crate::engine::recent::{Point, Recent};
 use crate::engine::spine::{Batch, Diff, RowTrace, Tick, hash};
+use crate::engine::write_buffer::{Point, Recent};
 use differential_dataflow::trace::TraceReader;
 use differential_dataflow::trace::implementations::BatchContainer;
 use std::cmp::Ordering;

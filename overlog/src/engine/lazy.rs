@@ -4,7 +4,7 @@
 //! outermost goal of a cycle repeats until it reaches a fixpoint.
 
 use crate::engine::agg::{Acc, Arguments, ITEM};
-use crate::engine::machine::{Machine, Stop, World};
+use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::tables::{check_row, columns_of};
 use crate::engine::views::merge_rows;
 use crate::eval::eval_into;

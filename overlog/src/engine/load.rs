@@ -1,7 +1,7 @@
 //! Bulk loading: a stored table becomes one batch per arrangement, without passing through the write buffers.
 
 use crate::api::{RunError, check_input};
-use crate::engine::spine::{Batch, Room, Tick, build_batch};
+use crate::engine::spine::{Batch, BatchCapacity, Tick, build_batch};
 use crate::ir::{Program, RelId};
 use crate::packed::Row;
 use std::sync::Arc;
@@ -80,20 +80,20 @@ impl Loader {
         hashed: bool,
         time: Tick,
     ) -> Option<Batch<Tick>> {
-        let mut room = Room {
+        let mut capacity = BatchCapacity {
             rows: self.rows,
             hashed,
-            ..Room::default()
+            ..BatchCapacity::default()
         };
         if let Some(key_length) = key_length
             && self.rows().is_sorted_by(|a, b| a < b)
         {
             let rows = self.rows().map(|row| row.split_at(key_length(row)));
             for (key, val) in rows.clone() {
-                room.key_bytes += key.len();
-                room.val_bytes += val.len();
+                capacity.key_bytes += key.len();
+                capacity.val_bytes += val.len();
             }
-            return build_batch(rows.map(|(key, val)| (key, val, 1)), room, time);
+            return build_batch(rows.map(|(key, val)| (key, val, 1)), capacity, time);
         }
         let mut bytes = Vec::with_capacity(self.chunks.iter().map(Vec::len).sum());
         let mut entries = Vec::with_capacity(self.rows);
@@ -101,9 +101,9 @@ impl Loader {
             let start = bytes.len();
             let key = write(row, &mut bytes);
             entries.push(Entry::new(&bytes, start, key));
-            room.key_bytes += key;
+            capacity.key_bytes += key;
         }
-        room.val_bytes = bytes.len() - room.key_bytes;
+        capacity.val_bytes = bytes.len() - capacity.key_bytes;
         entries.sort_unstable_by(|a, b| {
             let whole = || a.row(&bytes).cmp(b.row(&bytes));
             a.head.cmp(&b.head).then_with(whole)
@@ -111,7 +111,7 @@ impl Loader {
         entries.dedup_by(|a, b| a.head == b.head && a.row(&bytes) == b.row(&bytes));
         let rows = entries.iter();
         let rows = rows.map(|entry| entry.row(&bytes).split_at(entry.key as usize));
-        build_batch(rows.map(|(key, val)| (key, val, 1)), room, time)
+        build_batch(rows.map(|(key, val)| (key, val, 1)), capacity, time)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use crate::engine::events::EventRows;
 use crate::engine::index::{Scan, Snapshot as Stored};
+use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::lazy::{self, Ahead, HeadPlan, HeadRows, LazyViews};
-use crate::engine::machine::{Machine, Stop, World};
 use crate::engine::state::State;
 use crate::engine::tables::restore_order;
 use crate::eval::take_handled;
@@ -53,7 +53,7 @@ pub enum Progress {
 }
 
 /// A snapshot of the state, with the query's resource counters.
-struct Frozen {
+struct SnapshotWorld {
     program: Arc<Program>,
     indexes: Arc<Indexes>,
     snapshots: Vec<Stored>,
@@ -63,12 +63,12 @@ struct Frozen {
     limit: u64,
     /// The approximate memory in use, in bytes.
     kept: Cell<usize>,
-    room: usize,
+    max_bytes: usize,
     /// Other queries are using part of the memory budget.
     shares: bool,
 }
 
-impl World for Frozen {
+impl World for SnapshotWorld {
     fn snapshot(&self, index: IndexId) -> Stored {
         self.snapshots.get(index.0).cloned().unwrap_or_default()
     }
@@ -107,7 +107,7 @@ impl World for Frozen {
 
     fn keep(&self, bytes: usize) -> Result<(), Stop> {
         self.kept.set(self.kept.get().saturating_add(bytes));
-        if self.kept.get() <= self.room {
+        if self.kept.get() <= self.max_bytes {
             return Ok(());
         }
         let hint = match self.shares {
@@ -116,14 +116,14 @@ impl World for Frozen {
         };
         Err(Stop::View(format!(
             "the query needs more than {} MiB of memory{hint}",
-            self.room >> 20
+            self.max_bytes >> 20
         )))
     }
 }
 
 /// A running query. It reads the state as of its creation.
 pub struct Query {
-    world: Frozen,
+    world: SnapshotWorld,
     /// The on-demand views to evaluate first; `None` once they are complete.
     ahead: Option<Ahead>,
     machine: Machine,
@@ -172,7 +172,7 @@ impl Query {
         .map_err(|e| e.to_string())?;
         let mut machine = Machine::default();
         machine.prepare(plan::slots(rule));
-        let world = Frozen {
+        let world = SnapshotWorld {
             indexes,
             snapshots: state.all_snapshots(),
             functions: functions.to_vec(),
@@ -180,7 +180,7 @@ impl Query {
             steps: Cell::new(0),
             limit: budget.steps,
             kept: Cell::new(0),
-            room: budget.bytes,
+            max_bytes: budget.bytes,
             shares: false,
             program,
         };
@@ -205,7 +205,7 @@ impl Query {
 
     /// Sets the memory limit to the share that other queries leave free.
     pub fn may_keep(&mut self, bytes: usize) {
-        self.world.room = bytes;
+        self.world.max_bytes = bytes;
         self.world.shares = bytes < self.budget.bytes;
     }
 

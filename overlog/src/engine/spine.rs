@@ -22,7 +22,7 @@ use timely::container::PushInto;
 pub struct Slab<const KEYS: bool> {
     bytes: Vec<u8>,
     ends: OffsetList,
-    places: Places,
+    places: KeyIndex,
     /// The leading bytes of the first and last key. A batch covers a time span, so sequential IDs form a narrow range.
     range: (u64, u64),
 }
@@ -93,13 +93,13 @@ impl<const KEYS: bool> Slab<KEYS> {
         (start, self.ends.index(index))
     }
 
-    fn with_room(rows: usize, bytes: usize, hashed: bool) -> Self {
+    fn allocate(rows: usize, bytes: usize, hashed: bool) -> Self {
         Slab {
             bytes: Vec::with_capacity(bytes),
             ends: OffsetList::with_capacity(rows),
             places: match hashed {
-                true => Places::with_room(rows),
-                false => Places::none(),
+                true => KeyIndex::allocate(rows),
+                false => KeyIndex::none(),
             },
             range: (0, 0),
         }
@@ -120,8 +120,8 @@ impl<const KEYS: bool> Slab<KEYS> {
         if len == 1 {
             self.range.0 = self.range.1;
         }
-        if len > self.places.room.max(FEW) {
-            self.places = Places::with_room(2 * len);
+        if len > self.places.capacity.max(FEW) {
+            self.places = KeyIndex::allocate(2 * len);
             for at in 0..len {
                 self.places.put(hash(self.index(at)), at);
             }
@@ -153,13 +153,13 @@ impl<const KEYS: bool> BatchContainer for Slab<KEYS> {
 
     fn with_capacity(size: usize) -> Self {
         // Dataflows build their batches this way. They only seek in order, and a hash would slow down their merges.
-        Self::with_room(size, 0, false)
+        Self::allocate(size, 0, false)
     }
 
     fn merge_capacity(a: &Self, b: &Self) -> Self {
         // Growing would copy the bytes, whereas capacity that is never written is not resident.
-        let hashed = a.places.room != Places::none().room;
-        Self::with_room(a.len() + b.len(), a.bytes.len() + b.bytes.len(), hashed)
+        let hashed = a.places.capacity != KeyIndex::none().capacity;
+        Self::allocate(a.len() + b.len(), a.bytes.len() + b.bytes.len(), hashed)
     }
 
     fn reborrow<'b, 'a: 'b>(item: &'a [u8]) -> &'b [u8] {
@@ -186,36 +186,36 @@ impl<const KEYS: bool> PushInto<Row> for Slab<KEYS> {
 /// A hash index with linear probing, at 5 bytes per key. The low bits of a slot hold the key's position plus one, and
 /// the remaining bits hold part of its hash.
 #[derive(Default)]
-struct Places {
+struct KeyIndex {
     slots: Vec<u32>,
-    room: usize,
+    capacity: usize,
     /// The number of position bits in a slot.
     bits: u32,
 }
 
-impl Places {
+impl KeyIndex {
     /// An index that stays empty, because it never runs out of room.
-    fn none() -> Places {
-        Places {
-            room: usize::MAX,
-            ..Places::default()
+    fn none() -> KeyIndex {
+        KeyIndex {
+            capacity: usize::MAX,
+            ..KeyIndex::default()
         }
     }
 
-    fn with_room(room: usize) -> Places {
-        if room <= FEW {
-            return Places::default();
+    fn allocate(capacity: usize) -> KeyIndex {
+        if capacity <= FEW {
+            return KeyIndex::default();
         }
-        let bits = usize::BITS - room.leading_zeros();
+        let bits = usize::BITS - capacity.leading_zeros();
         // More places than a slot can name are searched.
         let slots = if bits <= u32::BITS {
-            room + room / 4 + 1
+            capacity + capacity / 4 + 1
         } else {
             0
         };
-        Places {
+        KeyIndex {
             slots: vec![0; slots],
-            room,
+            capacity,
             bits,
         }
     }
@@ -305,17 +305,17 @@ pub fn batch_of<'r>(
     rows: usize,
     time: Tick,
 ) -> Option<Batch<Tick>> {
-    let room = Room {
+    let capacity = BatchCapacity {
         rows,
         hashed: true,
-        ..Room::default()
+        ..BatchCapacity::default()
     };
-    build_batch(changes, room, time)
+    build_batch(changes, capacity, time)
 }
 
 /// What to allocate for a batch.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Room {
+pub(crate) struct BatchCapacity {
     pub rows: usize,
     pub key_bytes: usize,
     pub val_bytes: usize,
@@ -325,15 +325,15 @@ pub(crate) struct Room {
 /// As [`batch_of`].
 pub(crate) fn build_batch<'r>(
     changes: impl Iterator<Item = (&'r [u8], &'r [u8], Diff)>,
-    room: Room,
+    capacity: BatchCapacity,
     time: Tick,
 ) -> Option<Batch<Tick>> {
     let mut storage = OrdValStorage::<Layout<Tick>> {
-        keys: Slab::with_room(room.rows, room.key_bytes, room.hashed),
-        vals: Vals::with_capacity(room.rows, 0),
-        upds: Upds::with_capacity(room.rows, 1),
+        keys: Slab::allocate(capacity.rows, capacity.key_bytes, capacity.hashed),
+        vals: Vals::with_capacity(capacity.rows, 0),
+        upds: Upds::with_capacity(capacity.rows, 1),
     };
-    storage.vals.vals = Slab::with_room(room.rows, room.val_bytes, false);
+    storage.vals.vals = Slab::allocate(capacity.rows, capacity.val_bytes, false);
     let mut updates = UpdsBuilder::default();
     for (key, val, diff) in changes {
         if storage.keys.last() != Some(key) {

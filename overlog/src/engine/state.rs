@@ -1,13 +1,13 @@
 //! A node's state: tables, views and the current tick's events.
 
 use crate::api::{Options, RunError};
+use crate::engine::dataflows::{Flows, all_rows, ids};
 use crate::engine::events::EventRows;
-use crate::engine::flows::{Flows, all_rows, ids};
 use crate::engine::index::Snapshot;
+use crate::engine::interpreter::{Stop, World};
 use crate::engine::lazy::{self, LazyViews};
-use crate::engine::machine::{Stop, World};
-use crate::engine::recent::Point;
 use crate::engine::tables::{end_of, restore_order};
+use crate::engine::write_buffer::Point;
 use crate::functions::Function;
 use crate::ir::{Program, RelId, Rule};
 use crate::packed::Row;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use crate::engine::flows::Delta;
+pub use crate::engine::dataflows::Delta;
 
 /// Tables, kept views and events.
 pub struct State {

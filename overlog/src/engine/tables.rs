@@ -2,10 +2,11 @@
 
 use crate::engine::compaction::Backlog;
 use crate::engine::load::Loader;
-use crate::engine::recent::Recent;
 use crate::engine::spine::{
-    Batch, Diff, Room, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, build_batch,
+    Batch, BatchCapacity, Diff, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update,
+    build_batch,
 };
+use crate::engine::write_buffer::Recent;
 use crate::ir::{RelId, Relation, Type};
 use crate::packed::{self, Row};
 use crate::plan::{IndexDef, IndexId, Indexes};
@@ -66,7 +67,7 @@ impl TableWriter {
             traces.insert(*id, trace);
             arrangements.push(Arrangement {
                 id: *id,
-                order: (!primary || !is_own(&def.order)).then(|| def.order.clone()),
+                order: (!primary || !is_identity(&def.order)).then(|| def.order.clone()),
                 hashed: primary || def.key_columns < def.order.len(),
                 key_columns: def.key_columns,
                 identity: def.unique_width,
@@ -87,8 +88,8 @@ impl TableWriter {
         for arrangement in &self.arrangements {
             if let Some(recent) = recent.get_mut(arrangement.id.0) {
                 let recent = Rc::make_mut(recent);
-                for (_, row, came) in changes {
-                    let diff = if *came { 1 } else { -1 };
+                for (_, row, inserted) in changes {
+                    let diff = if *inserted { 1 } else { -1 };
                     recent.add(diff, |out| arrangement.write(row.as_bytes(), out));
                 }
                 most = most.max(recent.rows());
@@ -160,12 +161,12 @@ impl Arrangement {
 
     /// Writes the buffered changes as a batch at time `to - 1`.
     fn advance(&mut self, recent: &Recent, from: Tick, to: Tick) {
-        let room = Room {
+        let capacity = BatchCapacity {
             rows: recent.rows(),
             hashed: self.hashed,
-            ..Room::default()
+            ..BatchCapacity::default()
         };
-        self.insert(build_batch(recent.in_order(), room, to - 1), from, to);
+        self.insert(build_batch(recent.in_order(), capacity, to - 1), from, to);
     }
 
     fn insert(&mut self, batch: Option<Batch<Tick>>, from: Tick, to: Tick) {
@@ -210,7 +211,7 @@ pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'stati
 /// Splits a row into the key and value of a column order.
 pub fn permute(row: &Row, order: &[usize], key_columns: usize) -> (Row, Row) {
     let bytes = row.as_bytes();
-    if is_own(order) {
+    if is_identity(order) {
         let (key, val) = bytes.split_at(end_of(bytes, key_columns));
         return (Row::from_bytes(key.to_vec()), Row::from_bytes(val.to_vec()));
     }
@@ -223,7 +224,7 @@ pub fn permute(row: &Row, order: &[usize], key_columns: usize) -> (Row, Row) {
 pub fn key_of(row: &Row, order: &[usize], key_columns: usize) -> Row {
     let bytes = row.as_bytes();
     let key = order.get(..key_columns).unwrap_or(order);
-    if is_own(key) {
+    if is_identity(key) {
         let (key, _) = bytes.split_at(end_of(bytes, key_columns));
         return Row::from_bytes(key.to_vec());
     }
@@ -231,7 +232,7 @@ pub fn key_of(row: &Row, order: &[usize], key_columns: usize) -> Row {
 }
 
 /// Whether the order is the identity permutation.
-fn is_own(order: &[usize]) -> bool {
+fn is_identity(order: &[usize]) -> bool {
     order.iter().enumerate().all(|(i, c)| i == *c)
 }
 
@@ -280,7 +281,7 @@ fn first_columns(bytes: &[u8], most: usize) -> Vec<&[u8]> {
 /// Puts a row of an arrangement back into the relation's own column order.
 pub fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
     let mut out = Vec::with_capacity(key.len() + val.len());
-    if is_own(order) {
+    if is_identity(order) {
         out.extend_from_slice(key);
         out.extend_from_slice(val);
         return Row::from_bytes(out);

@@ -173,7 +173,7 @@ fn recursive_views<'scope>(
             let noted = sink.clone();
             let rows = builder.view(rel)?.inner.inspect(move |(row, time, diff)| {
                 if time.inner >= rounds {
-                    noted.note_restless(rel, row, *diff);
+                    noted.note_diverged(rel, row, *diff);
                 }
             });
             let fed_back = rows.clone().filter(move |(_, time, _)| time.inner < rounds);

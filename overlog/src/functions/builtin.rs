@@ -3,7 +3,7 @@
 use crate::functions::{EvalError, Function, MAX_BYTES, MAX_ITEMS, fast};
 use crate::ir::Type::{Addr, Any, Bool, Bytes, Float, Int, List, Str};
 use crate::packed::Row;
-use crate::value::{Value, shown};
+use crate::value::{Value, abbreviated};
 use std::sync::OnceLock;
 
 type Outcome = Result<Value, EvalError>;
@@ -62,7 +62,7 @@ fn texts() -> Vec<Function> {
             [Value::Str(b) | Value::Bytes(b)] => length(b.len()),
             [x] => Err(EvalError(format!(
                 "size expects a list, string or bytes, found {}",
-                shown(x)
+                abbreviated(x)
             ))),
             _ => wrong("size"),
         }),
@@ -161,7 +161,7 @@ fn numbers() -> Vec<Function> {
             [Value::Float(x)] => Ok(Value::float(x.abs())),
             [x] => Err(EvalError(format!(
                 "abs expects a number, found {}",
-                shown(x)
+                abbreviated(x)
             ))),
             _ => wrong("abs"),
         }),
@@ -185,9 +185,15 @@ fn numbers() -> Vec<Function> {
             shift("shr", a, i64::checked_shr)
         }),
         Function::new("hash", &[Any], Int, |a| Ok(Value::Int(hash(a)))),
-        Function::new("floor", &[Float], Int, |a| whole("floor", a, f64::floor)),
-        Function::new("ceil", &[Float], Int, |a| whole("ceil", a, f64::ceil)),
-        Function::new("round", &[Float], Int, |a| whole("round", a, f64::round)),
+        Function::new("floor", &[Float], Int, |a| {
+            round_to_int("floor", a, f64::floor)
+        }),
+        Function::new("ceil", &[Float], Int, |a| {
+            round_to_int("ceil", a, f64::ceil)
+        }),
+        Function::new("round", &[Float], Int, |a| {
+            round_to_int("round", a, f64::round)
+        }),
     ]
 }
 
@@ -205,7 +211,7 @@ fn conversions() -> Vec<Function> {
         Function::new("int", &[Any], Int, |a| match a {
             [Value::Int(i)] => Ok(Value::Int(*i)),
             [Value::Bool(b)] => Ok(Value::Int(i64::from(*b))),
-            [Value::Float(_)] => whole("int", a, f64::trunc),
+            [Value::Float(_)] => round_to_int("int", a, f64::trunc),
             [x @ Value::Str(s)] => parse(s)
                 .map(Value::Int)
                 .ok_or_else(|| no_conversion(x, "int")),
@@ -248,7 +254,7 @@ fn empty(what: &str) -> EvalError {
 }
 
 fn no_conversion(x: &Value, to: &str) -> EvalError {
-    EvalError(format!("cannot convert {} to {to}", shown(x)))
+    EvalError(format!("cannot convert {} to {to}", abbreviated(x)))
 }
 
 fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
@@ -315,7 +321,7 @@ fn join(items: &[Value], separator: &[u8]) -> Outcome {
         let Value::Str(text) = item else {
             return Err(EvalError(format!(
                 "join: list element {} is not a string",
-                shown(item)
+                abbreviated(item)
             )));
         };
         if i > 0 {
@@ -348,7 +354,7 @@ fn shift(name: &str, args: &[Value], op: fn(i64, u32) -> Option<i64>) -> Outcome
 }
 
 /// Rounds a float to an int. Fails if it is out of range.
-fn whole(name: &str, args: &[Value], op: fn(f64) -> f64) -> Outcome {
+fn round_to_int(name: &str, args: &[Value], op: fn(f64) -> f64) -> Outcome {
     let [Value::Float(x)] = args else {
         return wrong(name);
     };

@@ -38,11 +38,11 @@ impl<'g> Function<'g> {
         rule: &'g Rule,
         driven: &Driven,
     ) -> String {
-        Function::twice(plans, plan, rule, |function| function.write(driven))
+        Function::in_two_passes(plans, plan, rule, |function| function.write(driven))
     }
 
     /// Generates code in two passes. The first discovers how variables are used.
-    pub fn twice(
+    pub fn in_two_passes(
         plans: &'g Plans<'g>,
         plan: &'g EventRule,
         rule: &'g Rule,

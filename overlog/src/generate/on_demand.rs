@@ -1,7 +1,7 @@
 //! Compiles on-demand views to one function per set of bound columns.
 
 use super::function::Function;
-use super::plans::{Asked, Plans, add};
+use super::plans::{DemandPattern, Plans, add};
 use super::types::{Ty, row_type};
 use crate::api::RunError;
 use crate::ir::{Action, HeadArg, RelId, Rule, RuleId, VarId};
@@ -9,7 +9,7 @@ use crate::plan::{Body, EventRule, graph, known_body, slots};
 use std::collections::BTreeSet;
 
 /// The name of its function.
-pub fn name((view, known): &Asked) -> String {
+pub fn name((view, known): &DemandPattern) -> String {
     let known: String = known.iter().map(|k| if *k { '1' } else { '0' }).collect();
     format!("d{}_{known}", view.0)
 }
@@ -58,7 +58,7 @@ impl<'p> Plans<'p> {
         }
     }
 
-    fn view(&self, asked: &Asked, out: &mut String) -> Result<(), RunError> {
+    fn view(&self, asked: &DemandPattern, out: &mut String) -> Result<(), RunError> {
         let (view, known) = asked;
         let relation = self.program.relation(*view);
         let columns = known.iter().enumerate().filter(|(_, known)| **known);
@@ -87,7 +87,9 @@ impl<'p> Plans<'p> {
                 by_key: false,
                 unchecked: Vec::new(),
             };
-            let text = Function::twice(self, &plan, rule, |f| f.rule_of_view(&body, known, &given));
+            let text = Function::in_two_passes(self, &plan, rule, |f| {
+                f.rule_of_view(&body, known, &given)
+            });
             out.push_str(&text);
         }
         out.push_str("    Some(rows)\n}\n");

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// A view and its bound columns.
-pub type Asked = (RelId, Vec<bool>);
+pub type DemandPattern = (RelId, Vec<bool>);
 
 /// The inputs of code generation.
 pub(super) struct Plans<'p> {
@@ -16,7 +16,7 @@ pub(super) struct Plans<'p> {
     pub(super) indexes: &'p Indexes,
     /// The on-demand views that can be compiled. `asked` records the variants that rules use.
     pub(super) functions: BTreeSet<RelId>,
-    pub(super) asked: RefCell<BTreeSet<Asked>>,
+    pub(super) asked: RefCell<BTreeSet<DemandPattern>>,
     /// The emitted items that several relations may share.
     pub(super) shared: RefCell<BTreeSet<String>>,
 }

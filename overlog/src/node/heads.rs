@@ -2,7 +2,7 @@
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::RowBuf;
-use crate::engine::machine::{Machine, Stop, World};
+use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::tables::{check_column, columns_of};
 use crate::eval::{Slots, eval_into};
 use crate::ir::{Action, HeadArg, Program, Rule};
@@ -20,7 +20,7 @@ pub(super) struct NewValue {
 
 /// The rows and errors that one rule produced.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct RuleOutput {
     pub(super) rows: RowBuf,
     /// Updates by key. Key columns are in declaration order.
     pub(super) sets: Vec<(Row, Vec<NewValue>)>,
@@ -37,7 +37,7 @@ pub(super) struct Found {
 /// A buffer of more than this many bytes is freed instead of reused.
 const MAX_REUSED_BYTES: usize = 1 << 20;
 
-impl Found {
+impl RuleOutput {
     /// Removes the contents and retains the allocations.
     pub(super) fn clear(&mut self) {
         if self.rows.writer().capacity() > MAX_REUSED_BYTES {
@@ -61,7 +61,7 @@ pub(super) fn drive(
     rule: &Rule,
     driven: &Driven,
     (from, to): (usize, usize),
-    found: &mut Found,
+    found: &mut RuleOutput,
 ) -> Result<(), Stop> {
     let Some(events) = state.events(driven.rel) else {
         return Ok(());
@@ -98,7 +98,7 @@ fn delete(
     rule: &Rule,
     m: &mut Machine,
     target: &Body,
-    found: &mut Found,
+    found: &mut RuleOutput,
 ) -> Result<Result<(), String>, Stop> {
     let first = rule.vars.len();
     for (column, arg) in rule.head.args.iter().enumerate() {
@@ -124,7 +124,7 @@ fn delete(
 }
 
 /// Adds the key that a `delete` head names.
-fn key(program: &Program, rule: &Rule, m: &Machine, found: &mut Found) -> Result<(), String> {
+fn key(program: &Program, rule: &Rule, m: &Machine, found: &mut RuleOutput) -> Result<(), String> {
     let mut bytes = Vec::new();
     for column in &program.relation(rule.head.rel).keys {
         if let Some(HeadArg::Expr(e)) = rule.head.args.get(*column) {
@@ -148,7 +148,7 @@ fn head(
     plan: &EventRule,
     rule: &Rule,
     m: &Machine,
-    found: &mut Found,
+    found: &mut RuleOutput,
 ) -> Result<(), String> {
     if plan.grouped {
         return group(program, rule, m, found);
@@ -236,7 +236,12 @@ fn check_type(program: &Program, rule: &Rule, column: usize, value: &[u8]) -> Re
     check_column(program.relation(rule.head.rel), column, value)
 }
 
-fn group(program: &Program, rule: &Rule, m: &Machine, found: &mut Found) -> Result<(), String> {
+fn group(
+    program: &Program,
+    rule: &Rule,
+    m: &Machine,
+    found: &mut RuleOutput,
+) -> Result<(), String> {
     let key = &mut found.key;
     key.clear();
     for arg in &rule.head.args {
@@ -270,7 +275,7 @@ fn group(program: &Program, rule: &Rule, m: &Machine, found: &mut Found) -> Resu
 }
 
 /// Ends the groups of a head with aggregates: each becomes a row or an update.
-pub(super) fn finish_groups(program: &Program, rule: &Rule, found: &mut Found) {
+pub(super) fn finish_groups(program: &Program, rule: &Rule, found: &mut RuleOutput) {
     let mut groups = std::mem::take(&mut found.groups);
     for (key, accs) in groups.drain() {
         let results: Result<Option<Vec<Vec<u8>>>, _> = accs.into_iter().map(Acc::finish).collect();
@@ -312,7 +317,12 @@ pub(super) fn finish_groups(program: &Program, rule: &Rule, found: &mut Found) {
     found.groups = groups;
 }
 
-fn finish_group(program: &Program, rule: &Rule, columns: &[(&HeadArg, &[u8])], found: &mut Found) {
+fn finish_group(
+    program: &Program,
+    rule: &Rule,
+    columns: &[(&HeadArg, &[u8])],
+    found: &mut RuleOutput,
+) {
     if rule.head.action != Action::Update {
         columns
             .iter()

@@ -1,7 +1,7 @@
 //! A run: the ticks that an input causes, which are committed or rolled back together.
 
 use super::Node;
-use super::tick::{Done, Pending, rule_names};
+use super::tick::{Pending, TickOutput, rule_names};
 use crate::api::{Change, Output, RunError, Time, check_input};
 use crate::engine::changes::Changes;
 use crate::engine::tables::key_of;
@@ -19,7 +19,7 @@ impl Node {
     /// A limit was exceeded or an unavailable view was read. The run is rolled back.
     pub fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
         self.state.flows_mut().hold_from_nothing();
-        let mut earlier = Done::default();
+        let mut earlier = TickOutput::default();
         let mut first = Pending::new();
         let (arena, mut changes) = (Bump::new(), Changes::default());
         let program = Arc::clone(&self.program);
@@ -47,7 +47,7 @@ impl Node {
                 .or_default()
                 .insert(Row::new(&[Value::Int(time.wall_ns), Value::Bool(new)]));
         }
-        self.settle(first, earlier, undo, time)
+        self.run_to_completion(first, earlier, undo, time)
     }
 
     /// Performs a run: one tick with these events, and all ticks that it causes.
@@ -67,38 +67,38 @@ impl Node {
             check_input(&self.program, rel, &row)?;
             first.entry(rel).or_default().insert(row);
         }
-        self.settle(first, Done::default(), Vec::new(), time)
+        self.run_to_completion(first, TickOutput::default(), Vec::new(), time)
     }
 
     /// Runs ticks until no events remain. The errors and conflicts in `earlier` are reported with the first tick.
-    fn settle(
+    fn run_to_completion(
         &mut self,
         first: Pending,
-        earlier: Done,
+        earlier: TickOutput,
         mut undo: Vec<(RelId, Row, bool)>,
         time: Time,
     ) -> Result<Output, RunError> {
-        let (ticks, restless) = (self.ticks, self.restless.clone());
+        let (ticks, diverged) = (self.ticks, self.diverged.clone());
         let mut output = Output {
             run: self.runs + 1,
             ..Output::default()
         };
         let mut violated = BTreeMap::new();
         let outcome =
-            self.tick_until_rest(first, earlier, &mut undo, &mut violated, time, &mut output);
+            self.tick_until_idle(first, earlier, &mut undo, &mut violated, time, &mut output);
         if let Err(error) = outcome {
             self.state.clear_events();
             self.violated.extend(violated);
             let back: Vec<_> = undo
                 .into_iter()
                 .rev()
-                .map(|(rel, row, came)| (rel, row, !came))
+                .map(|(rel, row, inserted)| (rel, row, !inserted))
                 .collect();
             self.state.flows_mut().change(&back);
             self.feeds.roll_back(&self.state, output.run);
             self.take_watched();
             self.ticks = ticks;
-            self.restless = restless;
+            self.diverged = diverged;
             return Err(error);
         }
         // Edges from the last tick have no later tick to occur in.
@@ -108,10 +108,10 @@ impl Node {
         Ok(output)
     }
 
-    fn tick_until_rest(
+    fn tick_until_idle(
         &mut self,
         first: Pending,
-        earlier: Done,
+        earlier: TickOutput,
         undo: &mut Vec<(RelId, Row, bool)>,
         violated: &mut BTreeMap<RelId, BTreeSet<Row>>,
         time: Time,
@@ -131,7 +131,7 @@ impl Node {
             let fired = std::mem::take(&mut done.fired);
             events = collect(done, output);
             if events.is_empty() {
-                let mut rest = self.at_rest(violated);
+                let mut rest = self.check_invariants(violated);
                 self.report(&mut rest);
                 events = collect(rest, output);
             }
@@ -148,8 +148,8 @@ impl Node {
     }
 
     /// Checks the invariants that are views. Saves their previous rows in `before`, for rollback.
-    fn at_rest(&mut self, before: &mut BTreeMap<RelId, BTreeSet<Row>>) -> Done {
-        let mut done = Done::default();
+    fn check_invariants(&mut self, before: &mut BTreeMap<RelId, BTreeSet<Row>>) -> TickOutput {
+        let mut done = TickOutput::default();
         for (rel, name) in &self.schedule.invariants {
             // An unavailable invariant is checked once it converges again.
             if self.state.flows().off().contains_key(rel)
@@ -168,7 +168,7 @@ impl Node {
     }
 
     /// Errors, conflicts and violations are events of the next tick, if a rule reads them.
-    fn report(&self, done: &mut Done) {
+    fn report(&self, done: &mut TickOutput) {
         let list = |row: &Row| Value::list(row.values());
         let mut add = |rel: Option<RelId>, row: Vec<Value>| {
             if let Some(rel) = rel {
@@ -197,7 +197,7 @@ impl Node {
 }
 
 /// Appends a tick to the output and returns the next tick's events.
-fn collect(done: Done, output: &mut Output) -> Pending {
+fn collect(done: TickOutput, output: &mut Output) -> Pending {
     output.messages.extend(done.messages);
     output.observed.extend(done.observed);
     output.errors.extend(done.errors);
@@ -210,14 +210,14 @@ fn collect(done: Done, output: &mut Output) -> Pending {
 /// The net change of durable tables.
 fn net(program: &Program, deltas: Vec<(RelId, Row, bool)>, replicated: bool) -> Vec<Change> {
     let mut sums: BTreeMap<(RelId, Row), i64> = BTreeMap::new();
-    for (rel, row, came) in deltas {
+    for (rel, row, inserted) in deltas {
         let wanted = match program.relation(rel).kind {
             RelKind::Table(TableClass::Local) => true,
             RelKind::Table(TableClass::Replicated { .. }) => replicated,
             _ => false,
         };
         if wanted {
-            *sums.entry((rel, row)).or_default() += if came { 1 } else { -1 };
+            *sums.entry((rel, row)).or_default() += if inserted { 1 } else { -1 };
         }
     }
     sums.into_iter()

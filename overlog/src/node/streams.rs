@@ -2,8 +2,8 @@
 
 use super::Node;
 use crate::Prepared;
-use crate::engine::flows::ids;
-use crate::engine::machine::World;
+use crate::engine::dataflows::ids;
+use crate::engine::interpreter::World;
 use crate::ir::RelId;
 use crate::packed::Row;
 use crate::query::{Database, Executor, Limits, Page, Selection, Stream, Tree};

@@ -1,11 +1,11 @@
 //! One tick: evaluates the event rules stratum by stratum against unchanged tables, then applies the changes.
 
 use super::Node;
-use super::heads::{Found, drive, finish_groups, in_order};
+use super::heads::{RuleOutput, drive, finish_groups, in_order};
 use crate::api::{Message, RunError, Time};
 use crate::compiled::{Effects, Inputs, Rules, Tables};
 use crate::engine::changes::{Changes, Set};
-use crate::engine::machine::Stop;
+use crate::engine::interpreter::Stop;
 use crate::engine::state::Delta;
 use crate::engine::tables::{columns_of, end_of, key_of};
 use crate::ir::{Action, Program, RelId, Rule, RuleId};
@@ -21,7 +21,7 @@ pub(super) type Pending = Inputs;
 
 /// The outputs of a tick.
 #[derive(Default)]
-pub(super) struct Done {
+pub(super) struct TickOutput {
     pub(super) next: Pending,
     pub(super) messages: BTreeSet<Message>,
     pub(super) observed: Vec<(RelId, Row)>,
@@ -62,8 +62,8 @@ impl Node {
         time: Time,
         last: bool,
         undo: &mut Vec<Delta>,
-    ) -> Result<Done, RunError> {
-        let mut done = Done::default();
+    ) -> Result<TickOutput, RunError> {
+        let mut done = TickOutput::default();
         self.ticks += 1;
         let number = i64::try_from(self.ticks).unwrap_or(i64::MAX);
         self.state.set_tick(&Row::new(
@@ -91,7 +91,7 @@ impl Node {
         events: Pending,
         tick: [i64; 3],
         last: bool,
-        done: &mut Done,
+        done: &mut TickOutput,
         undo: &mut Vec<Delta>,
     ) -> Result<(), RunError> {
         done.capture.events.extend(self.feeds.wanted());
@@ -130,7 +130,7 @@ impl Node {
         events: &Pending,
         arena: &'a Bump,
         tick: [i64; 3],
-        done: &mut Done,
+        done: &mut TickOutput,
     ) -> Option<Changes<'a>> {
         if self.state.flows().has_off() {
             return None;
@@ -147,7 +147,7 @@ impl Node {
         let tables = Tables::new(&self.state, arena, tick, &self.taken, self.options.max_rows);
         let outcome = rules.tick(&tables, events, &mut effects);
         if let Some(rule) = tables.gave_up() {
-            *self.given_up.entry(rule).or_default() += 1;
+            *self.fallbacks.entry(rule).or_default() += 1;
         }
         for seen in tables.seen() {
             self.taken.get_mut(seen).map(OnceCell::take);
@@ -180,7 +180,7 @@ impl Node {
         events: Pending,
         arena: &'a Bump,
         changes: &mut Changes<'a>,
-        done: &mut Done,
+        done: &mut TickOutput,
     ) -> Result<(), RunError> {
         let mut agenda = Agenda::default();
         for (rel, rows) in events {
@@ -200,21 +200,21 @@ impl Node {
     }
 
     /// Reports an error for each rule of a view that has just stopped converging.
-    fn report_divergence(&mut self, done: &mut Done) {
-        let restless = self.state.flows().restless();
-        if restless == self.restless {
+    fn report_divergence(&mut self, done: &mut TickOutput) {
+        let diverged = self.state.flows().restless();
+        if diverged == self.diverged {
             return;
         }
         let made = self.program.rules.iter().filter(|rule| {
             rule.head.action == Action::Derive
-                && restless.contains(&rule.head.rel)
-                && !self.restless.contains(&rule.head.rel)
+                && diverged.contains(&rule.head.rel)
+                && !self.diverged.contains(&rule.head.rel)
         });
         let flows = self.state.flows();
         let off = flows.off();
         let why = |rule: &Rule| Some((rule.name.clone(), off.get(&rule.head.rel)?.clone()));
         done.errors.extend(made.filter_map(why));
-        self.restless = restless;
+        self.diverged = diverged;
     }
 
     /// Adds an event row. A relation's first row schedules the rules whose events are now all present.
@@ -255,7 +255,7 @@ impl Node {
         true
     }
 
-    fn strata(&mut self, agenda: &mut Agenda, done: &mut Done) -> Result<(), RunError> {
+    fn strata(&mut self, agenda: &mut Agenda, done: &mut TickOutput) -> Result<(), RunError> {
         while let Some(component) = agenda.components.pop_first() {
             if self.schedule.strata.recursive.contains(&component) {
                 self.recursive(component, agenda, done)?;
@@ -278,7 +278,7 @@ impl Node {
         &mut self,
         component: usize,
         agenda: &mut Agenda,
-        done: &mut Done,
+        done: &mut TickOutput,
     ) -> Result<(), RunError> {
         let members = self
             .schedule
@@ -336,7 +336,7 @@ impl Node {
         }
     }
 
-    fn emit(&mut self, rel: RelId, found: Found, agenda: &mut Agenda) {
+    fn emit(&mut self, rel: RelId, found: RuleOutput, agenda: &mut Agenda) {
         for row in found.rows.iter() {
             self.add_event(rel, row, agenda);
         }
@@ -348,8 +348,8 @@ impl Node {
         &mut self,
         at: usize,
         part: Option<(usize, usize, usize)>,
-        done: &mut Done,
-    ) -> Result<Option<(RelId, Found)>, RunError> {
+        done: &mut TickOutput,
+    ) -> Result<Option<(RelId, RuleOutput)>, RunError> {
         let Some(plan) = self.schedule.plans.get(at) else {
             return Ok(None);
         };
@@ -434,7 +434,7 @@ impl Node {
         at: usize,
         arena: &'a Bump,
         changes: &mut Changes<'a>,
-        done: &mut Done,
+        done: &mut TickOutput,
     ) -> Result<(), RunError> {
         let Some((rel, mut found)) = self.fire(at, None, done)? else {
             return Ok(());
@@ -494,7 +494,7 @@ impl Node {
     }
 
     /// Routes a `next` event, a message or an invariant violation.
-    fn pass_on(&self, rel: RelId, action: Action, row: &[u8], done: &mut Done) {
+    fn pass_on(&self, rel: RelId, action: Action, row: &[u8], done: &mut TickOutput) {
         if Some(rel) == self.schedule.violation_event {
             if let [name, columns] = columns_of(row).as_slice() {
                 let name = packed::unpack(name, 0).map(|(v, _)| v);
@@ -522,7 +522,7 @@ impl Node {
     }
 
     /// A line for a watched relation: `tick letter relation(values)`.
-    fn watch(&self, rel: RelId, what: char, row: &[u8], done: &mut Done) {
+    fn watch(&self, rel: RelId, what: char, row: &[u8], done: &mut TickOutput) {
         for watch in self.program.watches.iter().filter(|w| w.rel == rel) {
             if watch.flags.is_empty() || watch.flags.contains(what) {
                 let values: Vec<String> = packed::unpack_all(row)
@@ -540,7 +540,7 @@ impl Node {
     }
 
     /// Writes `watch` output for events and messages.
-    fn watch_derived(&self, done: &mut Done) {
+    fn watch_derived(&self, done: &mut TickOutput) {
         if self.program.watches.is_empty() {
             return;
         }
@@ -572,7 +572,7 @@ impl Node {
         }
     }
 
-    fn observe(&self, done: &mut Done) {
+    fn observe(&self, done: &mut TickOutput) {
         for rel in &done.capture.events {
             let events = self.state.event(*rel).into_iter();
             for row in events.flat_map(|events| events.rows().iter()) {
@@ -600,7 +600,7 @@ impl Node {
     pub(super) fn change_tables(
         &mut self,
         changes: Changes<'_>,
-        done: &mut Done,
+        done: &mut TickOutput,
         undo: &mut Vec<Delta>,
     ) -> Result<(), RunError> {
         if changes.is_empty() {
@@ -634,10 +634,15 @@ impl Node {
         let (views, errors) = self.state.flows_mut().take_view_changes();
         done.errors.extend(errors);
         self.note_watched(&views);
-        for (rel, row, came) in applied.deltas.iter().chain(&views) {
-            self.watch(*rel, if *came { 'a' } else { 'd' }, row.as_bytes(), done);
+        for (rel, row, inserted) in applied.deltas.iter().chain(&views) {
+            self.watch(
+                *rel,
+                if *inserted { 'a' } else { 'd' },
+                row.as_bytes(),
+                done,
+            );
             for (edge, insert) in self.schedule.edges.get(rel).into_iter().flatten() {
-                if insert == came {
+                if insert == inserted {
                     done.next.entry(*edge).or_default().insert(row.clone());
                 }
             }

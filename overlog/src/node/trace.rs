@@ -3,11 +3,11 @@
 //! A probe is an event rule that reads the tick's events and the tables as they were before the tick. Its rows go only
 //! to the host. Probes have their own work limit, so they cannot change the outcome of a run.
 
-use super::heads::{Found, drive, finish_groups};
+use super::heads::{RuleOutput, drive, finish_groups};
 use crate::api::RunError;
 use crate::engine::events::EventRows;
 use crate::engine::index::Snapshot;
-use crate::engine::machine::{Machine, Stop, World};
+use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::state::State;
 use crate::functions::Function;
 use crate::ir::{Action, Program, RelId, RuleId};
@@ -169,7 +169,7 @@ impl Tracer {
                 continue;
             };
             state.catch_up_with(&plan.tables_behind_views);
-            let (machine, mut found) = (&mut self.machine, Found::default());
+            let (machine, mut found) = (&mut self.machine, RuleOutput::default());
             let all = (0, size(driver.rel));
             if drive(
                 &world, machine, program, plan, rule, driver, all, &mut found,

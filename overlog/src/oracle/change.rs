@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A tick's pending changes to one table.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct PendingChanges {
     pub(super) deletes: Vec<Vec<Cell>>,
     pub(super) inserts: BTreeSet<Tuple>,
     /// With the names of their rules.
@@ -18,7 +18,7 @@ pub(super) struct Wanted {
 }
 
 /// Pending changes by table.
-pub(super) type AllWanted = BTreeMap<RelId, Wanted>;
+pub(super) type PendingByTable = BTreeMap<RelId, PendingChanges>;
 
 /// Table, winner, loser.
 pub(super) type Conflicts = BTreeSet<(String, Vec<Value>, Vec<Value>)>;
@@ -29,7 +29,7 @@ type ByKey = BTreeMap<Vec<Value>, Vec<Value>>;
 pub(super) fn apply(
     relation: &Relation,
     stored: &BTreeSet<Tuple>,
-    wanted: &Wanted,
+    wanted: &PendingChanges,
     conflicts: &mut Conflicts,
     errors: &mut Errors,
 ) -> BTreeSet<Tuple> {

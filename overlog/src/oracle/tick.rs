@@ -1,11 +1,11 @@
 //! One tick: computes the fixpoint of the event rules, then applies the table changes.
 
 use super::body::Solver;
-use super::change::{AllWanted, Wanted, apply};
+use super::change::{PendingByTable, PendingChanges, apply};
 use super::head::{heads, tuples};
 use super::rel::{Tuple, World, put, rel};
 use super::views::{ids, rule_of};
-use super::{Done, Events, Node, State, limits};
+use super::{Events, Node, State, TickOutput, limits};
 use crate::api::{Message, RunError, Time};
 use crate::ir::{Action, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
@@ -19,8 +19,8 @@ impl Node {
         state: &mut State,
         events: Events,
         time: Time,
-    ) -> Result<Done, RunError> {
-        let mut done = Done::default();
+    ) -> Result<TickOutput, RunError> {
+        let mut done = TickOutput::default();
         state.ticks += 1;
         self.set_sys_tick(state, time);
         for (id, rows) in events {
@@ -29,7 +29,7 @@ impl Node {
         for component in &self.events {
             self.fixpoint(component, &mut state.world, &mut done)?;
         }
-        self.must_be_known(state)?;
+        self.require_views(state)?;
         for id in &self.options.observe {
             done.observed.extend(
                 rel(&state.world, *id)
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Fails if a triggered rule reads an unavailable view.
-    fn must_be_known(&self, state: &State) -> Result<(), RunError> {
+    fn require_views(&self, state: &State) -> Result<(), RunError> {
         let happens = |term: &Term| match term {
             Term::Atom(a) if self.program.relation(a.rel).is_event() => {
                 !rel(&state.world, a.rel).rows.is_empty()
@@ -90,7 +90,7 @@ impl Node {
         &self,
         component: &Component,
         world: &mut World,
-        done: &mut Done,
+        done: &mut TickOutput,
     ) -> Result<(), RunError> {
         loop {
             let mut moved = false;
@@ -119,7 +119,7 @@ impl Node {
         }
     }
 
-    fn count(&self, rule: &Rule, rows: usize, done: &mut Done) -> Result<(), RunError> {
+    fn count(&self, rule: &Rule, rows: usize, done: &mut TickOutput) -> Result<(), RunError> {
         if rows > 0 {
             done.fired.insert(rule.name.clone());
         }
@@ -133,8 +133,8 @@ impl Node {
     }
 
     /// Evaluates the rules whose effects apply after the tick.
-    fn effects(&self, world: &World, done: &mut Done) -> Result<AllWanted, RunError> {
-        let mut wanted = AllWanted::new();
+    fn effects(&self, world: &World, done: &mut TickOutput) -> Result<PendingByTable, RunError> {
+        let mut wanted = PendingByTable::new();
         let solver = Solver {
             world,
             functions: &self.program.functions,
@@ -175,7 +175,7 @@ impl Node {
         Ok(wanted)
     }
 
-    fn violations(&self, found: BTreeSet<Tuple>, done: &mut Done) {
+    fn violations(&self, found: BTreeSet<Tuple>, done: &mut TickOutput) {
         for row in found {
             if let [name, columns] = &row[..] {
                 let name =
@@ -186,7 +186,7 @@ impl Node {
         }
     }
 
-    fn send(&self, event: RelId, found: BTreeSet<Tuple>, done: &mut Done) {
+    fn send(&self, event: RelId, found: BTreeSet<Tuple>, done: &mut TickOutput) {
         let location = self.program.relation(event).location;
         for row in found {
             match location.and_then(|c| row.get(c)) {
@@ -205,7 +205,12 @@ impl Node {
     }
 
     /// Applies changes, clears events, refreshes views and derives the next tick's change events.
-    fn end(&self, state: &mut State, wanted: &AllWanted, done: &mut Done) -> Result<(), RunError> {
+    fn end(
+        &self,
+        state: &mut State,
+        wanted: &PendingByTable,
+        done: &mut TickOutput,
+    ) -> Result<(), RunError> {
         let mut changed = self.change_tables(&mut state.world, wanted, done);
         for id in ids(&self.program).filter(|id| self.program.relation(*id).is_event()) {
             if !rel(&state.world, id).rows.is_empty() {
@@ -246,8 +251,8 @@ impl Node {
     pub(super) fn change_tables(
         &self,
         world: &mut World,
-        wanted: &AllWanted,
-        done: &mut Done,
+        wanted: &PendingByTable,
+        done: &mut TickOutput,
     ) -> BTreeSet<RelId> {
         let mut changed = BTreeSet::new();
         for (id, wanted) in wanted {
@@ -269,7 +274,7 @@ impl Node {
     }
 
     /// Errors, conflicts and violations are events of the next tick, if a rule reads them.
-    pub(super) fn report(&self, done: &mut Done) {
+    pub(super) fn report(&self, done: &mut TickOutput) {
         let text = |s: &String| Value::str(s);
         let errors = done
             .errors
@@ -303,14 +308,14 @@ impl Node {
     }
 
     /// The facts of tables; durable ones only in a new store.
-    pub(super) fn facts(&self, new: bool) -> AllWanted {
-        let mut wanted = AllWanted::new();
+    pub(super) fn facts(&self, new: bool) -> PendingByTable {
+        let mut wanted = PendingByTable::new();
         for fact in &self.program.facts {
             let RelKind::Table(class) = &self.program.relation(fact.rel).kind else {
                 continue;
             };
             if new || *class == crate::ir::TableClass::Volatile {
-                let table: &mut Wanted = wanted.entry(fact.rel).or_default();
+                let table: &mut PendingChanges = wanted.entry(fact.rel).or_default();
                 table.inserts.insert(fact.row.as_slice().into());
             }
         }

@@ -19,7 +19,7 @@ pub(super) struct Views {
 
 /// The errors and availability of views.
 #[derive(Clone, Default)]
-pub(super) struct Known {
+pub(super) struct ViewStatus {
     /// Errors of the rules of each component.
     pub(super) errors: BTreeMap<usize, Errors>,
     /// Unavailable views, with the reason: they or their inputs did not converge. They retain their last valid rows.
@@ -65,7 +65,7 @@ impl Views {
         program: &Program,
         world: &mut World,
         changed: &mut BTreeSet<RelId>,
-        known: &mut Known,
+        known: &mut ViewStatus,
         limits: Limits,
     ) {
         for (i, component) in self.components.iter().enumerate() {
@@ -80,7 +80,7 @@ impl Views {
         &self,
         program: &Program,
         world: &mut World,
-        known: &mut Known,
+        known: &mut ViewStatus,
         limits: Limits,
     ) {
         for (i, component) in self.components.iter().enumerate() {
@@ -106,7 +106,7 @@ impl Views {
         program: &Program,
         world: &mut World,
         mut needed: BTreeSet<RelId>,
-        known: &Known,
+        known: &ViewStatus,
         limits: Limits,
     ) -> Result<(), String> {
         let wanted = reached(&self.components, &mut needed);
@@ -122,7 +122,7 @@ impl Views {
     }
 
     /// The reason, if a body depends on an unavailable view.
-    pub(super) fn why_unknown(&self, body: &[Term], known: &Known) -> Option<String> {
+    pub(super) fn why_unknown(&self, body: &[Term], known: &ViewStatus) -> Option<String> {
         if known.off.is_empty() {
             return None;
         }
@@ -138,7 +138,7 @@ fn renew(
     (i, component): (usize, &Component),
     world: &mut World,
     changed: &mut BTreeSet<RelId>,
-    known: &mut Known,
+    known: &mut ViewStatus,
     limits: Limits,
 ) {
     let heads = || component.heads.iter().copied();

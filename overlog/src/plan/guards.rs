@@ -27,9 +27,9 @@ enum Wanted {
 }
 
 /// One variable's value.
-struct One<'a>(VarId, &'a [u8]);
+struct SingleSlot<'a>(VarId, &'a [u8]);
 
-impl Slots for One<'_> {
+impl Slots for SingleSlot<'_> {
     fn slot(&self, at: usize) -> &[u8] {
         if at == self.0.0 as usize { self.1 } else { &[] }
     }
@@ -42,7 +42,7 @@ impl Guard {
             Wanted::Value(wanted) => wanted == value,
             Wanted::Tests(var, tests) => tests
                 .iter()
-                .all(|t| eval::test(t, &One(*var, value), functions).unwrap_or(true)),
+                .all(|t| eval::test(t, &SingleSlot(*var, value), functions).unwrap_or(true)),
         }
     }
 }
@@ -87,7 +87,7 @@ fn wanted(rule: &Rule, arg: &Arg) -> Option<Wanted> {
                 .body
                 .iter()
                 .filter_map(|term| match term {
-                    Term::Test(test) if is_about(test, *var) => Some(test.clone()),
+                    Term::Test(test) if tests_only(test, *var) => Some(test.clone()),
                     _ => None,
                 })
                 .collect();
@@ -96,7 +96,7 @@ fn wanted(rule: &Rule, arg: &Arg) -> Option<Wanted> {
     }
 }
 
-fn is_about(test: &Expr, var: VarId) -> bool {
+fn tests_only(test: &Expr, var: VarId) -> bool {
     let mut vars = BTreeSet::new();
     expr_vars(test, &mut vars);
     vars == BTreeSet::from([var])

@@ -17,14 +17,14 @@ pub fn may_lag(
     strata: &Strata,
     subscribed: &BTreeSet<RelId>,
 ) -> BTreeSet<RelId> {
-    let mut looked_at = looked_at(program);
-    looked_at.extend(subscribed);
+    let mut observed_relations = observed_relations(program);
+    observed_relations.extend(subscribed);
     let mut lagging = BTreeSet::new();
     // Reverse dependency order visits a view's readers first.
     for (at, members) in strata.components.iter().enumerate().rev() {
         let recursive = strata.recursive.contains(&at);
         let calm = |view: &RelId| {
-            !looked_at.contains(view)
+            !observed_relations.contains(view)
                 && rules_of(program, *view).all(|rule| cannot_fail(program, rule))
                 && kept_readers(program, *view)
                     .all(|r| members.contains(&r) || lagging.contains(&r))
@@ -105,7 +105,7 @@ fn kept_readers(program: &Program, view: RelId) -> impl Iterator<Item = RelId> {
 }
 
 /// The relations whose changes are observed immediately.
-fn looked_at(program: &Program) -> BTreeSet<RelId> {
+fn observed_relations(program: &Program) -> BTreeSet<RelId> {
     let mut all: BTreeSet<RelId> = program.watches.iter().map(|w| w.rel).collect();
     for rel in relations(program) {
         match program.relation(rel).kind {
@@ -129,9 +129,9 @@ fn cannot_fail(program: &Program, rule: &Rule) -> bool {
     let fits = |arg: &HeadArg, ty: Type| match arg {
         HeadArg::Any => true,
         HeadArg::Add(_) => false,
-        HeadArg::Expr(e) => sure(e) && (ty == Type::Any || type_of(rule, e) == Some(ty)),
+        HeadArg::Expr(e) => is_infallible(e) && (ty == Type::Any || type_of(rule, e) == Some(ty)),
         HeadArg::Agg(agg) => {
-            sure_aggregate(agg)
+            is_infallible_aggregate(agg)
                 && (ty == Type::Any
                     || matches!(agg.op, AggOp::Count | AggOp::CountAll)
                     || agg.args.last().and_then(|e| type_of(rule, e)) == Some(ty))
@@ -139,7 +139,7 @@ fn cannot_fail(program: &Program, rule: &Rule) -> bool {
     };
     let mut columns = rule.head.args.iter().zip(&relation.columns);
     columns.all(|(arg, column)| fits(arg, column.ty))
-        && rule.body.iter().all(|t| sure_term(rule, t))
+        && rule.body.iter().all(|t| is_infallible_term(rule, t))
 }
 
 fn type_of(rule: &Rule, e: &Expr) -> Option<Type> {
@@ -147,24 +147,24 @@ fn type_of(rule: &Rule, e: &Expr) -> Option<Type> {
         Expr::Var(v) => rule.vars.get(v.0 as usize).map(|v| v.ty),
         Expr::Const(c) => crate::packed::type_of(c.packed()),
         Expr::List(_) => Some(Type::List),
-        _ => sure_bool(rule, e).then_some(Type::Bool),
+        _ => is_infallible_test(rule, e).then_some(Type::Bool),
     }
 }
 
 /// Whether a term cannot fail.
-pub(crate) fn sure_term(rule: &Rule, term: &Term) -> bool {
+pub(crate) fn is_infallible_term(rule: &Rule, term: &Term) -> bool {
     match term {
         Term::Atom(_) | Term::Not(_) => true,
-        Term::Test(e) => sure_bool(rule, e),
-        Term::Assign(_, e) => sure(e),
+        Term::Test(e) => is_infallible_test(rule, e),
+        Term::Assign(_, e) => is_infallible(e),
         Term::Unnest { .. } => false,
         Term::Agg { agg, body, .. } => {
-            sure_aggregate(agg) && body.iter().all(|t| sure_term(rule, t))
+            is_infallible_aggregate(agg) && body.iter().all(|t| is_infallible_term(rule, t))
         }
     }
 }
 
-fn sure_aggregate(agg: &Aggregate) -> bool {
+fn is_infallible_aggregate(agg: &Aggregate) -> bool {
     let whole = matches!(
         agg.op,
         AggOp::CountAll
@@ -175,15 +175,15 @@ fn sure_aggregate(agg: &Aggregate) -> bool {
             | AggOp::List
             | AggOp::Set
     );
-    whole && agg.args.iter().all(sure)
+    whole && agg.args.iter().all(is_infallible)
 }
 
 /// Whether an expression cannot fail once its variables are bound.
-fn sure(e: &Expr) -> bool {
+fn is_infallible(e: &Expr) -> bool {
     match e {
         Expr::Const(_) | Expr::Var(_) => true,
-        Expr::List(items) => items.iter().all(sure),
-        Expr::Binary(op, a, b) => compares(*op) && sure(a) && sure(b),
+        Expr::List(items) => items.iter().all(is_infallible),
+        Expr::Binary(op, a, b) => compares(*op) && is_infallible(a) && is_infallible(b),
         _ => false,
     }
 }
@@ -197,13 +197,13 @@ pub fn compares(op: BinaryOp) -> bool {
 }
 
 /// Whether a condition cannot fail once its variables are bound.
-pub(crate) fn sure_bool(rule: &Rule, e: &Expr) -> bool {
+pub(crate) fn is_infallible_test(rule: &Rule, e: &Expr) -> bool {
     match e {
         Expr::Binary(BinaryOp::And | BinaryOp::Or, a, b) => {
-            sure_bool(rule, a) && sure_bool(rule, b)
+            is_infallible_test(rule, a) && is_infallible_test(rule, b)
         }
-        Expr::Binary(op, a, b) => compares(*op) && sure(a) && sure(b),
-        Expr::Unary(UnaryOp::Not, a) => sure_bool(rule, a),
+        Expr::Binary(op, a, b) => compares(*op) && is_infallible(a) && is_infallible(b),
+        Expr::Unary(UnaryOp::Not, a) => is_infallible_test(rule, a),
         Expr::Const(_) | Expr::Var(_) => type_of(rule, e) == Some(Type::Bool),
         _ => false,
     }

@@ -7,7 +7,7 @@ use super::catalog::relations;
 use super::clause::{Clause, Vars, atom_vars};
 use super::collections::{Log, Map, project};
 use super::context::{Context, Scope};
-use crate::engine::machine::apply;
+use crate::engine::interpreter::apply;
 use crate::engine::slots::Values;
 use crate::eval::Slots;
 use crate::ir::{Arg, Atom, RelId, Term};

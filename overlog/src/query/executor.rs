@@ -9,7 +9,7 @@ use super::paths::Tree;
 use super::sources::Sources;
 use super::stream::{Database, Stream};
 use crate::Prepared;
-use crate::engine::machine::World;
+use crate::engine::interpreter::World;
 use crate::engine::state::State;
 use crate::packed::Row;
 use crate::plan::graph::reads_through;
@@ -32,7 +32,12 @@ impl Executor<'_> {
         selection: &Selection,
         limits: Limits,
     ) -> Result<Stream, String> {
-        let context = self.context(query, &at_rest(query, self.sources(query))?, limits, false)?;
+        let context = self.context(
+            query,
+            &require_stored(query, self.sources(query))?,
+            limits,
+            false,
+        )?;
         let (rule, selection) = (query.rule.clone(), selection.clone());
         Ok(self.stream(Rc::clone(&context), None, async move {
             context
@@ -54,7 +59,7 @@ impl Executor<'_> {
         let sources = self.sources(query);
         let incremental = sources.events.is_empty();
         let sources = if incremental {
-            at_rest(query, sources)?
+            require_stored(query, sources)?
         } else {
             sources
         };
@@ -101,7 +106,7 @@ impl Executor<'_> {
             reads_through(&query.program, &query.rule.body),
             self.tree,
         );
-        let context = self.context(query, &at_rest(query, sources)?, limits, false)?;
+        let context = self.context(query, &require_stored(query, sources)?, limits, false)?;
         let rows = start(Database(Rc::clone(&context)));
         Ok(self.stream(Rc::clone(&context), None, async move {
             for row in rows.await? {
@@ -199,7 +204,7 @@ impl Executor<'_> {
 }
 
 /// Fails if a source exists only during a tick.
-fn at_rest(query: &Prepared, sources: Sources) -> Result<Sources, String> {
+fn require_stored(query: &Prepared, sources: Sources) -> Result<Sources, String> {
     match sources.events.first().or(sources.tick.as_ref()) {
         Some(rel) => Err(format!(
             "{} is an event and has no stored rows; watch the query to see events as they occur",

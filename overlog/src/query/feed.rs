@@ -4,8 +4,8 @@ use super::collections::Log;
 use super::context::Snapshots;
 use super::meter::{Meter, Reservation};
 use super::sources::Sources;
+use crate::engine::interpreter::World;
 use crate::engine::listeners::{Listener, Listeners};
-use crate::engine::machine::World;
 use crate::engine::state::State;
 use crate::ir::RelId;
 use crate::packed::Row;
@@ -18,7 +18,7 @@ use std::task::Poll;
 const IDLE_CHANGES: usize = 4_096;
 
 /// A state of the node, and what led to it from the previous moment.
-pub(super) struct Moment {
+pub(super) struct FeedEntry {
     pub snapshots: Snapshots,
     pub changes: BTreeMap<RelId, Log>,
     pub events: BTreeMap<RelId, Log>,
@@ -34,7 +34,7 @@ pub(crate) struct Feed {
     events: RefCell<BTreeMap<RelId, Log>>,
     /// The number of changes since the last moment, also of the tables behind kept views.
     backlog: Cell<usize>,
-    moments: RefCell<VecDeque<Moment>>,
+    moments: RefCell<VecDeque<FeedEntry>>,
     /// Whether the subscription waits for a moment.
     pub waiting: Cell<bool>,
     /// The run of the last moment that was taken.
@@ -59,11 +59,11 @@ impl Feed {
     }
 
     /// Waits for the next moment.
-    pub(super) fn next(&self) -> impl Future<Output = Moment> {
+    pub(super) fn next(&self) -> impl Future<Output = FeedEntry> {
         std::future::poll_fn(|_| {
             // The rows of one page belong to one run.
             let was_waiting = self.waiting.replace(true);
-            let fits = |moment: &mut Moment| was_waiting || moment.run == self.run.get();
+            let fits = |moment: &mut FeedEntry| was_waiting || moment.run == self.run.get();
             let Some(moment) = self.moments.borrow_mut().pop_front_if(fits) else {
                 return Poll::Pending;
             };
@@ -107,7 +107,7 @@ impl Feed {
                 .sum::<usize>()
                 + 1024,
         );
-        let moment = Moment {
+        let moment = FeedEntry {
             snapshots,
             changes: take(&self.changes),
             events: take(&self.events),

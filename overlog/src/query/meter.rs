@@ -8,10 +8,10 @@ use std::task::Poll;
 
 /// Large collections that have been dropped. Freeing one at once would stall the node.
 #[derive(Clone, Default)]
-pub(crate) struct Garbage(Rc<RefCell<Vec<Remains>>>);
+pub(crate) struct Garbage(Rc<RefCell<Vec<DeferredDrop>>>);
 
 /// Frees one entry for each item.
-type Remains = Box<dyn Iterator<Item = ()>>;
+type DeferredDrop = Box<dyn Iterator<Item = ()>>;
 
 impl Garbage {
     /// Frees up to `entries` entries. Returns whether more may be left.
@@ -38,7 +38,7 @@ pub(super) struct Meter {
     bytes: Cell<usize>,
     overflowed: Cell<bool>,
     /// Weak, because discarded entries refer to their meter.
-    garbage: std::rc::Weak<RefCell<Vec<Remains>>>,
+    garbage: std::rc::Weak<RefCell<Vec<DeferredDrop>>>,
 }
 
 impl Meter {

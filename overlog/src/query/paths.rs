@@ -161,13 +161,13 @@ fn seek(reader: &mut Reader, paths: &Paths, arrangement: usize, prefix: &[u8], v
 
 /// Finds and remembers the paths of branches.
 #[derive(Default)]
-struct Climber {
+struct AncestorWalk {
     known: HashMap<Vec<u8>, Vec<u8>>,
     bytes: usize,
     reader: Reader,
 }
 
-impl Climber {
+impl AncestorWalk {
     /// Writes the path of a branch. Returns `None` if the branch is not connected to the root.
     fn path(
         &mut self,
@@ -233,7 +233,7 @@ pub(super) struct PathReader {
     /// The node whose entries `names` reads, or nothing.
     node: Vec<u8>,
     names: Reader,
-    climber: Climber,
+    climber: AncestorWalk,
 }
 
 impl PathReader {
@@ -248,7 +248,7 @@ impl PathReader {
             skipped: None,
             node: Vec::new(),
             names: Reader::default(),
-            climber: Climber::default(),
+            climber: AncestorWalk::default(),
         }
     }
 

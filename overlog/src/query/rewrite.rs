@@ -19,8 +19,12 @@ fn constant(value: Value) -> Expr {
 
 impl Catalog {
     pub(super) fn rewrite(&self, mut clause: Clause) -> Clause {
-        let mut room = MAX_TERMS.saturating_sub(size(&clause.body));
-        self.unfold(&mut clause.body, Rc::make_mut(&mut clause.names), &mut room);
+        let mut remaining = MAX_TERMS.saturating_sub(size(&clause.body));
+        self.unfold(
+            &mut clause.body,
+            Rc::make_mut(&mut clause.names),
+            &mut remaining,
+        );
         self.propagate_constants(&mut clause.body, &mut { FOLDED_BYTES });
         let mut uses = BTreeMap::<VarId, usize>::new();
         clause.visit_vars(&mut |v| *uses.entry(*v).or_default() += 1);
@@ -50,7 +54,7 @@ impl Catalog {
     }
 
     /// Replaces atoms of views by the views' bodies. New terms go to the end, where they are not strict.
-    fn unfold(&self, body: &mut Vec<Term>, names: &mut Vec<String>, room: &mut usize) {
+    fn unfold(&self, body: &mut Vec<Term>, names: &mut Vec<String>, remaining: &mut usize) {
         for at in 0..body.len() {
             let Some(mut term) = body
                 .get_mut(at)
@@ -59,10 +63,10 @@ impl Catalog {
                 continue;
             };
             if let Term::Agg { body, .. } = &mut term {
-                self.unfold(body, names, room);
+                self.unfold(body, names, remaining);
             }
             if let Term::Atom(atom) = &term
-                && let Some(terms) = self.expansion(atom, &joined(body), names, room)
+                && let Some(terms) = self.expansion(atom, &joined(body), names, remaining)
             {
                 body.extend(terms);
             } else if let Some(place) = body.get_mut(at) {
@@ -77,7 +81,7 @@ impl Catalog {
         atom: &Atom,
         others: &Vars,
         names: &mut Vec<String>,
-        room: &mut usize,
+        remaining: &mut usize,
     ) -> Option<Vec<Term>> {
         // Otherwise aggregates would count a row of the view more than once.
         let clause = self
@@ -93,7 +97,7 @@ impl Catalog {
                 _ => {}
             }
         }
-        *room = room.checked_sub(size(&clause.body) + 2 * atom.args.len())?;
+        *remaining = remaining.checked_sub(size(&clause.body) + 2 * atom.args.len())?;
         let mut copy = Clause::clone(&clause);
         copy.visit_vars(&mut |v| {
             let name = clause.names.get(v.0 as usize).map_or("", String::as_str);
@@ -134,12 +138,12 @@ impl Catalog {
     }
 
     /// Moves constants into atoms and comparisons, where the planner can count the rows that match them.
-    fn propagate_constants(&self, body: &mut [Term], room: &mut usize) {
+    fn propagate_constants(&self, body: &mut [Term], remaining: &mut usize) {
         let mut values = BTreeMap::new();
         for term in body.iter_mut() {
             match term {
-                Term::Test(e) | Term::Assign(_, e) => self.fold(e, &values, room),
-                Term::Agg { body, .. } => self.propagate_constants(body, room),
+                Term::Test(e) | Term::Assign(_, e) => self.fold(e, &values, remaining),
+                Term::Agg { body, .. } => self.propagate_constants(body, remaining),
                 _ => {}
             }
             if let Term::Test(Expr::Binary(BinaryOp::Eq, a, b)) = term
@@ -161,13 +165,13 @@ impl Catalog {
         });
     }
 
-    fn fold(&self, e: &mut Expr, values: &BTreeMap<VarId, Value>, room: &mut usize) {
+    fn fold(&self, e: &mut Expr, values: &BTreeMap<VarId, Value>, remaining: &mut usize) {
         operands(e)
             .into_iter()
-            .for_each(|e| self.fold(e, values, room));
+            .for_each(|e| self.fold(e, values, remaining));
         let closed = operands(e).iter().all(|e| matches!(e, Expr::Const(_)));
         let value = match &*e {
-            _ if *room == 0 || !closed => None,
+            _ if *remaining == 0 || !closed => None,
             Expr::Const(_) => None,
             Expr::Var(v) => values.get(v).cloned(),
             _ => eval(e, &Vec::<Vec<u8>>::new(), &self.functions)
@@ -175,8 +179,8 @@ impl Catalog {
                 .ok(),
         };
         if let Some(value) = value.map(crate::ir::Constant::from) {
-            *room = room.saturating_sub(value.packed().len());
-            if *room > 0 {
+            *remaining = remaining.saturating_sub(value.packed().len());
+            if *remaining > 0 {
                 *e = Expr::Const(value);
             }
         }

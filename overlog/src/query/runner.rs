@@ -10,7 +10,7 @@ use super::plan::{Access, Limit, Lookup, Op, PathKey, Plan, Step};
 use super::ranking::{Presorted, ranking};
 use super::scan::{Consumed, Scan};
 use super::table::{Index, Next, Reader, Table, Version, after};
-use crate::engine::machine::apply;
+use crate::engine::interpreter::apply;
 use crate::engine::slots::Values;
 use crate::eval::{Slots, eval_into, take_handled, test};
 use crate::ir::Expr;

@@ -3,7 +3,7 @@
 use super::catalog::relations;
 use super::context::Snapshots;
 use super::paths::Tree;
-use crate::engine::machine::World;
+use crate::engine::interpreter::World;
 use crate::engine::state::State;
 use crate::ir::{Action, Program, RelId, RelKind};
 use crate::plan::graph::through;

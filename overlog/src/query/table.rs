@@ -5,8 +5,8 @@
 use super::collections::{Log, Map, project};
 use super::meter::Meter;
 use crate::engine::index::{Cursor, Snapshot};
-use crate::engine::recent::Point;
 use crate::engine::tables::{end_of, restore_order};
+use crate::engine::write_buffer::Point;
 use crate::plan::IndexDef;
 use std::cell::{Cell, RefCell};
 use std::ops::Bound;

@@ -94,8 +94,8 @@ fn check(text: &str) -> String {
 }
 
 #[allow(clippy::disallowed_methods)] // the repository is on disk
-fn files(folder: &Path, out: &mut Vec<String>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn files(directory: &Path, out: &mut Vec<String>) {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() && name != "target" && !name.starts_with('.') {

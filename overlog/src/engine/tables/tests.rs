@@ -3,9 +3,9 @@
 use super::*;
 use crate::api::Options;
 use crate::check::{CompileOptions, Sources, compile};
-use crate::engine::flows::{Flows, all_rows};
+use crate::engine::dataflows::{Flows, all_rows};
 use crate::engine::index::{self, Cursor, Scan, Snapshot};
-use crate::engine::recent::Point;
+use crate::engine::write_buffer::Point;
 use crate::plan::Schedule;
 use crate::value::Value;
 use differential_dataflow::trace::TraceReader;

@@ -14,7 +14,7 @@ use crate::engine::tables::{Rows, arrange_by, arrange_pairs, key_of, restore_ord
 use crate::functions::EvalError;
 use crate::ir::{Atom, Lattice as Merge, Program, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
-use crate::plan::lag::sure_bool;
+use crate::plan::lag::is_infallible_test;
 use crate::plan::{IndexDef, IndexId, Indexes, bound_columns, order};
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::{AsCollection, VecCollection};
@@ -169,7 +169,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
                 b.pattern.columns = Pattern::of_args(&atom.args).columns;
                 return Ok(b);
             }
-            Term::Test(e) if sure_bool(rule, e) => {
+            Term::Test(e) if is_infallible_test(rule, e) => {
                 b.pattern.tests.push(e.clone());
                 return Ok(b);
             }

@@ -15,20 +15,20 @@ pub struct Sink {
     /// Rule names and messages.
     pub errors: Rc<RefCell<Vec<(String, String)>>>,
     /// The rows that still changed in the last permitted iteration. A view listed here did not converge.
-    pub restless: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
+    pub diverged: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
 }
 
 impl Sink {
-    pub(super) fn note_restless(&self, rel: RelId, row: &Row, diff: Diff) {
-        let mut restless = self.restless.borrow_mut();
-        let rows = restless.entry(rel).or_default();
+    pub(super) fn note_diverged(&self, rel: RelId, row: &Row, diff: Diff) {
+        let mut diverged = self.diverged.borrow_mut();
+        let rows = diverged.entry(rel).or_default();
         let sum = rows.entry(row.clone()).or_default();
         *sum += diff;
         if *sum == 0 {
             rows.remove(row);
         }
         if rows.is_empty() {
-            restless.remove(&rel);
+            diverged.remove(&rel);
         }
     }
 }

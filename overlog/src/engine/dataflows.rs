@@ -6,11 +6,11 @@ use crate::engine::compaction::{FEW_ROWS, ViewBacklog};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
 use crate::engine::listeners::{Listener, Listeners};
 use crate::engine::load::Loader;
-use crate::engine::recent::Recent;
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::tables::{TableWriter, permute, restore_order};
 use crate::engine::views::{Sink, ViewFlow};
 use crate::engine::watch;
+use crate::engine::write_buffer::Recent;
 use crate::functions::Function;
 use crate::ir::{Program, RelId, RelKind, Rule, TableClass, Term};
 use crate::packed::Row;
@@ -162,14 +162,14 @@ impl Flows {
             self.behind.insert(*rel);
             let signed = changes
                 .iter()
-                .map(|(_, row, came)| (row, if *came { 1 } else { -1 }));
+                .map(|(_, row, inserted)| (row, if *inserted { 1 } else { -1 }));
             self.listeners.changed(*rel, signed);
             if self.feeds_views(*rel) {
                 self.backlog.changes += changes.len();
             }
             if let Some(seed) = self.seeds.get(rel) {
-                for (_, row, came) in changes {
-                    match came {
+                for (_, row, inserted) in changes {
+                    match inserted {
                         true => self.digest.add(*seed, row.as_bytes()),
                         false => self.digest.remove(*seed, row.as_bytes()),
                     }
@@ -356,14 +356,14 @@ impl Flows {
 
     /// Marks non-converging views and their dependents as unavailable.
     fn find_off(&mut self) {
-        let restless = self.sink.restless.borrow();
-        if restless.is_empty() && self.off.is_empty() {
+        let diverged = self.sink.diverged.borrow();
+        if diverged.is_empty() && self.off.is_empty() {
             return;
         }
         self.off.clear();
         // Views are in dependency order, so one pass suffices.
         for flow in &self.views {
-            let why = if flow.members.iter().any(|m| restless.contains_key(m)) {
+            let why = if flow.members.iter().any(|m| diverged.contains_key(m)) {
                 let members = flow.members.iter().copied().collect();
                 Some(plan::graph::restless(
                     &self.program,
@@ -382,12 +382,12 @@ impl Flows {
 
     /// The views that did not converge, excluding their dependents.
     pub fn restless(&self) -> BTreeSet<RelId> {
-        let restless = self.sink.restless.borrow();
-        let is_restless = |f: &&ViewFlow| f.members.iter().any(|m| restless.contains_key(m));
-        if restless.is_empty() {
+        let diverged = self.sink.diverged.borrow();
+        let has_diverged = |f: &&ViewFlow| f.members.iter().any(|m| diverged.contains_key(m));
+        if diverged.is_empty() {
             return BTreeSet::new();
         }
-        let flows = self.views.iter().filter(is_restless);
+        let flows = self.views.iter().filter(has_diverged);
         flows.flat_map(|f| f.members.iter().copied()).collect()
     }
 
@@ -517,7 +517,7 @@ impl Flows {
             self.worker.drop_dataflow(flow.dataflow);
         }
         let gone = |rel: &RelId| members.contains(rel);
-        self.sink.restless.borrow_mut().retain(|rel, _| !gone(rel));
+        self.sink.diverged.borrow_mut().retain(|rel, _| !gone(rel));
         self.off.retain(|rel, _| !gone(rel));
         self.held.retain(|(rel, _), _| !gone(rel));
         let mut program = (*self.program).clone();

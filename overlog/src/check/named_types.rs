@@ -412,7 +412,7 @@ impl Builder<'_, '_> {
                 let mut sorted: Vec<(&str, usize)> =
                     words.iter().map(String::as_str).zip(0..).collect();
                 sorted.sort_unstable();
-                halved(&word, &sorted, words.len()).kind
+                binary_search_expr(&word, &sorted, words.len()).kind
             }
         }
     }
@@ -423,7 +423,7 @@ impl Builder<'_, '_> {
     }
 }
 
-fn halved(word: &RExpr, sorted: &[(&str, usize)], last: usize) -> RExpr {
+fn binary_search_expr(word: &RExpr, sorted: &[(&str, usize)], last: usize) -> RExpr {
     let span = &word.span;
     let (left, right) = sorted.split_at(sorted.len() / 2);
     let Some((first, place)) = right.first() else {
@@ -433,7 +433,10 @@ fn halved(word: &RExpr, sorted: &[(&str, usize)], last: usize) -> RExpr {
     let (op, yes, no) = if left.is_empty() {
         (BinaryOp::Eq, int(*place, span), int(last, span))
     } else {
-        let (yes, no) = (halved(word, left, last), halved(word, right, last));
+        let (yes, no) = (
+            binary_search_expr(word, left, last),
+            binary_search_expr(word, right, last),
+        );
         (BinaryOp::Lt, yes, no)
     };
     let test = RKind::Binary(op, Box::new(word.clone()), literal);
