@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_does_not_matter_and_the_table_does() {
+    fn digest_depends_on_table_but_not_on_row_order() {
         let of = |rows: &[(&str, &[u8])]| {
             let mut digest = Digest::default();
             rows.iter().for_each(|(t, row)| digest.add(seed(t), row));

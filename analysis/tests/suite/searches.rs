@@ -68,7 +68,7 @@ fn specifications_read_rounds_and_invariants() {
 }
 
 #[test]
-fn a_specification_that_says_nothing_is_vacuous() {
+fn specification_that_checks_no_execution_is_vacuous() {
     let verdict = |spec| {
         searched(
             &model(PING, spec).unwrap(),
@@ -88,7 +88,7 @@ fn a_specification_that_says_nothing_is_vacuous() {
 }
 
 #[test]
-fn a_budget_is_never_a_proof() {
+fn search_stopped_by_budget_is_not_reported_as_exhaustive() {
     let files = vec![
         file("examples/broadcast/ack.olg"),
         file("examples/broadcast/spec.olg"),

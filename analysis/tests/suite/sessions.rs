@@ -71,7 +71,7 @@ fn invalid_script_lines_have_positions() {
 }
 
 #[test]
-fn csv_files_are_read_as_spreadsheets_save_them() {
+fn spreadsheet_csv_exports_are_parsed() {
     let load = |csv: &str| {
         let mut setup = setup(
             vec![source("p.olg", "table t(Name: string, N: int, Ok: bool);")],

@@ -1,4 +1,4 @@
-//! Small programs and exactly what is made or said of them.
+//! Small programs, with their exact diagnostics and lowered rules.
 //!
 //! `BOOMFS_GOLDEN=1 cargo test -p overlog golden` rewrites the files in `golden/`; read the difference before
 //! you keep it.
@@ -51,7 +51,7 @@ fn build(text: &str) -> Result<(Program, String), Diagnostics> {
     Ok((program, diagnostics_of.join("\n")))
 }
 
-/// What is said of a program: its diagnostics, or `ok`.
+/// A program's diagnostics, or `ok`.
 fn diagnostics_of(text: &str) -> String {
     match build(text) {
         Ok((_, warnings)) if warnings.is_empty() => "ok\n".to_owned(),
@@ -209,7 +209,7 @@ fn includes_are_read_once_and_relative_to_the_includer() {
 }
 
 #[test]
-fn a_source_is_taken_in_again_under_other_names() {
+fn prefixed_include_copies_a_source_under_new_names() {
     let mut sources = Sources::new();
     sources.add(
         "walk.olg",
@@ -282,7 +282,7 @@ fn a_missing_main_source_is_reported() {
 }
 
 #[test]
-fn all_errors_of_a_file_come_in_one_go() {
+fn all_errors_of_a_file_are_reported_together() {
     let text = "table t(A: int;\nevent e(X: itn);\nt(X) :- e(X), ;\nt(A) :- f(A);\ne(B) :- e(A);\n";
     let codes: Vec<&str> = build(text)
         .unwrap_err()
@@ -302,7 +302,7 @@ fn chain(statement: impl Fn(usize) -> String) -> String {
 }
 
 #[test]
-fn deep_nesting_is_an_error_and_no_overflow() {
+fn deep_nesting_is_rejected_without_stack_overflow() {
     let deep = [
         format!("t({}1{});", "(".repeat(50_000), ")".repeat(50_000)),
         format!("t({}1{});", "[".repeat(50_000), "]".repeat(50_000)),
@@ -359,7 +359,7 @@ fn examples_of_the_documentation_compile() {
 }
 
 #[test]
-fn wrong_examples_of_the_documentation_fail_as_it_says() {
+fn invalid_documentation_examples_fail_with_documented_codes() {
     let blocks = blocks("overlog,error");
     assert!(!blocks.is_empty());
     for text in blocks {
@@ -525,13 +525,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
-    fn token_soup_never_panics(words in prop::collection::vec(0..SOUP.len(), 0..80)) {
+    fn random_tokens_never_panic(words in prop::collection::vec(0..SOUP.len(), 0..80)) {
         let text = words.into_iter().map(|w| SOUP[w]).collect::<Vec<_>>().join(" ");
         let _ = diagnostics_of(&text);
     }
 
     #[test]
-    fn statements_of_soup_never_panic(words in prop::collection::vec(0..SOUP.len(), 0..20)) {
+    fn statements_of_random_tokens_never_panic(words in prop::collection::vec(0..SOUP.len(), 0..20)) {
         let body = words.into_iter().map(|w| SOUP[w]).collect::<Vec<_>>().join(" ");
         let text = format!("table t(A: int, B: int) keys(A); event e(X: int); view v(A: int); t(X, Y) :- e(X), {body};");
         let _ = diagnostics_of(&text);

@@ -194,7 +194,7 @@ struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// An index that stays empty, because it never runs out of room.
+    /// An index that stays empty, because it never becomes full.
     fn none() -> KeyIndex {
         KeyIndex {
             capacity: usize::MAX,

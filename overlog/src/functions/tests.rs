@@ -1,4 +1,4 @@
-//! Expressions and what they come to.
+//! Expressions and their values.
 
 use super::builtins;
 use crate::eval::Ev;
@@ -59,7 +59,7 @@ fn operators() {
 }
 
 #[test]
-fn expressions_without_a_value() {
+fn invalid_expressions_return_errors() {
     table(&[
         (
             "9223372036854775807 + 1",
@@ -223,7 +223,7 @@ fn conversions() {
 }
 
 #[test]
-fn a_hash_is_the_same_everywhere() {
+fn hash_values_are_stable() {
     // FNV-1a of the packed bytes: an empty string packs to 30 00 00.
     let packed = Row::new(&[crate::Value::str("")]);
     assert_eq!(packed.as_bytes(), [0x30, 0, 0]);
@@ -235,7 +235,7 @@ fn a_hash_is_the_same_everywhere() {
 }
 
 #[test]
-fn long_values_are_cut_in_messages() {
+fn long_values_are_truncated_in_messages() {
     let list = format!("[{}]", vec!["1"; 20].join(", "));
     assert_eq!(
         value(&format!("int({list})")),
@@ -249,7 +249,7 @@ fn long_values_are_cut_in_messages() {
 
 /// A fast form gives what the ordinary one gives, or leaves it to that.
 #[test]
-fn fast_forms_are_the_ordinary_ones() {
+fn fast_paths_match_general_implementations() {
     let list = |items: &[Value]| Value::list(items.to_vec());
     let int = Value::Int;
     let values = [

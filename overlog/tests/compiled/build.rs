@@ -52,7 +52,7 @@ fn main() {
         writeln!(modules, "mod program_{number} {{\n{rust}\n}}").expect("text");
         writeln!(list, "    ({text:?}, &program_{number}::RULES),").expect("text");
     }
-    let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").expect("a folder"));
+    let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     let list = format!(
         "/// Programs and their compiled rules.\npub static PROGRAMS: &[(&str, &dyn overlog::compiled::Rules)] = &[\n{list}];\n"
     );

@@ -1,4 +1,4 @@
-//! Runs two nodes side by side, and says where they differ.
+//! Runs two nodes side by side, and reports where they differ.
 
 use super::generator::{Choices, Kind, RELS, Rel, constant};
 use super::harness::{check, events, show};

@@ -7,20 +7,20 @@ on_both!(
     a_table_without_keys_is_a_set,
     a_max_column_merges,
     min_or_and_and_set_columns_merge,
-    insertions_merge_with_one_another_but_not_with_what_the_tick_deletes,
+    insertions_merge_with_each_other_but_not_with_deleted_rows,
     an_update_of_a_lattice_column_merges,
     a_list_in_a_max_column_is_one_value,
     a_view_with_a_min_column_has_the_best_row_for_each_key,
     shortest_paths_by_a_min_column_follow_deletions,
-    what_is_not_named_is_any,
-    a_lazy_view_is_evaluated_when_asked,
-    views_stand_on_views,
-    an_invariant_reports_new_rows_at_rest,
+    omitted_columns_are_wildcards,
+    a_lazy_view_is_evaluated_on_demand,
+    views_can_read_other_views,
+    an_invariant_reports_new_rows_at_the_end_of_a_run,
     an_invariant_with_an_event_is_checked_in_each_tick,
     a_rule_can_react_to_a_violation,
     a_replicated_table_is_changed_by_its_event,
     all_values_have_one_total_order,
-    a_query_sees_tables_and_views_at_rest,
+    a_query_sees_tables_and_views_between_runs,
     a_query_can_join_and_aggregate,
 );
 
@@ -63,7 +63,7 @@ fn min_or_and_and_set_columns_merge<S: Subject>() {
     assert_eq!(n.rows("t"), ["1, 5, true, false, [1, 2, 3]"]);
 }
 
-fn insertions_merge_with_one_another_but_not_with_what_the_tick_deletes<S: Subject>() {
+fn insertions_merge_with_each_other_but_not_with_deleted_rows<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, M: max<int>) keys(A); event put(A: int, M: int); event forget(A: int);
          t(A, M) :- put(A, M); delete t(A, _) :- forget(A);",
@@ -133,14 +133,14 @@ fn shortest_paths_by_a_min_column_follow_deletions<S: Subject>() {
     );
 }
 
-fn what_is_not_named_is_any<S: Subject>() {
+fn omitted_columns_are_wildcards<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, B: int, C: int); view v(C: int) kept; v(C) :- t(C: C, A: 1); t(1, 2, 3); t(1, 4, 3); t(2, 2, 5);",
     );
     assert_eq!(n.rows("v"), ["3"]);
 }
 
-fn a_lazy_view_is_evaluated_when_asked<S: Subject>() {
+fn a_lazy_view_is_evaluated_on_demand<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, B: int); t(1, 2); t(2, 3); view path(A: int, B: int) lazy; view end(A: int) lazy;
          path(X, Y) :- t(X, Y); path(X, Z) :- t(X, Y), path(Y, Z); end(Y) :- path(_, Y), notin path(Y, _);
@@ -155,7 +155,7 @@ fn a_lazy_view_is_evaluated_when_asked<S: Subject>() {
     assert_eq!(n.rows("end"), ["4"]);
 }
 
-fn views_stand_on_views<S: Subject>() {
+fn views_can_read_other_views<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, B: int); event e(A: int, B: int); t(A, B) :- e(A, B);
          view degree(A: int, N: int); degree(A, count<B>) :- t(A, B);
@@ -172,7 +172,7 @@ const ORPHAN: &str = "table inode(I: int); table dentry(I: int); event add(I: in
     inode(I) :- add(I); dentry(I) :- link(I); delete dentry(I) :- unlink(I);
     invariant no_orphan(I) :- dentry(I), notin inode(I);";
 
-fn an_invariant_reports_new_rows_at_rest<S: Subject>() {
+fn an_invariant_reports_new_rows_at_the_end_of_a_run<S: Subject>() {
     let mut n = Host::<S>::new(ORPHAN);
     n.run(&[("add", row![1]), ("link", row![1])]);
     assert!(n.violations().is_empty());
@@ -237,7 +237,7 @@ const FILES: &str = "table inode(I: int, Size: int) keys(I); table name(D: int, 
     inode(1, 0); inode(2, 10); inode(3, 2000); inode(4, 300); name(1, \"d\", 2); name(1, \"b\", 3); name(2, \"x\", 4);
     view path(P: string, I: int); path(\"\", 1); path(P + \"/\" + N, I) :- path(P, D), name(D, N, I);";
 
-fn a_query_sees_tables_and_views_at_rest<S: Subject>() {
+fn a_query_sees_tables_and_views_between_runs<S: Subject>() {
     let mut n = Host::<S>::new(FILES);
     let mut ask = |text: &str| {
         n.node

@@ -1,4 +1,4 @@
-//! Constants, functions, words, records, and lists that are taken apart.
+//! Constants, functions, enumerations, records and list patterns.
 
 use super::harness::Host;
 use super::subject::Subject;
@@ -9,21 +9,21 @@ use overlog::node::{Budget, Node, Progress};
 on_both!(
     columns_at_the_end_may_be_left_out,
     a_constant_is_its_value_everywhere,
-    a_function_is_put_in_where_it_is_called,
-    a_condition_binds_what_the_call_does_not,
-    a_condition_under_notin_has_no_solution,
-    a_condition_keeps_its_variables_to_itself,
-    a_condition_with_an_event_triggers,
-    a_word_is_a_string,
-    order_is_the_place_in_the_declared_set,
-    a_pattern_takes_a_list_apart,
-    what_does_not_fit_a_pattern_does_not_match,
+    a_function_is_inlined_at_its_call_site,
+    a_predicate_binds_unbound_arguments,
+    a_negated_predicate_holds_if_it_has_no_solution,
+    predicate_variables_are_local,
+    an_event_in_a_predicate_triggers_the_rule,
+    an_enumeration_value_is_a_string,
+    order_returns_the_position_in_the_enumeration,
+    a_pattern_destructures_a_list,
+    a_value_of_another_shape_does_not_match_a_pattern,
     a_list_of_bound_variables_is_a_value,
-    elements_of_a_list_are_taken_apart,
+    list_elements_are_destructured,
     a_pattern_under_notin,
     a_record_is_a_list_of_its_fields,
-    a_record_is_taken_apart_by_its_fields,
-    a_query_knows_the_definitions,
+    a_record_is_destructured_by_field_name,
+    a_query_can_use_the_programs_definitions,
 );
 
 fn list(items: Vec<Value>) -> Value {
@@ -54,7 +54,7 @@ fn a_constant_is_its_value_everywhere<S: Subject>() {
     assert_eq!(n.seen("small"), ["71"]);
 }
 
-fn a_function_is_put_in_where_it_is_called<S: Subject>() {
+fn a_function_is_inlined_at_its_call_site<S: Subject>() {
     let mut n = Host::<S>::new(
         "fn quarter(X) = half(half(X)); fn half(X) = X / 2; fn even(X) = X % 2 == 0;
          event e(X: int); event f(X: int, Y: int); event odd(X: int);
@@ -68,7 +68,7 @@ fn a_function_is_put_in_where_it_is_called<S: Subject>() {
 const FAMILY: &str = "table parent(C: string, P: string); parent(\"ada\", \"byron\"); parent(\"byron\", \"jack\");
      fn grandparent(C, G) :- parent(C, P), parent(P, G); event e(X: string); event f(X: string, Y: string);";
 
-fn a_condition_binds_what_the_call_does_not<S: Subject>() {
+fn a_predicate_binds_unbound_arguments<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{FAMILY} f(X, G) :- e(X), grandparent(X, G); f(C, X) :- e(X), grandparent(C, X); f(X, \"?\") :- e(X), grandparent(\"ada\", _);"
     ));
@@ -79,7 +79,7 @@ fn a_condition_binds_what_the_call_does_not<S: Subject>() {
     );
 }
 
-fn a_condition_under_notin_has_no_solution<S: Subject>() {
+fn a_negated_predicate_holds_if_it_has_no_solution<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{FAMILY} fn child(C) :- parent(C, _);
          f(X, \"no grandparent\") :- e(X), notin grandparent(X, G); f(X, \"no child\") :- e(X), notin child(X);"
@@ -99,7 +99,7 @@ fn a_condition_under_notin_has_no_solution<S: Subject>() {
     );
 }
 
-fn a_condition_keeps_its_variables_to_itself<S: Subject>() {
+fn predicate_variables_are_local<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{FAMILY} f(P, G) :- e(P), grandparent(\"ada\", G), grandparent(X, G), X != P;"
     ));
@@ -107,7 +107,7 @@ fn a_condition_keeps_its_variables_to_itself<S: Subject>() {
     assert_eq!(n.seen("f"), ["\"eve\", \"jack\""]);
 }
 
-fn a_condition_with_an_event_triggers<S: Subject>() {
+fn an_event_in_a_predicate_triggers_the_rule<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(A: int); event f(A: int); table t(A: int); fn comes(X) :- e(Y), X := Y + 1; t(X) :- comes(X); f(3) :- comes(3);",
     );
@@ -118,7 +118,7 @@ fn a_condition_with_an_event_triggers<S: Subject>() {
     );
 }
 
-fn a_word_is_a_string<S: Subject>() {
+fn an_enumeration_value_is_a_string<S: Subject>() {
     let mut n = Host::<S>::new(
         "words kind = file | dir | symlink; table inode(Ino: int, Kind: kind) keys(Ino); inode(1, dir); inode(2, \"file\");
          event e(K: kind); event f(Ino: int, K: string); f(I, K) :- e(K), inode(I, K), K in [file, dir]; f(I, dir) :- e(_), inode(I, K), K != dir;",
@@ -127,7 +127,7 @@ fn a_word_is_a_string<S: Subject>() {
     assert_eq!(n.seen("f"), ["1, \"dir\"", "2, \"dir\""]);
 }
 
-fn order_is_the_place_in_the_declared_set<S: Subject>() {
+fn order_returns_the_position_in_the_enumeration<S: Subject>() {
     let mut n = Host::<S>::new(
         "words errno = EPERM | ENOENT | EACCES | EEXIST | ENOTDIR; event fails(E: errno); event first(At: int, E: errno);
          event places(L: list); places(list<[order(E), E]>) :- fails(E);
@@ -142,7 +142,7 @@ fn order_is_the_place_in_the_declared_set<S: Subject>() {
     );
 }
 
-fn a_pattern_takes_a_list_apart<S: Subject>() {
+fn a_pattern_destructures_a_list<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(L: list); event two(A: any, B: any); event more(A: any); event deep(A: any); event named(A: any);
          two(A, B) :- e([A, B]); more(A) :- e([A, _, ..]); deep(A) :- e([1, [A, A + 1]]); named(A) :- e(L), [_, A, 3] := L;",
@@ -160,7 +160,7 @@ fn a_pattern_takes_a_list_apart<S: Subject>() {
     assert_eq!(n.seen("named"), ["2"]);
 }
 
-fn what_does_not_fit_a_pattern_does_not_match<S: Subject>() {
+fn a_value_of_another_shape_does_not_match_a_pattern<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(X: any); event f(A: any); table t(X: any); t(X) :- e(X); view v(A: any) kept; view w(A: any) lazy;
          f(A) :- e([A, _]); v(A) :- t([A, _]); w(A) :- t([A, _]);",
@@ -187,7 +187,7 @@ fn a_list_of_bound_variables_is_a_value<S: Subject>() {
     assert_eq!(n.seen("f"), ["5"]);
 }
 
-fn elements_of_a_list_are_taken_apart<S: Subject>() {
+fn list_elements_are_destructured<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(L: list); event pair(A: any, B: any); event at(I: int, A: any);
          pair(A, B) :- e(L), [A, B] in L; at(I, A) :- e(L), I, [A, ..] in L;",
@@ -219,7 +219,7 @@ fn a_record_is_a_list_of_its_fields<S: Subject>() {
     assert_eq!(n.seen("g"), ["8, 8", "[\"file\", 2, [7, 8, []]], 0"]);
 }
 
-fn a_record_is_taken_apart_by_its_fields<S: Subject>() {
+fn a_record_is_destructured_by_field_name<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{RECORDS} g(U, Gs) :- e(caller(Uid: U, Groups: Gs)); g(0, 0) :- e(caller(Gid: 9)); g(1, L) :- e(W), caller(8, _, L) := W;"
     ));
@@ -230,7 +230,7 @@ fn a_record_is_taken_apart_by_its_fields<S: Subject>() {
     assert_eq!(n.seen("g"), ["0, 0", "1, [1]", "7, []", "8, [1]"]);
 }
 
-fn a_query_knows_the_definitions<S: Subject>() {
+fn a_query_can_use_the_programs_definitions<S: Subject>() {
     let mut n = Host::<S>::new(
         "words kind = file | dir; const ROOT = 1; table inode(Ino: int, Kind: kind, At: list) keys(Ino); inode(ROOT, dir, [1, 2]); inode(2, file, [3, 4]);
          fn is_file(I) :- inode(I, file);",
@@ -246,7 +246,7 @@ fn a_query_knows_the_definitions<S: Subject>() {
 }
 
 #[test]
-fn a_large_view_on_demand_is_worked_out_bit_by_bit() {
+fn a_large_on_demand_view_is_evaluated_in_slices() {
     const NAMES: i64 = 3_000;
     let mut n = Host::<Node>::new(
         "table name(Dir: int, Name: string, Ino: int) keys(Dir, Name); event makes(Dir: int, Name: string, Ino: int);
@@ -309,7 +309,7 @@ fn a_query_without_tables_runs_in_slices() {
 }
 
 #[test]
-fn what_a_query_does_in_one_piece_is_bounded() {
+fn unsliced_query_work_is_bounded() {
     let mut n = Host::<Node>::new("table t(A: int) keys(A);");
     let query = "? x(N) :- N := count<*> { A in range(0, 2000), B in range(0, 2000) };";
     let compiled = compile_query(n.node.program(), query).unwrap();
@@ -322,7 +322,7 @@ fn what_a_query_does_in_one_piece_is_bounded() {
 }
 
 #[test]
-fn a_query_takes_no_more_than_its_share_of_memory() {
+fn a_query_stays_within_its_memory_budget() {
     let mut n = Host::<Node>::new("table t(A: any) keys(A);");
     let mut failure = |text: &str| {
         let compiled = compile_query(n.node.program(), text).unwrap();

@@ -1,4 +1,4 @@
-//! A view that does not come to rest is not known, and what is not known is neither true nor false.
+//! A view that does not converge is unavailable: rules and queries can read neither its rows nor their absence.
 
 use super::harness::Host;
 use super::subject::Subject;
@@ -6,12 +6,12 @@ use overlog::api::{Options, RunError};
 use overlog::node::Node;
 
 on_both!(
-    no_rule_reads_a_view_that_is_not_known,
-    a_view_is_known_again_when_it_comes_to_rest,
-    a_view_that_comes_to_no_rest_is_an_error_of_its_rules_once,
-    edges_and_invariants_wait_until_their_view_is_known,
-    a_run_that_is_dropped_leaves_views_known,
-    a_view_that_rests_after_the_last_round_is_known,
+    no_rule_reads_an_unavailable_view,
+    a_view_is_available_again_once_it_converges,
+    a_diverging_view_is_reported_once_for_its_rules,
+    edges_and_invariants_wait_until_their_view_is_available,
+    a_rolled_back_run_leaves_views_available,
+    a_view_that_converges_at_the_iteration_limit_is_available,
 );
 
 /// From 6 on there is no end.
@@ -23,7 +23,7 @@ fn ten_rounds(options: &mut Options) {
     options.max_rounds = 10;
 }
 
-fn no_rule_reads_a_view_that_is_not_known<S: Subject>() {
+fn no_rule_reads_an_unavailable_view<S: Subject>() {
     for body in [
         "up(X)",
         "notin up(X)",
@@ -70,7 +70,7 @@ fn no_rule_reads_a_view_that_is_not_known<S: Subject>() {
     }
 }
 
-fn a_view_is_known_again_when_it_comes_to_rest<S: Subject>() {
+fn a_view_is_available_again_once_it_converges<S: Subject>() {
     let text =
         format!("{UP} event ask(X: int); event free(X: int); free(X) :- ask(X), notin up(X);");
     let mut n = Host::<S>::with(&text, ten_rounds);
@@ -86,7 +86,7 @@ fn a_view_is_known_again_when_it_comes_to_rest<S: Subject>() {
     assert_eq!(n.rows("odd"), ["3", "5"]);
 }
 
-fn a_view_that_comes_to_no_rest_is_an_error_of_its_rules_once<S: Subject>() {
+fn a_diverging_view_is_reported_once_for_its_rules<S: Subject>() {
     let mut n = Host::<S>::with(UP, ten_rounds);
     for _ in 0..2 {
         n.run(&[("add", row![6])]);
@@ -98,7 +98,7 @@ fn a_view_that_comes_to_no_rest_is_an_error_of_its_rules_once<S: Subject>() {
     }
 }
 
-fn edges_and_invariants_wait_until_their_view_is_known<S: Subject>() {
+fn edges_and_invariants_wait_until_their_view_is_available<S: Subject>() {
     let text = format!(
         "{UP} event came(X: int); event went(X: int); came(X) :- up#insert(X); went(X) :- most#delete(X);
          invariant low(X) :- most(X), X > 4;"
@@ -123,7 +123,7 @@ fn edges_and_invariants_wait_until_their_view_is_known<S: Subject>() {
     );
 }
 
-fn a_run_that_is_dropped_leaves_views_known<S: Subject>() {
+fn a_rolled_back_run_leaves_views_available<S: Subject>() {
     let text = format!(
         "{UP} event ask(X: int); event yes(X: int); yes(X) :- ask(X), up(X); next ask(X) :- add(X);"
     );
@@ -141,7 +141,7 @@ fn a_run_that_is_dropped_leaves_views_known<S: Subject>() {
     );
 }
 
-fn a_view_that_rests_after_the_last_round_is_known<S: Subject>() {
+fn a_view_that_converges_at_the_iteration_limit_is_available<S: Subject>() {
     let text = "table edge(A: int, B: int); event add(A: int, B: int); edge(A, B) :- add(A, B);
         view to(A: int) kept; to(0) :- edge(_, _); to(B) :- to(A), edge(A, B);";
     let mut n = Host::<S>::with(text, |o| o.max_rounds = 5);
@@ -157,7 +157,7 @@ fn a_view_that_rests_after_the_last_round_is_known<S: Subject>() {
 }
 
 #[test]
-fn a_subscription_says_that_its_answer_is_not_known() {
+fn a_subscription_reports_an_unavailable_view() {
     let mut n = Host::<Node>::with(UP, ten_rounds);
     n.run(&[("add", row![5])]);
     let query = "? q(X) :- odd(X);";

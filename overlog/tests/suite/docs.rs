@@ -91,7 +91,7 @@ fn answer<S: Subject>(host: &mut Host<S>, line: &str) -> Vec<String> {
     rows.iter().map(show).collect()
 }
 
-fn the_sessions_of_the_page_are_true<S: Subject>() {
+fn documented_sessions_give_the_documented_output<S: Subject>() {
     let sessions = sessions();
     assert!(sessions.len() >= 6, "{}", sessions.len());
     for Session { program, lines } in sessions {
@@ -107,4 +107,4 @@ fn the_sessions_of_the_page_are_true<S: Subject>() {
     }
 }
 
-on_both!(the_sessions_of_the_page_are_true);
+on_both!(documented_sessions_give_the_documented_output);

@@ -1,4 +1,4 @@
-//! What becomes of a binding, a group or an update for which an expression has no value, wherever it stands.
+//! The effect of a failed expression on a binding, a group or an update.
 
 use super::harness::Host;
 use super::subject::Subject;
@@ -6,13 +6,13 @@ use super::subject::Subject;
 on_both!(
     a_group_of_failed_bindings_alone_has_no_row,
     a_binding_fails_as_a_whole_for_all_aggregates_of_a_head,
-    a_sum_of_what_is_no_number_drops_its_group,
-    a_nested_sum_of_what_is_no_number_has_no_value,
+    a_sum_of_non_numbers_drops_its_group,
+    a_nested_sum_of_non_numbers_has_no_value,
     top_takes_the_greatest_of_several_numbers,
     an_overflow_in_an_update_with_an_aggregate_names_its_rule,
     a_view_drops_a_value_of_another_type_than_the_column,
-    an_aggregate_over_a_failed_value_is_passed_over,
-    an_element_of_a_failed_list_is_passed_over,
+    an_aggregate_over_a_failed_value_is_skipped,
+    an_element_of_a_failed_list_is_skipped,
 );
 
 const PAIRS: &str =
@@ -48,7 +48,7 @@ const MIXED: &str =
     "event e(G: int, X: any); table t(G: int, X: any); t(G, X) :- e(G, X); event n(G: int, S: int);
     view kept_n(G: int, S: int) kept; view lazy_n(G: int, S: int) lazy;";
 
-fn a_sum_of_what_is_no_number_drops_its_group<S: Subject>() {
+fn a_sum_of_non_numbers_drops_its_group<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{MIXED} per_event: n(G, sum<X>) :- e(G, X); per_row: kept_n(G, sum<X>) :- t(G, X); lazy_n(G, sum<X>) :- t(G, X);"
     ));
@@ -59,7 +59,7 @@ fn a_sum_of_what_is_no_number_drops_its_group<S: Subject>() {
     assert_eq!(n.failed(), ["per_event", "per_row"]);
 }
 
-fn a_nested_sum_of_what_is_no_number_has_no_value<S: Subject>() {
+fn a_nested_sum_of_non_numbers_has_no_value<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{MIXED} table g(G: int); g(1); g(2); event ask(A: int);
          per_event: n(G, S) :- ask(_), g(G), S := sum<X> {{ t(G, X) }};
@@ -119,7 +119,7 @@ fn a_view_drops_a_value_of_another_type_than_the_column<S: Subject>() {
     assert_eq!(n.failed(), ["narrow", "narrow_max"]);
 }
 
-fn an_aggregate_over_a_failed_value_is_passed_over<S: Subject>() {
+fn an_aggregate_over_a_failed_value_is_skipped<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int); t(1); event e(L: list); event f(A: int, M: int);
          second: f(A, M) :- e(L), A := int(L[1]), M := max<X> { t(X), X != A };",
@@ -132,7 +132,7 @@ fn an_aggregate_over_a_failed_value_is_passed_over<S: Subject>() {
     assert_eq!(n.failed(), ["second"]);
 }
 
-fn an_element_of_a_failed_list_is_passed_over<S: Subject>() {
+fn an_element_of_a_failed_list_is_skipped<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(I: int); event f(I: int); at: f(I) :- e(I), Y in [[5], [6]][I], Y != 5;",
     );

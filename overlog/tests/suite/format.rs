@@ -1,4 +1,4 @@
-//! The formatter: what it makes of a text, and that it never changes a program.
+//! The formatter: its layout, and that it never changes a program.
 
 use super::generator::program;
 use overlog::format;
@@ -59,13 +59,13 @@ t(1, 2, 3);
 "#;
 
 #[test]
-fn there_is_one_way_to_lay_out_rules() {
+fn rules_have_one_canonical_layout() {
     assert_eq!(format(BEFORE).unwrap(), AFTER);
     assert_eq!(format(AFTER).unwrap(), AFTER);
 }
 
 #[test]
-fn what_does_not_parse_is_left_alone() {
+fn invalid_source_is_not_formatted() {
     let error = format("t(1);\nt(;").unwrap_err();
     assert!(error.render().contains("source:2:3"), "{error}");
 }
@@ -107,7 +107,7 @@ fn files(directory: &Path, out: &mut Vec<String>) {
 }
 
 #[test]
-fn the_rules_of_this_repository_stay_what_they_are() {
+fn formatting_preserves_the_repositorys_rules() {
     let mut texts = Vec::new();
     files(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
@@ -127,7 +127,7 @@ fn the_rules_of_this_repository_stay_what_they_are() {
 
 proptest! {
     #[test]
-    fn a_generated_program_stays_what_it_is(
+    fn formatting_preserves_generated_programs(
         keys in prop::collection::vec(any::<u8>(), 20..40),
         rules in prop::collection::vec(prop::collection::vec(any::<u8>(), 50..100), 1..16),
     ) {

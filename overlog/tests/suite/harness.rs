@@ -1,4 +1,4 @@
-//! Small programs, written as text, and what they do, read as text.
+//! Runs small programs from text, and returns their results as text.
 
 use super::subject::Subject;
 use overlog::api::{Options, Output, RunError, Time};

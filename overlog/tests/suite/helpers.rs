@@ -151,7 +151,7 @@ fn common_spellings_are_accepted() {
 }
 
 #[test]
-fn mistakes_are_explained() {
+fn invalid_helpers_have_diagnostics() {
     for (text, expected) in [
         ("a(X) :- link(X), not a(X); ? a(X);", "OLG0601"),
         (

@@ -248,7 +248,7 @@ fn queries_and_subscriptions_agree_with_the_oracle_while_a_tree_changes() {
 }
 
 #[test]
-fn the_cost_of_a_query_follows_what_it_has_to_read() {
+fn query_cost_is_proportional_to_rows_needed() {
     let mut sizes = [2_000, 20_000].map(|files| Fs::new(Model::with_files(files), 512));
     // The query, its limit, its rows, and the most steps for each additional file.
     for (text, limit, rows, per_file) in [
@@ -313,7 +313,7 @@ fn a_huge_directory_does_not_slow_queries_about_small_ones() {
 }
 
 #[test]
-fn the_cost_of_an_update_follows_the_change() {
+fn update_cost_is_proportional_to_the_change() {
     // The subscriptions start on an empty tree, where any plan looks good.
     let mut fs = Fs::new(Model::default(), 512);
     let texts = [0, 4, 5, 6, 7, 8, 11, 15].map(|at| QUERIES[at]);

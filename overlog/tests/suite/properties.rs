@@ -1,4 +1,4 @@
-//! Random programs and inputs: the engine does what the oracle does.
+//! Random programs and inputs: the engine agrees with the oracle.
 //!
 //! A case is a function of a seed and its number. `BOOMFS_SEED` is the seed, 0 without it, so that a test does the same
 //! wherever it runs; `BOOMFS_CASES` is how many of its cases to run. A failure says how to get it again.
@@ -121,8 +121,8 @@ pub fn for_all_seeing(
 }
 
 #[test]
-fn the_engine_does_what_the_oracle_does() {
-    for_all("the_engine_does_what_the_oracle_does", |compiled, steps| {
+fn the_engine_matches_the_oracle() {
+    for_all("the_engine_matches_the_oracle", |compiled, steps| {
         let compiled = Arc::new(compiled);
         agree::<oracle::Node, node::Node>(&compiled, &compiled, steps)
     });

@@ -5,7 +5,7 @@ use super::subject::Subject;
 
 on_both!(
     the_order_of_the_terms_does_not_matter,
-    an_existential_variable_under_notin_is_any,
+    an_existential_variable_under_notin_is_a_wildcard,
     a_variable_twice_in_a_term_must_be_equal,
     an_assignment_to_a_bound_variable_is_a_test,
     an_element_of_a_list_comes_with_its_position,
@@ -23,14 +23,14 @@ on_both!(
     count_star_counts_combinations_of_rows,
     sum_avg_and_list_take_one_contribution_of_each_combination,
     count_counts_distinct_values,
-    least_of_a_number_that_is_asked_for_in_the_order_of_a_column,
+    least_with_a_variable_count_follows_column_order,
     min_max_any_argmin_argmax_and_top_and_least,
     float_sums_are_exact_and_rounded_once,
-    kept_totals_follow_what_comes_and_goes,
+    kept_totals_follow_insertions_and_deletions,
     an_empty_group_has_no_row,
     a_sum_that_overflows_drops_its_group,
-    a_body_aggregate_is_grouped_by_what_is_bound_outside,
-    a_body_aggregate_of_nothing,
+    a_body_aggregate_is_grouped_by_outer_variables,
+    a_body_aggregate_over_empty_input,
     an_error_in_a_body_aggregate_drops_the_inner_binding,
     a_body_aggregate_can_be_compared_with_a_bound_variable,
     aggregates_over_events,
@@ -85,7 +85,7 @@ fn the_order_of_the_terms_does_not_matter<S: Subject>() {
     assert!(all.iter().all(|x| *x == all[0]));
 }
 
-fn an_existential_variable_under_notin_is_any<S: Subject>() {
+fn an_existential_variable_under_notin_is_a_wildcard<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, B: int); t(1, 2); t(3, 3); event e(A: int); event none(A: int); event no_pair(A: int);
          none(A) :- e(A), notin t(A, X); no_pair(A) :- e(A), notin t(X, X), A > 0;",
@@ -310,7 +310,7 @@ fn count_counts_distinct_values<S: Subject>() {
 }
 
 /// A page of a table in the order of a column, as a reader asks for it: what lies behind it does not matter.
-fn least_of_a_number_that_is_asked_for_in_the_order_of_a_column<S: Subject>() {
+fn least_with_a_variable_count_follows_column_order<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(P: int, K: string, C: int) keys(P, K); table u(K: string, X: int) keys(K, X); event put(P: int, K: string, C: int);
          event also(K: string, X: int); event page(P: int, After: int, N: int); event out(L: list); event pairs(L: list);
@@ -369,7 +369,7 @@ fn float_sums_are_exact_and_rounded_once<S: Subject>() {
     assert_eq!(n.rows("s"), ["0.6"]);
 }
 
-fn kept_totals_follow_what_comes_and_goes<S: Subject>() {
+fn kept_totals_follow_insertions_and_deletions<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(G: int, K: int, X: int) keys(G, K); event put(G: int, K: int, X: int); event del(G: int, K: int);
          t(G, K, X) :- put(G, K, X); delete t(G, K, _) :- del(G, K);
@@ -438,7 +438,7 @@ fn a_sum_that_overflows_drops_its_group<S: Subject>() {
 const REPLICAS: &str = "table block(B: int, Want: int); table replica(B: int, N: string); block(1, 2); block(2, 2); block(3, 1);
     replica(1, \"a\"); replica(1, \"b\"); replica(2, \"a\");";
 
-fn a_body_aggregate_is_grouped_by_what_is_bound_outside<S: Subject>() {
+fn a_body_aggregate_is_grouped_by_outer_variables<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{REPLICAS} view under(B: int, N: int) kept; under(B, N) :- block(B, W), N := count<X> {{ replica(B, X) }}, N < W;
          event ask(B: int); event reply(B: int, L: list); reply(B, L) :- ask(B), L := list<X> {{ replica(B, X) }};"
@@ -448,7 +448,7 @@ fn a_body_aggregate_is_grouped_by_what_is_bound_outside<S: Subject>() {
     assert_eq!(n.seen("reply"), ["1, [\"a\", \"b\"]", "3, []"]);
 }
 
-fn a_body_aggregate_of_nothing<S: Subject>() {
+fn a_body_aggregate_over_empty_input<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(X: int); event e(A: int); event a(N: int, M: int, S: int); event b(L: list, S: list, T: list, U: list); event c(X: int);
          a(N, M, S) :- e(_), N := count<*> { t(_) }, M := count<X> { t(X) }, S := sum<X> { t(X) };
@@ -667,7 +667,7 @@ fn a_head_at_the_bodys_location_is_no_message<S: Subject>() {
 }
 
 #[test]
-fn what_cannot_run_is_refused() {
+fn invalid_programs_are_rejected_with_their_code() {
     let cases = [
         ("event e(X: int); event f(Y: int); f(Y) :- e(_);", "OLG0301"),
         (

@@ -1,4 +1,4 @@
-//! What is tested: the engine and the oracle behind one interface.
+//! One interface to the engine and the oracle.
 
 use overlog::Row;
 use overlog::api::{Options, Output, RunError, Time};

@@ -5,37 +5,37 @@ use super::subject::Subject;
 use overlog::api::RunError;
 
 on_both!(
-    within_a_tick_rules_see_the_tables_as_they_stood,
+    rules_see_tables_as_of_the_start_of_the_tick,
     a_tick_is_a_stratified_fixpoint_over_its_events,
     a_derived_row_holds_exactly_while_its_body_holds,
-    a_derived_row_goes_when_its_support_goes_even_round_a_cycle,
+    a_derived_row_is_retracted_despite_cyclic_support,
     a_derived_row_follows_an_aggregate,
-    a_reaction_holds_in_this_tick,
-    a_reaction_with_next_holds_in_the_next_tick,
-    a_message_to_oneself_arrives_in_the_next_tick,
-    a_message_to_another_leaves_the_node,
+    a_derived_event_holds_in_the_same_tick,
+    an_event_derived_with_next_holds_in_the_next_tick,
+    a_message_to_the_same_node_arrives_in_the_next_tick,
+    a_message_to_another_node_is_output,
     a_change_is_visible_from_the_next_tick_on,
     an_edge_fires_in_the_tick_after_its_row_became_true,
     an_edge_rule_fires_once_for_several_reasons,
     a_replaced_row_gives_both_edges_and_an_equal_one_neither,
     edges_work_on_views,
-    a_row_that_comes_and_goes_in_one_tick_gives_no_edge,
-    equal_events_in_one_tick_are_one,
-    a_view_that_is_seldom_read_is_as_of_the_tick_that_reads_it,
-    views_of_different_tables_are_each_as_of_the_tick_that_reads_them,
-    a_constant_picks_the_events_that_have_it,
+    a_row_inserted_and_deleted_in_one_tick_gives_no_edge,
+    equal_events_in_one_tick_are_deduplicated,
+    a_lagging_view_is_current_when_read,
+    lagging_views_of_different_tables_are_each_current_when_read,
+    a_constant_argument_filters_events,
     two_events_of_one_tick_do_not_see_each_others_changes,
     deletions_come_before_insertions_and_these_before_updates,
     a_deletion_matches_stored_rows_only,
     an_inserted_row_replaces_the_stored_row_with_its_key,
     of_two_insertions_for_one_key_the_greater_wins_and_the_other_is_reported,
     nothing_depends_on_the_order_of_rules_or_inputs,
-    a_run_goes_on_while_there_is_something_to_do,
+    a_run_continues_while_events_are_pending,
     a_run_without_inputs_has_one_tick,
     a_run_over_the_limit_of_ticks_has_no_effect_and_names_its_rules,
     a_run_over_the_limit_of_rows_has_no_effect,
     a_run_over_the_limit_leaves_invariants_to_be_reported,
-    a_start_over_the_limit_leaves_the_views_of_what_was_restored,
+    a_start_over_the_limit_keeps_views_of_restored_rows,
     a_run_with_a_bad_input_has_no_effect,
     each_tick_has_one_sys_tick_with_the_same_times_in_a_run,
     sys_tick_causes_no_tick,
@@ -50,7 +50,7 @@ on_both!(
 
 const NO_INPUT: &[(&str, Vec<overlog::Value>)] = &[];
 
-fn within_a_tick_rules_see_the_tables_as_they_stood<S: Subject>() {
+fn rules_see_tables_as_of_the_start_of_the_tick<S: Subject>() {
     let mut n = Host::<S>::new(
         "table n(V: int) keys();
          event add(X: int); event saw(V: int);
@@ -96,7 +96,7 @@ fn a_derived_row_holds_exactly_while_its_body_holds<S: Subject>() {
     assert_eq!(n.rows("last"), ["2"]);
 }
 
-fn a_derived_row_goes_when_its_support_goes_even_round_a_cycle<S: Subject>() {
+fn a_derived_row_is_retracted_despite_cyclic_support<S: Subject>() {
     let mut n = Host::<S>::new(&format!(
         "{SET} view path(A: int, B: int) kept;
          path(X, Y) :- t(X, Y);
@@ -129,7 +129,7 @@ fn a_derived_row_follows_an_aggregate<S: Subject>() {
     assert!(n.rows("sum").is_empty());
 }
 
-fn a_reaction_holds_in_this_tick<S: Subject>() {
+fn a_derived_event_holds_in_the_same_tick<S: Subject>() {
     let mut n = Host::<S>::new("event a(X: int); event b(X: int); b(X + 1) :- a(X);");
     n.run(&[("a", row![1])]);
     assert_eq!((n.seen("b"), n.last.ticks), (vec!["2".to_owned()], 1));
@@ -137,7 +137,7 @@ fn a_reaction_holds_in_this_tick<S: Subject>() {
     assert!(n.seen("b").is_empty());
 }
 
-fn a_reaction_with_next_holds_in_the_next_tick<S: Subject>() {
+fn an_event_derived_with_next_holds_in_the_next_tick<S: Subject>() {
     let mut n = Host::<S>::new(
         "event a(X: int); event b(X: int); event both(X: int); next b(X) :- a(X); both(X) :- a(X), b(X);",
     );
@@ -146,7 +146,7 @@ fn a_reaction_with_next_holds_in_the_next_tick<S: Subject>() {
     assert!(n.seen("both").is_empty());
 }
 
-fn a_message_to_oneself_arrives_in_the_next_tick<S: Subject>() {
+fn a_message_to_the_same_node_arrives_in_the_next_tick<S: Subject>() {
     let mut n = Host::<S>::new("event go(N: addr); event m(@To: addr, X: int); m(@N, 7) :- go(N);");
     n.run(&[("go", vec![overlog::Value::addr("me")])]);
     assert_eq!(
@@ -156,7 +156,7 @@ fn a_message_to_oneself_arrives_in_the_next_tick<S: Subject>() {
     assert!(n.sent().is_empty());
 }
 
-fn a_message_to_another_leaves_the_node<S: Subject>() {
+fn a_message_to_another_node_is_output<S: Subject>() {
     let mut n = Host::<S>::new("event go(N: addr); event m(@To: addr, X: int); m(@N, 7) :- go(N);");
     n.run(&[("go", vec![overlog::Value::addr("you")])]);
     assert_eq!(n.sent(), ["m(@\"you\", 7)"]);
@@ -238,7 +238,7 @@ fn edges_work_on_views<S: Subject>() {
     );
 }
 
-fn a_row_that_comes_and_goes_in_one_tick_gives_no_edge<S: Subject>() {
+fn a_row_inserted_and_deleted_in_one_tick_gives_no_edge<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, B: int) keys(A); event put(A: int, B: int); event came(A: int, B: int); event went(A: int);
          t(X, Y) :- put(X, Y); delete t(X, _) :- put(X, _); came(X, Y) :- t#insert(X, Y); went(X) :- t#delete(X, _);",
@@ -252,7 +252,7 @@ fn a_row_that_comes_and_goes_in_one_tick_gives_no_edge<S: Subject>() {
     );
 }
 
-fn equal_events_in_one_tick_are_one<S: Subject>() {
+fn equal_events_in_one_tick_are_deduplicated<S: Subject>() {
     let mut n = Host::<S>::new(
         "event a(X: int); event b(X: int); event n(N: int); b(X) :- a(X); b(1) :- a(_); n(count<*>) :- b(_);",
     );
@@ -268,7 +268,7 @@ fn equal_events_in_one_tick_are_one<S: Subject>() {
 }
 
 /// Many changes between two looks, and looks after few.
-fn a_view_that_is_seldom_read_is_as_of_the_tick_that_reads_it<S: Subject>() {
+fn a_lagging_view_is_current_when_read<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int, B: int) keys(A); table u(A: int); event put(A: int, B: int); event drop(A: int);
          event look(X: int); event out(B: int, N: int);
@@ -288,7 +288,7 @@ fn a_view_that_is_seldom_read_is_as_of_the_tick_that_reads_it<S: Subject>() {
 }
 
 /// What one rule asks for is up to date, and the rest does not stay behind when another one asks for it.
-fn views_of_different_tables_are_each_as_of_the_tick_that_reads_them<S: Subject>() {
+fn lagging_views_of_different_tables_are_each_current_when_read<S: Subject>() {
     let mut n = Host::<S>::new(
         "table t(A: int); table u(A: int); table w(A: int);
          event put(A: int); event drop(A: int);
@@ -317,7 +317,7 @@ fn views_of_different_tables_are_each_as_of_the_tick_that_reads_them<S: Subject>
 }
 
 /// Rules that ask for constants, in ticks with few and with many different values.
-fn a_constant_picks_the_events_that_have_it<S: Subject>() {
+fn a_constant_argument_filters_events<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(A: int, B: string); event one(B: string); event some(A: int); event pair(B: string);
          one(B) :- e(19, B); some(A) :- e(A, B), contains([\"b3\", \"b19\", \"c\"], B);
@@ -440,7 +440,7 @@ fn nothing_depends_on_the_order_of_rules_or_inputs<S: Subject>() {
     assert!(all.iter().all(|x| *x == all[0]));
 }
 
-fn a_run_goes_on_while_there_is_something_to_do<S: Subject>() {
+fn a_run_continues_while_events_are_pending<S: Subject>() {
     let mut n = Host::<S>::new(
         "event down(N: int); table t(N: int); event edge(N: int);
          next down(N - 1) :- down(N), N > 0; t(0) :- down(0); edge(N) :- t#insert(N);",
@@ -507,7 +507,7 @@ fn a_run_over_the_limit_leaves_invariants_to_be_reported<S: Subject>() {
     assert_eq!(n.violations(), ["none(7)"]);
 }
 
-fn a_start_over_the_limit_leaves_the_views_of_what_was_restored<S: Subject>() {
+fn a_start_over_the_limit_keeps_views_of_restored_rows<S: Subject>() {
     let mut n = Host::<S>::unstarted(
         "table t(A: int); view v(A: int) kept; v(A) :- t(A); event seen(A: int); seen(A) :- v#insert(A);
          event e(A: int); event f(A: int); f(A) :- e(A), v(A); event go(A: int); next go(1) :- sys_start(_, _), v(2); next go(A) :- go(A);",

@@ -74,7 +74,7 @@ fn check_points(snapshot: &Snapshot, model: &Model, random: &mut Random) {
 }
 
 #[test]
-fn arrangements_have_what_a_map_has() {
+fn arrangements_match_a_reference_map() {
     let mut sources = Sources::new();
     sources.add("test.olg", PROGRAM);
     let (program, _) = compile("test.olg", &sources, &[], CompileOptions::default()).unwrap();

@@ -126,7 +126,7 @@ fn steps_of_views(seed: u64) -> Vec<Step> {
 }
 
 #[test]
-fn views_on_demand_and_ranges_are_as_the_oracle_says() {
+fn on_demand_views_and_range_scans_match_the_oracle() {
     let (text, rules) = programs::PROGRAMS.last().unwrap();
     let program = Arc::new(check(text).unwrap());
     for seed in 0..50 {
@@ -157,7 +157,7 @@ fn views_on_demand_and_ranges_are_as_the_oracle_says() {
 }
 
 #[test]
-fn compiled_rules_do_what_the_interpreter_does() {
+fn compiled_rules_match_the_interpreter() {
     let seen = for_all(|program, seed| {
         agree::<Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
@@ -176,7 +176,7 @@ fn compiled_rules_do_what_the_interpreter_does() {
 }
 
 #[test]
-fn compiled_rules_do_what_the_oracle_does() {
+fn compiled_rules_match_the_oracle() {
     for_all(|program, seed| {
         agree::<overlog::oracle::Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
