@@ -1,4 +1,5 @@
 //! Tools that run Overlog programs on simulated nodes and reason about them.
+//! This crate is internal to boomfs and has no supported API.
 //!
 //! - [`Session`] runs a program and a script on the engine.
 //! - [`search()`] looks for faults, delivery orders and inputs under which a [`Model`] violates its specification. Its
@@ -7,6 +8,7 @@
 //!
 //! **Invariant:** a search evaluates rules itself, because it must copy states and track lineage. It reports a
 //! counterexample of an Overlog program only after the engine has reproduced it.
+#![doc(hidden)]
 #![allow(clippy::disallowed_methods)] // These tools read files and keep time budgets; no server uses them.
 
 mod cluster;

@@ -33,7 +33,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Defaults: 1,000 ticks, 10 million rows, 10,000 iterations and 4,096 buffered changes.
+    /// Defaults: 1,000 ticks, 10 million rows, 10,000 iterations and 1,536 buffered changes.
     pub fn new(me: Value) -> Options {
         Options {
             me,

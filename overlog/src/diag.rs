@@ -237,7 +237,7 @@ pub enum Severity {
 /// An error or warning at a source location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// One of [`CODES`].
+    /// A stable code, such as `OLG0201`.
     pub code: &'static str,
     /// Whether compilation fails.
     pub severity: Severity,
@@ -255,6 +255,29 @@ const MAX_CONTEXT: usize = 160;
 /// Bytes that are shown of a message or hint, which can quote arbitrarily long input.
 const MAX_MESSAGE: usize = 2048;
 
+impl Diagnostic {
+    /// Formats the diagnostic as plain text that ends with a newline. The output's size is bounded.
+    pub fn render(&self, sources: &[Source]) -> String {
+        let level = match self.severity {
+            Severity::Error => Level::ERROR,
+            Severity::Warning => Level::WARNING,
+        };
+        let source = sources.get(self.span.source as usize);
+        let hint = |text| {
+            Level::HELP
+                .with_name("hint")
+                .message(printable(text, MAX_MESSAGE))
+        };
+        let report = level
+            .primary_title(printable(&self.message, MAX_MESSAGE))
+            .id(self.code)
+            .elements(source.map(|source| snippet(source, &self.span)))
+            .elements(self.hint.as_deref().map(hint));
+        Renderer::plain().render(&[report]) + "\n"
+    }
+}
+
+#[doc(hidden)]
 impl Diagnostic {
     /// An error.
     pub fn error(code: &'static str, span: &Span, message: impl Into<String>) -> Diagnostic {
@@ -279,26 +302,6 @@ impl Diagnostic {
     pub fn hint(mut self, hint: impl Into<String>) -> Diagnostic {
         self.hint = Some(hint.into());
         self
-    }
-
-    /// Formats the diagnostic as plain text that ends with a newline. The output's size is bounded.
-    pub fn render(&self, sources: &[Source]) -> String {
-        let level = match self.severity {
-            Severity::Error => Level::ERROR,
-            Severity::Warning => Level::WARNING,
-        };
-        let source = sources.get(self.span.source as usize);
-        let hint = |text| {
-            Level::HELP
-                .with_name("hint")
-                .message(printable(text, MAX_MESSAGE))
-        };
-        let report = level
-            .primary_title(printable(&self.message, MAX_MESSAGE))
-            .id(self.code)
-            .elements(source.map(|source| snippet(source, &self.span)))
-            .elements(self.hint.as_deref().map(hint));
-        Renderer::plain().render(&[report]) + "\n"
     }
 }
 

@@ -31,6 +31,7 @@ pub struct Function {
     /// Type of its result.
     pub result: Type,
     /// Its code.
+    #[doc(hidden)]
     pub body: Body,
     /// An optional fast path on packed values.
     pub(crate) fast: Option<Fast>,

@@ -31,21 +31,28 @@ pub struct FnId(pub u32);
 #[derive(Clone, Debug, Default)]
 pub struct Program {
     /// All relations, the built-in ones (`sys_tick`, `sys_start`, `sys_error`, `sys_conflict`, `sys_violation`) first.
+    #[doc(hidden)]
     pub relations: Vec<Relation>,
     /// All rules. A rule `e(X) :- body` whose body has no event and whose head is an event is already
     /// split into a hidden kept view and a rule on that view's `#insert` edge.
+    #[doc(hidden)]
     pub rules: Vec<Rule>,
     /// Facts, in the order of the source; expressions are evaluated.
+    #[doc(hidden)]
     pub facts: Vec<Fact>,
     /// `watch` declarations.
+    #[doc(hidden)]
     pub watches: Vec<Watch>,
     /// The functions that rules call.
+    #[doc(hidden)]
     pub functions: Vec<Function>,
     /// The sources, for diagnostics and `why`.
     pub sources: Vec<Source>,
     /// Constants, functions and named types, for use in queries. The rules no longer refer to them.
+    #[doc(hidden)]
     pub definitions: Arc<Definitions>,
     /// The released names of renamed relations, and of renamed columns by position.
+    #[doc(hidden)]
     pub aliases: BTreeMap<(RelId, Option<usize>), String>,
 }
 
@@ -334,17 +341,20 @@ pub struct Watch {
 }
 
 impl Program {
-    /// The relation with this id.
-    pub fn relation(&self, id: RelId) -> &Relation {
-        #[allow(clippy::indexing_slicing)] // ids come from the checker that built the table
-        &self.relations[id.0 as usize]
-    }
-
     /// Finds a relation by its name or alias.
     pub fn find(&self, name: &str) -> Option<RelId> {
         let ids = || (0..).map(RelId).take(self.relations.len());
         let named = ids().find(|rel| self.relation(*rel).name == name);
         named.or_else(|| ids().find(|rel| self.alias(*rel, None) == Some(name)))
+    }
+}
+
+#[doc(hidden)]
+impl Program {
+    /// The relation with this id.
+    pub fn relation(&self, id: RelId) -> &Relation {
+        #[allow(clippy::indexing_slicing)] // ids come from the checker that built the table
+        &self.relations[id.0 as usize]
     }
 
     /// Finds the position of a column by its name or alias.

@@ -116,6 +116,36 @@ impl Node {
         Node::of(&Planned::new(program)?, options)
     }
 
+    /// The program that it runs.
+    pub fn program(&self) -> &Arc<Program> {
+        &self.program
+    }
+
+    /// Loads stored rows before [`Node::start`].
+    ///
+    /// # Errors
+    /// The relation is not a table, or a row does not match its schema.
+    pub fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
+        let mut loader = self.loader(rel)?;
+        rows.iter().try_for_each(|row| loader.add(row))?;
+        self.load(loader);
+        Ok(())
+    }
+
+    /// The rows of a table or view, sorted.
+    ///
+    /// # Errors
+    /// The view is unavailable or exceeds a limit.
+    pub fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
+        self.state.clear_lazy();
+        self.state.catch_up();
+        self.state.set_limit(self.options.max_rows);
+        self.state.rows_of(rel)
+    }
+}
+
+#[doc(hidden)]
+impl Node {
     /// Creates a node from a planned program.
     ///
     /// # Errors
@@ -164,23 +194,7 @@ impl Node {
         self.state.flows().digest()
     }
 
-    /// The program that it runs.
-    pub fn program(&self) -> &Arc<Program> {
-        &self.program
-    }
-
-    /// Loads stored rows before [`Node::start`]. [`Node::loader`] needs less memory for a large table.
-    ///
-    /// # Errors
-    /// The relation is not a table, or a row does not match its schema.
-    pub fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
-        let mut loader = self.loader(rel)?;
-        rows.iter().try_for_each(|row| loader.add(row))?;
-        self.load(loader);
-        Ok(())
-    }
-
-    /// Starts to collect the stored rows of a table for [`Node::load`].
+    /// Starts to collect the stored rows of a table for [`Node::load`], with less memory than [`Node::restore`].
     ///
     /// # Errors
     /// The relation is not a table.
@@ -206,17 +220,6 @@ impl Node {
     /// nothing was left to do.
     pub fn compact(&mut self) -> bool {
         self.state.flows_mut().compact_step()
-    }
-
-    /// The rows of a table or view, sorted.
-    ///
-    /// # Errors
-    /// The view is unavailable or exceeds a limit.
-    pub fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
-        self.state.clear_lazy();
-        self.state.catch_up();
-        self.state.set_limit(self.options.max_rows);
-        self.state.rows_of(rel)
     }
 
     /// Plans a query on a snapshot of the current state. Calls of [`Query::step`] can be interleaved with runs.

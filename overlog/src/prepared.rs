@@ -7,8 +7,10 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Prepared {
     /// The node's program, followed by the views, edges, facts and functions that the query adds.
+    #[doc(hidden)]
     pub program: Arc<Program>,
     /// The rule that derives the result. The relation of its head is not part of the program.
+    #[doc(hidden)]
     pub rule: Rule,
     /// The names of the result's columns.
     pub columns: Vec<String>,

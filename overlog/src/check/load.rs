@@ -23,7 +23,10 @@ impl Sources {
     pub fn add(&mut self, name: impl Into<String>, text: impl Into<String>) {
         self.texts.insert(normalize_path(&name.into()), text.into());
     }
+}
 
+#[doc(hidden)]
+impl Sources {
     /// The sources that `main` includes, directly or indirectly, and that the host has yet to register.
     pub fn missing(&self, main: &str) -> Vec<String> {
         let names = self.reachable(main).into_iter();

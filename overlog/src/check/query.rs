@@ -367,6 +367,7 @@ fn named_variables(body: Vec<Term>, span: &Span) -> ast::Rule {
     }
 }
 
+#[doc(hidden)]
 impl Prepared {
     /// Prepares a query that has no helper rules.
     pub fn of(program: &Program, query: CompiledQuery) -> Prepared {

@@ -9,11 +9,6 @@ use crate::packed::Row;
 use crate::query::{Database, Executor, Limits, Page, Selection, Stream, Tree};
 
 impl Node {
-    /// Declares a view of paths for the planner.
-    pub fn set_tree(&mut self, tree: Tree) {
-        self.tree = Some(tree);
-    }
-
     /// Starts a query on the present state.
     ///
     /// # Errors
@@ -41,6 +36,33 @@ impl Node {
         self.executor().follow(query, initial, limits)
     }
 
+    /// Whether [`Node::advance`] would make progress.
+    pub fn has_work(&self, stream: &Stream) -> bool {
+        stream.has_work()
+    }
+
+    /// Runs a stream of this node for about `steps`, or until a page is full. Changes that arrive between calls are
+    /// queued and combined.
+    ///
+    /// # Errors
+    /// The query failed or exceeded its budget. The stream has ended.
+    pub fn advance(&mut self, stream: &mut Stream, steps: u64) -> Result<Page, String> {
+        self.executor().advance(stream, steps)
+    }
+
+    /// Frees part of the memory of ended queries. Returns whether more is left.
+    pub fn reclaim(&mut self, steps: u64) -> bool {
+        self.garbage.reclaim(steps as usize)
+    }
+}
+
+#[doc(hidden)]
+impl Node {
+    /// Declares a view of paths for the planner.
+    pub fn set_tree(&mut self, tree: Tree) {
+        self.tree = Some(tree);
+    }
+
     /// Describes how [`Node::select`] would run a query, with estimates of rows and steps.
     ///
     /// # Errors
@@ -64,25 +86,6 @@ impl Node {
         start: impl FnOnce(Database) -> F,
     ) -> Result<Stream, String> {
         self.executor().task(query, limits, start)
-    }
-
-    /// Whether [`Node::advance`] would make progress.
-    pub fn has_work(&self, stream: &Stream) -> bool {
-        stream.has_work()
-    }
-
-    /// Runs a stream of this node for about `steps`, or until a page is full. Changes that arrive between calls are
-    /// queued and combined.
-    ///
-    /// # Errors
-    /// The query failed or exceeded its budget. The stream has ended.
-    pub fn advance(&mut self, stream: &mut Stream, steps: u64) -> Result<Page, String> {
-        self.executor().advance(stream, steps)
-    }
-
-    /// Frees part of the memory of ended queries. Returns whether more is left.
-    pub fn reclaim(&mut self, steps: u64) -> bool {
-        self.garbage.reclaim(steps as usize)
     }
 
     /// An upper bound of the rows in all tables and kept views.
