@@ -243,7 +243,6 @@ impl Bounds {
     }
 }
 
-/// The largest round number.
 pub const MAX_ROUND: u32 = 100_000;
 
 pub(crate) fn parse_round(text: &str) -> Result<u32> {
@@ -255,7 +254,6 @@ pub(crate) fn parse_round(text: &str) -> Result<u32> {
     }
 }
 
-/// The index of a node.
 pub(crate) fn node_index(name: &str, nodes: &[String]) -> Result<usize> {
     match nodes.iter().position(|node| node == name) {
         Some(at) => Ok(at),

@@ -19,7 +19,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The result of a run.
 struct Output {
     world: Shared<World>,
     /// Messages by receiver, and by whether they wait for the sync. Those for the disk have the sender as receiver.

@@ -38,7 +38,6 @@ impl Verdict {
     }
 }
 
-/// The result of a search.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report {

@@ -18,7 +18,6 @@ pub const HELP: &str = "> [@NODE] EVENT; ..          Run one round with these ev
 \\lose FROM TO ROUND          Schedule a fault; also \\delay and \\duplicate FROM TO ROUND BY,
                              and \\crash, \\restart, \\isolate and \\rejoin NODE ROUND";
 
-/// A parsed script line.
 pub(crate) enum Command<'a> {
     /// Events for a round, or for the next round, which is then run.
     Input(Option<u32>, &'a str),
@@ -37,7 +36,6 @@ pub(crate) struct Input {
     pub(crate) row: Vec<Value>,
 }
 
-/// Splits off the first word.
 fn word(text: &str) -> (&str, &str) {
     let text = text.trim();
     let (first, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));

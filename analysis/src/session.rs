@@ -16,7 +16,6 @@ use std::rc::Rc;
 /// Without a last round, the number of rounds to wait for messages to cease.
 const MAX_DRAIN_ROUNDS: u32 = 100;
 
-/// A line of output.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Line {
@@ -26,9 +25,7 @@ pub enum Line {
         round: u32,
         /// The node; `None` if there is only one, or if the row names it.
         node: Option<String>,
-        /// The relation.
         relation: String,
-        /// The values.
         values: Vec<Value>,
     },
     /// A message between nodes, or the output of `watch`.

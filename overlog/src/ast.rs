@@ -14,7 +14,6 @@ pub struct Ident {
 /// Stands for the values that an extended enumeration already has. It is not a valid identifier.
 pub const EXISTING_WORDS: &str = "+=";
 
-/// A statement.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub enum Item {
@@ -83,11 +82,8 @@ pub enum FunctionBody {
 /// The kind of relation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeclKind {
-    /// `table`.
     Table,
-    /// `view`.
     View,
-    /// `event`.
     Event,
     /// `timer`, with the period in ns.
     Timer(i64),
@@ -95,16 +91,12 @@ pub enum DeclKind {
     Define,
 }
 
-/// A declaration.
 #[derive(Clone, Debug)]
 pub struct Decl {
     /// The kind of relation.
     pub kind: DeclKind,
-    /// Its name.
     pub name: Ident,
-    /// Its columns.
     pub columns: Vec<ColumnDecl>,
-    /// `keys(...)`.
     pub keys: Option<Vec<Key>>,
     /// `replicated by E`.
     pub replicated_by: Option<Ident>,
@@ -116,7 +108,6 @@ pub struct Decl {
     pub span: Span,
 }
 
-/// A key column.
 #[derive(Clone, Debug)]
 pub enum Key {
     /// By name.
@@ -147,7 +138,6 @@ pub enum Modifier {
     Next,
 }
 
-/// A rule.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Rule {
@@ -171,7 +161,6 @@ pub struct Atom {
     pub span: Span,
 }
 
-/// An argument.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Arg {
@@ -182,7 +171,6 @@ pub struct Arg {
     pub span: Span,
 }
 
-/// The value of an argument.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub enum ArgValue {
@@ -192,7 +180,6 @@ pub enum ArgValue {
     Add(Expr),
 }
 
-/// An aggregate.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Agg {
@@ -201,7 +188,6 @@ pub struct Agg {
     pub span: Span,
 }
 
-/// A term of a body.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub enum Term {
@@ -223,12 +209,10 @@ pub enum Term {
     },
 }
 
-/// An expression.
 #[derive(Clone, Debug)]
 pub struct Expr {
     /// The kind of expression and its operands.
     pub kind: ExprKind,
-    /// Its source location.
     pub span: Span,
     /// The height of the tree, which the parser limits.
     pub depth: u32,
@@ -267,7 +251,6 @@ pub enum ExprKind {
 }
 
 impl Expr {
-    /// The direct subexpressions.
     pub fn children(&self) -> Vec<&Expr> {
         use ExprKind as K;
         match &self.kind {
@@ -336,19 +319,14 @@ pub struct Span {
 /// How a lattice column merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lattice {
-    /// The greater value.
     Max,
-    /// The lesser value.
     Min,
-    /// Logical or.
     Or,
-    /// Logical and.
     And,
     /// Union of sorted lists without repeats.
     Set,
 }
 
-/// An aggregate function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AggOp {
     /// `count<*>`: one for each distinct combination of body rows.
@@ -361,7 +339,6 @@ pub enum AggOp {
     Avg,
     /// The least value.
     Min,
-    /// The greatest value.
     Max,
     /// Sorted; one contribution from each distinct combination of body rows.
     List,
@@ -379,7 +356,6 @@ pub enum AggOp {
     Least,
 }
 
-/// An operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum UnaryOp {

@@ -30,7 +30,6 @@ pub struct Description {
 
 /// The input from which the catalog's rows are computed.
 pub struct Catalog<'a> {
-    /// The running program.
     pub program: &'a Program,
     /// The program of a prepared query. The catalog lists what the host added to it, but not the query's helpers.
     pub prepared: &'a Program,

@@ -81,11 +81,8 @@ pub struct CompileOptions {
 struct RelationInfo {
     /// Declared in legacy syntax.
     original: bool,
-    /// Declared `kept`.
     kept: bool,
-    /// Declared `lazy`.
     lazy: bool,
-    /// `keys(...)` were given.
     keyed: bool,
     /// Ordinary rules and facts cannot write to it.
     read_only: bool,

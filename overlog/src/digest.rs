@@ -3,9 +3,7 @@
 /// The sum of row hashes modulo 2^64, which can be maintained incrementally.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
-    /// The sum.
     pub sum: u64,
-    /// The number of rows.
     pub rows: u64,
 }
 
@@ -28,7 +26,6 @@ impl Digest {
         self.rows = self.rows.wrapping_add(1);
     }
 
-    /// Removes a row.
     pub fn remove(&mut self, seed: u32, row: &[u8]) {
         self.sum = self.sum.wrapping_sub(hash(seed, row));
         self.rows = self.rows.wrapping_sub(1);

@@ -29,7 +29,6 @@ fn handle(bytes: &[u8]) {
 
 /// The packed values of variables. An empty slice means undefined.
 pub trait Slots {
-    /// The value of a slot.
     fn slot(&self, at: usize) -> &[u8];
 }
 
@@ -53,7 +52,6 @@ impl Ev<'_> {
         }
     }
 
-    /// Decodes it.
     pub fn value(&self) -> Result<Value, EvalError> {
         match self {
             Ev::Int(i) => Ok(Value::Int(*i)),
@@ -94,7 +92,6 @@ pub fn undefined(e: &Expr, slots: &impl Slots) -> bool {
     }
 }
 
-/// Evaluates a condition.
 pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool, EvalError> {
     eval(e, slots, functions)?
         .truth()
@@ -131,7 +128,6 @@ pub fn eval_into(
     Ok(())
 }
 
-/// Evaluates an expression.
 pub fn eval<'a>(
     e: &'a Expr,
     slots: &'a impl Slots,

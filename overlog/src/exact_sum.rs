@@ -1,6 +1,5 @@
 //! Exact float summation, using a fixed-point accumulator that covers the whole range of `f64`.
 
-/// Bits per limb.
 const LIMB: usize = 32;
 /// 2^-1074 is bit 0; floats end below 2^1024; the rest is room for carries.
 const LIMBS: usize = (1074 + 1024) / LIMB + 4;
@@ -22,7 +21,6 @@ impl Default for ExactSum {
 }
 
 impl ExactSum {
-    /// Adds a float.
     pub fn add(&mut self, x: f64) {
         if !x.is_finite() {
             self.infinite_or_nan = Some(self.infinite_or_nan.unwrap_or(0.0) + x);

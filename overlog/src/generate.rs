@@ -52,7 +52,6 @@ type Run = Option<()>;
 ";
 
 const TAIL: &str = "
-/// The event rules.
 pub static RULES: Compiled = Compiled;
 
 /// The event rules of a program.
@@ -109,7 +108,6 @@ impl<'p> Plans<'p> {
         function.is_some_and(|f| f.name == "range")
     }
 
-    /// The type of a column.
     fn column(&self, rel: RelId, column: usize) -> Ty {
         let column = self.program.relation(rel).columns.get(column);
         column.map_or(Ty::ANY, |c| Ty::of(c.ty))

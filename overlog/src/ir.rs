@@ -65,14 +65,11 @@ pub struct Source {
     pub text: String,
 }
 
-/// A declared relation.
 #[derive(Clone, Debug)]
 pub struct Relation {
     /// Its name. Change events are named `t#insert` and `t#delete`. Hidden relations start with `$`.
     pub name: String,
-    /// The kind of relation.
     pub kind: RelKind,
-    /// Its columns.
     pub columns: Vec<Column>,
     /// Key columns, ascending. All columns where none were declared; empty for `keys()`.
     pub keys: Vec<usize>,
@@ -80,11 +77,9 @@ pub struct Relation {
     pub location: Option<usize>,
     /// The host may send this message before the changes of the current and earlier runs are stored.
     pub eager: bool,
-    /// Where it was declared.
     pub span: Span,
 }
 
-/// The kind of relation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RelKind {
     /// Stored rows.
@@ -97,7 +92,6 @@ pub enum RelKind {
         /// An `invariant`: a violation per row.
         invariant: bool,
     },
-    /// Rows of one tick.
     Event {
         /// Period of a `timer`, ns; its one column is the wall time in ns.
         timer_ns: Option<i64>,
@@ -122,39 +116,30 @@ pub enum TableClass {
     /// In memory only.
     Volatile,
     /// Durable; changed only by the event `by`, events derived from it and replicated state.
-    Replicated {
-        /// The event.
-        by: RelId,
-    },
+    Replicated { by: RelId },
 }
 
-/// A column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     /// Its name. Unnamed legacy columns are called `c0`, `c1` and so on.
     pub name: String,
-    /// Its type.
     pub ty: Type,
     /// Merge instead of replace.
     pub lattice: Option<Lattice>,
 }
 
-/// A rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
     /// Its name; generated (`head_3`) where the source gives none.
     pub name: String,
-    /// Its head.
     pub head: Head,
     /// Its terms, in the order of the source. The order never matters for the meaning.
     pub body: Vec<Term>,
     /// Its variables, those of nested bodies included (a nested body shares what is bound outside).
     pub vars: Vec<Var>,
-    /// Its source location.
     pub span: Span,
 }
 
-/// A variable of a rule.
 #[derive(Clone, Debug)]
 pub struct Var {
     /// Its name; `_` and variables made by the checker have a name that starts with `_`.
@@ -163,10 +148,8 @@ pub struct Var {
     pub ty: Type,
 }
 
-/// A rule's head.
 #[derive(Clone, Debug)]
 pub struct Head {
-    /// The relation.
     pub rel: RelId,
     /// The effect on the relation.
     pub action: Action,
@@ -198,7 +181,6 @@ pub enum Action {
 pub enum HeadArg {
     /// A value. If the head has aggregates, it is part of the group key.
     Expr(Expr),
-    /// An aggregate.
     Agg(Aggregate),
     /// `_` in a `delete`: any value. In an `update`: the column stays as it is.
     Any,
@@ -206,23 +188,19 @@ pub enum HeadArg {
     Add(Expr),
 }
 
-/// An aggregate.
 #[derive(Clone, Debug)]
 pub struct Aggregate {
-    /// The function.
     pub op: AggOp,
     /// Its arguments: none for `count<*>`; two for `argmin`, `argmax`, `top`, `least` (N, X); else one.
     pub args: Vec<Expr>,
 }
 
-/// A term of a body.
 #[derive(Clone, Debug)]
 pub enum Term {
     /// A row of a relation.
     Atom(Atom),
     /// `notin`: no such row. A variable that occurs nowhere else is existential and is already `Arg::Any`.
     Not(Atom),
-    /// A condition.
     Test(Expr),
     /// `V := expr`. If V is bound elsewhere it must be equal. An expression as an argument of an atom is
     /// lowered to a fresh variable and this.
@@ -233,14 +211,11 @@ pub enum Term {
         pos: Option<VarId>,
         /// The element; must be equal if bound elsewhere.
         item: VarId,
-        /// The list.
         list: Expr,
     },
     /// `N := agg { body }`, for each binding of what is bound outside.
     Agg {
-        /// The result.
         var: VarId,
-        /// The aggregate.
         agg: Aggregate,
         /// The nested body. Its variables that also occur outside (in a positive term or `:=`) are shared; others are local.
         body: Vec<Term>,
@@ -252,20 +227,15 @@ pub enum Term {
 /// A relation with arguments.
 #[derive(Clone, Debug)]
 pub struct Atom {
-    /// The relation.
     pub rel: RelId,
     /// One for each column.
     pub args: Vec<Arg>,
-    /// Its source location.
     pub span: Span,
 }
 
-/// An argument of an atom.
 #[derive(Clone, Debug)]
 pub enum Arg {
-    /// A variable.
     Var(VarId),
-    /// A constant.
     Const(Value),
     /// `_`.
     Any,
@@ -279,12 +249,10 @@ pub struct Constant {
 }
 
 impl Constant {
-    /// Its value.
     pub fn value(&self) -> &Value {
         &self.value
     }
 
-    /// Its packed bytes.
     pub fn packed(&self) -> &[u8] {
         &self.packed
     }
@@ -301,12 +269,9 @@ impl From<Value> for Constant {
     }
 }
 
-/// An expression.
 #[derive(Clone, Debug)]
 pub enum Expr {
-    /// A constant.
     Const(Constant),
-    /// A variable.
     Var(VarId),
     /// `!x`, `-x`.
     Unary(UnaryOp, Box<Expr>),
@@ -318,7 +283,6 @@ pub enum Expr {
     List(Vec<Expr>),
     /// `l[i]`, with a zero-based index. An index out of range is an error.
     Index(Box<Expr>, Box<Expr>),
-    /// A call.
     Call(FnId, Vec<Expr>),
 }
 
@@ -327,14 +291,11 @@ pub enum Expr {
 pub struct Fact {
     /// The table, event or view.
     pub rel: RelId,
-    /// The row.
     pub row: Vec<Value>,
 }
 
-/// A `watch(rel, flags)`.
 #[derive(Clone, Debug)]
 pub struct Watch {
-    /// The relation.
     pub rel: RelId,
     /// A subset of `adisr`. Empty means all.
     pub flags: String,
@@ -351,7 +312,6 @@ impl Program {
 
 #[doc(hidden)]
 impl Program {
-    /// The relation with this id.
     pub fn relation(&self, id: RelId) -> &Relation {
         #[allow(clippy::indexing_slicing)] // ids come from the checker that built the table
         &self.relations[id.0 as usize]

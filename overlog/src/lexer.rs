@@ -4,7 +4,6 @@ use crate::diag::{Diagnostic, code};
 use crate::ir::Span;
 use std::ops::Range;
 
-/// A token.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)] // punctuation is self-explanatory
 pub enum Tok {
@@ -124,7 +123,6 @@ const PUNCTUATION: &[(&str, Tok)] = &[
 /// A token and its byte range.
 #[derive(Clone, Debug)]
 pub struct Token {
-    /// The token.
     pub tok: Tok,
     /// Its byte range in the source.
     pub range: Range<usize>,

@@ -25,13 +25,10 @@ use views::{Limits, ViewStatus, Views, cycle, ids};
 
 pub use crate::semantics::{Component, aggregate, components, merge, reads};
 
-/// Rows of events.
 type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
 
-/// The outputs of a tick.
 #[derive(Default)]
 struct TickOutput {
-    /// Events of the next tick.
     next: Events,
     messages: BTreeSet<Message>,
     observed: BTreeSet<(RelId, Tuple)>,

@@ -45,17 +45,14 @@ pub const WORDS: &[&str] = &[
     "delete", "update", "next", "public", "notin", "in", "keys", "true", "false",
 ];
 
-/// A parsed source.
 pub struct Parsed {
     /// The valid statements.
     pub items: Vec<Item>,
-    /// The syntax errors.
     pub diags: Vec<Diagnostic>,
     /// Names in invalid statements. These may have been declarations, so the checker does not report them as unknown.
     pub broken: BTreeSet<String>,
 }
 
-/// Parses a source.
 pub fn parse(source: u32, text: &str) -> Parsed {
     let mut parser = Parser::new(source, text);
     let mut items = Vec::new();

@@ -48,7 +48,6 @@ pub fn fingerprint(program: &Program) -> u64 {
 pub enum Source {
     /// An arrangement: rows that start with `prefix`; `cols` are the columns after it, in its order.
     Index {
-        /// The arrangement.
         index: IndexId,
         /// The leading columns.
         prefix: Vec<Operand>,
@@ -59,66 +58,53 @@ pub enum Source {
     },
     /// Events of this tick: those with `key` in the columns of the hash index, or all.
     Event {
-        /// The relation.
         rel: RelId,
         /// The hash index in the tick's store and the key.
         by: Option<(usize, Vec<Operand>)>,
     },
     /// A view that is evaluated on demand, with the columns that are bound.
     Lazy {
-        /// The view.
         rel: RelId,
         /// A value for each bound column.
         bound: Vec<Option<Operand>>,
     },
-    /// `sys_tick`.
     Tick,
 }
 
-/// One step of a body.
 #[derive(Clone, Debug)]
 pub enum Step {
     /// Loops over matching rows.
     Each {
-        /// The access path.
         source: Source,
         /// How to treat each column after the lookup prefix.
         cols: Vec<Col>,
     },
     /// Requires that no row matches.
     None {
-        /// The access path.
         source: Source,
         /// The columns to compare.
         cols: Vec<Col>,
     },
-    /// A condition.
     Test(Expr),
     /// A computed value, stored or compared.
     Assign {
-        /// The variable.
         slot: usize,
-        /// Its value.
         expr: Expr,
         /// The variable is already bound, so the value is compared.
         check: bool,
     },
     /// For each element of a list.
     Unnest {
-        /// The list.
         list: Expr,
         /// The position.
         pos: Col,
-        /// The element.
         item: Col,
     },
     /// An aggregate over a nested body.
     Agg {
         /// How to treat the result.
         result: Col,
-        /// The aggregate.
         agg: Aggregate,
-        /// The nested body.
         body: Body,
         /// The variables shared with the enclosing body.
         outer: Vec<usize>,
@@ -131,14 +117,12 @@ pub enum Step {
 /// Steps in the order in which they run.
 #[derive(Clone, Debug, Default)]
 pub struct Body {
-    /// The steps.
     pub steps: Vec<Step>,
 }
 
 /// A body that starts from the rows of an event.
 #[derive(Clone, Debug)]
 pub struct Driven {
-    /// The event.
     pub rel: RelId,
     /// How to treat its columns.
     pub cols: Vec<Col>,
@@ -148,7 +132,6 @@ pub struct Driven {
     pub target: Option<Body>,
 }
 
-/// A planned event rule.
 #[derive(Clone, Debug)]
 pub struct EventRule {
     /// Which rule.
@@ -161,7 +144,6 @@ pub struct EventRule {
     pub guards: Vec<Guard>,
     /// The tables with which lagging views must catch up before the rule reads them.
     pub tables_behind_views: Vec<RelId>,
-    /// The number of slots.
     pub slots: usize,
     /// The head has aggregates.
     pub grouped: bool,
@@ -200,7 +182,6 @@ pub fn known_body(
 
 /// The context for planning rules.
 pub struct Planner<'a> {
-    /// The program.
     pub program: &'a Program,
     /// The arrangements so far.
     pub indexes: &'a Indexes,

@@ -126,7 +126,6 @@ impl Logic {
         Bit(u32::try_from(2 * (self.gates.len() - 1)).unwrap_or(0))
     }
 
-    /// Whether a fault occurs.
     pub(crate) fn fault(&mut self, fault: Fault, occurs: bool) -> Bit {
         match self.mode {
             Mode::Lineage(_) => self.push(Gate::Fault(fault), occurs),

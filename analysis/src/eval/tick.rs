@@ -25,10 +25,8 @@ pub(crate) struct Host<'a> {
     pub(crate) now_ns: i64,
 }
 
-/// The outputs of runs.
 #[derive(Default)]
 pub(crate) struct RunOutput {
-    /// Messages to other nodes.
     pub(crate) sent: Found,
     /// The rows of observed events, and those of `sys_violation`.
     pub(crate) seen: Found,

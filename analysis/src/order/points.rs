@@ -10,11 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Kind {
-    /// `notin`.
     Negation,
     /// An aggregate or a lattice value that is not only compared with a threshold.
     Aggregation,
-    /// `delete`.
     Deletion,
     /// An insertion or update that replaces a value.
     Overwrite,
@@ -43,13 +41,9 @@ pub enum Label {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Point {
-    /// The name of the rule.
     pub rule: String,
-    /// The rule's file.
     pub file: String,
-    /// The rule's line.
     pub line: usize,
-    /// The operation.
     pub kind: Kind,
     /// The relation that the operation reads or changes.
     pub relation: String,

@@ -72,7 +72,6 @@ impl Searcher<'_> {
             .map(|(violation, _)| violation)
     }
 
-    /// Runs a plain execution.
     pub(super) fn test(&self, occurs: &mut dyn FnMut(Fault) -> bool) -> Result<Option<Violation>> {
         let mut logic = Logic::new(Mode::Plain);
         let outcome = self.execute(&mut logic, occurs)?;

@@ -11,7 +11,6 @@ pub enum Strategy {
     Lineage,
     /// Tries every choice, and merges equal states.
     Exhaustive,
-    /// Draws schedules at random.
     Random,
 }
 
@@ -38,17 +37,13 @@ pub enum Stop {
     Executions,
 }
 
-/// The settings of a search.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Search {
-    /// How to choose faults.
     pub strategy: Strategy,
     /// The executions to cover.
     pub bounds: Bounds,
-    /// The seed of random search.
     pub seed: u64,
-    /// The time budget.
     pub time: Duration,
     /// The budget for the resident memory of the process.
     pub memory_bytes: u64,

@@ -27,7 +27,6 @@ pub(super) struct Expander<'c, 'a, 'i> {
     todo: BTreeMap<&'i str, &'i Item>,
     /// The stack of definitions being expanded, for cycle detection.
     open: Vec<&'i str>,
-    /// The current nesting depth.
     level: u32,
     /// Expression nodes in the current statement.
     size: usize,

@@ -21,7 +21,6 @@ pub(super) struct Found {
     pub(super) tick: bool,
 }
 
-/// An argument of a head.
 pub(super) enum RHead {
     Expr(RExpr),
     Agg(RAgg),

@@ -16,7 +16,6 @@ use std::sync::Arc;
 /// A checked query.
 #[derive(Clone, Debug)]
 pub struct CompiledQuery {
-    /// Names of its columns.
     pub columns: Vec<String>,
     /// Its rule. The head's relation is `RelId(u32::MAX)`.
     pub rule: ir::Rule,

@@ -13,7 +13,6 @@ use crate::ir::{
 use crate::value::Value;
 use std::collections::BTreeSet;
 
-/// The id of `sys_violation`.
 pub(super) const VIOLATION: RelId = RelId(4);
 
 impl Checker<'_> {
@@ -508,7 +507,6 @@ fn lower_arg(arg: &RArg) -> Arg {
     }
 }
 
-/// The variables of an expression.
 pub(super) fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
     match e {
         Expr::Const(_) => {}

@@ -81,7 +81,6 @@ impl<'e> Effects<'e> {
         self.passed_on.push((RelId(rel), Action::Next, row.end()));
     }
 
-    /// Queues a message.
     pub fn send(&mut self, rel: u32, row: Writer<'e>) {
         self.passed_on.push((RelId(rel), Action::Send, row.end()));
     }

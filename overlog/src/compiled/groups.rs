@@ -57,13 +57,11 @@ impl<K: Copy + Eq + Hash, A: Default> Groups<K, A> {
         }
     }
 
-    /// All groups.
     pub fn end(self) -> Vec<(K, A)> {
         self.groups
     }
 }
 
-/// `count<*>`.
 #[derive(Default)]
 pub struct Count(i64);
 
@@ -74,7 +72,6 @@ impl Count {
         self.0 += 1;
     }
 
-    /// The count.
     pub fn end(self) -> i64 {
         self.0
     }
@@ -90,7 +87,6 @@ impl<T> Default for Distinct<T> {
 }
 
 impl<T: Item> Distinct<T> {
-    /// Adds a value.
     pub fn add(&mut self, value: T) {
         self.0.insert(value);
     }
@@ -106,7 +102,6 @@ impl<T: Item> Distinct<T> {
 pub struct Sum(i128);
 
 impl Sum {
-    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: i64) {
         self.0 += i128::from(value);
@@ -123,7 +118,6 @@ impl Sum {
 pub struct Least<T>(Option<T>);
 
 impl<T: Ord> Least<T> {
-    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         if self.0.as_ref().is_none_or(|least| value < *least) {
@@ -142,7 +136,6 @@ impl<T: Ord> Least<T> {
 pub struct Greatest<T>(Option<T>);
 
 impl<T: Ord> Greatest<T> {
-    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         if self.0.as_ref().is_none_or(|greatest| value > *greatest) {
@@ -164,7 +157,6 @@ fn list<'t, T: Item>(arena: &'t Bump, items: impl ExactSizeIterator<Item = T>) -
     out.end()
 }
 
-/// `list<X>`.
 pub struct List<T>(Vec<T>);
 
 impl<T> Default for List<T> {
@@ -174,7 +166,6 @@ impl<T> Default for List<T> {
 }
 
 impl<T: Item> List<T> {
-    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         self.0.push(value);
@@ -187,7 +178,6 @@ impl<T: Item> List<T> {
     }
 }
 
-/// `set<X>`.
 pub struct Set<T>(Vec<T>);
 
 impl<T> Default for Set<T> {
@@ -197,7 +187,6 @@ impl<T> Default for Set<T> {
 }
 
 impl<T: Item> Set<T> {
-    /// Adds a value.
     #[inline]
     pub fn add(&mut self, value: T) {
         self.0.push(value);

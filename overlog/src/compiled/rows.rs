@@ -27,31 +27,26 @@ impl<T> Default for Rows<'_, T> {
 }
 
 impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
-    /// The number of rows.
     #[inline]
     pub fn len(&self) -> usize {
         self.all().len()
     }
 
-    /// Whether there are no rows.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|filled| filled.rows.is_empty())
     }
 
-    /// All rows.
     #[inline]
     pub fn all(&self) -> &[T] {
         self.0.as_ref().map_or(&[], |filled| &filled.rows)
     }
 
-    /// The rows in `from..to`.
     #[inline]
     pub fn part(&self, from: usize, to: usize) -> &[T] {
         self.all().get(from..to).unwrap_or_default()
     }
 
-    /// The row at an index.
     #[inline]
     pub fn get(&self, at: u32) -> Option<&T> {
         self.all().get(at as usize)

@@ -142,7 +142,6 @@ impl<'s> Tables<'s> {
         Some(rows.iter().map(kept).collect())
     }
 
-    /// Packs a value.
     #[inline(never)]
     pub fn pack(&self, value: impl Pack) -> B<'_> {
         value.pack(|bytes| -> B<'_> { self.arena.alloc_slice_copy(bytes) })

@@ -29,7 +29,6 @@ pub fn typed(value: B<'_>, ty: Type) -> Option<B<'_>> {
     (packed::type_of(value) == Some(ty)).then_some(value)
 }
 
-/// Packs a bool.
 #[inline]
 pub fn boolean(value: bool) -> B<'static> {
     if value {
@@ -67,7 +66,6 @@ pub fn take_bool(rest: &mut B<'_>) -> bool {
     take(rest) == [packed::TRUE]
 }
 
-/// The elements of a list.
 #[inline]
 pub fn items(list: B<'_>) -> Option<impl Iterator<Item = B<'_>>> {
     packed::is_list(list).then(|| packed::list_items(list))
@@ -102,7 +100,6 @@ pub fn parts<const N: usize>(list: B<'_>) -> Parts<'_, N> {
 }
 
 impl<'t, const N: usize> Parts<'t, N> {
-    /// An element.
     #[inline]
     pub fn nth(&self, at: usize) -> Option<B<'t>> {
         self.first.get(at).copied().filter(|item| !item.is_empty())
@@ -152,23 +149,19 @@ impl<'t> Writer<'t> {
         Writer(bumpalo::collections::Vec::with_capacity_in(capacity, arena))
     }
 
-    /// Appends packed values.
     pub fn put(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice_copy(bytes);
     }
 
-    /// Appends a value.
     #[inline(never)]
     pub fn pack(&mut self, value: impl Pack) {
         value.pack(|bytes| self.put(bytes));
     }
 
-    /// Starts a list.
     pub fn begin_list(&mut self) {
         self.0.push(packed::LIST);
     }
 
-    /// Ends a list.
     pub fn end_list(&mut self) {
         self.0.push(packed::LIST_END);
     }
@@ -251,7 +244,6 @@ impl Default for Key {
 }
 
 impl Key {
-    /// Appends a value.
     #[inline]
     pub fn with(mut self, value: impl Pack) -> Key {
         value.pack(|bytes| self.put(bytes));
@@ -298,7 +290,6 @@ impl Key {
         self.long.extend_from_slice(bytes);
     }
 
-    /// The packed columns.
     #[inline]
     pub fn bytes(&self) -> &[u8] {
         if self.long.is_empty() {

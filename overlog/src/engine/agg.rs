@@ -14,7 +14,6 @@ pub const ITEM: usize = 48;
 
 /// The state of one aggregate of one group.
 pub enum Acc {
-    /// The number of inputs.
     CountAll(i64),
     /// Distinct values.
     Count(HashSet<Vec<u8>>),
@@ -22,11 +21,9 @@ pub enum Acc {
     Sum {
         /// Divide by the number of contributions.
         mean: bool,
-        /// The number of inputs.
         count: i64,
         /// The sum of the ints, wide enough not to overflow.
         ints: i128,
-        /// The sum of the floats.
         floats: Option<Box<ExactSum>>,
         /// An int was added.
         any_int: bool,

@@ -12,11 +12,9 @@ use std::hash::BuildHasher;
 /// A new value of a column, or an amount to add to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Set<'a> {
-    /// The column.
     pub column: usize,
     /// `+=`.
     pub add: bool,
-    /// The packed value.
     pub value: &'a [u8],
     /// The rule that made the update.
     pub rule: RuleId,
@@ -70,7 +68,6 @@ impl<'a> Changes<'a> {
         self.pending.is_empty()
     }
 
-    /// Queues an insertion.
     pub fn insert(&mut self, rel: RelId, key: &'a [u8], row: &'a [u8]) {
         let operation = Operation::Insert(row);
         self.pending.push(Pending {

@@ -35,7 +35,6 @@ const MANY: usize = 16_384;
 /// For each table: the tables that must advance with it, and the views that must follow.
 type Downstream = BTreeMap<RelId, (BTreeSet<RelId>, BTreeSet<usize>)>;
 
-/// Tables and kept views.
 pub struct Flows {
     program: Arc<Program>,
     indexes: Arc<Indexes>,
@@ -200,7 +199,6 @@ impl Flows {
         downstream.is_some_and(|(_, views)| !views.is_empty())
     }
 
-    /// A loader for a table.
     pub(crate) fn loader(&self, rel: RelId) -> Loader {
         Loader::new(Arc::clone(&self.program), rel, self.feeds_views(rel))
     }
@@ -498,7 +496,6 @@ impl Flows {
         Ok(rel)
     }
 
-    /// Removes a subscription.
     pub fn unwatch(&mut self, rel: RelId) {
         let Some(members) = self.watched.remove(&rel) else {
             return;
@@ -579,7 +576,6 @@ pub fn all_rows(snapshot: Snapshot, def: &IndexDef) -> Vec<Row> {
     rows
 }
 
-/// All relations.
 pub fn ids(program: &Program) -> impl Iterator<Item = RelId> + use<> {
     (0..program.relations.len())
         .filter_map(|i| u32::try_from(i).ok())

@@ -13,7 +13,6 @@ pub struct RowBuf {
 }
 
 impl RowBuf {
-    /// The row at an index.
     pub fn get(&self, at: usize) -> &[u8] {
         let start = if at == 0 {
             0
@@ -24,17 +23,14 @@ impl RowBuf {
         self.bytes.get(start..end).unwrap_or_default()
     }
 
-    /// The number of rows.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Appends a row.
     pub fn push(&mut self, row: &[u8]) {
         self.bytes.extend_from_slice(row);
         self.ends.push(self.bytes.len());
@@ -62,7 +58,6 @@ impl RowBuf {
         self.ends.clear();
     }
 
-    /// All rows.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.len()).map(|i| self.get(i))
     }

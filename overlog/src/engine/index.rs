@@ -7,7 +7,6 @@ use differential_dataflow::trace::implementations::BatchContainer;
 use std::cmp::Ordering;
 use std::rc::Rc;
 
-/// The batches of a trace.
 pub type Batches = Rc<Vec<Rc<Batch<Tick>>>>;
 
 /// Takes the batches of a trace. All updates in it must be final.
@@ -20,7 +19,6 @@ pub fn batches(trace: &RowTrace<Tick>) -> Batches {
 /// An arrangement as it stood at some moment.
 #[derive(Clone, Default)]
 pub struct Snapshot {
-    /// The batches of its trace.
     pub batches: Batches,
     /// Updates that have not reached the trace yet.
     pub recent: Rc<Recent>,

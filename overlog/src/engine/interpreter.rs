@@ -34,13 +34,10 @@ pub enum Stop {
 pub trait World {
     /// The batches of an arrangement.
     fn snapshot(&self, index: IndexId) -> Snapshot;
-    /// The arrangements.
     fn indexes(&self) -> &Indexes;
-    /// The events of this tick.
     fn events(&self, rel: RelId) -> Option<&EventRows>;
     /// The packed row of `sys_tick`.
     fn tick(&self) -> &[u8];
-    /// The functions.
     fn functions(&self) -> &[Function];
     /// The rows of an on-demand view that match the bound columns.
     fn lazy(&self, rel: RelId, bound: &[Option<Vec<u8>>]) -> Result<Rc<Vec<Row>>, Stop>;
@@ -120,12 +117,10 @@ impl Machine {
         self.slots.reset(slots);
     }
 
-    /// The variables' values.
     pub fn slots(&self) -> &Values {
         &self.slots
     }
 
-    /// Sets a variable.
     pub fn set(&mut self, slot: usize, bytes: &[u8]) {
         self.slots.set(slot, bytes);
     }

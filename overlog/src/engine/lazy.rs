@@ -79,7 +79,6 @@ pub struct HeadPlan {
 }
 
 impl HeadPlan {
-    /// The head of a rule.
     pub fn new(rule: &Rule) -> HeadPlan {
         let aggs = rule.head.args.iter().filter_map(|a| match a {
             HeadArg::Agg(agg) => Some(agg.clone()),

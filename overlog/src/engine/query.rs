@@ -48,7 +48,6 @@ pub enum Progress {
     Pending,
     /// The sorted result.
     Done(Vec<Row>),
-    /// An error message.
     Failed(String),
 }
 

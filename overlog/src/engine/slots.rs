@@ -76,7 +76,6 @@ impl Values {
         expected.is_empty() || expected == value
     }
 
-    /// The value of an operand.
     #[inline]
     pub fn operand<'a>(&'a self, operand: &'a Operand) -> &'a [u8] {
         match operand {

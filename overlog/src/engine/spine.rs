@@ -285,7 +285,6 @@ pub type Layout<T, R = Diff> = (Slab<true>, Slab<false>, Vec<T>, Vec<R>, Offsets
 pub type Batch<T, R = Diff> = OrdValBatch<Layout<T, R>>;
 /// A trace of batches.
 pub type RowSpine<T, R = Diff> = Spine<Rc<Batch<T, R>>>;
-/// Builds batches.
 pub type RowBuilder<T, R = Diff> = OrdValBuilder<Layout<T, R>, Vec<Update<T, R>>>;
 /// Sorts updates into batches.
 pub type RowBatcher<T, R = Diff> = MergeBatcher<

@@ -75,7 +75,6 @@ impl State {
         self.indexes.get(id)
     }
 
-    /// All arrangements.
     pub fn indexes_shared(&self) -> Arc<Indexes> {
         Arc::clone(&self.indexes)
     }
@@ -112,7 +111,6 @@ impl State {
         Ok(rel)
     }
 
-    /// Removes a subscription.
     pub fn unwatch(&mut self, rel: RelId) {
         self.flows_mut().unwatch(rel);
         (self.program, self.indexes) = self.flows.get_mut().shared();

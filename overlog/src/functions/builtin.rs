@@ -8,7 +8,6 @@ use std::sync::OnceLock;
 
 type Outcome = Result<Value, EvalError>;
 
-/// The built-in functions.
 pub fn builtins() -> &'static [Function] {
     static ALL: OnceLock<Vec<Function>> = OnceLock::new();
     ALL.get_or_init(|| {

@@ -10,9 +10,7 @@ use std::cmp::Ordering;
 pub enum Ev<'a> {
     /// A borrowed packed value.
     Ref(&'a [u8]),
-    /// An int.
     Int(i64),
-    /// A Boolean.
     Bool(bool),
     /// An owned packed value.
     Own(Vec<u8>),
@@ -246,7 +244,6 @@ impl Ev<'_> {
         }
     }
 
-    /// Its int, if it is one.
     pub(crate) fn int(&self) -> Option<i64> {
         match self {
             Ev::Int(i) => Some(*i),

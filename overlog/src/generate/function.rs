@@ -31,7 +31,6 @@ pub struct Function<'g> {
 }
 
 impl<'g> Function<'g> {
-    /// The function's body.
     pub fn body_of(
         plans: &'g Plans<'g>,
         plan: &'g EventRule,
@@ -106,7 +105,6 @@ impl<'g> Function<'g> {
         )
     }
 
-    /// Adds a line.
     pub fn line(&mut self, text: &str) {
         self.out += &"    ".repeat(self.open + 1);
         self.out += text;
@@ -129,7 +127,6 @@ impl<'g> Function<'g> {
         self.names
     }
 
-    /// The type of a variable.
     pub fn type_of(&self, slot: usize) -> Ty {
         self.types.get(&slot).copied().unwrap_or(Ty::ANY)
     }
@@ -150,7 +147,6 @@ impl<'g> Function<'g> {
         };
     }
 
-    /// Binds a variable.
     pub fn set(&mut self, slot: usize, value: &str, ty: Ty) {
         self.line(&format!("let v{slot} = {value};"));
         if let Some(elements) = self.parts.get(&slot) {
@@ -522,7 +518,6 @@ pub struct Accumulator {
     pub add: String,
     /// The call that gives the result.
     pub end: &'static str,
-    /// The result's type.
     pub ty: Ty,
     /// Empty input has no result.
     pub may_lack: bool,

@@ -15,7 +15,6 @@ pub enum Ty {
 impl Ty {
     /// Packed, and of a type that is known only when the rule runs.
     pub const ANY: Ty = Ty::Packed(Type::Any);
-    /// A packed list.
     pub const LIST: Ty = Ty::Packed(Type::List);
 
     /// The representation of a column type.
@@ -27,7 +26,6 @@ impl Ty {
         }
     }
 
-    /// The Rust type.
     pub fn rust(self) -> &'static str {
         match self {
             Ty::Int => "i64",
@@ -81,7 +79,6 @@ pub fn literal(bytes: &[u8]) -> String {
     format!("b\"{escaped}\".as_slice()")
 }
 
-/// A packed constant.
 pub fn constant(bytes: &[u8]) -> (String, Ty) {
     match packed::type_of(bytes) {
         Some(Type::Int) => {

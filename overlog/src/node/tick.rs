@@ -19,7 +19,6 @@ use std::collections::BTreeSet;
 /// The input events of the next tick.
 pub(super) type Pending = Inputs;
 
-/// The outputs of a tick.
 #[derive(Default)]
 pub(super) struct TickOutput {
     pub(super) next: Pending,

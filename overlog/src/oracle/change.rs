@@ -17,7 +17,6 @@ pub(super) struct PendingChanges {
     pub(super) updates: Vec<(String, Vec<Cell>)>,
 }
 
-/// Pending changes by table.
 pub(super) type PendingByTable = BTreeMap<RelId, PendingChanges>;
 
 /// Table, winner, loser.

@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// A row.
 pub(super) type Tuple = Rc<[Value]>;
 
 /// The current rows of each relation.
@@ -62,7 +61,6 @@ pub(super) fn project(row: &[Value], columns: &[usize]) -> Vec<Value> {
         .collect()
 }
 
-/// The relation's rows.
 pub(super) fn rel(world: &World, id: RelId) -> &Rel {
     #[allow(clippy::indexing_slicing)] // a world has an entry for each relation of the program
     &world[id.0 as usize]

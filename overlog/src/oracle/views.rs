@@ -26,7 +26,6 @@ pub(super) struct ViewStatus {
     pub(super) off: BTreeMap<RelId, String>,
 }
 
-/// Limits on views.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     /// The iteration limit for kept views.

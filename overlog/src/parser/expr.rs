@@ -14,7 +14,6 @@ const SUM: u8 = 5;
 const MIN_MAGNITUDE: u64 = 1 << 63;
 
 impl Parser {
-    /// Any expression.
     pub(super) fn expr(&mut self) -> Parse<Expr> {
         self.nested(|p| {
             let start = p.here();

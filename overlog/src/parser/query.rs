@@ -10,7 +10,6 @@ use std::ops::Range;
 /// Identifiers in a query and its helpers. Parts of the checker are quadratic in this number.
 const MAX_NAMES: usize = 4096;
 
-/// A parsed query.
 pub enum Query {
     /// `head(A, B) :- body`
     Rule(Box<Rule>),

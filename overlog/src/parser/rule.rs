@@ -356,7 +356,6 @@ fn continues_expression(tok: &Tok) -> bool {
     }
 }
 
-/// The aggregate of this name.
 pub fn aggregate_named(name: &str) -> Option<AggOp> {
     Some(match name {
         "count" => AggOp::Count,

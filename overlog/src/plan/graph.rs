@@ -61,7 +61,6 @@ pub fn event_strata(program: &Program) -> Strata {
     )
 }
 
-/// The strata of views.
 pub fn view_strata(program: &Program) -> Strata {
     strata(
         program,

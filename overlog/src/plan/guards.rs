@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A condition on one column that some row of an event must meet for a rule to fire.
 #[derive(Clone, Debug)]
 pub struct Guard {
-    /// The event.
     pub rel: RelId,
     /// An index into the event's tracked columns.
     pub at: usize,

@@ -11,7 +11,6 @@ pub struct IndexId(pub usize);
 /// An arrangement of a table or kept view.
 #[derive(Clone, Debug)]
 pub struct IndexDef {
-    /// The relation.
     pub rel: RelId,
     /// The stored columns, in the arrangement's order. Only a secondary index of a table can omit columns.
     pub order: Vec<usize>,
@@ -279,7 +278,6 @@ impl Indexes {
         self.defs.len()
     }
 
-    /// True if there are none.
     pub fn is_empty(&self) -> bool {
         self.defs.is_empty()
     }

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 pub enum Operand {
     /// A variable's slot.
     Slot(usize),
-    /// A packed constant.
     Const(Vec<u8>),
 }
 
@@ -27,9 +26,7 @@ pub enum Col {
 /// Bounds on the column after a prefix. The flag marks a bound as exclusive.
 #[derive(Clone, Debug, Default)]
 pub struct Range {
-    /// The lower bound.
     pub low: Option<(Operand, bool)>,
-    /// The upper bound.
     pub high: Option<(Operand, bool)>,
 }
 

@@ -16,7 +16,6 @@ pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &
         .collect()
 }
 
-/// The variables of an expression.
 pub fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
     match e {
         Expr::Const(_) => {}

@@ -11,11 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The planned event rules of a program.
 pub struct Schedule {
-    /// All event rules.
     pub plans: Vec<EventRule>,
     /// For each relation: the plans that have it as a positive event.
     pub triggers: Vec<Vec<usize>>,
-    /// Strata of events.
     pub strata: Strata,
     /// For each component: its plans.
     pub of_component: Vec<Vec<usize>>,

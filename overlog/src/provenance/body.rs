@@ -246,7 +246,6 @@ pub(super) fn equal(a: Expr, b: Expr) -> Term {
 
 #[derive(Clone)]
 pub(super) enum Derivation<'a> {
-    /// A fact of the program.
     Fact,
     /// A solved body, or the group of a rule with aggregates in its head.
     Instance(Body<'a>),

@@ -222,7 +222,6 @@ struct Level {
 pub(super) struct PathReader {
     paths: Rc<Paths>,
     version: Version,
-    /// The current row.
     pub row: Vec<u8>,
     /// Whether `row` has yet to be returned.
     ready: bool,

@@ -122,7 +122,6 @@ pub(super) fn after<'r>((key, val): (&'r [u8], &'r [u8]), skip: usize) -> (&'r [
     }
 }
 
-/// A relation.
 pub(super) struct Table {
     meter: Rc<Meter>,
     /// Empty for a derived relation.

@@ -58,7 +58,6 @@ fn relation(p: &Program, r: &Relation) -> String {
     format!("{kind} {}({})\n", r.name, columns.join(", "))
 }
 
-/// A rule.
 pub(super) fn rule(p: &Program, r: &Rule) -> String {
     let head = p
         .relations

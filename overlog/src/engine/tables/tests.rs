@@ -27,7 +27,6 @@ fn row(key: (i64, i64), (c, d): &(String, i64)) -> Row {
     Row::new(&[key.0.into(), key.1.into(), Value::str(c), (*d).into()])
 }
 
-/// Numbers that look random.
 struct Random(u64);
 
 impl Random {

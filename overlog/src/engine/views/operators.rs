@@ -49,7 +49,6 @@ pub(super) fn distinct_keys<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> RowArr
     reduce("Distinct", arrange_keys(rows), exists)
 }
 
-/// Removes duplicate rows.
 pub(super) fn distinct<T: Timestamp + Lattice>(rows: Rows<'_, T>) -> Rows<'_, T> {
     distinct_keys(rows).as_collection(|key, _| owned(key))
 }

@@ -42,7 +42,6 @@ pub(super) fn head_vars(rule: &Rule) -> Vars {
     vars
 }
 
-/// The expressions that are plain variables.
 pub(super) fn plain_vars<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Vars {
     let var = |e: &Expr| match e {
         Expr::Var(v) => Some(*v),
