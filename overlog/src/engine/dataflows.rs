@@ -354,7 +354,7 @@ impl Flows {
 
     /// Marks non-converging views and their dependents as unavailable.
     fn find_off(&mut self) {
-        let diverged = self.sink.diverged.borrow();
+        let diverged = self.sink.restless.borrow();
         if diverged.is_empty() && self.off.is_empty() {
             return;
         }
@@ -380,7 +380,7 @@ impl Flows {
 
     /// The views that did not converge, excluding their dependents.
     pub fn restless(&self) -> BTreeSet<RelId> {
-        let diverged = self.sink.diverged.borrow();
+        let diverged = self.sink.restless.borrow();
         let has_diverged = |f: &&ViewFlow| f.members.iter().any(|m| diverged.contains_key(m));
         if diverged.is_empty() {
             return BTreeSet::new();
@@ -514,7 +514,7 @@ impl Flows {
             self.worker.drop_dataflow(flow.dataflow);
         }
         let gone = |rel: &RelId| members.contains(rel);
-        self.sink.diverged.borrow_mut().retain(|rel, _| !gone(rel));
+        self.sink.restless.borrow_mut().retain(|rel, _| !gone(rel));
         self.off.retain(|rel, _| !gone(rel));
         self.held.retain(|(rel, _), _| !gone(rel));
         let mut program = (*self.program).clone();

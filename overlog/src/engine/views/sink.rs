@@ -15,12 +15,12 @@ pub struct Sink {
     /// Rule names and messages.
     pub errors: Rc<RefCell<Vec<(String, String)>>>,
     /// The rows that still changed in the last permitted iteration. A view listed here did not converge.
-    pub diverged: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
+    pub restless: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
 }
 
 impl Sink {
     pub(super) fn note_diverged(&self, rel: RelId, row: &Row, diff: Diff) {
-        let mut diverged = self.diverged.borrow_mut();
+        let mut diverged = self.restless.borrow_mut();
         let rows = diverged.entry(rel).or_default();
         let sum = rows.entry(row.clone()).or_default();
         *sum += diff;
