@@ -13,10 +13,10 @@ pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
 use crate::options::ClusterOptions;
 use crate::options::token::Token;
 use anyhow::Context;
-use boomfs_client::ask_admission;
-use boomfs_io::trust::{Badge, Credentials, Keys, LIFE};
+use boomfs_client::request_certificate;
+use boomfs_io::trust::{Principal, Credentials, Keys, CERTIFICATE_LIFETIME};
 use boomfs_io::{Io, keyring};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use std::time::Duration;
 pub const ADMIN_FILE: &str = "client.pem";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Credentials with less remaining validity are renewed, which happens 90 days after issue.
-const RENEW_BELOW: Duration = LIFE.saturating_sub(DAY.saturating_mul(90));
+const RENEW_BELOW: Duration = CERTIFICATE_LIFETIME.saturating_sub(DAY.saturating_mul(90));
 /// Timeout of a certificate request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -42,7 +42,7 @@ fn io_with(io: &Io, all: &[Credentials]) -> anyhow::Result<Io> {
 async fn request_certificate(
     io: &Io,
     namenodes: &[String],
-    principal: &Badge,
+    principal: &Principal,
     token: Option<&Token>,
     known: &[Credentials],
 ) -> anyhow::Result<boomfs_client::Admission> {
@@ -51,7 +51,7 @@ async fn request_certificate(
         None => io_with(io, known)?,
     };
     let secret = token.map(|token| token.secret).unwrap_or_default();
-    let asked = ask_admission(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT).await;
+    let asked = request_certificate(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT).await;
     asked.with_context(|| format!("cannot obtain a certificate for role {}", principal.part))
 }
 
@@ -61,7 +61,7 @@ fn is_valid(io: &Io, own: &Credentials) -> bool {
 
 /// Sorts valid certificates first, and among them those of an administrator and then those of `role`.
 fn sort_by_preference(io: &Io, all: &mut [Credentials], role: &str) {
-    let parts = [part::ADMIN, role];
+    let parts = [role::ADMIN, role];
     all.sort_by_cached_key(|own| {
         let place = parts.iter().position(|part| *part == own.badge().part);
         (!is_valid(io, own), place.unwrap_or(parts.len()))
@@ -71,7 +71,7 @@ fn sort_by_preference(io: &Io, all: &mut [Credentials], role: &str) {
 /// The files that may hold the user's credentials.
 pub fn user_files(cluster: &ClusterOptions) -> anyhow::Result<Vec<PathBuf>> {
     let mut all = vec![cluster.data.join(ADMIN_FILE)];
-    all.extend(keyring::files(&keyring::folder())?);
+    all.extend(keyring::files(&keyring::default_dir())?);
     Ok(all)
 }
 
@@ -81,6 +81,6 @@ fn store(dir: &Path, credentials: &Credentials) -> anyhow::Result<()> {
     Ok(keyring::write(&file, credentials.to_pem())?)
 }
 
-fn keyring_file(dir: &Path, principal: &Badge) -> PathBuf {
+fn keyring_file(dir: &Path, principal: &Principal) -> PathBuf {
     dir.join(format!("{}.pem", principal.number))
 }

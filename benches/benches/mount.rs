@@ -8,7 +8,7 @@ use boomfs_client::{Client, Config};
 use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::{Mount, Options};
 use boomfs_io::Io;
-use boomfs_namenode::{Founding, Server};
+use boomfs_namenode::{BootstrapSettings, Server};
 use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;
@@ -78,7 +78,7 @@ fn main() -> Result<()> {
 async fn up(folder: &Path, mountpoint: &Path) -> Result<(Server, Vec<DataNode>, Client, Mount)> {
     let io = Io::real();
     let config = boomfs_namenode::Config::new(folder.join("namenode"), "127.0.0.1:0");
-    boomfs_namenode::format(&io, &config.data, Founding::default()).await?;
+    boomfs_namenode::format(&io, &config.data, BootstrapSettings::default()).await?;
     let server = Server::start(io.clone(), config).await?;
     let mut nodes = Vec::new();
     for n in 0..3 {

@@ -280,7 +280,7 @@ fn main() -> Result<()> {
         .build()?;
     runtime.block_on(async {
         let config = boomfs_namenode::Config::new(folder.path().join("namenode"), "127.0.0.1:0");
-        let founding = boomfs_namenode::Founding::default();
+        let founding = boomfs_namenode::BootstrapSettings::default();
         boomfs_namenode::format(&Io::real(), &config.data, founding).await?;
         let server = boomfs_namenode::Server::start(Io::real(), config).await?;
         measure(&Io::real(), server.addr()).await?;

@@ -66,7 +66,7 @@ async fn main() -> Result<()> {
         );
     };
     let (keys, amount) = (
-        Keys::new(&keyring::read_all(&keyring::folder())?)?,
+        Keys::new(&keyring::read_all(&keyring::default_dir())?)?,
         amount.parse()?,
     );
     let config = Config::new(vec![addr.clone()], "partition_load");

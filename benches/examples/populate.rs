@@ -110,7 +110,7 @@ async fn main() -> Result<()> {
     let [_, addr, task, amount] = args.as_slice() else {
         bail!("usage: populate ADDR tree|empty FILES | populate ADDR churn SECONDS");
     };
-    let keys = Keys::new(&keyring::read_all(&keyring::folder())?)?;
+    let keys = Keys::new(&keyring::read_all(&keyring::default_dir())?)?;
     let mut load = Load::connect(&Io::real().with_keys(Arc::new(keys)), addr).await?;
     match task.as_str() {
         "tree" | "empty" => tree(&mut load, amount.parse()?, task == "empty").await,

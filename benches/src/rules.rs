@@ -38,13 +38,13 @@ impl Rules {
         options.max_ticks = 100_000;
         let [request, ask, decided, hello] = [
             find("request")?,
-            find("ask")?,
+            find("read_request")?,
             find("decided")?,
             find("hello_client")?,
         ];
         let [reply, read_reply, welcome] =
             [find("reply")?, find("read_reply")?, find("welcome_client")?];
-        let (configure, begins) = (find("configure")?, find("begins")?);
+        let (configure, begins) = (find("configure")?, find("becomes_leader")?);
         let planned = match std::env::var_os("BOOMFS_BENCH_INTERPRETED") {
             Some(_) => Planned::new(Arc::new(program))?,
             None => boomfs_namenode::rules::planned(program)?,

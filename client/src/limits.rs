@@ -66,7 +66,7 @@ pub const DELEGATION_PAUSE: Duration = Duration::from_secs(1);
 pub const DELEGATED_INODES: usize = 200_000;
 /// A larger delegated directory is not read whole; only the names that are used are cached.
 pub const DELEGATED_ENTRIES: u64 = 100_000;
-/// A file with more links is not covered by a delegation (`namenode/rules/sessions/covered.olg`).
+/// A file with more links is not covered by a delegation (`namenode/rules/sessions/delegated_files.olg`).
 pub const DELEGATED_LINKS: u32 = 8;
 /// Entries per read of a delegated directory.
 pub const PAGE_ENTRIES: u32 = 1024;

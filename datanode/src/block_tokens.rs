@@ -2,10 +2,10 @@
 
 use crate::errno::{EACCES, EINVAL, Res, fail};
 use crate::mutex::lock;
-use boomfs_io::seal::SealingKey;
-use boomfs_io::{Met, watch};
+use boomfs_io::mac::MacKey;
+use boomfs_io::{PeerAuth, watch};
 use boomfs_wire::{
-    BlockId, Failure, GRANT_EXPIRED, Generation, Grant, GrantKeys, NodeId, ToDataNode, part,
+    BlockId, Failure, BLOCK_TOKEN_EXPIRED, Generation, BlockToken, BlockTokenKeys, NodeId, ToDataNode, role,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ enum Access {
 
 /// The latest signing keys from one NameNode.
 struct SigningKeys {
-    keys: Vec<(u64, SealingKey)>,
+    keys: Vec<(u64, MacKey)>,
     until_ns: u64,
 }
 
@@ -41,7 +41,7 @@ impl Default for Authorizer {
 
 /// The context of a request: peer, recipient and time.
 pub(crate) struct RequestContext<'a> {
-    pub met: &'a Met,
+    pub met: &'a PeerAuth,
     /// This DataNode.
     pub me: NodeId,
     /// Monotonic clock, ns.
@@ -59,9 +59,9 @@ fn refused(block: BlockId, why: &str) -> Failure {
 }
 
 /// The IDs to check for revocation: the peer's certificate and, if different, the token holder's.
-fn numbers_of(met: &Met, holder: Option<u64>) -> [Option<u64>; 2] {
+fn numbers_of(met: &PeerAuth, holder: Option<u64>) -> [Option<u64>; 2] {
     let badge = met.badge();
-    let own = badge.map(|badge| match badge.part == part::DATANODE {
+    let own = badge.map(|badge| match badge.part == role::DATANODE {
         // A DataNode is revoked by its nonce, which is its certificate ID without the lowest bit.
         true => badge.number >> 1,
         false => badge.number,
@@ -91,12 +91,12 @@ impl Authorizer {
     }
 
     /// Whether the peer's certificate or the token holder's has been revoked.
-    pub fn is_revoked(&self, met: &Met, holder: Option<u64>) -> bool {
+    pub fn is_revoked(&self, met: &PeerAuth, holder: Option<u64>) -> bool {
         is_among(&self.revoked.get(), numbers_of(met, holder))
     }
 
     /// Completes when [`Authorizer::is_revoked`] becomes true.
-    pub async fn until_revoked(&self, met: &Met, holder: Option<u64>) {
+    pub async fn until_revoked(&self, met: &PeerAuth, holder: Option<u64>) {
         let numbers = numbers_of(met, holder);
         let mut revoked = self.revoked.subscribe();
         // Cannot fail: `self` owns the sender.
@@ -104,9 +104,9 @@ impl Authorizer {
     }
 
     /// Replaces a NameNode's signing keys.
-    pub fn learn(&self, namenode: &str, received: &GrantKeys, now_ns: u64) {
+    pub fn learn(&self, namenode: &str, received: &BlockTokenKeys, now_ns: u64) {
         let keys = received.keys.iter();
-        let keys = keys.map(|(period, key)| (*period, SealingKey::new(key)));
+        let keys = keys.map(|(period, key)| (*period, MacKey::new(key)));
         let received = SigningKeys {
             keys: keys.collect(),
             until_ns: now_ns.saturating_add(received.life_ns),
@@ -120,10 +120,10 @@ impl Authorizer {
     /// # Errors
     /// The token is missing or invalid, or has expired ([`GRANT_EXPIRED`]).
     pub fn check(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> Res<()> {
-        if *visit.met == Met::Anybody {
+        if *visit.met == PeerAuth::Anybody {
             return Ok(());
         }
-        let need = |block: &BlockId, generation, act, grant: &Option<Grant>| {
+        let need = |block: &BlockId, generation, act, grant: &Option<BlockToken>| {
             self.check_token(visit, *block, generation, act, grant.as_ref())
         };
         match message {
@@ -166,11 +166,11 @@ impl Authorizer {
             ToDataNode::Store { blocks, .. } => blocks
                 .iter()
                 .try_for_each(|new| need(&new.block, new.generation, Access::Write, &new.grant)),
-            ToDataNode::Scrub { .. } if !visit.is(part::ADMIN) => Err(fail(
+            ToDataNode::Scrub { .. } if !visit.is(role::ADMIN) => Err(fail(
                 EACCES,
                 "starting a scrub requires an admin certificate",
             )),
-            ToDataNode::Recover { .. } if !visit.is(part::ADMIN) => Err(fail(
+            ToDataNode::Recover { .. } if !visit.is(role::ADMIN) => Err(fail(
                 EACCES,
                 "recovering deleted replicas requires an admin certificate",
             )),
@@ -199,7 +199,7 @@ impl Authorizer {
             | ToDataNode::ClosePipeline
             | ToDataNode::Sync { .. } => false,
         };
-        (has_grant || *visit.met == Met::Anybody) && self.check(visit, message).is_ok()
+        (has_grant || *visit.met == PeerAuth::Anybody) && self.check(visit, message).is_ok()
     }
 
     fn check_token(
@@ -208,14 +208,14 @@ impl Authorizer {
         block: BlockId,
         generation: Generation,
         act: Access,
-        grant: Option<&Grant>,
+        grant: Option<&BlockToken>,
     ) -> Res<()> {
         let grant =
             grant.ok_or_else(|| refused(block, "the request must carry a block access token"))?;
         // DataNodes forward their clients' tokens, and a plaintext peer has no identity to compare.
         let badge = visit.met.badge();
         let is_holder = badge.is_none_or(|badge| badge.number == grant.holder);
-        if !is_holder && !visit.is(part::DATANODE) {
+        if !is_holder && !visit.is(role::DATANODE) {
             return Err(refused(
                 block,
                 "the block access token was issued to another certificate",
@@ -256,7 +256,7 @@ impl Authorizer {
             let why = format!(
                 "block {block}: the block access token has expired; request a new one from the NameNode"
             );
-            return Err(fail(GRANT_EXPIRED, why));
+            return Err(fail(BLOCK_TOKEN_EXPIRED, why));
         }
         let words = grant.words(block);
         match keys.any(|(_, key)| key.has_sealed(&words, seal)) {
@@ -272,31 +272,31 @@ impl Authorizer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use boomfs_io::trust::Badge;
+    use boomfs_io::trust::Principal;
     use boomfs_wire::ClusterId;
 
     const BLOCK: BlockId = BlockId(7);
     const KEY: [u8; 32] = [3; 32];
 
-    fn met(part: &str, number: u64) -> Met {
+    fn met(part: &str, number: u64) -> PeerAuth {
         let part = part.to_owned();
-        Met::Known(Badge { part, number })
+        PeerAuth::Known(Principal { part, number })
     }
 
-    fn grant(writes: bool) -> Grant {
-        let mut grant = Grant {
+    fn grant(writes: bool) -> BlockToken {
+        let mut grant = BlockToken {
             holder: 11,
             period: 5,
             generation: Generation(3),
             writes,
             seals: Vec::new(),
         };
-        let seal = SealingKey::new(&KEY).seal(&grant.words(BLOCK));
+        let seal = MacKey::new(&KEY).seal(&grant.words(BLOCK));
         grant.seals = vec![(NodeId(2), seal)];
         grant
     }
 
-    fn read(generation: u64, grant: Option<Grant>) -> ToDataNode {
+    fn read(generation: u64, grant: Option<BlockToken>) -> ToDataNode {
         ToDataNode::Read {
             cluster: ClusterId(1),
             block: BLOCK,
@@ -307,7 +307,7 @@ mod tests {
         }
     }
 
-    fn open(generation: u64, grant: Option<Grant>) -> ToDataNode {
+    fn open(generation: u64, grant: Option<BlockToken>) -> ToDataNode {
         ToDataNode::OpenPipeline {
             cluster: ClusterId(1),
             block: BLOCK,
@@ -325,17 +325,17 @@ mod tests {
     #[test]
     fn block_token_allows_only_its_access_until_it_expires() {
         let authorizer = Authorizer::default();
-        let keys = GrantKeys {
+        let keys = BlockTokenKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
         authorizer.learn("one", &keys, 1000);
-        let check = |met: &Met, me, now_ns, message| {
+        let check = |met: &PeerAuth, me, now_ns, message| {
             let me = NodeId(me);
             let checked = authorizer.check(&RequestContext { met, me, now_ns }, &message);
             checked.map_err(|failure| failure.errno)
         };
-        let holder = met(part::MOUNT, 11);
+        let holder = met(role::MOUNT, 11);
         for (message, right) in [
             (read(3, Some(grant(false))), Ok(())),
             (read(2, Some(grant(true))), Ok(())),
@@ -352,7 +352,7 @@ mod tests {
             );
         }
         // Changing any field invalidates the token.
-        type Change = fn(&mut Grant);
+        type Change = fn(&mut BlockToken);
         let changes: [Change; 5] = [
             |grant| grant.writes = true,
             |grant| grant.generation = Generation(9),
@@ -363,54 +363,54 @@ mod tests {
         for change in changes {
             let mut changed = grant(false);
             change(&mut changed);
-            let peer = met(part::MOUNT, changed.holder);
+            let peer = met(role::MOUNT, changed.holder);
             assert_eq!(check(&peer, 2, 1050, read(3, Some(changed))), Err(EACCES));
         }
         let good = || read(3, Some(grant(false)));
-        assert_eq!(check(&met(part::MOUNT, 12), 2, 1050, good()), Err(EACCES));
-        assert_eq!(check(&met(part::DATANODE, 12), 2, 1050, good()), Ok(()));
+        assert_eq!(check(&met(role::MOUNT, 12), 2, 1050, good()), Err(EACCES));
+        assert_eq!(check(&met(role::DATANODE, 12), 2, 1050, good()), Ok(()));
         assert_eq!(check(&holder, 3, 1050, good()), Err(EACCES));
-        assert_eq!(check(&holder, 2, 1100, good()), Err(GRANT_EXPIRED));
-        assert_eq!(check(&Met::Anybody, 3, 1100, read(3, None)), Ok(()));
-        assert_eq!(check(&Met::InClear, 2, 1050, read(3, None)), Err(EACCES));
-        assert_eq!(check(&Met::InClear, 2, 1050, good()), Ok(()));
+        assert_eq!(check(&holder, 2, 1100, good()), Err(BLOCK_TOKEN_EXPIRED));
+        assert_eq!(check(&PeerAuth::Anybody, 3, 1100, read(3, None)), Ok(()));
+        assert_eq!(check(&PeerAuth::InClear, 2, 1050, read(3, None)), Err(EACCES));
+        assert_eq!(check(&PeerAuth::InClear, 2, 1050, good()), Ok(()));
         let cluster = ClusterId(1);
         let scrub = || ToDataNode::Scrub { cluster };
         assert_eq!(check(&holder, 2, 1050, scrub()), Err(EACCES));
-        assert_eq!(check(&met(part::ADMIN, 11), 2, 1050, scrub()), Ok(()));
+        assert_eq!(check(&met(role::ADMIN, 11), 2, 1050, scrub()), Ok(()));
         let recover = || ToDataNode::Recover {
             cluster,
             replicas: Vec::new(),
         };
         assert_eq!(check(&holder, 2, 1050, recover()), Err(EACCES));
-        assert_eq!(check(&met(part::ADMIN, 11), 2, 1050, recover()), Ok(()));
+        assert_eq!(check(&met(role::ADMIN, 11), 2, 1050, recover()), Ok(()));
         // Another NameNode has sent newer keys.
-        let newer = GrantKeys {
+        let newer = BlockTokenKeys {
             keys: vec![(6, KEY)],
             life_ns: 100,
         };
         authorizer.learn("one", &newer, 1050);
-        assert_eq!(check(&holder, 2, 1060, good()), Err(GRANT_EXPIRED));
+        assert_eq!(check(&holder, 2, 1060, good()), Err(BLOCK_TOKEN_EXPIRED));
     }
 
     /// T5.
     #[test]
     fn block_tokens_of_a_revoked_certificate_are_rejected() {
         let authorizer = Authorizer::default();
-        let keys = GrantKeys {
+        let keys = BlockTokenKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
         authorizer.learn("one", &keys, 1000);
-        let check = |met: &Met| {
+        let check = |met: &PeerAuth| {
             let (me, now_ns) = (NodeId(2), 1050);
             let message = open(3, Some(grant(true)));
             authorizer
                 .check(&RequestContext { met, me, now_ns }, &message)
                 .is_ok()
         };
-        let (holder, friend) = (met(part::MOUNT, 11), met(part::DATANODE, 13));
-        let all = [&holder, &friend, &Met::InClear];
+        let (holder, friend) = (met(role::MOUNT, 11), met(role::DATANODE, 13));
+        let all = [&holder, &friend, &PeerAuth::InClear];
         authorizer.revoke(&[13, 5]);
         assert_eq!(all.map(check), [true, true, true]);
         // A DataNode's number lacks its last bit.
@@ -425,12 +425,12 @@ mod tests {
     #[test]
     fn plaintext_peer_is_authorized_by_its_block_token_alone() {
         let authorizer = Authorizer::default();
-        let keys = GrantKeys {
+        let keys = BlockTokenKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
         authorizer.learn("one", &keys, 1000);
-        let knows = |met: &Met, message: ToDataNode| {
+        let knows = |met: &PeerAuth, message: ToDataNode| {
             let (me, now_ns) = (NodeId(2), 1050);
             authorizer.knows(&RequestContext { met, me, now_ns }, &message)
         };
@@ -441,14 +441,14 @@ mod tests {
             blocks: Vec::new(),
             sync: false,
         };
-        let (met, me, now_ns) = (&Met::InClear, NodeId(2), 1050);
+        let (met, me, now_ns) = (&PeerAuth::InClear, NodeId(2), 1050);
         let checked = authorizer.check(&RequestContext { met, me, now_ns }, &nothing);
         assert_eq!(checked.map_err(|failure| failure.errno), Err(EINVAL));
-        assert!(knows(&Met::InClear, read(3, Some(grant(false)))));
-        assert!(!knows(&Met::InClear, read(4, Some(grant(false)))));
-        assert!(!knows(&Met::InClear, read(3, None)));
-        assert!(!knows(&Met::InClear, nothing));
-        assert!(!knows(&Met::InClear, ToDataNode::ClosePipeline));
-        assert!(knows(&Met::Anybody, read(3, None)));
+        assert!(knows(&PeerAuth::InClear, read(3, Some(grant(false)))));
+        assert!(!knows(&PeerAuth::InClear, read(4, Some(grant(false)))));
+        assert!(!knows(&PeerAuth::InClear, read(3, None)));
+        assert!(!knows(&PeerAuth::InClear, nothing));
+        assert!(!knows(&PeerAuth::InClear, ToDataNode::ClosePipeline));
+        assert!(knows(&PeerAuth::Anybody, read(3, None)));
     }
 }

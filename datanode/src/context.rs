@@ -11,7 +11,7 @@ use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
 use crate::scrub::{self, Scrubber};
 use crate::store::Store;
-use boomfs_io::{Io, Met, watch};
+use boomfs_io::{Io, PeerAuth, watch};
 use boomfs_wire::{BlockId, ClusterId, DiskState, NodeAddr, NodeId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -92,12 +92,12 @@ impl Context {
     }
 
     /// Whether a peer may connect. Each request is authorized separately.
-    pub fn allows_peer(&self, met: &Met) -> bool {
+    pub fn allows_peer(&self, met: &PeerAuth) -> bool {
         match met {
-            Met::Anybody => true,
-            Met::Known(_) => !self.authorizer.is_revoked(met, None),
-            Met::InClear => self.clear_data,
-            Met::Stranger => false,
+            PeerAuth::Anybody => true,
+            PeerAuth::Known(_) => !self.authorizer.is_revoked(met, None),
+            PeerAuth::InClear => self.clear_data,
+            PeerAuth::Stranger => false,
         }
     }
 

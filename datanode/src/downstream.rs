@@ -5,7 +5,7 @@ mod idle;
 use crate::errno::{EHOSTUNREACH, ETIMEDOUT, Res, fail};
 use boomfs_io::{Io, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{read_message, write_message};
-use boomfs_wire::{FromDataNode, NodeAddr, ToDataNode, part};
+use boomfs_wire::{FromDataNode, NodeAddr, ToDataNode, role};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::BufReader;
@@ -25,7 +25,7 @@ pub(crate) struct Downstream {
 impl Downstream {
     pub async fn connect(io: &Io, node: &NodeAddr, deadline: Duration) -> Res<Downstream> {
         let stream = io
-            .connect(&node.addr, part::DATANODE, deadline.min(CONNECT))
+            .connect(&node.addr, role::DATANODE, deadline.min(CONNECT))
             .await;
         let stream = stream.map_err(|e| {
             // Clients temporarily exclude a DataNode that times out, but not one that refuses a connection.

@@ -11,7 +11,7 @@ use crate::reporter::{Batch, Change, Queue};
 use crate::store::detached;
 use boomfs_io::{ReadHalf, WriteHalf, watch};
 use boomfs_wire::frame::{FrameError, read_known_message, write_message};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use boomfs_wire::{
     BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode,
 };
@@ -146,7 +146,7 @@ impl Link {
     async fn session(&self, is_registered: &mut bool) -> Result<(), LinkEnd> {
         let io = &self.context.io;
         let stream = io
-            .connect(&self.namenode, part::NAMENODE, CONNECT_TIMEOUT)
+            .connect(&self.namenode, role::NAMENODE, CONNECT_TIMEOUT)
             .await?;
         self.fence.connect(&self.context, stream.met())?;
         let _claim = match self.group {

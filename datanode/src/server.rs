@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::errno::{EACCES, EINVAL, EMFILE, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::store::detached;
-use boomfs_io::{Listener, Met, Place, ReadHalf, Shares, Strangers, Stream, WriteHalf, watch};
+use boomfs_io::{Listener, PeerAuth, ConnectionSlot, ReadHalf, Shares, UnauthenticatedSlots, Stream, WriteHalf, watch};
 use boomfs_wire::frame::{FrameError, encode_message, write_message};
 use boomfs_wire::{
     BlockId, ClusterId, Failure, FromDataNode, Generation, MAX_READ, MAX_SYNCED, ReplicaInfo, Seek,
@@ -45,7 +45,7 @@ pub(crate) async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let unauthenticated = Strangers::new(MAX_CONNECTIONS, MAX_UNAUTHENTICATED_PER_HOST);
+    let unauthenticated = UnauthenticatedSlots::new(MAX_CONNECTIONS, MAX_UNAUTHENTICATED_PER_HOST);
     let known = Shares::new(MAX_PER_CERTIFICATE);
     let budgets = Budgets::new();
     loop {
@@ -69,7 +69,7 @@ pub(crate) async fn serve(
             let greeting = context.io.greet(stream, HANDSHAKE_TIMEOUT);
             let stream = match stranger.during(greeting).await.unwrap_or_else(Err) {
                 Ok(stream) if context.allows_peer(stream.met()) => stream,
-                Ok(stream) if *stream.met() != Met::Stranger => {
+                Ok(stream) if *stream.met() != PeerAuth::Stranger => {
                     count(&context.metrics.connections_refused);
                     let failure = not_admitted(stream.met());
                     let _ = stranger.during(reject(&context, stream, failure)).await;
@@ -114,9 +114,9 @@ fn too_many(whose: &str, limit: usize) -> Failure {
     )
 }
 
-fn not_admitted(met: &Met) -> Failure {
+fn not_admitted(met: &PeerAuth) -> Failure {
     let why = match met {
-        Met::Known(_) => "this certificate was revoked",
+        PeerAuth::Known(_) => "this certificate was revoked",
         _ => {
             "this DataNode does not accept plaintext connections; start it with --plaintext-data, or connect without that option"
         }
@@ -135,7 +135,7 @@ async fn reject(context: &Context, stream: Stream, failure: Failure) {
 struct Connection {
     context: Arc<Context>,
     /// The peer's identity.
-    met: Met,
+    met: PeerAuth,
     reader: BufReader<ReadHalf>,
     writer: WriteHalf,
     /// The memory budget for receiving large messages.
@@ -160,7 +160,7 @@ impl Connection {
 
     /// Serves the connection. A peer without a certificate counts as unauthenticated until it presents a valid block
     /// access token.
-    async fn run(&mut self, mut stranger: Place, slots: Arc<Semaphore>) -> Result<(), FrameError> {
+    async fn run(&mut self, mut stranger: ConnectionSlot, slots: Arc<Semaphore>) -> Result<(), FrameError> {
         let mut first = None;
         let certificate = self.met.badge().map(|badge| badge.number);
         if certificate.is_none() {

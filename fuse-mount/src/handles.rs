@@ -1,7 +1,7 @@
 //! Open file and directory handles.
 
 use crate::convert::OpenMode;
-use boomfs_client::{Closing, FileReader, FileWriter, Ino, Turn};
+use boomfs_client::{BackgroundClose, FileReader, FileWriter, Ino, LeasePeriod};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,12 +55,12 @@ pub(crate) struct OpenFile {
     /// This handle's share of the write lease. Set by the first write, or by an open that creates or truncates.
     pub writer: OnceCell<FileWriter>,
     /// Set if `close` returned before the data was flushed.
-    pub closing: Mutex<Option<Closing>>,
+    pub closing: Mutex<Option<BackgroundClose>>,
 }
 
 impl OpenFile {
     /// Takes responsibility for a deferred flush, if one is pending.
-    pub(crate) fn take_closing(&self) -> Option<Closing> {
+    pub(crate) fn take_closing(&self) -> Option<BackgroundClose> {
         let mut closing = self.closing.lock().unwrap_or_else(PoisonError::into_inner);
         closing.take()
     }
@@ -84,7 +84,7 @@ impl Releasing {
     }
 
     /// The last lease period of a file that is being released.
-    pub(crate) fn last_turn(&self, ino: Ino) -> Option<Turn> {
+    pub(crate) fn last_turn(&self, ino: Ino) -> Option<LeasePeriod> {
         let writer = self.table().get(&ino)?.clone();
         Some(writer.last_turn())
     }

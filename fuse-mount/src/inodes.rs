@@ -8,7 +8,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use boomfs_client::{Attr, Ino, Kind, Turn, Wrote};
+use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -67,14 +67,14 @@ struct Inode {
 
 impl Inode {
     /// Whether the page cache is known to be valid for this content version.
-    fn holds(&self, contents: u64, turn: Option<Turn>) -> bool {
+    fn holds(&self, contents: u64, turn: Option<LeasePeriod>) -> bool {
         self.data
             .is_some_and(|data| is_current(data, contents, turn))
     }
 
     /// Whether the kernel may hold pages that another mount has overwritten. Pages of an unknown version are no older
     /// than the attributes given last.
-    fn is_stale(&self, contents: u64, turn: Option<Turn>) -> bool {
+    fn is_stale(&self, contents: u64, turn: Option<LeasePeriod>) -> bool {
         let told = self.told.filter(|_| self.has_pages);
         let cached = self.data.or(told.map(|told| told.contents));
         cached.is_some_and(|cached| !is_current(cached, contents, turn))
@@ -82,7 +82,7 @@ impl Inode {
 }
 
 /// Whether two versions are equal, or differ only by this mount's writes under its current lease.
-fn is_current(cached: u64, contents: u64, turn: Option<Turn>) -> bool {
+fn is_current(cached: u64, contents: u64, turn: Option<LeasePeriod>) -> bool {
     cached == contents || turn.is_some_and(|turn| turn.begun <= cached.min(contents))
 }
 
@@ -111,7 +111,7 @@ impl Inodes {
 
     /// Records attributes that are about to be sent to the kernel. `looked_up` increments the lookup count, and `turn`
     /// is this mount's current write lease. Returns true if the page cache must be invalidated.
-    pub(crate) fn record_reply(&self, attr: &Attr, looked_up: bool, turn: Option<Turn>) -> bool {
+    pub(crate) fn record_reply(&self, attr: &Attr, looked_up: bool, turn: Option<LeasePeriod>) -> bool {
         let (ino, version) = (attr.ino, Version::of(attr));
         self.with(|table| {
             if !looked_up && !table.contains_key(&ino) {
@@ -284,7 +284,7 @@ impl Inodes {
         ino: Ino,
         version: Version,
         fresh: bool,
-        turn: Option<Turn>,
+        turn: Option<LeasePeriod>,
     ) -> OpenAdvice {
         self.with(|table| {
             let inode = table.entry(ino).or_default();
@@ -310,7 +310,7 @@ impl Inodes {
 
     /// Records a write through the page cache. Returns true if the cache must be invalidated, because another mount
     /// changed the file before this one acquired the lease.
-    pub(crate) fn wrote(&self, ino: Ino, wrote: &Wrote) -> bool {
+    pub(crate) fn wrote(&self, ino: Ino, wrote: &WriteOutcome) -> bool {
         let contents = wrote.turn.contents;
         self.with(|table| {
             let Some(inode) = table.get_mut(&ino) else {
@@ -355,10 +355,10 @@ impl Inodes {
     }
 
     /// Advances the cached versions after this mount commits its writes.
-    pub(crate) fn committed(&self, ino: Ino, turn: Turn) {
+    pub(crate) fn committed(&self, ino: Ino, turn: LeasePeriod) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
-                let Turn { begun, contents } = turn;
+                let LeasePeriod { begun, contents } = turn;
                 let now = |known| match (begun..=contents).contains(&known) {
                     true => contents,
                     false => known,
@@ -373,7 +373,7 @@ impl Inodes {
     }
 
     /// Records the version found after taking a file lock. Returns true if the kernel's caches may be stale.
-    pub(crate) fn locked(&self, attr: &Attr, turn: Option<Turn>) -> bool {
+    pub(crate) fn locked(&self, attr: &Attr, turn: Option<LeasePeriod>) -> bool {
         let version = Version::of(attr);
         self.with(|table| {
             let Some(inode) = table.get_mut(&attr.ino) else {
@@ -502,12 +502,12 @@ mod tests {
         assert_eq!(open(&inodes, version(2, 1), false), advice(true, false));
     }
 
-    fn turn(begun: u64, contents: u64) -> Turn {
-        Turn { begun, contents }
+    fn turn(begun: u64, contents: u64) -> LeasePeriod {
+        LeasePeriod { begun, contents }
     }
 
-    fn wrote(turn: Turn, size: u64) -> Wrote {
-        Wrote {
+    fn wrote(turn: LeasePeriod, size: u64) -> WriteOutcome {
+        WriteOutcome {
             offset: 0,
             size,
             mtime_ns: 8,

@@ -15,7 +15,7 @@ use crate::prefetch::{Fetched, Prefetched};
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::unreleased::Unreleased;
-use boomfs_client::{At, Attr, Client, Ino, Kind, Turn};
+use boomfs_client::{At, Attr, Client, Ino, Kind, LeasePeriod};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 use std::collections::HashMap;
@@ -124,7 +124,7 @@ impl State {
 
     /// Applies uncommitted local writes to `attr`, since the kernel rereads the size right after a write. Returns this
     /// mount's write lease, if any.
-    pub(crate) fn apply_uncommitted(&self, attr: &mut Attr) -> Option<Turn> {
+    pub(crate) fn apply_uncommitted(&self, attr: &mut Attr) -> Option<LeasePeriod> {
         if attr.kind != Kind::File {
             return None;
         }

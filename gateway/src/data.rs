@@ -10,7 +10,7 @@ use crate::proto::data::{
 };
 use crate::tokens;
 use boomfs_client::{FileReader, Ino};
-use boomfs_io::{Place, ReadHalf, WriteHalf};
+use boomfs_io::{ConnectionSlot, ReadHalf, WriteHalf};
 use packet::read_delimited;
 use prost::Message;
 use std::io;
@@ -55,7 +55,7 @@ pub async fn serve(
     context: &Context,
     input: BufReader<ReadHalf>,
     output: WriteHalf,
-    slot: Place,
+    slot: ConnectionSlot,
 ) -> io::Result<()> {
     let mut connection = Connection {
         context,
@@ -80,7 +80,7 @@ pub async fn serve(
 
 impl Connection<'_> {
     /// Serves requests until one ends the connection. Only a read leaves it open.
-    async fn run(&mut self, mut slot: Place) -> Result<(), Failure> {
+    async fn run(&mut self, mut slot: ConnectionSlot) -> Result<(), Failure> {
         let io = &self.context.io;
         let first = slot
             .during(io.timeout(HANDSHAKE_TIMEOUT, self.request()))

@@ -8,7 +8,7 @@ use crate::context::{Context, HANDSHAKE_TIMEOUT};
 use crate::exception::{Exception, class};
 use crate::namenode::{self, Call};
 use crate::proto::rpc::{CLIENT_PROTOCOL, MethodHeader, PROTOBUF, RequestHeader, call, detail};
-use boomfs_io::{Place, ReadHalf, WriteHalf, address};
+use boomfs_io::{ConnectionSlot, ReadHalf, WriteHalf, address};
 use bytes::Bytes;
 use frame::Fatal;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -45,7 +45,7 @@ pub async fn serve(
     mut input: BufReader<ReadHalf>,
     mut output: WriteHalf,
     peer: &str,
-    mut slot: Place,
+    mut slot: ConnectionSlot,
 ) -> io::Result<()> {
     let io = &context.io;
     let login = io.timeout(

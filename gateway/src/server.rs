@@ -6,7 +6,7 @@ use crate::topology::Topology;
 use crate::writers::Writers;
 use crate::{data, proto, rpc};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
-use boomfs_io::{Io, Listener, Place, Strangers, Stream, address};
+use boomfs_io::{Io, Listener, ConnectionSlot, UnauthenticatedSlots, Stream, address};
 use boomfs_wire::GatewayInfo;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -167,7 +167,7 @@ async fn keep_registered(context: Arc<Context>, mut registered: SessionId) {
 }
 
 async fn accept(context: Arc<Context>, listener: Listener) {
-    let strangers = Strangers::new(UNAUTHENTICATED.0, UNAUTHENTICATED.1);
+    let strangers = UnauthenticatedSlots::new(UNAUTHENTICATED.0, UNAUTHENTICATED.1);
     let mut connections = JoinSet::new();
     loop {
         let (stream, peer) = match listener.accept().await {
@@ -193,7 +193,7 @@ async fn serve(
     context: &Arc<Context>,
     stream: Stream,
     peer: &str,
-    mut slot: Place,
+    mut slot: ConnectionSlot,
 ) -> std::io::Result<()> {
     let (input, output) = stream.into_split();
     let mut input = BufReader::new(input);

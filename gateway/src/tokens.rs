@@ -4,7 +4,7 @@
 use crate::block::pool;
 use crate::proto::rpc::{BlockTokenIdentifier, Token};
 use boomfs_client::Ino;
-use boomfs_io::seal::SealingKey;
+use boomfs_io::mac::MacKey;
 use boomfs_wire::Credential;
 use prost::Message;
 
@@ -89,8 +89,8 @@ pub fn token_file(credential: &Credential, password: &[u8], services: &[String])
     out
 }
 
-fn block_key(credential: &Credential) -> Option<SealingKey> {
-    Some(SealingKey::new(&credential.secrets.as_ref()?.block_key))
+fn block_key(credential: &Credential) -> Option<MacKey> {
+    Some(MacKey::new(&credential.secrets.as_ref()?.block_key))
 }
 
 /// A token to read a file, or with `epoch` to write it under that epoch. Empty without a credential.

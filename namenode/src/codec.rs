@@ -1,6 +1,6 @@
 //! Converts between wire messages and rule events.
 //!
-//! The events are declared in `rules/shell.olg`. Untrusted input is validated here, so that every row fits its event.
+//! The events are declared in `rules/server.olg`. Untrusted input is validated here, so that every row fits its event.
 
 mod conn_id;
 pub(crate) mod decode;
@@ -80,25 +80,25 @@ impl Inputs {
         Ok(Inputs {
             hello_client: event(program, "hello_client", 6)?,
             hello_datanode: event(program, "hello_datanode", 10)?,
-            observes: event(program, "observes", 2)?,
-            hello_newcomer: event(program, "hello_newcomer", 8)?,
+            observes: event(program, "hello_observer", 2)?,
+            hello_newcomer: event(program, "hello_enrollment", 8)?,
             request: event(program, "request", 12)?,
-            ask: event(program, "ask", 9)?,
+            ask: event(program, "read_request", 9)?,
             renew: event(program, "renew", 5)?,
-            bringing: event(program, "bringing", 3)?,
-            closed: event(program, "closed", 1)?,
+            bringing: event(program, "flush_progress", 3)?,
+            closed: event(program, "conn_closed", 1)?,
             heartbeat: event(program, "heartbeat", 4)?,
             disk_state: event(program, "disk_state", 9)?,
             report: event(program, "report", 5)?,
-            received: event(program, "received", 4)?,
+            received: event(program, "incremental_report", 4)?,
             decided: event(program, "decided", 2)?,
             configure: event(program, "configure", 5)?,
-            be: event(program, "be", 2)?,
-            truncate: event(program, "truncate", 1)?,
-            space: event(program, "space", 1)?,
-            confirm: event(program, "confirm", 1)?,
-            state: event(program, "state", 2)?,
-            quits: event(program, "quits", 1)?,
+            be: event(program, "node_identity", 2)?,
+            truncate: event(program, "truncate_log", 1)?,
+            space: event(program, "disk_space", 1)?,
+            confirm: event(program, "confirm_leadership", 1)?,
+            state: event(program, "state_digest", 2)?,
+            quits: event(program, "shutting_down", 1)?,
         })
     }
 }
@@ -141,16 +141,16 @@ impl Observed {
     pub fn find(program: &Program) -> Result<Observed, RulesMismatch> {
         let all = [
             ("chosen", 2, Observation::Chosen),
-            ("begins", 1, Observation::Begins),
-            ("leads", 2, Observation::Leads),
-            ("confirmed", 2, Observation::Confirmed),
-            ("room", 1, Observation::Room),
-            ("refuses", 1, Observation::Refuses),
-            ("follows", 1, Observation::Follows),
-            ("behind", 2, Observation::Behind),
-            ("neighbours", 1, Observation::Neighbours),
-            ("differs", 3, Observation::Differs),
-            ("loses", 3, Observation::Loses),
+            ("becomes_leader", 1, Observation::Begins),
+            ("lease_expiry", 2, Observation::Leads),
+            ("leadership_confirmed", 2, Observation::Confirmed),
+            ("slot_budget", 1, Observation::Room),
+            ("reject_commands", 1, Observation::Refuses),
+            ("leader_changed", 1, Observation::Follows),
+            ("checkpoint_needed", 2, Observation::Behind),
+            ("peer_addresses", 1, Observation::Neighbours),
+            ("state_diverged", 3, Observation::Differs),
+            ("data_lost", 3, Observation::Loses),
         ];
         let one = |(name, columns, observation)| Ok((event(program, name, columns)?, observation));
         all.into_iter()

@@ -15,7 +15,7 @@ use boomfs_client::NodeId;
 use boomfs_datanode::{Config, DEFAULT_RACK, DataNode, Scrub, Site};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
-use boomfs_wire::part;
+use boomfs_wire::role;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -180,7 +180,7 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
         token: args.token,
         insecure: args.insecure,
     };
-    let io = credentials::node_io(&config.data, part::DATANODE, &config.namenodes, &auth).await?;
+    let io = credentials::node_io(&config.data, role::DATANODE, &config.namenodes, &auth).await?;
     data_dir::restrict_to_owner(&config.data, &data_dir::DATANODE_PRIVATE);
     let own = vec![config.data.join(CERTIFICATE)];
     let data = config.data.clone();

@@ -12,9 +12,9 @@ use boomfs_drill::drill::{
     UPGRADE, Upgrade,
 };
 use boomfs_drill::everything::{self, Length};
-use boomfs_drill::given::Given;
+use boomfs_drill::existing::ExistingCluster;
 use boomfs_drill::scenario::Scenario;
-use boomfs_drill::schedule::Course;
+use boomfs_drill::schedule::FaultPlan;
 use boomfs_io::{Io, keyring};
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -142,8 +142,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     check_everything(&args)?;
     let course = match &args.schedule {
-        Some(path) => Course::read(path)?,
-        None => Course::Rounds {
+        Some(path) => FaultPlan::read(path)?,
+        None => FaultPlan::Rounds {
             scenario: match args.scenario {
                 Choice::Fixed(scenario) => scenario,
                 Choice::Lineage | Choice::Upgrade | Choice::KillPartition | Choice::Everything => {
@@ -196,7 +196,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 async fn drill(
     args: &Args,
     dir: PathBuf,
-    course: Course,
+    course: FaultPlan,
     stop: impl Future<Output = &'static str>,
 ) -> anyhow::Result<()> {
     let scenarios = course.scenarios();
@@ -205,7 +205,7 @@ async fn drill(
             binary: std::env::current_exe().context("cannot locate the boomfs executable")?,
             // An existing cluster is accessed with the user's own certificates.
             config: match &args.cluster {
-                Some(_) => keyring::folder().parent().unwrap_or(&dir).to_owned(),
+                Some(_) => keyring::default_dir().parent().unwrap_or(&dir).to_owned(),
                 None => dir.join("config"),
             },
             folder: dir,
@@ -215,7 +215,7 @@ async fn drill(
             reads: args.reads.name(),
             disks: (args.disks || scenarios.iter().any(|s| s.needs_disks())).then_some(args.files),
         },
-        given: args.cluster.as_deref().map(Given::read).transpose()?,
+        given: args.cluster.as_deref().map(ExistingCluster::read).transpose()?,
         course,
         clients: args.clients,
         pause: args.pause,

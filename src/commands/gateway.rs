@@ -5,7 +5,7 @@ use crate::options::hdfs::{self, Security};
 use crate::options::{self, ClusterOptions, parse};
 use crate::{connection, credentials, discovery, output};
 use boomfs_gateway::{Config, Gateway};
-use boomfs_wire::part;
+use boomfs_wire::role;
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -37,7 +37,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         .check(&args.listen, discovery::is_insecure(&args.cluster)?)?;
     options::check_advertised(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
-    let io = credentials::client_io_as(&args.cluster, part::GATEWAY).await?;
+    let io = credentials::client_io_as(&args.cluster, role::GATEWAY).await?;
     let client = boomfs_client::Config {
         clear_data: args.plaintext_data,
         ..connection::config(&args.cluster, "gateway")?

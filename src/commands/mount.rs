@@ -121,7 +121,7 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
         mountpoint::probe(&path).await?;
         leave_terminal(args)?;
         let metrics = metrics::mount(&mount, &client);
-        args.endpoint.start(&keyring::folder(), metrics).await
+        args.endpoint.start(&keyring::default_dir(), metrics).await
     };
     let web = match starting.await {
         Ok(web) => web,

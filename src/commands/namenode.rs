@@ -12,9 +12,9 @@ use boomfs_client::{Client, Identity, NodeId};
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_io::{Io, address};
 use boomfs_namenode::server::partition;
-use boomfs_namenode::store::Folder;
-use boomfs_namenode::{Config, Founding, Server};
-use boomfs_wire::part;
+use boomfs_namenode::store::DataDir;
+use boomfs_namenode::{Config, BootstrapSettings, Server};
+use boomfs_wire::role;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -164,11 +164,11 @@ async fn serve(
         insecure: args.insecure,
     };
     let issuers = [args.partition_of.as_slice(), &config.join].concat();
-    let io = credentials::node_io(&config.data, part::NAMENODE, &issuers, &auth).await?;
-    let is_new = config.join.is_empty() && !Folder::is_made(&io, &config.data).await;
+    let io = credentials::node_io(&config.data, role::NAMENODE, &issuers, &auth).await?;
+    let is_new = config.join.is_empty() && !DataDir::is_made(&io, &config.data).await;
     let founds = is_new && !args.partition_of.is_empty();
     if founds {
-        partition::found(&io, &config.data, &args.partition_of).await?;
+        partition::bootstrap(&io, &config.data, &args.partition_of).await?;
     } else if !args.partition_of.is_empty() {
         partition::set_root_addresses(&io, &config.data, &args.partition_of).await?;
     }
@@ -231,7 +231,7 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
             block_size,
             insecure,
         } => {
-            let founding = Founding {
+            let founding = BootstrapSettings {
                 replication,
                 block_size,
             };
@@ -242,7 +242,7 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
             );
             owner.create_dir_all(&data)?;
             let formatted = async {
-                let io = issuer.member(&data, part::NAMENODE)?;
+                let io = issuer.member(&data, role::NAMENODE)?;
                 anyhow::Ok(boomfs_namenode::format(&io, &data, founding).await?)
             };
             let formatted = formatted.await;

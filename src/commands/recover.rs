@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::Folder;
+use boomfs_namenode::store::DataDir;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
@@ -37,7 +37,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     accessible.with_context(|| format!("cannot access data directory {shown}"))?;
     let mut target = Target::open(&io, &args.data).await?;
     ensure!(
-        Folder::is_made(&io, &args.data).await || !Folder::is_made(&io, target.first()).await,
+        DataDir::is_made(&io, &args.data).await || !DataDir::is_made(&io, target.first()).await,
         "{shown} holds no NameNode; if it has been recovered already, its metadata is now in {}",
         target.first().display()
     );

@@ -79,7 +79,7 @@ fn check_cluster(args: &Restore, header: &Header, is_known: bool) -> anyhow::Res
             "{shown} is a backup of cluster {cluster:016x}, not of {wanted:016x}; nothing was changed"
         );
     } else if !is_known && let Some(authority) = header.authority {
-        let own = keyring::read_all(&keyring::folder())?;
+        let own = keyring::read_all(&keyring::default_dir())?;
         ensure!(
             own.is_empty() || own.iter().any(|own| own.authority() == authority),
             "{shown} is a backup of cluster {cluster:016x}, but your certificates belong to another cluster; nothing was changed; to restore it anyway, pass --cluster {cluster:016x}"

@@ -8,7 +8,7 @@ use crate::{connection, credentials, discovery, output};
 use anyhow::{Context, ensure};
 use boomfs_io::Io;
 use boomfs_io::trust::Fingerprint;
-use boomfs_wire::{Caller, Ino, Limits, Whom, part};
+use boomfs_wire::{Caller, Ino, Limits, AllowedUsers, role};
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ pub struct Args {
     #[arg(value_name = "ROLE", value_parser = ROLES)]
     part: String,
     /// For role user: the user name or UID, looked up on this machine
-    #[arg(value_name = "NAME", required_if_eq("part", part::USER))]
+    #[arg(value_name = "NAME", required_if_eq("part", role::USER))]
     name: Option<String>,
     /// For role user or guest: export only this directory, as the client's root
     #[arg(long, value_name = "PATH")]
     dir: Option<RemotePath>,
     /// For role guest: allowed range of UIDs and GIDs; other IDs map to nobody [default: all except 0]
     #[arg(long, visible_alias = "id-range", value_name = "FIRST-LAST", value_parser = users)]
-    users: Option<Whom>,
+    users: Option<AllowedUsers>,
     /// For role guest: disable root squash, so that root keeps its privileges in the exported directory
     #[arg(long, visible_alias = "no-root-squash", conflicts_with = "users")]
     root: bool,
@@ -64,24 +64,24 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 
 /// Rejects options that do not apply to the role.
 fn check(args: &Args) -> Result<(), &'static str> {
-    if args.name.is_some() && args.part != part::USER {
+    if args.name.is_some() && args.part != role::USER {
         return Err("NAME applies only to role user");
     }
     let is_limited = args.dir.is_some() || args.read_only || args.queries;
-    if is_limited && !part::LIMITED.contains(&args.part.as_str()) {
+    if is_limited && !role::LIMITED.contains(&args.part.as_str()) {
         return Err("--dir, --read-only and --queries apply only to the roles guest and user");
     }
-    if (args.users.is_some() || args.root) && args.part != part::GUEST {
+    if (args.users.is_some() || args.root) && args.part != role::GUEST {
         return Err("--users (--id-range) and --root (--no-root-squash) apply only to role guest");
     }
     Ok(())
 }
 
 /// Parses the ID range of a guest.
-fn users(text: &str) -> Result<Whom, &'static str> {
+fn users(text: &str) -> Result<AllowedUsers, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
-        (Ok(first), Ok(last)) if first <= last && last < u32::MAX => Ok(Whom::Among(first, last)),
+        (Ok(first), Ok(last)) if first <= last && last < u32::MAX => Ok(AllowedUsers::Among(first, last)),
         _ => Err("must be a numeric ID or an ascending range, such as 1000-1999"),
     }
 }
@@ -98,7 +98,7 @@ fn user(name: &str) -> anyhow::Result<Caller> {
 
 /// The restrictions of a user or guest certificate.
 async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<Option<Limits>> {
-    if !part::LIMITED.contains(&args.part.as_str()) {
+    if !role::LIMITED.contains(&args.part.as_str()) {
         return Ok(None);
     }
     let dir = match &args.dir {
@@ -110,9 +110,9 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
     };
     Ok(Some(Limits {
         whom: match &args.name {
-            Some(name) => Whom::One(user(name)?),
-            None if args.root => Whom::Everybody,
-            None => args.users.clone().unwrap_or(Whom::Among(1, u32::MAX - 1)),
+            Some(name) => AllowedUsers::One(user(name)?),
+            None if args.root => AllowedUsers::Everybody,
+            None => args.users.clone().unwrap_or(AllowedUsers::Among(1, u32::MAX - 1)),
         },
         // Exporting the root is not a restriction.
         dir: if dir == Ino::ROOT { Ino(0) } else { dir },
@@ -125,7 +125,7 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
 async fn authority(io: &Io, cluster: &ClusterOptions) -> anyhow::Result<Fingerprint> {
     let (mut silent, mut denied) = (Vec::new(), Ok(()));
     for addr in discovery::namenodes(cluster)? {
-        match io.connect(&addr, part::NAMENODE, cluster.timeout).await {
+        match io.connect(&addr, role::NAMENODE, cluster.timeout).await {
             Ok(stream) => {
                 let authority = stream.authority();
                 return authority.context(

@@ -20,9 +20,9 @@ use boomfs_fuse_mount::Mount;
 use boomfs_gateway::{Auth, Gateway};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
-use boomfs_namenode::store::Folder as NameNodeFolder;
-use boomfs_namenode::{Founding, Server};
-use boomfs_wire::part;
+use boomfs_namenode::store::DataDir as NameNodeFolder;
+use boomfs_namenode::{BootstrapSettings, Server};
+use boomfs_wire::role;
 use group::{Group, Role, Starter};
 use std::path::{Path, PathBuf};
 use std::task::Poll;
@@ -210,8 +210,8 @@ async fn start(
         dir.check_new()?;
     }
     let issuer = Issuer::open(&dir.namenode(1), args.insecure)?;
-    let usual = Founding::default();
-    let founding = Founding {
+    let usual = BootstrapSettings::default();
+    let founding = BootstrapSettings {
         replication: args
             .replication
             .unwrap_or(usual.replication.min(max_replication)),
@@ -242,7 +242,7 @@ async fn start(
             config.reserve = Some(RESERVE);
             // Block data travels only over loopback.
             config.clear_data = true;
-            let io = issuer.member(&config.data, part::DATANODE)?;
+            let io = issuer.member(&config.data, role::DATANODE)?;
             data_dir::restrict_to_owner(&config.data, &data_dir::DATANODE_PRIVATE);
             credentials::spawn_renewal(
                 &io,

@@ -14,7 +14,7 @@ const SECTIONS: [&str; 4] = ["namenode", "datanode", "mount", "gateway"];
 pub fn locate(search: bool) -> Option<PathBuf> {
     match boomfs_io::text::variable("BOOMFS_CONFIG") {
         Some(path) => (!path.is_empty()).then(|| path.into()),
-        None => [keyring::folder(), "/etc/boomfs".into()]
+        None => [keyring::default_dir(), "/etc/boomfs".into()]
             .into_iter()
             .map(|dir| dir.join("boomfs.toml"))
             .find(|path| search && path.exists()),

@@ -11,8 +11,8 @@ use crate::options::token::{self, Token};
 use anyhow::{Context, bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY};
-use boomfs_io::trust::{Badge, Credentials};
-use boomfs_wire::part;
+use boomfs_io::trust::{Principal, Credentials};
+use boomfs_wire::role;
 use std::fs::File;
 use std::path::Path;
 
@@ -32,7 +32,7 @@ fn admin_credentials(data: &Path) -> anyhow::Result<Option<Credentials>> {
 
 /// An [`Io`] with the user's certificates and that of `--data`. Redeems a join token if needed.
 pub async fn client_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
-    client_io_as(cluster, part::MOUNT).await
+    client_io_as(cluster, role::MOUNT).await
 }
 
 /// Like [`client_io`], for a client that needs a certificate for `role`.
@@ -41,7 +41,7 @@ pub async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Resul
     if discovery::is_insecure(cluster)? {
         return Ok(io);
     }
-    let mut all = keyring::read_all(&keyring::folder())?;
+    let mut all = keyring::read_all(&keyring::default_dir())?;
     match admin_credentials(&cluster.data) {
         // The certificate of --data takes precedence.
         Ok(own) => drop(all.splice(..0, own)),
@@ -93,12 +93,12 @@ async fn redeem_token(
         "the token is for a {}, not a client; create a client token with `boomfs token mount`",
         token.part
     );
-    let principal = Badge {
+    let principal = Principal {
         part: token.part.clone(),
         number: token.number(),
     };
-    keyring::prepare(&keyring_file(&keyring::folder(), &principal))?;
+    keyring::prepare(&keyring_file(&keyring::default_dir(), &principal))?;
     let given = request_certificate(io, &namenodes, &principal, Some(token), &[]).await?;
-    store(&keyring::folder(), &given.credentials)?;
+    store(&keyring::default_dir(), &given.credentials)?;
     Ok(given.credentials)
 }

@@ -4,8 +4,8 @@ use super::{RENEW_BELOW, io_with, random_id, store};
 use anyhow::{Context, bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
-use boomfs_io::trust::{Authority, Badge, Credentials};
-use boomfs_wire::part;
+use boomfs_io::trust::{Authority, Principal, Credentials};
+use boomfs_wire::role;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -54,7 +54,7 @@ impl Issuer {
         let Some(authority) = &self.authority else {
             return Ok(self.io.clone());
         };
-        if part == part::NAMENODE {
+        if part == role::NAMENODE {
             // Written only if it differs, so that a restart needs no free space.
             let (path, pem) = (data.join(AUTHORITY), authority.to_pem());
             if !std::fs::read(&path).is_ok_and(|stored| stored == pem.as_bytes()) {
@@ -79,7 +79,7 @@ impl Issuer {
     pub(super) fn admin(&self, path: &Path) -> anyhow::Result<Option<Credentials>> {
         let authority = self.authority.as_ref();
         authority
-            .map(|authority| self.credentials(authority, path, part::ADMIN))
+            .map(|authority| self.credentials(authority, path, role::ADMIN))
             .transpose()
     }
 
@@ -88,12 +88,12 @@ impl Issuer {
         let Some(authority) = &self.authority else {
             return Ok(());
         };
-        let principal = Badge {
-            part: part::ADMIN.to_owned(),
+        let principal = Principal {
+            part: role::ADMIN.to_owned(),
             number: random_id(&self.io),
         };
         store(
-            &keyring::folder(),
+            &keyring::default_dir(),
             &authority.credentials(&self.io, &principal)?,
         )
     }
@@ -109,7 +109,7 @@ impl Issuer {
         let principal = match known {
             Some(known) if known.are_good_for(&self.io, RENEW_BELOW)? => return Ok(known),
             Some(old) => old.badge().clone(),
-            None => Badge {
+            None => Principal {
                 part: part.to_owned(),
                 number: random_id(&self.io),
             },

@@ -6,8 +6,8 @@ use crate::options::{AuthOptions, token};
 use anyhow::bail;
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
-use boomfs_io::trust::Badge;
-use boomfs_wire::part;
+use boomfs_io::trust::Principal;
+use boomfs_wire::role;
 use std::path::Path;
 
 /// An [`Io`] with the certificate of a NameNode or DataNode. A new node requests its certificate first.
@@ -38,8 +38,8 @@ pub async fn node_io(
         // The NameNode will report that the directory is not formatted.
         return Ok(io);
     }
-    let mut known = keyring::read_all(&keyring::folder())?;
-    sort_by_preference(&io, &mut known, part::MOUNT);
+    let mut known = keyring::read_all(&keyring::default_dir())?;
+    sort_by_preference(&io, &mut known, role::MOUNT);
     let token = match &auth.token {
         Some(token) => Some(token.clone()),
         // If a certificate is available, ignore a token that is meant for another role.
@@ -57,7 +57,7 @@ pub async fn node_io(
             token.part
         );
     }
-    let principal = Badge {
+    let principal = Principal {
         part: part.to_owned(),
         number: random_id(&io),
     };

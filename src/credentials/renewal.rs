@@ -4,10 +4,10 @@ use super::{DAY, RENEW_BELOW, REQUEST_TIMEOUT, io_with, user_files};
 use crate::discovery;
 use crate::options::ClusterOptions;
 use anyhow::ensure;
-use boomfs_client::ask_admission;
+use boomfs_client::request_certificate;
 use boomfs_io::trust::Credentials;
 use boomfs_io::{Io, keyring};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use rustix::process::geteuid;
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -130,7 +130,7 @@ async fn renew_one(
     let Some(addr) = first_to_answer(&io, namenodes).await else {
         return Ok(None);
     };
-    let given = ask_admission(&io, &[addr], own.badge(), &[], REQUEST_TIMEOUT).await?;
+    let given = request_certificate(&io, &[addr], own.badge(), &[], REQUEST_TIMEOUT).await?;
     ensure!(
         given.credentials.expiry()? >= own.expiry()?,
         "the new certificate would expire before the current one; check the clocks of this machine and the NameNodes"
@@ -147,7 +147,7 @@ async fn first_to_answer(io: &Io, namenodes: &[String]) -> Option<String> {
         let (io, addr) = (io.clone(), addr.clone());
         asked.spawn(async move {
             (
-                io.connect(&addr, part::NAMENODE, REQUEST_TIMEOUT).await,
+                io.connect(&addr, role::NAMENODE, REQUEST_TIMEOUT).await,
                 addr,
             )
         });

@@ -4,7 +4,7 @@ use boomfs_client::Client;
 use boomfs_console::metrics::Sample::{self, Counter, Gauge, Histogram};
 use boomfs_console::metrics::{Snapshot, Source};
 use boomfs_datanode::DataNode;
-use boomfs_fuse_mount::{Mount, Served};
+use boomfs_fuse_mount::{Mount, RequestStats};
 use boomfs_io::Io;
 use boomfs_namenode::Server;
 use rustix::process::{Resource, getrlimit};
@@ -129,7 +129,7 @@ pub fn mount(mount: &Mount, client: &Client) -> Source {
 }
 
 /// Merges the mount's power-of-two buckets in pairs.
-fn buckets(served: &Served) -> Vec<(f64, u64)> {
+fn buckets(served: &RequestStats) -> Vec<(f64, u64)> {
     let mut counts = served.spans.chunks(2).map(|pair| pair.iter().sum::<u64>());
     let bounds = (0..BUCKETS).map(|n| f64::from(2u32 << (2 * n)) / 1e6);
     let mut buckets: Vec<_> = bounds.zip(&mut counts).collect();

@@ -2,7 +2,7 @@
 
 use crate::errors::usage;
 use boomfs_io::trust::{Credentials, Fingerprint, digest_number};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use clap::builder::{TypedValueParser, ValueParserFactory};
 use clap::error::ErrorKind as Wrong;
 use std::ffi::OsStr;
@@ -11,13 +11,13 @@ use std::str::FromStr;
 
 /// The roles that a token can grant.
 pub const ROLES: [&str; 7] = [
-    part::ADMIN,
-    part::DATANODE,
-    part::NAMENODE,
-    part::MOUNT,
-    part::GATEWAY,
-    part::GUEST,
-    part::USER,
+    role::ADMIN,
+    role::DATANODE,
+    role::NAMENODE,
+    role::MOUNT,
+    role::GATEWAY,
+    role::GUEST,
+    role::USER,
 ];
 /// The environment variable for a token. Unlike arguments, it is hidden from other users.
 pub const VARIABLE: &str = "BOOMFS_TOKEN";
@@ -47,15 +47,15 @@ impl Token {
 
     /// Whether the role is NameNode or DataNode.
     pub fn is_for_node(&self) -> bool {
-        [part::DATANODE, part::NAMENODE].contains(&self.part.as_str())
+        [role::DATANODE, role::NAMENODE].contains(&self.part.as_str())
     }
 
     /// Whether a client with `own` would gain no privilege from this token.
     pub fn adds_nothing_to(&self, own: &Credentials) -> bool {
         let part = own.badge().part.as_str();
         let speaks_for_all =
-            part == part::ADMIN || part == part::MOUNT && self.part != part::GATEWAY;
-        own.authority() == self.authority && speaks_for_all && self.part != part::ADMIN
+            part == role::ADMIN || part == role::MOUNT && self.part != role::GATEWAY;
+        own.authority() == self.authority && speaks_for_all && self.part != role::ADMIN
             || self.is_covered_by(own)
             || self.is_for_node()
     }
@@ -65,9 +65,9 @@ impl Token {
     pub fn is_covered_by(&self, own: &Credentials) -> bool {
         let principal = own.badge();
         let does = match self.part.as_str() {
-            part::ADMIN => principal.part == part::ADMIN,
-            part::MOUNT => [part::ADMIN, part::MOUNT].contains(&principal.part.as_str()),
-            part::GATEWAY => [part::ADMIN, part::GATEWAY].contains(&principal.part.as_str()),
+            role::ADMIN => principal.part == role::ADMIN,
+            role::MOUNT => [role::ADMIN, role::MOUNT].contains(&principal.part.as_str()),
+            role::GATEWAY => [role::ADMIN, role::GATEWAY].contains(&principal.part.as_str()),
             part => principal.part == part && principal.number == self.number(),
         };
         own.authority() == self.authority && does

@@ -13,9 +13,9 @@ use boomfs_client::ClusterId;
 use boomfs_io::keyring::{self, AUTHORITY};
 use boomfs_io::{Io, LockGuard};
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::Folder;
+use boomfs_namenode::store::DataDir;
 use boomfs_namenode::store::backup::{REPLACED, STAGE};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
@@ -66,7 +66,7 @@ async fn clusters_in(io: &Io, group: &Path) -> Vec<(ClusterId, PathBuf)> {
 async fn clusters_of(io: &Io, dirs: impl Iterator<Item = PathBuf>) -> Vec<(ClusterId, PathBuf)> {
     let mut found = Vec::new();
     for dir in dirs {
-        found.extend(Folder::cluster_of(io, &dir).await.map(|id| (id, dir)));
+        found.extend(DataDir::cluster_of(io, &dir).await.map(|id| (id, dir)));
     }
     found
 }
@@ -282,7 +282,7 @@ async fn build(dir: &Path, metadata: Metadata, key: Option<String>) -> anyhow::R
     // Formatting accepts no other certificate in the directory, so this one is issued in a subdirectory.
     let aside = dir.join(REPLACED).join(ADMIN_FILE);
     let admin = issuer.client_io(&aside)?.number();
-    let own = issuer.member(dir, part::NAMENODE)?;
+    let own = issuer.member(dir, role::NAMENODE)?;
     metadata.write(&own, dir, admin.unwrap_or(0)).await?;
     if admin.is_some() {
         fs::rename(&aside, dir.join(ADMIN_FILE))

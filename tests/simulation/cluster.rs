@@ -5,8 +5,8 @@ use boomfs_client::Client;
 use boomfs_datanode::DataNode;
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_namenode::store::Folder;
-use boomfs_namenode::{Founding, Server};
+use boomfs_namenode::store::DataDir;
+use boomfs_namenode::{BootstrapSettings, Server};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::future::Future;
@@ -23,10 +23,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Formats a new cluster, unless the data directory is already initialized.
 pub async fn bootstrap_once(io: &Io, data: &Path, block_size: u64) -> Result<()> {
-    if !Folder::is_made(io, data).await {
-        let founding = Founding {
+    if !DataDir::is_made(io, data).await {
+        let founding = BootstrapSettings {
             block_size,
-            ..Founding::default()
+            ..BootstrapSettings::default()
         };
         boomfs_namenode::format(io, data, founding).await?;
     }

@@ -17,7 +17,7 @@ use crate::trace;
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_drill::drill::{broken, by_directory};
-use boomfs_drill::workload::{Habit, Shared, list_all, work};
+use boomfs_drill::workload::{OpMix, Shared, list_all, work};
 use boomfs_io::sim::World;
 use boomfs_namenode::Reads;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ const SHRINK_TRIES: usize = 60;
 const NAMENODES: usize = 3;
 const DATANODES: usize = 3;
 /// The workload of each client.
-const HABITS: [Habit; 3] = [Habit::Changes, Habit::Changes, Habit::Reads];
+const HABITS: [OpMix; 3] = [OpMix::Changes, OpMix::Changes, OpMix::Reads];
 
 /// The configuration of one seed.
 struct Run {

@@ -88,7 +88,7 @@ fn mutated_frames_are_decoded_or_rejected() {
     let all = frames(&[""]);
     let program = rules::program().unwrap();
     let event = |name| program.find(name).unwrap();
-    let (request, ask) = (event("request"), event("ask"));
+    let (request, ask) = (event("request"), event("read_request"));
     let numbers = input::Numbers {
         arrival: 1,
         conn: ConnId(5),

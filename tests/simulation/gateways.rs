@@ -9,7 +9,7 @@ use boomfs_gateway::probe::Probe;
 use boomfs_gateway::{Auth, Config, Gateway};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
-use boomfs_wire::{Credential, part};
+use boomfs_wire::{Credential, role};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,7 +28,7 @@ struct Site {
 impl Site {
     async fn start(world: &World) -> Result<Site> {
         let group = Group::start(world, 3, 3).await?;
-        let admin = group.with_certificate("admin", part::ADMIN, 4_000)?;
+        let admin = group.with_certificate("admin", role::ADMIN, 4_000)?;
         let credential = credential(&admin, group.addrs()).await?;
         let mut site = Site {
             world: world.clone(),
@@ -56,7 +56,7 @@ impl Site {
         };
         let io = self
             .group
-            .with_certificate(HOSTS[at], part::GATEWAY, 5_000 + 2 * at as u64)?;
+            .with_certificate(HOSTS[at], role::GATEWAY, 5_000 + 2 * at as u64)?;
         self.gateways[at] = Some(Gateway::start(io, config).await?);
         Ok(())
     }

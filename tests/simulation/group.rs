@@ -11,12 +11,12 @@ use boomfs_datanode::{DataNode, Scrub};
 use boomfs_io::Io;
 use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_io::trust::{Authority, Badge, Keys};
-use boomfs_namenode::planted::{Mistake, plant};
+use boomfs_io::trust::{Authority, Principal, Keys};
+use boomfs_namenode::mutant::{Mutant, activate};
 use boomfs_namenode::server::partition;
-use boomfs_namenode::store::Folder;
+use boomfs_namenode::store::DataDir;
 use boomfs_namenode::{Reads, Server};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -196,15 +196,15 @@ impl Group {
     fn member(&self, at: usize) -> Result<Io> {
         let number = self.numbers.borrow().get(at).copied();
         let part = match at < self.namenodes {
-            true => part::NAMENODE,
-            false => part::DATANODE,
+            true => role::NAMENODE,
+            false => role::DATANODE,
         };
         self.with_certificate(&self.host(at), part, number.context("no such node")?)
     }
 
     /// A client host with an admin certificate.
     pub fn user(&self, host: &str) -> Result<Io> {
-        self.with_certificate(host, part::ADMIN, 1)
+        self.with_certificate(host, role::ADMIN, 1)
     }
 
     /// A host that knows the CA's fingerprint but has no certificate.
@@ -216,7 +216,7 @@ impl Group {
     /// A host with a certificate for this role and ID.
     pub fn with_certificate(&self, host: &str, part: &str, number: u64) -> Result<Io> {
         let (io, part) = (self.world.node(host), part.to_owned());
-        let own = self.authority.credentials(&io, &Badge { part, number })?;
+        let own = self.authority.credentials(&io, &Principal { part, number })?;
         Ok(io.with_keys(Arc::new(Keys::new(&[own])?)))
     }
 
@@ -281,8 +281,8 @@ impl Group {
             };
             match &self.root {
                 _ if !config.join.is_empty() => {}
-                Some(root) if !Folder::is_made(&io, &config.data).await => {
-                    partition::found(&io, &config.data, root).await?;
+                Some(root) if !DataDir::is_made(&io, &config.data).await => {
+                    partition::bootstrap(&io, &config.data, root).await?;
                 }
                 _ => bootstrap_once(&io, &config.data, 64 << 10).await?,
             }
@@ -352,7 +352,7 @@ impl Group {
 
     async fn admin(&self) -> Result<Client> {
         let config = Config::new(self.addrs(), "admin");
-        let io = self.with_certificate("admin", part::ADMIN, 2)?;
+        let io = self.with_certificate("admin", role::ADMIN, 2)?;
         Ok(Client::connect(io, config).await?)
     }
 
@@ -418,12 +418,12 @@ impl Group {
         self.set(at, None);
         self.renewed.set(Some(Replacement::Lost(at)));
         if self.made_again {
-            plant(nonce.map(Mistake::MadeAgainAs));
+            activate(nonce.map(Mutant::MadeAgainAs));
         }
         let started = self.start_one(at).await;
         if self.made_again {
             self.renewed.set(None);
-            plant(None);
+            activate(None);
         }
         let admitted = match started {
             Ok(()) => self.admit(at).await,

@@ -5,7 +5,7 @@ use crate::faults::Fault;
 use crate::group::Group;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, CreateFile, FileLock, Ino, Locker, Locking};
+use boomfs_client::{At, Caller, Client, Config, CreateFile, FileLock, Ino, LockOwner, LockOutcome};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const BYTES: u64 = 8;
 type Held = Rc<RefCell<Vec<((usize, u64), FileLock)>>>;
 
 async fn program(io: Io, client: Client, ino: Ino, who: (usize, u64), held: Held) -> Result<()> {
-    let by = Locker {
+    let by = LockOwner {
         owner: who.1,
         pid: 1,
     };
@@ -36,7 +36,7 @@ async fn program(io: Io, client: Client, ino: Ino, who: (usize, u64), held: Held
             exclusive: io.random_u64().is_multiple_of(2),
         };
         let locking = client.lock(ino, by, lock, Some(&|| true)).await?;
-        ensure!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+        ensure!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         for (other, theirs) in held.borrow().iter() {
             let is_shared = !lock.exclusive && !theirs.exclusive;
             let is_beside = lock.last < theirs.first || theirs.last < lock.first;
@@ -116,7 +116,7 @@ fn many_range_locks_escalate_to_the_whole_file() -> Result<()> {
         };
         let caller = Caller::default();
         let made = many.create(&caller, &at, CreateFile::file(0o644)).await?;
-        let by = Locker { owner: 1, pid: 1 };
+        let by = LockOwner { owner: 1, pid: 1 };
         let lock = |first| FileLock {
             first,
             last: first,
@@ -124,15 +124,15 @@ fn many_range_locks_escalate_to_the_whole_file() -> Result<()> {
         };
         for part in 0..600 {
             let locking = many.lock(made.ino, by, lock(2 * part), None).await?;
-            ensure!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+            ensure!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         }
         let locking = one.lock(made.ino, by, lock(5_001), None).await?;
-        ensure!(locking == Locking::Barred, "{locking:?}");
+        ensure!(locking == LockOutcome::Barred, "{locking:?}");
         many.unlock(made.ino, by.owner, 0, 500).await;
         let locking = one.lock(made.ino, by, lock(1), None).await?;
-        ensure!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+        ensure!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         let locking = one.lock(made.ino, by, lock(502), None).await?;
-        ensure!(locking == Locking::Barred, "{locking:?}");
+        ensure!(locking == LockOutcome::Barred, "{locking:?}");
         Ok(())
     })
 }
@@ -162,14 +162,14 @@ fn continuous_writer_does_not_starve_lock_requests() -> Result<()> {
             create("large").await?,
             create("small").await?,
         );
-        let by = Locker { owner: 1, pid: 1 };
+        let by = LockOwner { owner: 1, pid: 1 };
         let lock = FileLock {
             first: 0,
             last: 9,
             exclusive: true,
         };
         let locking = one.lock(locked, by, lock, None).await?;
-        ensure!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+        ensure!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         let copy = one.open_write(&caller, large).await?;
         let copying = tokio::spawn(async move {
             let part = Bytes::from(vec![1; PART]);
@@ -188,7 +188,7 @@ fn continuous_writer_does_not_starve_lock_requests() -> Result<()> {
         let locking = two.lock(locked, by, lock, Some(&is_wanted));
         let locking = io.timeout(Duration::from_secs(5), locking).await;
         let locking = locking.context("the lock did not come")??;
-        ensure!(matches!(locking, Locking::Taken(_)), "{locking:?}");
+        ensure!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
         let read = two.open_read(small).await?.read_at(0, 10).await?;
         ensure!(read == "before", "{read:?}");
         ensure!(!copying.is_finished(), "the copy has ended");

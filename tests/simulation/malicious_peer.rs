@@ -5,8 +5,8 @@ use crate::group::Group;
 use crate::mutated_input::{arrives, change, frames};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino, ask_admission};
-use boomfs_io::trust::{Badge, Keys};
+use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino, request_certificate};
+use boomfs_io::trust::{Principal, Keys};
 use boomfs_io::{Io, Stream, sim::World};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
 use boomfs_wire::*;
@@ -78,12 +78,12 @@ async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
     let token = number.to_le_bytes();
     let made = owner.make_token(&root, &token, part::USER, minute, Some(limits));
     made.await?;
-    let badge = Badge {
+    let badge = Principal {
         part: part::USER.to_owned(),
         number,
     };
     let unenrolled_host = group.unenrolled_host("thief")?;
-    let given = ask_admission(&unenrolled_host, &group.addrs(), &badge, &token, minute).await?;
+    let given = request_certificate(&unenrolled_host, &group.addrs(), &badge, &token, minute).await?;
     Ok(unenrolled_host.with_keys(Arc::new(Keys::new(&[given.credentials])?)))
 }
 

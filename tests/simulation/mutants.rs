@@ -7,70 +7,70 @@ use crate::seeds::first;
 use anyhow::{Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino};
 use boomfs_io::sim::World;
-use boomfs_namenode::planted::{Mistake, plant};
+use boomfs_namenode::mutant::{Mutant, activate};
 
 /// Each mutant must be killed within this many seeds.
 const SEEDS: u64 = 500;
 
 /// The name of each mutant, a seed that kills it, and the mutation (`None` is [`Group::made_again`]). The seed only
 /// saves time: if it is outdated, the test searches, and prints the new one with `--nocapture`.
-const MUTANTS: &[(&str, u64, Option<Mistake>)] = &[
+const MUTANTS: &[(&str, u64, Option<Mutant>)] = &[
     (
         "promises and votes are told before they are stored",
         179,
-        Some(Mistake::TellsBeforeStored),
+        Some(Mutant::TellsBeforeStored),
     ),
     (
         "a checkpoint lacks the last slot",
         2,
-        Some(Mistake::CheckpointLacksLastSlot),
+        Some(Mutant::CheckpointLacksLastSlot),
     ),
     (
         "a checkpoint lacks some rows",
         2,
-        Some(Mistake::CheckpointLacksRows),
+        Some(Mutant::CheckpointLacksRows),
     ),
     (
         "votes are dropped that no checkpoint holds",
         1,
-        Some(Mistake::TruncatesTooFar),
+        Some(Mutant::TruncatesTooFar),
     ),
     (
         "an old leader still answers reads",
         170,
-        Some(Mistake::ReadsWithoutLease),
+        Some(Mutant::ReadsWithoutLease),
     ),
     (
         "the last slot is not applied again after a start",
         4,
-        Some(Mistake::ReplayLeavesOutLast),
+        Some(Mutant::ReplayLeavesOutLast),
     ),
     (
         "a slot is noted as decided before it is",
         3,
-        Some(Mistake::NotesAppliedTooSoon),
+        Some(Mutant::NotesAppliedTooSoon),
     ),
     ("one that lost its disk votes as before", 123, None),
     (
         "a retry is applied twice",
         5,
-        Some(Mistake::Rule(
-            "expects(Session, max(Next, Ack + 1), Ack, Old)",
-            "expects(Session, Ack + 1, Ack, Old)",
+        Some(Mutant::Rule(
+            "session_window(Session, max(Next, Ack + 1), Ack, Old)",
+            "session_window(Session, Ack + 1, Ack, Old)",
         )),
     ),
 ];
 
 /// Runs one seed with a mutant and returns the failure, if any.
-fn shows(mutant: Option<Mistake>, seed: u64) -> Option<String> {
-    plant(mutant);
+fn shows(mutant: Option<Mutant>, seed: u64) -> Option<String> {
+    activate(mutant);
     let run = Run {
         datanodes: 0,
         made_again: mutant.is_none(),
         ..Run::new(seed, None)
     };
     let shows = failure(&run);
-    plant(None);
+    activate(None);
     shows
 }
 
@@ -80,7 +80,7 @@ fn diverged_follower_stops() -> Result<()> {
     let world = World::new(5);
     let why = world.run(async {
         let group = Group::start(&world, 3, 0).await?;
-        plant(group.nonce(2).map(Mistake::LeavesOutSlots));
+        activate(group.nonce(2).map(Mutant::LeavesOutSlots));
         let client =
             Client::connect(group.user("user")?, Config::new(group.addrs(), "user")).await?;
         for number in 0..100 {
@@ -92,7 +92,7 @@ fn diverged_follower_stops() -> Result<()> {
         }
         group.why_ended(2).await
     });
-    plant(None);
+    activate(None);
     let why = why?;
     ensure!(why.contains("state diverged"), "{why}");
     Ok(())

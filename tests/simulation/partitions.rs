@@ -12,14 +12,14 @@ use crate::group::Group;
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{
-    At, Caller, Client, Config, CreateFile, Error, FileLock, Ino, Locker, Op, QueryMode,
-    QueryRequest, ask_admission, errno,
+    At, Caller, Client, Config, CreateFile, Error, FileLock, Ino, LockOwner, Op, QueryMode,
+    QueryRequest, request_certificate, errno,
 };
-use boomfs_drill::workload::{Habit, Shared, pattern, work};
+use boomfs_drill::workload::{OpMix, Shared, pattern, work};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_io::trust::{Badge, Keys};
-use boomfs_wire::{Limits, Whom, part};
+use boomfs_io::trust::{Principal, Keys};
+use boomfs_wire::{Limits, AllowedUsers, role};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl TwoGroups {
         let number = self.io.random_u64() >> 1;
         let (token, badge) = (
             number.to_le_bytes(),
-            Badge {
+            Principal {
                 part: role.to_owned(),
                 number,
             },
@@ -93,7 +93,7 @@ impl TwoGroups {
             .make_token(&ROOT, &token, role, 60 * SECOND, Some(limits))
             .await?;
         let io = self.root.unenrolled_host("user")?;
-        let given = ask_admission(&io, &self.other.addrs(), &badge, &token, 10 * SECOND).await?;
+        let given = request_certificate(&io, &self.other.addrs(), &badge, &token, 10 * SECOND).await?;
         let io = io.with_keys(Arc::new(Keys::new(&[given.credentials])?));
         Ok((
             Client::connect(io, Config::new(self.root.addrs(), role)).await?,
@@ -162,7 +162,7 @@ async fn inject_faults(world: &World) -> Result<()> {
     });
     let mut clients = Vec::new();
     for shared in &both {
-        for (habit, number) in [Habit::Changes, Habit::Changes, Habit::Reads]
+        for (habit, number) in [OpMix::Changes, OpMix::Changes, OpMix::Reads]
             .into_iter()
             .zip(1..)
         {
@@ -359,9 +359,9 @@ fn restricted_certificates_work_in_a_partition_until_they_are_revoked() -> Resul
     with_two(3, async |_, two| {
         let (user, number) = two
             .restricted(
-                part::USER,
+                role::USER,
                 Limits {
-                    whom: Whom::One(USER),
+                    whom: AllowedUsers::One(USER),
                     ..Limits::default()
                 },
             )
@@ -393,7 +393,7 @@ fn restricted_certificates_work_in_a_partition_until_they_are_revoked() -> Resul
         for (dir, path) in [(dir, "/up/p/export/g"), (two.top, "/up/p/g")] {
             let (guest, _) = two
                 .restricted(
-                    part::GUEST,
+                    role::GUEST,
                     Limits {
                         dir,
                         ..Limits::default()
@@ -512,7 +512,7 @@ fn an_unlock_flushes_the_files_of_other_partitions() -> Result<()> {
             .await?
             .ino;
         let (by, all) = (
-            Locker { owner: 1, pid: 1 },
+            LockOwner { owner: 1, pid: 1 },
             FileLock {
                 first: 0,
                 last: 9,

@@ -256,7 +256,7 @@ fn a_query_sees_the_closed_files_of_a_busy_holder() -> Result<()> {
             assert_eq!(drain(waiting).await.0.len(), closed.get() + 1);
             io.sleep(2 * SECOND).await;
             assert_eq!(
-                reader.query("? l(D) :- loan(D, _);", 1).await?.rows,
+                reader.query("? l(D) :- delegation(D, _);", 1).await?.rows,
                 [format!("[{}]", dir.0)]
             );
             anyhow::Ok(())

@@ -8,7 +8,7 @@ use crate::group::Group;
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Client, Config, Ino};
-use boomfs_drill::workload::{Habit, Shared, work};
+use boomfs_drill::workload::{OpMix, Shared, work};
 use boomfs_io::sim::{Injection, Shortage, Unsynced, World};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,7 @@ async fn run(world: &World, namenodes: usize) -> Result<()> {
         Ino::ROOT,
     ));
     let clients =
-        [1, 2].map(|n| tokio::spawn(work(shared.clone(), group.addrs(), n, Habit::Changes)));
+        [1, 2].map(|n| tokio::spawn(work(shared.clone(), group.addrs(), n, OpMix::Changes)));
     let mut injected = 0;
     for shortage in Shortage::ALL {
         io.sleep(Duration::from_millis(500)).await;

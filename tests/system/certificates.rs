@@ -3,7 +3,7 @@
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, Error, errno};
-use boomfs_io::trust::{Authority, Badge, Credentials, Keys, Secret};
+use boomfs_io::trust::{Authority, Principal, Credentials, Keys, PrivateKey};
 use boomfs_io::{Io, keyring};
 use boomfs_tests::{Process, TestEnv, Up, eventually, within};
 use std::fs;
@@ -285,13 +285,13 @@ fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
     let authority = Authority::from_pem(&authority)?;
     let io = Io::real();
     let made = |part: &str, number, days: u64| -> Result<Credentials> {
-        let badge = Badge {
+        let badge = Principal {
             part: part.to_owned(),
             number,
         };
         let age = Duration::from_secs(days * 24 * 3600).as_nanos();
         let then = io.now_ns() - i64::try_from(age)?;
-        let secret = Secret::new(&io)?;
+        let secret = PrivateKey::new(&io)?;
         let certificate = authority.certify(&secret.public(), &badge, then)?;
         Ok(Credentials::new(&secret, &certificate)?)
     };
@@ -370,11 +370,11 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
         let errno = refused(Client::connect(datanode.clone(), config()).await)?;
         ensure!(errno == errno::EACCES, "{errno}");
         // A DataNode certificate cannot obtain other certificates.
-        let badge = Badge {
+        let badge = Principal {
             part: "mount".to_owned(),
             number: 5,
         };
-        let asked = boomfs_client::ask_admission(&datanode, &all, &badge, b"", MINUTE).await;
+        let asked = boomfs_client::request_certificate(&datanode, &all, &badge, b"", MINUTE).await;
         let why = asked.err().context("it was let in")?;
         ensure!(why.errno() == errno::EACCES, "{why}");
         let (person, _) = load_identity(&up.data.join("client.pem"))?;

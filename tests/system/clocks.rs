@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_io::trust::{Authority, Credentials, Secret};
+use boomfs_io::trust::{Authority, Credentials, PrivateKey};
 use boomfs_io::{Io, keyring};
 use boomfs_tests::{Port, Process, TestEnv, eventually};
 use std::fs;
@@ -74,7 +74,7 @@ impl Cluster {
     fn redate(&self, file: &Path, days: i64) -> Result<()> {
         let authority = Authority::from_pem(&fs::read(self.env.path("nn/authority.pem"))?)?;
         let (io, old) = (Io::real(), keyring::read(file)?.context("no certificate")?);
-        let secret = Secret::new(&io)?;
+        let secret = PrivateKey::new(&io)?;
         let new = authority.certify(&secret.public(), old.badge(), io.now_ns() + days * DAY_NS)?;
         Ok(keyring::write(
             file,

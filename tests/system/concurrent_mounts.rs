@@ -3,7 +3,7 @@
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_drill::history::{Operation, Recorder};
-use boomfs_drill::linear::{Verdict, check};
+use boomfs_drill::linearizability::{Verdict, check};
 use boomfs_drill::model::{Answer, Directory, Op};
 use boomfs_tests::{Mounts, Numbers, differences, within};
 use rustix::fs::{FallocateFlags, FlockOperation, XattrFlags, fallocate, flock, setxattr};

@@ -94,7 +94,7 @@ fn observers_see_closed_files_without_recalling_the_delegation() -> Result<()> {
         }
         assert_eq!(rows("? file(Path, _, 5);")?, 100 * (round + 1));
         up.boomfs(&[observer])?;
-        assert_eq!(rows("? loan(Dir, _);")?, 1, "after {observer}");
+        assert_eq!(rows("? delegation(Dir, _);")?, 1, "after {observer}");
     }
     up.stop()
 }
@@ -128,7 +128,7 @@ fn existing_directories_are_delegated_and_stay_coherent() -> Result<()> {
     written.write_all(b"more\n")?;
     let delegations = || {
         anyhow::Ok(
-            up.boomfs(&["query", "--json", "? loan(Dir, _);"])?
+            up.boomfs(&["query", "--json", "? delegation(Dir, _);"])?
                 .lines()
                 .count(),
         )

@@ -7,7 +7,7 @@ use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_drill::drill::{Settings, run};
 use boomfs_drill::report::Report;
 use boomfs_drill::scenario::Scenario;
-use boomfs_drill::schedule::Course;
+use boomfs_drill::schedule::FaultPlan;
 use boomfs_tests::{Fuse, Process, TestEnv, Tree, differences, eventually, fuse};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +36,7 @@ fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
             ..env.plan(namenodes, 3)
         },
         given: None,
-        course: Course::Rounds {
+        course: FaultPlan::Rounds {
             scenario,
             rounds,
             interval: Duration::from_millis(500),

@@ -356,7 +356,7 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
     http.await_metric("boomfs_cluster_inodes", 3.0)?;
     http.await_metric("boomfs_mount_written_bytes_total", 5000.0)?;
     http.await_metric("boomfs_datanode_written_bytes_total", 5000.0)?;
-    let mut loans = http.query(&json!([{"text": "? l(P) :- loan(D), fqpath(P, D);"}]))?;
+    let mut loans = http.query(&json!([{"text": "? l(P) :- delegation(D), fqpath(P, D);"}]))?;
     assert!(loans.any(|message| message["added"] == json!([["/d"]])));
 
     let second = env.mountpoint("second")?;

@@ -49,7 +49,7 @@ fn paths_are_explained_by_directory_entries() -> Result<()> {
     };
 
     let proof = run(r#"query --json --why 'fqpath("/a/b", _)'"#)?;
-    let (entry, root) = ("derived entry_has_path", "derived root_has_path");
+    let (entry, root) = ("derived full_path_appends_entry_name", "derived full_path_starts_at_root");
     assert_eq!(
         pairs(&proof, ["Kind", "Rule"])?,
         [
@@ -104,8 +104,8 @@ fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
             "0 rmdir /e/sub ",
         ]
     );
-    let firings = up.boomfs(&["query", "--json", r#"trace_firing("takes_name")"#])?;
-    assert_eq!(pairs(&firings, ["Rule", "Count"])?, ["takes_name 2"]);
+    let firings = up.boomfs(&["query", "--json", r#"trace_firing("unlink_deletes_directory_entry")"#])?;
+    assert_eq!(pairs(&firings, ["Rule", "Count"])?, ["unlink_deletes_directory_entry 2"]);
 
     let manual = include_str!("../../docs/PROVENANCE.md").lines();
     let examples: Vec<_> = manual
@@ -154,7 +154,7 @@ fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
         r#"leading([Round, _]), trace_election(_, _, Event, Round, Rule, _), Event != "leads""#;
     assert_eq!(
         query(cause, ["Event", "Rule"])?,
-        ["campaign loses_patience", "elected wins"]
+        ["campaign election_timeout_starts_election", "elected wins"]
     );
 
     let other = query("namenode(Node), Node != 1, notin me(Node)", ["Node", ""])?.concat();
@@ -172,9 +172,9 @@ fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
         events.extend(pairs(&env.boomfs(&args)?.ok()?, ["Event", "Rule"])?);
     }
     for expected in [
-        "transfer tells_transfer",
-        "resigned begins_transfer",
-        "campaign takes_over",
+        "transfer leader_transfer_replies_ok",
+        "resigned leader_transfer_starts_if_successor_live",
+        "campaign transfer_target_starts_election",
     ] {
         ensure!(events.iter().any(|event| event == expected), "{events:#?}");
     }

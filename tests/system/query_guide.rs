@@ -181,8 +181,8 @@ fn the_guide_matches_the_catalog() -> Result<()> {
     }
     for query in [
         "sys_key('dentry', 1, 'Name'), not sys_key('dentry', 2)",
-        "sys_rule('has_too_few', 'under_replicated', 'derive', S, T), glob(S, 'blocks/*:*'), ends_with(T, 'Have < Want;')",
-        "sys_depends('is_dropped', 'garbage', 'block', 'negated'), sys_depends(_, 'du', 'fqpath', Use)",
+        "sys_rule('detect_under_replicated_block', 'under_replicated', 'derive', S, T), glob(S, 'blocks/*:*'), ends_with(T, 'Have < Want;')",
+        "sys_depends('replica_of_deleted_block_is_garbage', 'garbage', 'block', 'negated'), sys_depends(_, 'du', 'fqpath', Use)",
         "sys_stratum('fqpath', A, true), sys_stratum('file', B, false), A < B",
         "sys_memory('inode', Rows, Bytes), Rows > 0, Bytes > 0",
     ] {

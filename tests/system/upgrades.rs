@@ -4,9 +4,9 @@ use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
-use boomfs_io::trust::{Authority, Badge};
+use boomfs_io::trust::{Authority, Principal};
 use boomfs_tests::{TestEnv, Up, eventually};
-use boomfs_wire::part;
+use boomfs_wire::role;
 use std::fs;
 use std::os::unix::fs::FileExt;
 
@@ -180,14 +180,14 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
     let io = Io::real();
     let authority = Authority::found(&io)?;
     for (name, role, offset) in [
-        ("namenode", part::NAMENODE, 36),
-        ("datanode-1", part::DATANODE, 52),
-        ("datanode-2", part::DATANODE, 52),
+        ("namenode", role::NAMENODE, 36),
+        ("datanode-1", role::DATANODE, 52),
+        ("datanode-2", role::DATANODE, 52),
     ] {
         let dir = env.path("data").join(name);
         let mut nonce = [0; 8];
         fs::File::open(dir.join("identity"))?.read_exact_at(&mut nonce, offset)?;
-        let badge = Badge {
+        let badge = Principal {
             part: role.to_owned(),
             number: u64::from_le_bytes(nonce),
         };

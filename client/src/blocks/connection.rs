@@ -6,7 +6,7 @@ use crate::retry::Deadline;
 use boomfs_io::{Io, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{FrameError, encode_message, read_message};
 use boomfs_wire::{
-    Failure, FromDataNode, GRANT_EXPIRED, NodeAddr, NodeId, ToDataNode, errno, part,
+    Failure, FromDataNode, BLOCK_TOKEN_EXPIRED, NodeAddr, NodeId, ToDataNode, errno, role,
 };
 use bytes::Bytes;
 use std::fmt;
@@ -65,7 +65,7 @@ impl NodeError {
 
     /// The block access token has expired. Locating the block again yields a new one.
     pub fn is_expiry(&self) -> bool {
-        matches!(self, NodeError::Failed(failure) if failure.errno == GRANT_EXPIRED)
+        matches!(self, NodeError::Failed(failure) if failure.errno == BLOCK_TOKEN_EXPIRED)
     }
 
     /// The DataNode was skipped. This is not a timeout, so it does not prolong the exclusion.
@@ -119,7 +119,7 @@ pub struct DataConn {
 
 impl DataConn {
     pub async fn connect(io: &Io, addr: &str, traffic: &Arc<Counters>) -> Result<Self, NodeError> {
-        let stream = io.connect(addr, part::DATANODE, limits::CONNECT_DEADLINE);
+        let stream = io.connect(addr, role::DATANODE, limits::CONNECT_DEADLINE);
         let stream = stream.await.map_err(|e| match e.kind() {
             ErrorKind::TimedOut => NodeError::TimedOut(e.to_string()),
             _ => NodeError::of_socket(&e, e.to_string()),

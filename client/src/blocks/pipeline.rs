@@ -4,8 +4,8 @@ use crate::blocks::connection::{DataConn, Failed, NodeError, write_timeout};
 use crate::blocks::pool::Pool;
 use crate::retry::Deadline;
 use boomfs_wire::{
-    BlockId, CHUNK, Failure, FromDataNode, Generation, Grant, LocatedBlock, MAX_READ, NodeAddr,
-    NodeId, Part, ToDataNode,
+    BlockId, CHUNK, Failure, FromDataNode, Generation, BlockToken, LocatedBlock, MAX_READ, NodeAddr,
+    NodeId, PacketRange, ToDataNode,
 };
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ pub struct PipelineParams {
     /// The generation and length that existing replicas must have; `None` for a new block.
     pub existing: Option<(Generation, u64)>,
     pub block_size: u64,
-    pub grant: Option<Grant>,
+    pub grant: Option<BlockToken>,
 }
 
 impl PipelineParams {
@@ -139,7 +139,7 @@ impl Pipeline {
         how: PacketFlags,
         deadline: Deadline,
     ) -> Result<(), Failed> {
-        let part = |(offset, bytes): &(u64, Bytes)| Part {
+        let part = |(offset, bytes): &(u64, Bytes)| PacketRange {
             offset: *offset,
             length: bytes.len() as u64,
             checksums: checksums(*offset, bytes),

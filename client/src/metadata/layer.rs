@@ -10,10 +10,10 @@ use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::hooks::Command;
 use crate::session::layer::Session;
 use crate::session::state::State;
-use boomfs_io::trust::Badge;
+use boomfs_io::trust::Principal;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{
-    Answer, Attr, Caller, Failure, Ino, LocatedBlock, Op, Partition, ReadOp, StatFs, errno, part,
+    Answer, Attr, Caller, Failure, Ino, LocatedBlock, Op, Partition, ReadOp, StatFs, errno, role,
 };
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -282,8 +282,8 @@ impl Metadata {
     /// Requests delegations for new directories, and with `existing` for others too. Returns false if the client's
     /// certificate is restricted.
     pub fn enable_delegations(&self, existing: bool) -> bool {
-        let roles = [part::ADMIN, part::MOUNT];
-        let is_unrestricted = |badge: &Badge| roles.contains(&badge.part.as_str());
+        let roles = [role::ADMIN, role::MOUNT];
+        let is_unrestricted = |badge: &Principal| roles.contains(&badge.part.as_str());
         if !self.io.badges().iter().all(is_unrestricted) {
             return false;
         }

@@ -11,7 +11,7 @@ use crate::partitions::map::Map;
 use crate::retry::nanos;
 use crate::sync::Mutex;
 use boomfs_io::Io;
-use boomfs_wire::{Answer, Caller, ClusterId, Ino, Partition, ReadOp, errno, part};
+use boomfs_wire::{Answer, Caller, ClusterId, Ino, Partition, ReadOp, errno, role};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -89,7 +89,7 @@ impl Router {
         let is_restricted = io
             .badges()
             .iter()
-            .any(|badge| part::LIMITED.contains(&badge.part.as_str()));
+            .any(|badge| role::LIMITED.contains(&badge.part.as_str()));
         let meta = Metadata::connect(io, config, observer).await?;
         let (cluster, locking) = (meta.session.cluster(), Arc::default());
         Ok(Arc::new_cyclic(|this| Router {

@@ -4,9 +4,9 @@ use crate::error::Error;
 use crate::limits;
 use crate::retry::{Backoff, Deadline};
 use boomfs_io::Io;
-use boomfs_io::trust::{Badge, Credentials, Secret};
+use boomfs_io::trust::{Principal, Credentials, PrivateKey};
 use boomfs_wire::frame::{read_message, write_message};
-use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno, part};
+use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno, role};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -28,13 +28,13 @@ pub struct Admission {
 pub async fn request_certificate(
     io: &Io,
     namenodes: &[String],
-    badge: &Badge,
+    badge: &Principal,
     token: &[u8],
     deadline: Duration,
 ) -> Result<Admission, Error> {
     let what = format!("request a certificate for role {}", badge.part);
     let failed = |why: std::io::Error| Error::data(errno::EIO, &what, why);
-    let secret = Secret::new(io).map_err(failed)?;
+    let secret = PrivateKey::new(io).map_err(failed)?;
     let hello = ToNameNode::Hello {
         cluster: None,
         peer: Peer::Newcomer {
@@ -92,7 +92,7 @@ async fn send_hello(
     hello: &ToNameNode,
     within: Duration,
 ) -> Result<FromNameNode, std::io::Error> {
-    let stream = io.connect(addr, part::NAMENODE, limits::CONNECT_DEADLINE);
+    let stream = io.connect(addr, role::NAMENODE, limits::CONNECT_DEADLINE);
     let mut stream = stream.await?;
     let asked = async {
         write_message(&mut stream, hello, &[]).await?;

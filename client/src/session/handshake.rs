@@ -4,7 +4,7 @@ use crate::limits;
 use boomfs_io::{Io, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{
-    ClusterId, Failure, FromNameNode, OTHER_CLUSTER, SessionId, ToNameNode, errno, part,
+    ClusterId, Failure, FromNameNode, OTHER_CLUSTER, SessionId, ToNameNode, errno, role,
 };
 use std::io::ErrorKind;
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -40,7 +40,7 @@ pub async fn handshake(
     hello: impl FnOnce() -> ToNameNode,
     connected: impl FnOnce(),
 ) -> Handshake {
-    let connecting = io.connect(addr, part::NAMENODE, limits::CONNECT_DEADLINE);
+    let connecting = io.connect(addr, role::NAMENODE, limits::CONNECT_DEADLINE);
     let stream = match connecting.await {
         Ok(stream) => stream,
         // A NameNode of another cluster may be using the address temporarily.

@@ -6,7 +6,7 @@ use crate::errno::{EAGAIN, EBUSY, EIO, Res, fail};
 use crate::metrics::count;
 use crate::mutex::lock;
 use boomfs_wire::{
-    BlockId, FromDataNode, Generation, Grant, MAX_READ, NodeAddr, NodeId, Part, ToDataNode,
+    BlockId, FromDataNode, Generation, BlockToken, MAX_READ, NodeAddr, NodeId, PacketRange, ToDataNode,
 };
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -44,7 +44,7 @@ impl Copier {
         generation: Generation,
         length: u64,
         target: NodeAddr,
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     ) {
         let key = (block, target.node);
         {
@@ -76,7 +76,7 @@ impl Copier {
         generation: Generation,
         length: u64,
         target: &NodeAddr,
-        grant: Option<Grant>,
+        grant: Option<BlockToken>,
     ) -> Res<()> {
         let io = &self.context.io;
         let replica = self.context.store.get(block)?;
@@ -117,7 +117,7 @@ impl Copier {
                 ));
             }
             offset = chunks.start + chunks.data.len() as u64;
-            let part = Part {
+            let part = PacketRange {
                 offset: chunks.start,
                 length: chunks.data.len() as u64,
                 checksums: chunks.crcs,

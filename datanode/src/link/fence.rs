@@ -6,7 +6,7 @@
 use super::ended::LinkEnd;
 use crate::context::Context;
 use crate::mutex::lock;
-use boomfs_io::Met;
+use boomfs_io::PeerAuth;
 use boomfs_wire::{FromNameNode, ToNameNode};
 use std::sync::Mutex;
 
@@ -23,13 +23,13 @@ pub(super) struct Fence {
 #[derive(Default)]
 struct State {
     /// The NameNode on the current connection.
-    peer: Option<Met>,
+    peer: Option<PeerAuth>,
     /// The last ballot with which it led, or 0.
     ballot: u64,
     /// It has asked for the stored revocations.
     asked: bool,
     /// A leader of an earlier epoch, and until when it is avoided.
-    avoided: Option<(Met, u64)>,
+    avoided: Option<(PeerAuth, u64)>,
 }
 
 fn replaced() -> LinkEnd {
@@ -45,11 +45,11 @@ impl Fence {
     }
 
     /// Checks a new connection before the handshake.
-    pub fn connect(&self, context: &Context, peer: &Met) -> Result<(), LinkEnd> {
+    pub fn connect(&self, context: &Context, peer: &PeerAuth) -> Result<(), LinkEnd> {
         let mut state = lock(&self.state);
         (state.peer, state.ballot, state.asked) = (Some(peer.clone()), 0, false);
         let is_avoided =
-            |(avoided, until_ns): &(Met, u64)| avoided == peer && context.io.mono_ns() < *until_ns;
+            |(avoided, until_ns): &(PeerAuth, u64)| avoided == peer && context.io.mono_ns() < *until_ns;
         if state.avoided.as_ref().is_some_and(is_avoided)
             || context.authorizer.is_revoked(peer, None)
         {

@@ -7,8 +7,8 @@ use crate::metrics::count;
 use crate::store::{Replica, Writer, detached, packet_matches};
 use boomfs_io::Io;
 use boomfs_wire::{
-    BlockId, ClusterId, Failure, FromDataNode, Generation, Grant, MAX_PARTS, MAX_READ, NodeAddr,
-    NodeId, Part, ToDataNode,
+    BlockId, ClusterId, Failure, FromDataNode, Generation, BlockToken, MAX_PACKET_RANGES, MAX_READ, NodeAddr,
+    NodeId, PacketRange, ToDataNode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ struct Request {
     node: NodeId,
     rest: Vec<NodeAddr>,
     copy: bool,
-    grant: Option<Grant>,
+    grant: Option<BlockToken>,
 }
 
 impl Request {
@@ -177,7 +177,7 @@ impl Pipeline {
     }
 
     /// Writes a packet locally and downstream.
-    pub async fn packet(&mut self, parts: Vec<Part>, sync: bool, body: Bytes) -> Res<FromDataNode> {
+    pub async fn packet(&mut self, parts: Vec<PacketRange>, sync: bool, body: Bytes) -> Res<FromDataNode> {
         let block = self.writer.replica.block;
         let filled = fill(&self.context, block, &parts, &body)?;
         let deadline = within(PACKET, Duration::from_secs(2), self.behind);
@@ -185,7 +185,7 @@ impl Pipeline {
         let here = detached(async move {
             let Writer { replica, token } = &writer;
             for (
-                Part {
+                PacketRange {
                     offset, checksums, ..
                 },
                 data,
@@ -334,11 +334,11 @@ impl Pipeline {
 fn fill(
     context: &Context,
     block: BlockId,
-    parts: &[Part],
+    parts: &[PacketRange],
     body: &Bytes,
-) -> Res<Vec<(Part, Bytes)>> {
+) -> Res<Vec<(PacketRange, Bytes)>> {
     let wrong = |why: &str| fail(EINVAL, format!("block {block}: a packet {why}"));
-    if parts.is_empty() || parts.len() > MAX_PARTS {
+    if parts.is_empty() || parts.len() > MAX_PACKET_RANGES {
         return Err(wrong(&format!("must have 1 to {MAX_PARTS} byte ranges")));
     }
     let mut rest = body.clone();

@@ -12,8 +12,8 @@ use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use boomfs_client::{
-    At, Attr, Caller, CreateFile, Error, FileWriter, Ino, Kind, Mode, Original, Seek, StillComes,
-    Turn, Wrote, errno,
+    At, Attr, Caller, CreateFile, Error, FileWriter, Ino, Kind, Mode, CopySource, Seek, HasMoreParts,
+    LeasePeriod, WriteOutcome, errno,
 };
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FopenFlags};
@@ -153,7 +153,7 @@ impl State {
         file: &OpenFile,
         attr: &Attr,
         fresh: bool,
-        turn: Option<Turn>,
+        turn: Option<LeasePeriod>,
     ) -> FopenFlags {
         self.inodes.note_privileges(attr);
         let advice = self.inodes.opened(file.ino, Version::of(attr), fresh, turn);
@@ -304,7 +304,7 @@ impl State {
         let wrote = if flags.append && !from_pages {
             let comes = move || procfs::may_write(thread);
             let rest =
-                is_first_part(offset, u64::from(length)).then(|| Box::new(comes) as StillComes);
+                is_first_part(offset, u64::from(length)).then(|| Box::new(comes) as HasMoreParts);
             let sync = flags.sync || self.sync;
             writer.append_part(data, sync, rest).await
         } else {
@@ -336,7 +336,7 @@ impl State {
         offset: u64,
         data: Bytes,
         flags: OpenMode,
-    ) -> Result<Wrote, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let wrote = writer.write_at(offset, data).await?;
         if flags.sync_time || self.sync {
             writer.fsync().await?;
@@ -486,7 +486,7 @@ impl State {
         if left.min(length) <= MAX_LOCAL_COPY {
             return Err(Errno::EOPNOTSUPP);
         }
-        let original = Original {
+        let original = CopySource {
             ino: from.ino,
             offset: from_offset,
             length,

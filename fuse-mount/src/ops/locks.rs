@@ -9,7 +9,7 @@ use crate::handles::OpenFile;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
-use boomfs_client::{Attr, Caller, Error, FileLock, Ino, Locker, Locking};
+use boomfs_client::{Attr, Caller, Error, FileLock, Ino, LockOwner, LockOutcome};
 use fuser::Errno;
 use rustix::process::FlockType;
 
@@ -63,7 +63,7 @@ impl State {
         &self,
         file: &OpenFile,
         handle: u64,
-        by: Locker,
+        by: LockOwner,
         wanted_lock: LockRequest,
         waits: Option<&Ticket>,
     ) -> Result<(), Errno> {
@@ -83,7 +83,7 @@ impl State {
                 match attempt().await {
                     // As in flock(2), a conversion gives up the old lock before it waits. Two upgrades would deadlock
                     // otherwise.
-                    Ok(Locking::Barred) => {
+                    Ok(LockOutcome::Barred) => {
                         unlock().await;
                         wait(ticket).await
                     }
@@ -94,7 +94,7 @@ impl State {
             None => {
                 let may_unlock = self.unreleased.may_unlock(ino);
                 match attempt().await {
-                    Ok(Locking::Barred) if may_unlock => {
+                    Ok(LockOutcome::Barred) if may_unlock => {
                         self.unreleased.unlocked(ino).await;
                         attempt().await
                     }
@@ -103,14 +103,14 @@ impl State {
             }
         };
         match locking.map_err(|error| failed_lock(&error))? {
-            Locking::Taken(None) => Ok(()),
-            Locking::Taken(Some(attr)) => {
+            LockOutcome::Taken(None) => Ok(()),
+            LockOutcome::Taken(Some(attr)) => {
                 self.publish_growth(file, &attr).await;
                 self.revalidate_after_lock(by.pid, attr).await;
                 Ok(())
             }
-            Locking::Barred => Err(Errno::EAGAIN),
-            Locking::GivenUp => Err(Errno::EINTR),
+            LockOutcome::Barred => Err(Errno::EAGAIN),
+            LockOutcome::GivenUp => Err(Errno::EINTR),
         }
     }
 
@@ -152,7 +152,7 @@ impl State {
         self.unreleased.unlocked(file.ino).await;
         let found = self
             .client
-            .lock_in_the_way(file.ino, owner, wanted_lock.lock);
+            .conflicting_lock(file.ino, owner, wanted_lock.lock);
         let (mut lock, kind, pid) = match found.await.map_err(|error| failed_lock(&error))? {
             None => (wanted_lock.lock, FlockType::Unlocked, 0),
             Some(held) if held.lock.exclusive => (held.lock, FlockType::WriteLock, held.by.pid),

@@ -5,7 +5,7 @@ pub use self::{Enrollment as Newcomer, enrollment as newcomer};
 use super::conn_id::ConnId;
 use super::errno;
 use super::packer::{Packer, bounded};
-use boomfs_io::trust::{Badge, digest, digest_number};
+use boomfs_io::trust::{Principal, digest, digest_number};
 use boomfs_wire::{Failure, Site};
 use overlog::Row;
 
@@ -104,11 +104,11 @@ pub fn observer(conn: ConnId, badge: u64) -> Result<Row, Failure> {
 #[derive(Clone, Copy, Debug)]
 pub struct Enrollment<'a> {
     /// The principal of the requester's current certificate, if any.
-    pub shown: Option<&'a Badge>,
+    pub shown: Option<&'a Principal>,
     /// The join token.
     pub token: &'a [u8],
     /// The requested principal.
-    pub wanted: &'a Badge,
+    pub wanted: &'a Principal,
     /// The public key to certify.
     pub key: &'a [u8],
 }

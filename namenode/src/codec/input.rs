@@ -259,7 +259,7 @@ pub fn is_in_range(message: &Relation, row: &Row) -> bool {
                 let items = value.strip_prefix(&[LIST]).unwrap_or_default();
                 (packed::split_first(items).0, MAX_ROUND)
             }
-            "Slot" | "Upto" | "Low" | "Kept" => (value, MAX_SLOT),
+            "Slot" | "CommitIndex" | "Low" | "Kept" => (value, MAX_SLOT),
             _ => return true,
         };
         packed::unpack_int(number).is_some_and(|number| number <= most)

@@ -10,7 +10,7 @@ use super::operations::internal;
 use super::{errno, event};
 use boomfs_wire::{
     Answer, Blob, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId, NodeStatus, Order,
-    SessionId, Site, Status, Whom, Xattr,
+    SessionId, Site, Status, AllowedUsers, Xattr,
 };
 use overlog::ir::{Program, RelId};
 use overlog::{Row, Value, packed};
@@ -65,16 +65,16 @@ impl Outputs {
         let all = [
             ("reply", 4, Sent::Reply),
             ("read_reply", 4, Sent::ReadReply),
-            ("bind", 5, Sent::Bind),
+            ("restrict_conn", 5, Sent::Bind),
             ("welcome_client", 2, Sent::WelcomeClient),
             ("welcome_datanode", 2, Sent::WelcomeDataNode),
-            ("tell_revoked", 2, Sent::Revoked),
-            ("admit", 1, Sent::Admit),
+            ("revocation_list", 2, Sent::Revoked),
+            ("enrollment_approved", 1, Sent::Admit),
             ("refuse", 3, Sent::Refuse),
             ("renewed", 1, Sent::Renewed),
             ("recall", 3, Sent::Recall),
             ("unlocked", 2, Sent::Unlocked),
-            ("lead", 1, Sent::Lead),
+            ("request_block_report", 1, Sent::Lead),
             ("order_copy", 6, Sent::OrderCopy),
             ("order_delete", 2, Sent::OrderDelete),
         ];
@@ -154,9 +154,9 @@ pub fn limits(row: &Row) -> Result<Limits, BadRow> {
         return Err(bad("a bind of 5 columns", row.as_bytes()));
     };
     let whom = match items(list(of)?).as_slice() {
-        [] => Whom::Everybody,
-        [first, last] => Whom::Among(decode(first)?, decode(last)?),
-        _ => Whom::One(decode(of)?),
+        [] => AllowedUsers::Everybody,
+        [first, last] => AllowedUsers::Among(decode(first)?, decode(last)?),
+        _ => AllowedUsers::One(decode(of)?),
     };
     Ok(Limits {
         whom,

@@ -4,7 +4,7 @@ use super::hello;
 use super::input::{self, Numbers};
 use super::output::{self, Cluster, Sent};
 use super::{ConnId, errno, json, steps};
-use boomfs_io::trust::Badge;
+use boomfs_io::trust::Principal;
 use boomfs_wire::*;
 use overlog::{Row, Value};
 
@@ -193,7 +193,7 @@ fn certificate_id_zero_is_refused() {
         let new = hello::Enrollment {
             shown: None,
             token: b"token",
-            wanted: &Badge { part, number },
+            wanted: &Principal { part, number },
             key: b"key",
         };
         hello::enrollment(1, CONN, new).map_err(|failure| failure.errno)
@@ -249,7 +249,7 @@ fn peer_slots_and_rounds_near_overflow_are_refused() {
         input::is_in_range(event, &Row::new(&row))
     };
     for (number, is_right) in [(1, true), (1 << 46, true), (i64::MAX - 1, false)] {
-        assert_eq!(fits("outbid", ints(&[number, 2])), is_right);
+        assert_eq!(fits("nack", ints(&[number, 2])), is_right);
         assert_eq!(fits("fetch", Value::Int(number)), is_right);
     }
 }

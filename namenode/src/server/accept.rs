@@ -7,9 +7,9 @@ use super::reader::{Disconnect, HELLO_DEADLINE, Reader};
 use super::writer;
 use crate::codec::{ConnId, errno};
 use crate::metrics::Metrics;
-use boomfs_io::trust::Badge;
-use boomfs_io::{Listener, Met, Place, Shares, Strangers, Stream};
-use boomfs_wire::{FrameError, FromNameNode, encode_message, part};
+use boomfs_io::trust::Principal;
+use boomfs_io::{Listener, PeerAuth, ConnectionSlot, Shares, UnauthenticatedSlots, Stream};
+use boomfs_wire::{FrameError, FromNameNode, encode_message, role};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Semaphore;
@@ -24,7 +24,7 @@ const MAX_UNAUTHENTICATED_PER_HOST: usize = MAX_UNAUTHENTICATED / 4;
 pub async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
     // Random upper bits keep connection IDs distinct across NameNodes and restarts.
     let mut last = (context.io.random_u64() >> 32) << 32;
-    let strangers = Strangers::new(MAX_UNAUTHENTICATED, MAX_UNAUTHENTICATED_PER_HOST);
+    let strangers = UnauthenticatedSlots::new(MAX_UNAUTHENTICATED, MAX_UNAUTHENTICATED_PER_HOST);
     let places = Arc::new(Semaphore::new(context.config.max_connections));
     // One certificate may use at most a quarter of the connections.
     let known = Shares::new(context.config.max_connections / 4);
@@ -57,7 +57,7 @@ async fn serve(
     id: ConnId,
     stream: Stream,
     peer: String,
-    mut stranger: Place,
+    mut stranger: ConnectionSlot,
     known: Shares<u64>,
     places: Arc<Semaphore>,
 ) {
@@ -70,13 +70,13 @@ async fn serve(
             return;
         }
     };
-    if *stream.met() == Met::InClear {
+    if *stream.met() == PeerAuth::InClear {
         let why = "this cluster requires a certificate; to obtain one, create a join token with `boomfs token` on a \
                    machine that has an administrator's certificate";
         reject(&context, stream, stranger, errno::EACCES, why).await;
         return;
     }
-    let is_other = |badge: &&Badge| badge.part != part::NAMENODE;
+    let is_other = |badge: &&Principal| badge.part != role::NAMENODE;
     let badge = stream.met().badge().filter(is_other);
     let share = badge.map(|badge| known.take(badge.number));
     if matches!(share, Some(None)) {
@@ -87,7 +87,7 @@ async fn serve(
     }
     let met = stream.met().clone();
     // A peer without a certificate counts only against the limit on unauthenticated connections.
-    let place = (met != Met::Stranger).then(|| places.try_acquire_owned());
+    let place = (met != PeerAuth::Stranger).then(|| places.try_acquire_owned());
     if matches!(place, Some(Err(_))) {
         let most = context.config.max_connections;
         let why =
@@ -95,12 +95,12 @@ async fn serve(
         reject(&context, stream, stranger, errno::EMFILE, &why).await;
         return;
     }
-    let mut stranger = (met == Met::Stranger).then_some(stranger);
+    let mut stranger = (met == PeerAuth::Stranger).then_some(stranger);
     // Certificate IDs have 63 bits. Unauthenticated peers can only request certificates, and share one queue.
     let lane = match &met {
-        Met::Known(badge) => badge.number,
-        Met::Anybody => id.0 | 1 << 63,
-        Met::Stranger | Met::InClear => 0,
+        PeerAuth::Known(badge) => badge.number,
+        PeerAuth::Anybody => id.0 | 1 << 63,
+        PeerAuth::Stranger | PeerAuth::InClear => 0,
     };
     let lane = context.queue.lane(lane);
     // NameNodes transfer whole checkpoints, so each of their connections has its own budget for unread output.
@@ -183,7 +183,7 @@ async fn serve(
 }
 
 /// Rejects a connection and sends the reason.
-async fn reject(context: &Context, stream: Stream, mut place: Place, number: i32, why: &str) {
+async fn reject(context: &Context, stream: Stream, mut place: ConnectionSlot, number: i32, why: &str) {
     Metrics::add(&context.metrics.connections_refused, 1);
     let failure = errno::failure(number, why);
     let Ok(bytes) = encode_message(&FromNameNode::Refused { failure }, 0) else {

@@ -6,8 +6,8 @@
 use crate::codec::decode::from_fields;
 use crate::codec::operations::{Call, internal};
 use crate::codec::{encode, errno, event};
-use boomfs_io::seal::SealingKey;
-use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Ino, Limits, Op, ReadOp, part};
+use boomfs_io::mac::MacKey;
+use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Ino, Limits, Op, ReadOp, role};
 use overlog::api::{Options, Time};
 use overlog::ir::RelId;
 use overlog::node::Node;
@@ -18,11 +18,11 @@ use std::cell::RefCell;
 #[derive(Clone, Debug)]
 pub struct Restriction {
     limits: Limits,
-    key: SealingKey,
+    key: MacKey,
 }
 
 impl Restriction {
-    pub fn new(limits: Limits, key: SealingKey) -> Restriction {
+    pub fn new(limits: Limits, key: MacKey) -> Restriction {
         Restriction { limits, key }
     }
 
@@ -106,7 +106,7 @@ impl Principal<'_> {
         // The common case skips the policy, which would only apply `trusts_caller`.
         let needs_policy = match privilege.as_bytes() {
             Some(b"admin" | b"quota" | b"peer") => true,
-            Some(b"gateway") => ![part::GATEWAY, part::ADMIN].contains(&self.role),
+            Some(b"gateway") => ![role::GATEWAY, role::ADMIN].contains(&self.role),
             _ => false,
         };
         if self.restriction.is_none() && !needs_policy {
@@ -139,7 +139,7 @@ impl Policy {
     fn new() -> Result<Policy, Box<dyn std::error::Error>> {
         let sources = crate::rules::sources();
         let (program, _) = compile("access.olg", &sources, &[], CompileOptions::default())?;
-        let attempt = event(&program, "attempt", 5)?;
+        let attempt = event(&program, "access_request", 5)?;
         let mut options = Options::new(Value::addr("policy"));
         options.observe = vec![event(&program, "verdict", 2)?];
         let mut node = Node::new(program.into(), options)?;

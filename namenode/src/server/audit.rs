@@ -4,7 +4,7 @@ use super::conn::Enrollment;
 use crate::codec::json::Unpacked;
 use crate::codec::operations::Call;
 use crate::codec::{ConnId, errno};
-use boomfs_io::trust::Badge;
+use boomfs_io::trust::Principal;
 use boomfs_io::{File, Io, Open};
 use boomfs_wire::{Answer, Failure, FromNameNode};
 use overlog::{Row, Value};
@@ -163,7 +163,7 @@ impl Audit {
         &self,
         conn: ConnId,
         from: &str,
-        badge: Option<&Badge>,
+        badge: Option<&Principal>,
         row: &Row,
         call: Option<&Call>,
         now_ns: i64,
@@ -280,7 +280,7 @@ impl Audit {
     pub fn log_enrollment(
         &self,
         new: &Enrollment,
-        shown: Option<&Badge>,
+        shown: Option<&Principal>,
         told: &FromNameNode,
         now_ns: i64,
     ) {
@@ -311,7 +311,7 @@ impl Audit {
     pub fn log_backup(
         &self,
         from: &str,
-        badge: Option<&Badge>,
+        badge: Option<&Principal>,
         key: bool,
         allowed: &Result<(), Failure>,
         now_ns: i64,
@@ -430,7 +430,7 @@ async fn append(io: &Io, path: &Path, open: &mut Option<File>, text: &str) -> io
 mod tests {
     use super::*;
     use crate::codec::input::{self, Numbers};
-    use boomfs_wire::{Caller, NodeId, Op, part};
+    use boomfs_wire::{Caller, NodeId, Op, role};
 
     fn audit() -> (Audit, mpsc::Receiver<String>) {
         let (sender, lines) = mpsc::channel(9);
@@ -443,7 +443,7 @@ mod tests {
         let conn = ConnId(1);
         let make_token = Op::MakeToken {
             digest: "secret".to_owned(),
-            part: part::MOUNT.to_owned(),
+            part: role::MOUNT.to_owned(),
             life_ns: 1,
             limits: None,
         };
@@ -474,9 +474,9 @@ mod tests {
     #[test]
     fn issued_and_refused_certificates_are_logged() {
         let (audit, mut lines) = audit();
-        let part = part::MOUNT.to_owned();
+        let part = role::MOUNT.to_owned();
         let new = Enrollment {
-            badge: Badge { part, number: 77 },
+            badge: Principal { part, number: 77 },
             key: Vec::new(),
             from: "a:1".to_owned(),
         };
@@ -526,7 +526,7 @@ mod tests {
         let (sender, mut lines) = mpsc::channel(MAX_QUEUED);
         let audit = Audit::new(sender);
         let new = Enrollment {
-            badge: Badge {
+            badge: Principal {
                 part: "x".to_owned(),
                 number: 7,
             },

@@ -4,10 +4,10 @@
 //! DataNode, under a key known only to that DataNode and the NameNodes. Keys rotate each period and a token expires at
 //! the end of the next period, so a revoked client soon loses access.
 
-use boomfs_io::seal::SealingKey;
+use boomfs_io::mac::MacKey;
 use boomfs_io::trust::Authority;
 use boomfs_wire::{
-    Answer, BlockId, CredentialSecrets, FromNameNode, Generation, Grant, GrantKeys, LocatedBlock,
+    Answer, BlockId, CredentialSecrets, FromNameNode, Generation, BlockToken, BlockTokenKeys, LocatedBlock,
     NodeAddr, NodeId, Order,
 };
 use std::collections::HashMap;
@@ -17,10 +17,10 @@ use std::time::Duration;
 /// Issues block access tokens.
 #[derive(Debug)]
 pub struct BlockTokens {
-    root: SealingKey,
+    root: MacKey,
     period_ns: u64,
     /// A period and its cached keys.
-    keys: Mutex<(u64, HashMap<NodeId, SealingKey>)>,
+    keys: Mutex<(u64, HashMap<NodeId, MacKey>)>,
 }
 
 /// The recipient and issue time of a token.
@@ -48,15 +48,15 @@ impl BlockTokens {
     }
 
     fn key(&self, period: u64, node: NodeId) -> [u8; 32] {
-        let of_period = SealingKey::new(&self.root.derive(&period.to_le_bytes()));
+        let of_period = MacKey::new(&self.root.derive(&period.to_le_bytes()));
         of_period.derive(&node.0.to_le_bytes())
     }
 
     /// A DataNode's verification keys for the current period and, to allow for clock skew, the adjacent ones.
-    pub fn keys(&self, node: NodeId, now_ns: i64) -> GrantKeys {
+    pub fn keys(&self, node: NodeId, now_ns: i64) -> BlockTokenKeys {
         let now = self.period(now_ns);
         let periods = now.saturating_sub(1)..=now.saturating_add(1);
-        GrantKeys {
+        BlockTokenKeys {
             keys: periods
                 .map(|period| (period, self.key(period, node)))
                 .collect(),
@@ -71,9 +71,9 @@ impl BlockTokens {
         generation: Generation,
         writes: bool,
         nodes: &[NodeAddr],
-    ) -> Grant {
+    ) -> BlockToken {
         let period = self.period(holder.now_ns);
-        let mut grant = Grant {
+        let mut grant = BlockToken {
             holder: holder.number,
             period,
             generation,
@@ -87,7 +87,7 @@ impl BlockTokens {
         }
         let mut seal = |node: &NodeAddr| {
             let key = keys.1.entry(node.node);
-            let key = key.or_insert_with(|| SealingKey::new(&self.key(period, node.node)));
+            let key = key.or_insert_with(|| MacKey::new(&self.key(period, node.node)));
             (node.node, key.seal(&words))
         };
         grant.seals = nodes.iter().map(&mut seal).collect();

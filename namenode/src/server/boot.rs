@@ -29,7 +29,7 @@ use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::trust::Authority;
 use boomfs_io::{Io, watch};
 use boomfs_wire::frame::{read_message, write_message};
-use boomfs_wire::{ClusterId, FromNameNode, Peer, ToNameNode, part};
+use boomfs_wire::{ClusterId, FromNameNode, Peer, ToNameNode, role};
 use overlog::Value;
 use overlog::api::{self, Output, Time};
 use overlog::node::{Node, Planned};
@@ -313,7 +313,7 @@ async fn check_release(io: &Io, host: &str, cluster: ClusterId) -> Result<(), Se
 
 async fn fetch_cluster_id(io: &Io, host: &str) -> Result<ClusterId, String> {
     let mut stream = io
-        .connect(host, part::NAMENODE, ASK_DEADLINE)
+        .connect(host, role::NAMENODE, ASK_DEADLINE)
         .await
         .map_err(|e| e.to_string())?;
     let hello = ToNameNode::Hello {

@@ -3,7 +3,7 @@
 use super::access::Restriction;
 use crate::codec::ConnId;
 use crate::codec::output::Sent;
-use boomfs_io::trust::Badge;
+use boomfs_io::trust::Principal;
 use boomfs_io::watch;
 use boomfs_wire::FromNameNode;
 use overlog::Row;
@@ -80,7 +80,7 @@ pub enum Handshake {
 #[derive(Debug)]
 pub struct Enrollment {
     /// The requested principal.
-    pub badge: Badge,
+    pub badge: Principal,
     /// The public key to certify.
     pub key: Vec<u8>,
     /// The requester's address.

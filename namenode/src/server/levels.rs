@@ -44,8 +44,8 @@ impl Levels {
         let find = || {
             Some(Relations {
                 rule_level: program.find("rule_level")?,
-                runs_release: program.find("runs_release")?,
-                activates_level: program.find("activates_level")?,
+                runs_release: program.find("release_started")?,
+                activates_level: program.find("level_activated")?,
                 raise_format: program.find("raise_format")?,
                 format_raised: program.find("format_raised")?,
             })

@@ -16,7 +16,7 @@ use crate::store::{DataDir, PARTITION, StoreError};
 use boomfs_io::{Io, Stream};
 use boomfs_wire::frame::{read_known_message, write_message};
 use boomfs_wire::{
-    Answer, Blob, Caller, ClusterId, FromNameNode, Peer, ReadOp, ToNameNode, encode_record, part,
+    Answer, Blob, Caller, ClusterId, FromNameNode, Peer, ReadOp, ToNameNode, encode_record, role,
 };
 use overlog::Row;
 use overlog::api::check_input;
@@ -158,7 +158,7 @@ impl Leader {
         while let Some(addr) = addresses.get(reasons.len()).cloned() {
             let peer = Peer::Observer { stale: false };
             let handshake = async {
-                let stream = io.connect(&addr, part::NAMENODE, CONNECT).await;
+                let stream = io.connect(&addr, role::NAMENODE, CONNECT).await;
                 let mut stream = stream.map_err(|e| e.to_string())?;
                 let reply = exchange(
                     io,

@@ -8,7 +8,7 @@ use crate::metrics::Metrics;
 use crate::store::record::supported_level;
 use boomfs_io::{Io, Stream};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
-use boomfs_wire::{Blob, ClusterId, FromNameNode, Peer, PeerEvent, PeerRow, ToNameNode, part};
+use boomfs_wire::{Blob, ClusterId, FromNameNode, Peer, PeerEvent, PeerRow, ToNameNode, role};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -322,7 +322,7 @@ pub enum Closed {
 pub async fn open(io: &Io, me: &LocalNode, nonce: u64, host: &str) -> Result<Stream, Closed> {
     let silent = |why: &dyn std::fmt::Display| Closed::Silent(why.to_string());
     let mut stream = io
-        .connect(host, part::NAMENODE, CONNECT_DEADLINE)
+        .connect(host, role::NAMENODE, CONNECT_DEADLINE)
         .await
         .map_err(|e| silent(&e))?;
     let handshake = async {
@@ -425,7 +425,7 @@ mod tests {
             let io = Io::real();
             let listener = io.listen("127.0.0.1:0").await.unwrap();
             let stream = io
-                .connect(&listener.local_addr(), part::NAMENODE, CONNECT_DEADLINE)
+                .connect(&listener.local_addr(), role::NAMENODE, CONNECT_DEADLINE)
                 .await
                 .unwrap();
             let _silent = listener.accept().await.unwrap();

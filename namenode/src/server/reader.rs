@@ -15,12 +15,12 @@ use super::context::{Context, Role, now};
 use super::queue::{Lane, Payload, Queued};
 use crate::codec::input::{self, Numbers};
 use crate::codec::{errno, hello};
-use boomfs_io::trust::Badge;
-use boomfs_io::{Io, Met, ReadHalf, watch};
+use boomfs_io::trust::Principal;
+use boomfs_io::{Io, PeerAuth, ReadHalf, watch};
 use boomfs_wire::frame::{UnknownRequest, read_prefix, read_request_after};
 use boomfs_wire::{
     Answer, Caller, Failure, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Op,
-    Peer, ReadOp, ReplicaInfo, SessionId, ToNameNode, part,
+    Peer, ReadOp, ReplicaInfo, SessionId, ToNameNode, role,
 };
 use overlog::Row;
 use overlog::ir::RelId;
@@ -99,28 +99,28 @@ async fn submit_burst(context: &Context, burst: &mut Vec<Queued>) -> Result<(), 
 }
 
 /// Whether the certificate is restricted.
-fn is_restricted(badge: &Badge) -> bool {
-    part::LIMITED.contains(&badge.part.as_str())
+fn is_restricted(badge: &Principal) -> bool {
+    role::LIMITED.contains(&badge.part.as_str())
 }
 
 /// Whether the certificate matches the identity claimed in the handshake. The rules decide on authorization.
-fn matches_claim(met: &Met, peer: &Peer) -> bool {
+fn matches_claim(met: &PeerAuth, peer: &Peer) -> bool {
     let badge = match met {
-        Met::Anybody => return !matches!(peer, Peer::Newcomer { .. }),
-        Met::Known(badge) => badge,
-        Met::Stranger | Met::InClear => return matches!(peer, Peer::Newcomer { .. }),
+        PeerAuth::Anybody => return !matches!(peer, Peer::Newcomer { .. }),
+        PeerAuth::Known(badge) => badge,
+        PeerAuth::Stranger | PeerAuth::InClear => return matches!(peer, Peer::Newcomer { .. }),
     };
     match peer {
         Peer::Newcomer { .. } => true,
         // A joining NameNode connects as an observer to learn the cluster ID.
-        Peer::Observer { .. } => badge.part != part::DATANODE,
+        Peer::Observer { .. } => badge.part != role::DATANODE,
         Peer::Client { .. } => {
-            [part::ADMIN, part::MOUNT, part::GATEWAY].contains(&badge.part.as_str())
+            [role::ADMIN, role::MOUNT, role::GATEWAY].contains(&badge.part.as_str())
                 || is_restricted(badge)
         }
-        Peer::DataNode { nonce, .. } => badge.part == part::DATANODE && badge.number == *nonce,
+        Peer::DataNode { nonce, .. } => badge.part == role::DATANODE && badge.number == *nonce,
         Peer::NameNode { nonce, .. } | Peer::Member { nonce, .. } => {
-            badge.part == part::NAMENODE && badge.number == *nonce
+            badge.part == role::NAMENODE && badge.number == *nonce
         }
     }
 }
@@ -137,7 +137,7 @@ pub struct Reader {
     /// The peer accepts stale reads.
     stale: bool,
     /// The authenticated peer.
-    met: Met,
+    met: PeerAuth,
     /// The peer's address.
     from: String,
     lane: Arc<Lane>,
@@ -151,7 +151,7 @@ impl Reader {
         context: Arc<Context>,
         conn: Arc<Conn>,
         half: ReadHalf,
-        met: Met,
+        met: PeerAuth,
         from: String,
         lane: Arc<Lane>,
     ) -> Reader {
@@ -218,7 +218,7 @@ impl Reader {
                     return Ok(());
                 }
                 self.need_leader()?;
-                let badge = Badge { part, number };
+                let badge = Principal { part, number };
                 let newcomer = hello::Enrollment {
                     shown: self.met.badge(),
                     token: &token,
@@ -279,7 +279,7 @@ impl Reader {
                     self.need_leader()?;
                 }
                 // A joining NameNode only needs the cluster ID.
-                match self.met.badge().filter(|who| who.part != part::NAMENODE) {
+                match self.met.badge().filter(|who| who.part != role::NAMENODE) {
                     Some(badge) => {
                         let row = hello::observer(self.conn.id, badge.number);
                         let row = row.map_err(Disconnect::Refused)?;

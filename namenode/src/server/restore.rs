@@ -61,7 +61,7 @@ impl Listed {
     fn rows(&self, program: &Program, rows: Vec<Row>) -> Result<Vec<Row>, ServerError> {
         let relation = program.relation(self.rel);
         let rows = match relation.name.as_str() {
-            "answer" => rows.into_iter().map(without_message).collect(),
+            "reply_cache" => rows.into_iter().map(without_message).collect(),
             _ => rows,
         };
         if self.lacks.is_empty() {

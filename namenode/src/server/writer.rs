@@ -7,8 +7,8 @@ use super::context::Context;
 use crate::codec::errno;
 use crate::codec::output::{self, Sent};
 use crate::metrics::Metrics;
-use boomfs_io::{Met, WriteHalf};
-use boomfs_wire::{Answer, FromNameNode, Ino, encode_message, part};
+use boomfs_io::{PeerAuth, WriteHalf};
+use boomfs_wire::{Answer, FromNameNode, Ino, encode_message, role};
 use overlog::Row;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 const WRITE_SIZE: usize = 256 << 10;
 
 /// Writes queued messages until the connection ends. `met` is the peer's identity.
-pub async fn write(context: Arc<Context>, conn: Arc<Conn>, mut half: WriteHalf, met: Met) {
+pub async fn write(context: Arc<Context>, conn: Arc<Conn>, mut half: WriteHalf, met: PeerAuth) {
     let mut encoder = Encoder {
         context: context.clone(),
         conn: conn.clone(),
@@ -84,7 +84,7 @@ struct Encoder {
     context: Arc<Context>,
     conn: Arc<Conn>,
     /// The peer's identity.
-    met: Met,
+    met: PeerAuth,
 }
 
 impl Encoder {
@@ -196,7 +196,7 @@ impl Encoder {
     /// Whether the certificate is restricted and the rules have not supplied its restrictions.
     fn is_unbound(&self) -> bool {
         let part = self.met.badge().map(|badge| badge.part.as_str());
-        self.conn.restriction().is_none() && part.is_some_and(|part| part::LIMITED.contains(&part))
+        self.conn.restriction().is_none() && part.is_some_and(|part| role::LIMITED.contains(&part))
     }
 
     /// Applies the certificate's restrictions to the connection.
@@ -236,7 +236,7 @@ impl Encoder {
                     badge.number,
                     badge.part
                 );
-                let needs_authority = badge.part == part::NAMENODE;
+                let needs_authority = badge.part == role::NAMENODE;
                 FromNameNode::Admitted {
                     certificate,
                     authority: needs_authority.then(|| authority.to_pem()),

@@ -39,7 +39,7 @@ fn enrollment_errors(c: &mut Driver, conn: &str, new: Applicant) -> Vec<String> 
     c.arrival += 1;
     let mut row = vec![i(c.arrival), Value::addr(conn), s(new.badge), i(new.shown)];
     row.extend([s(new.token), s(new.part), i(new.number), s(new.key)]);
-    c.feed("hello_newcomer", row);
+    c.feed("hello_enrollment", row);
     c.refusals(conn)
 }
 
@@ -83,7 +83,7 @@ fn users_and_guests_are_bound_before_the_handshake_completes() {
     let row = vec![i(c.arrival), Value::addr("z"), i(0), i(78), s("b"), i(7)];
     c.feed("hello_client", row);
     let said: Vec<&str> = c.sent.iter().map(|(event, _)| event.as_str()).collect();
-    assert_eq!(said, ["bind", "welcome_client"]);
+    assert_eq!(said, ["restrict_conn", "welcome_client"]);
     assert_eq!(c.sent[0].1[1], user(5));
 }
 
@@ -129,7 +129,7 @@ fn join_token_is_single_use_for_one_role_and_expires() {
         ["EACCES"]
     );
     assert!(enrollment_errors(&mut c, "z", guest("t", "datanode", 1, "k1")).is_empty());
-    assert_eq!(c.count_sent("z", "admit"), 1);
+    assert_eq!(c.count_sent("z", "enrollment_approved"), 1);
     // Its answer may have been lost.
     assert!(enrollment_errors(&mut c, "z2", guest("t", "datanode", 1, "k1")).is_empty());
     assert_eq!(
@@ -195,7 +195,7 @@ fn renewal_issues_a_certificate_for_the_same_principal() {
         ..guest("", part, number, "k2")
     };
     assert!(enrollment_errors(&mut c, "y", again("datanode", 80)).is_empty());
-    assert_eq!(c.count_sent("y", "admit"), 1);
+    assert_eq!(c.count_sent("y", "enrollment_approved"), 1);
     // One that the founder made, who wrote nothing down.
     assert!(enrollment_errors(&mut c, "z", again("namenode", 99)).is_empty());
     let other = Applicant {
@@ -209,7 +209,7 @@ fn renewal_issues_a_certificate_for_the_same_principal() {
     assert!(enrollment_errors(&mut c, "s", guest("u", "datanode", 90, "k3")).is_empty());
     let node = c.datanode("e", 45);
     let remove = cmd("remove_datanode", 0, "", [i(node), b(true)]);
-    c.feed("closed", vec![Value::addr("e")]);
+    c.feed("conn_closed", vec![Value::addr("e")]);
     c.pass(11);
     let mut a = c.client("aa");
     c.ok(&mut a, remove);

@@ -209,7 +209,7 @@ fn the_leader_chooses_the_targets_and_they_travel_in_the_command() {
     assert_eq!(sorted(chosen), nodes[1..], "[order, node, address]");
     // What is decided does not look at the nodes again.
     for n in 1..=3 {
-        c.feed("closed", vec![overlog::Value::addr(format!("d{n}"))]);
+        c.feed("conn_closed", vec![overlog::Value::addr(format!("d{n}"))]);
     }
     c.restart();
     c.hello("a", a.session, 0);

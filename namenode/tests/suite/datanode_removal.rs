@@ -38,7 +38,7 @@ fn removed_datanode_cannot_rejoin() {
         c.datanode_at(conn, *node, at as i64 + 1, &format!("{conn}:1"));
     }
     c.pass(1);
-    assert_eq!(c.rows("settled").len(), 1);
+    assert_eq!(c.rows("safe_mode_ended").len(), 1);
     assert_ne!(c.datanode("d3", 8), gone);
 }
 
@@ -84,7 +84,7 @@ fn new_directory_at_a_known_address_waits_for_removal_of_the_old_one() {
     assert_eq!(refused(&mut c, "x", 0, 8, "d1:1"), ["EEXIST"]);
     pass(&mut c, &a, &nodes[1..], 12);
     assert_eq!(refused(&mut c, "y", 0, 8, "d1:1"), ["EEXIST"]);
-    assert_eq!((c.slot, c.rows("greeting").len()), (slot, 0));
+    assert_eq!((c.slot, c.rows("pending_handshake").len()), (slot, 0));
     // The address is free as soon as the old one is known to be elsewhere.
     c.register("z", old, 1, "host:7");
     let new = c.register("x", 0, 8, "d1:1");

@@ -18,7 +18,7 @@ pub fn cluster(replication: i64, count: i64) -> (Driver, Client, Nodes) {
         .collect();
     let client = c.client("a");
     c.pass(1);
-    assert_eq!(c.rows("settled").len(), 1);
+    assert_eq!(c.rows("safe_mode_ended").len(), 1);
     (c, client, nodes)
 }
 
@@ -176,7 +176,7 @@ fn duplicate_handshakes_in_one_run_register_a_datanode_once() {
     ];
     c.run(rows);
     assert_eq!(c.rows("node")[0][1], Value::addr("w"));
-    assert_eq!(c.rows("greeting").len(), 0, "nothing is left of it");
+    assert_eq!(c.rows("pending_handshake").len(), 0, "nothing is left of it");
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn several_reports_of_one_replica_in_one_run_are_merged() {
         let came = list([list([block, generation, length].map(i))]);
         vec![Value::addr(conn), i(*node), came, none()]
     };
-    let rows = [(1, 900), (2, 10), (2, 50)].map(|(g, l)| c.row("received", told(g, l)));
+    let rows = [(1, 900), (2, 10), (2, 50)].map(|(g, l)| c.row("incremental_report", told(g, l)));
     c.run(rows.to_vec());
     assert_eq!(
         c.rows("replica"),
@@ -522,9 +522,9 @@ fn safe_mode_waits_30_s_for_an_absent_datanode() {
     }
     c.received("d1", nodes[0].1, &[(block, 1, 100)], &[]);
     pass(&mut c, &a, &nodes[..2], 30);
-    assert_eq!((c.rows("settled").len(), c.copies()), (0, vec![]));
+    assert_eq!((c.rows("safe_mode_ended").len(), c.copies()), (0, vec![]));
     pass(&mut c, &a, &nodes[..2], 2);
-    assert_eq!(c.rows("settled").len(), 1);
+    assert_eq!(c.rows("safe_mode_ended").len(), 1);
     assert_eq!(c.copies(), [("d1".into(), block, 1, 100, nodes[1].1)]);
 }
 
@@ -535,10 +535,10 @@ fn safe_mode_lasts_while_a_report_arrives() {
     c.register("d2", nodes[1].1, 2, "host:2");
     c.report("d2", nodes[1].1, (true, false), &[]);
     pass(&mut c, &a, &nodes[..2], 35);
-    assert_eq!(c.rows("settled").len(), 0);
+    assert_eq!(c.rows("safe_mode_ended").len(), 0);
     c.report("d2", nodes[1].1, (false, true), &[(block, 1, 100)]);
     pass(&mut c, &a, &nodes[..2], 1);
-    assert_eq!(c.rows("settled").len(), 1, "the third is not waited for");
+    assert_eq!(c.rows("safe_mode_ended").len(), 1, "the third is not waited for");
 }
 
 // Copies.

@@ -12,10 +12,10 @@ fn delegated() -> (Driver, Client, Client, i64) {
     let mut a = c.client("a");
     let other = c.client("bb");
     let d = c.attr(&mut a, mkdir(1, "plain")).ino;
-    assert_eq!(c.column("loan", 0), [] as [i64; 0], "{d} is not lent");
+    assert_eq!(c.column("delegation", 0), [] as [i64; 0], "{d} is not lent");
     let d = c.ok(&mut a, delegated_mkdir(1, "d"));
     let d = Attr::from(&d[1]).ino;
-    assert_eq!(c.column("loan", 0), [d]);
+    assert_eq!(c.column("delegation", 0), [d]);
     (c, a, other, d)
 }
 
@@ -121,7 +121,7 @@ fn return_covers_only_earlier_delegations() {
     assert!(c.batch(&mut a, &batch).iter().all(Result::is_ok));
     let y = c.rows("dentry");
     let y = y.iter().find(|row| row[1] == s("y")).unwrap();
-    assert_eq!(c.rows("loan"), [vec![y[2].clone(), i(a.session)]]);
+    assert_eq!(c.rows("delegation"), [vec![y[2].clone(), i(a.session)]]);
 }
 
 #[test]

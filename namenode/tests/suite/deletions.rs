@@ -296,12 +296,12 @@ fn unknown_replicas_are_limited_per_datanode() {
     // The rest is asked for when there is room for it.
     c.sent.clear();
     c.pass(1);
-    assert_eq!(c.count_sent(conn, "lead"), 0);
+    assert_eq!(c.count_sent(conn, "request_block_report"), 0);
     for number in 0..66 {
         let gone: Vec<i64> = part(number).iter().map(|told| told.0).collect();
         c.received(conn, node, &[], &gone);
     }
     c.sent.clear();
     c.pass(2);
-    assert_eq!(c.count_sent(conn, "lead"), 1);
+    assert_eq!(c.count_sent(conn, "request_block_report"), 1);
 }

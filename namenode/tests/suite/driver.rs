@@ -235,7 +235,7 @@ impl<E: Engine> Cluster<E> {
 
     /// Makes the node the active leader. It is not the bootstrap node, which a leader would enter into the log.
     pub fn activate_leader(&mut self) {
-        self.feed("begins", vec![list([i(1), i(2)])]);
+        self.feed("becomes_leader", vec![list([i(1), i(2)])]);
     }
 
     fn time(&self) -> Time {
@@ -404,7 +404,7 @@ impl<E: Engine> Cluster<E> {
                 .map(|(block, generation, length)| list([i(*block), i(*generation), i(*length)])),
         );
         self.feed(
-            "received",
+            "incremental_report",
             vec![
                 Value::addr(conn),
                 i(node),
@@ -606,7 +606,7 @@ impl<E: Engine> Cluster<E> {
             path(names),
             Value::list(args),
         ];
-        self.feed("ask", row);
+        self.feed("read_request", row);
         self.answered(req).map(|answer| declared(op, answer))
     }
 

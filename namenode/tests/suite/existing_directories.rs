@@ -135,7 +135,7 @@ fn a_read_waits_for_a_flush_that_started_after_it() {
     acknowledge(&mut c, &holder, 2);
     assert!(c.answered(second).unwrap().is_ok());
     assert_eq!(c.count_sent("holder", "recall"), 0);
-    assert_eq!(c.column("loan", 0), [dir]);
+    assert_eq!(c.column("delegation", 0), [dir]);
 }
 
 #[test]

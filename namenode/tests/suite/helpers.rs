@@ -143,7 +143,7 @@ impl Driver {
     pub fn report_progress(&mut self, client: &Client, inodes: &[i64]) {
         let inodes = list(inodes.iter().map(|x| i(*x)));
         let row = vec![Value::addr(&client.conn), i(client.session), inodes];
-        self.feed("bringing", row);
+        self.feed("flush_progress", row);
     }
 
     /// One command with this number and mark; the answer, if it came in this run.
@@ -181,7 +181,7 @@ impl Driver {
             Value::list(args),
         ];
         self.sent.clear();
-        self.feed("ask", row);
+        self.feed("read_request", row);
         self.answered(req).map(|answer| declared(op, answer))
     }
 

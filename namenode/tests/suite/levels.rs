@@ -44,7 +44,7 @@ fn replay(level: usize, log: &[Value]) -> Driver {
         old.decide(batch.clone());
         new.decide(batch.clone());
         let mut expected = old.replicated();
-        for answer in expected.get_mut("answer").unwrap() {
+        for answer in expected.get_mut("reply_cache").unwrap() {
             let mut values = answer.values();
             if values[2] != s("") {
                 values[3] = none();
@@ -182,7 +182,7 @@ fn level_1_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
 #[test]
 fn the_level_waits_for_every_namenode() {
     let mut c = replay(0, &old_store(0).configured(1).log);
-    c.feed("begins", vec![list([i(1), i(9)])]);
+    c.feed("becomes_leader", vec![list([i(1), i(9)])]);
     let tick = c.row("every_second", vec![i(c.wall)]);
     let proposed = c.proposal(vec![tick]);
     assert_eq!(proposed[0].as_list().unwrap()[7], s("set_level"));

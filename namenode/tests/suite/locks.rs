@@ -99,7 +99,7 @@ fn cached_locks_are_recalled_from_their_holder() {
         c.renew(&other, &[]);
     }
     assert_eq!(c.sessions(), [a.session, other.session], "nobody has hung");
-    assert_eq!(c.rows("called"), [] as [Vec<Value>; 0]);
+    assert_eq!(c.rows("pending_recall"), [] as [Vec<Value>; 0]);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn locks_are_not_cached_while_other_sessions_hold_some() {
     assert_eq!(again.unwrap_err(), "EAGAIN");
     c.ok(&mut a, mine);
     assert_eq!(
-        c.rows("answer")
+        c.rows("reply_cache")
             .iter()
             .filter(|row| row[2] == s("EAGAIN"))
             .count(),

@@ -16,13 +16,13 @@ const TABLES: &[&str] = &[
     "tried",
     "accepted",
     "kept_from",
-    "upto",
+    "commit_index",
     "agreed",
     "campaign",
     "leading",
-    "governing",
+    "active_leader",
     "granted",
-    "heard",
+    "last_leader",
     "leased",
 ];
 
@@ -102,7 +102,7 @@ fn outcome(net: &mut Net, at: usize, groups: &[Vec<(RelId, Row)>]) -> Outcome {
         wall_ns: clock,
         mono_ns: clock,
     };
-    let (is_chosen, is_ack) = (net.rel("chosen"), net.rel("alive_ack"));
+    let (is_chosen, is_ack) = (net.rel("chosen"), net.rel("heartbeat_ack"));
     let rels = |names: &[&'static str]| -> Vec<_> {
         names.iter().map(|name| (*name, net.rel(name))).collect()
     };
@@ -219,8 +219,8 @@ fn message_batch_equals_some_sequential_order() {
 fn unordered_votes_and_promises_in_one_tick_are_detected() {
     let mutant = Mutant {
         name: "each message of a tick is heard by its own ballot",
-        from: "bound(max(Ballot, Promised)) :- asked_most(Ballot), promised(Promised);",
-        to: "bound(max(Ballot, Promised)) :- asked(Ballot), promised(Promised);",
+        from: "highest_ballot(max(Ballot, Promised)) :- highest_received(Ballot), promised(Promised);",
+        to: "highest_ballot(max(Ballot, Promised)) :- ballot_received(Ballot), promised(Promised);",
     };
     let programs = [3, 5].map(|count| mutated_program(count, Some(&mutant)));
     let noticed = |case: &u32| {

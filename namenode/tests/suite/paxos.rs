@@ -208,7 +208,7 @@ impl Net {
 
     fn start(&mut self, at: usize) {
         let mut options = Options::new(addr(at));
-        options.observe = ["chosen", "leads", "behind", "begins", "steps_down"]
+        options.observe = ["chosen", "lease_expiry", "checkpoint_needed", "becomes_leader", "steps_down"]
             .iter()
             .map(|name| self.rel(name))
             .collect();
@@ -247,14 +247,14 @@ impl Net {
             .collect();
         let from = self.applied(at);
         if taken_over {
-            self.tell(at, "truncate", &[Value::Int(from)]);
+            self.tell(at, "truncate_log", &[Value::Int(from)]);
             self.peers[at].takes_over = false;
         }
         for slot in from + 1..=self.peers[at].mark {
             let value = votes[&slot].as_list().unwrap()[1].clone();
             self.apply(at, slot, value);
         }
-        self.tell(at, "be", &[addr(at), Value::Bool(false)]);
+        self.tell(at, "node_identity", &[addr(at), Value::Bool(false)]);
     }
 
     /// Crashes a node. A random prefix of its unsynced runs survives.
@@ -294,7 +294,7 @@ impl Net {
         let node = self.peers[at].node.as_ref();
         if let Some(digest) = node.filter(|_| slot % 16 == 0).map(Node::digest) {
             let digest = Value::Int(digest.sum.cast_signed());
-            self.tell(at, "state", &[Value::Int(slot), digest]);
+            self.tell(at, "state_digest", &[Value::Int(slot), digest]);
         }
     }
 
@@ -330,9 +330,9 @@ impl Net {
             let values = row.values();
             match self.planned.program().relation(rel).name.as_str() {
                 "chosen" => chosen.push((int(&values[0]), values[1].clone())),
-                "begins" => self.peers[at].governs = true,
+                "becomes_leader" => self.peers[at].governs = true,
                 "steps_down" => self.peers[at].governs = false,
-                "leads" => self.peers[at].leased_until = int(&values[1]),
+                "lease_expiry" => self.peers[at].leased_until = int(&values[1]),
                 _ => behind = Some(values[0].clone()),
             }
         }
@@ -407,7 +407,7 @@ impl Net {
         self.peers[at].checkpoint = self.replicated(at);
         let clock = self.rel("clock");
         if let Some(row) = before.get(&clock).and_then(BTreeSet::first) {
-            self.tell(at, "truncate", &[row.values()[0].clone()]);
+            self.tell(at, "truncate_log", &[row.values()[0].clone()]);
         }
     }
 
@@ -464,7 +464,7 @@ impl Net {
     fn beat(&mut self, at: usize) {
         self.peers[at].beaten = self.now;
         let now = Value::Int(self.clock(at));
-        self.tell(at, "beat", &[now]);
+        self.tell(at, "heartbeat_timer", &[now]);
     }
 
     fn propose(&mut self, at: usize) {
@@ -552,21 +552,21 @@ impl Net {
     fn show(&mut self) -> String {
         let tables = [
             "clock",
-            "upto",
+            "commit_index",
             "promised",
             "tried",
             "kept_from",
             "granted",
             "leading",
             "campaign",
-            "governing",
+            "active_leader",
             "promised_by",
             "recovering",
             "next_slot",
             "open",
-            "wait",
-            "patience",
-            "heard",
+            "election_deadline",
+            "election_timeout",
+            "last_leader",
             "leased",
             "accepted",
         ];
@@ -634,7 +634,7 @@ fn resigning_leader_transfers_leadership_at_once() {
     net.calm(2_000 * MS);
     for _ in 0..10 {
         let leader = net.leader().expect("a leader");
-        net.tell(leader, "quits", &[addr(leader)]);
+        net.tell(leader, "shutting_down", &[addr(leader)]);
         net.sync(leader, usize::MAX, true);
         net.stop(leader, &mut rng);
         net.calm(60 * MS);

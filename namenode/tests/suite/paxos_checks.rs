@@ -20,7 +20,7 @@ impl Net {
     /// While a lease stands, a majority waits for its leader: until after its end in true time, whatever their clocks,
     /// none of these hears another.
     pub fn check_lease(&mut self, at: usize) {
-        let leader = ballot(&self.row(at, "governing").unwrap()[0]);
+        let leader = ballot(&self.row(at, "active_leader").unwrap()[0]);
         let ends = self.true_time(at, self.peers[at].leased_until);
         let waits = |net: &mut Net, other: usize| {
             // A stopped node waits for every lease when it starts.
@@ -86,7 +86,7 @@ impl Net {
                     .find(|row| int(&row[0]) == slot);
                 let vote = vote.map(|row| ballot(&row[1].as_list().unwrap()[0]));
                 // Of a slot that is known to be chosen it need not be.
-                let known = self.row(at, "upto").map_or(i64::MAX, |row| int(&row[0]));
+                let known = self.row(at, "commit_index").map_or(i64::MAX, |row| int(&row[0]));
                 assert!(
                     slot <= known || vote.is_some_and(|vote| vote >= of),
                     "{at} says {told:?} and has not stored that vote"

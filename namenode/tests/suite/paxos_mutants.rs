@@ -42,8 +42,8 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a leader counts its own vote before it is stored",
         50,
-        "asks_votes: accept(@Addr, Addr == Mine ? addr(\"disk\") : Mine, Ballot, Slot, Upto, Value)",
-        "asks_votes: accept(@Addr, Mine, Ballot, Slot, Upto, Value)",
+        "leader_sends_accept: accept(@Addr, Addr == Mine ? addr(\"disk\") : Mine, Ballot, Slot, Upto, Value)",
+        "leader_sends_accept: accept(@Addr, Mine, Ballot, Slot, Upto, Value)",
     ),
     mutant(
         "a majority of votes is one short",
@@ -60,8 +60,8 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "votes reported in promises are discarded",
         0,
-        "got_promise(_, _, Votes), [Slot, Vote] in Votes;",
-        "got_promise(_, _, Votes), [Slot, Vote] in Votes, Slot < 0;",
+        "promise_received(_, _, Votes), [Slot, Vote] in Votes;",
+        "promise_received(_, _, Votes), [Slot, Vote] in Votes, Slot < 0;",
     ),
     mutant(
         "a promise omits earlier votes",
@@ -72,14 +72,14 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a new leader does not catch up on chosen slots",
         6,
-        "notin lacks(Ballot), notin misses(Ballot), upto(Upto)",
-        "notin lacks(Ballot), upto(Upto)",
+        "notin quorum_missing(Ballot), notin candidate_lags(Ballot), commit_index(Upto)",
+        "notin quorum_missing(Ballot), commit_index(Upto)",
     ),
     mutant(
         "chosen as soon as it is proposed",
         0,
-        "knows_agreed: knows(Slot) :- agrees(Slot);",
-        "knows_agreed: knows(Slot) :- agrees(Slot);\nknows_proposed: knows(Slot) :- open(Slot), beat(_);",
+        "learner_learns_from_vote_majority: known_chosen(Slot) :- quorum_reached(Slot);",
+        "learner_learns_from_vote_majority: known_chosen(Slot) :- quorum_reached(Slot);\nknows_proposed: known_chosen(Slot) :- open(Slot), heartbeat_timer(_);",
     ),
     mutant(
         "a follower treats any of its votes as chosen",
@@ -103,13 +103,13 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
         "gaps are not filled",
         4,
         "to_recover(Ballot, Slot), notin recovered(Slot);",
-        "to_recover(Ballot, Slot), notin recovered(Slot), recovers(_, _, Slot);",
+        "to_recover(Ballot, Slot), notin recovered(Slot), recovery_step(_, _, Slot);",
     ),
     mutant(
         "a new leader skips open slots",
         0,
-        "starts_behind: next_slot(Top + 2) :- top_slot(Top);",
-        "starts_behind: next_slot(Top + 1) :- top_slot(Top);",
+        "new_leader_sets_next_free_slot: next_slot(Top + 2) :- highest_slot(Top);",
+        "new_leader_sets_next_free_slot: next_slot(Top + 1) :- highest_slot(Top);",
     ),
     mutant(
         "a promise is sent before it is stored",
@@ -120,14 +120,14 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a vote below the promise",
         2,
-        "accept(_, Leader, Ballot, Slot), bound(Ballot), me(Me)",
+        "accept(_, Leader, Ballot, Slot), highest_ballot(Ballot), me(Me)",
         "accept(_, Leader, Ballot, Slot), me(Me)",
     ),
     mutant(
         "promises of another ballot count",
         4,
-        "promise(_, Node, Ballot, Upto, Votes), campaign(Ballot), notin stands(_);",
-        "promise(_, Node, _, Upto, Votes), campaign(_), notin stands(_);",
+        "promise(_, Node, Ballot, Upto, Votes), campaign(Ballot), notin new_ballot(_);",
+        "promise(_, Node, _, Upto, Votes), campaign(_), notin new_ballot(_);",
     ),
     mutant(
         "votes of another ballot count",
@@ -144,14 +144,14 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a restarted node does not wait for the lease",
         0,
-        "grants_nobody: granted([0, 0], Mono + WAITS)",
-        "grants_nobody: granted([0, 0], Mono)",
+        "restart_waits_out_leader_lease: granted([0, 0], Mono + WAITS)",
+        "restart_waits_out_leader_lease: granted([0, 0], Mono)",
     ),
     mutant(
         "a lease is counted from the answer",
         4,
-        "notes_answer: acked(Node, Sent) :- got_ack(Node, Sent);",
-        "notes_answer: acked(Node, Mono) :- got_ack(Node), sys_tick(_, _, Mono);",
+        "leader_records_heartbeat_ack: acked(Node, Sent) :- ack_received(Node, Sent);",
+        "leader_records_heartbeat_ack: acked(Node, Mono) :- ack_received(Node), sys_tick(_, _, Mono);",
     ),
     mutant(
         "a lease is longer than others wait",

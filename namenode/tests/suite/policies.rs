@@ -103,7 +103,7 @@ fn a_policy_recalls_neither_a_delegation_nor_a_write_lease() {
     step(&mut c, "p", version, ino, 3);
     pass(&mut c, &a, &nodes, 8);
     assert_eq!(
-        (c.column("block", 5), c.column("loan", 0)),
+        (c.column("block", 5), c.column("delegation", 0)),
         (vec![3], vec![dir])
     );
     assert_eq!(c.count_sent("a", "recall"), 0);

@@ -83,7 +83,7 @@ fn a_directory_holds_no_more_than_its_quota() {
     assert_eq!(has(&mut c, d), (4, 0));
     c.ok(&mut a, create(d, "i"));
     retrying(&mut c, &mut a, quota(d, 0, 0)).unwrap();
-    assert!(c.rows("realm").is_empty());
+    assert!(c.rows("quota_root").is_empty());
     c.ok(&mut a, mkdir(below, "i"));
 }
 
@@ -94,7 +94,7 @@ fn nearly_full_quota_prevents_delegation() {
     let lend = |base: i64, name: &str| cmd("mkdir", base, name, [i(0o755), i(0), b(true)]);
     let ino = |answer: &[Value]| Attr::from(&answer[1]).ino;
     let d = c.ok(&mut a, lend(1, "d"));
-    assert_eq!((d.len(), c.column("loan", 0)), (2, vec![ino(&d)]));
+    assert_eq!((d.len(), c.column("delegation", 0)), (2, vec![ino(&d)]));
     let d = ino(&d);
     let e = c.ok(&mut a, lend(1, "e"));
     let e = ino(&e);
@@ -118,7 +118,7 @@ fn nearly_full_quota_prevents_delegation() {
         made[0].is_ok() && made[1..] == [full.clone(), full],
         "{made:?}"
     );
-    assert!(c.column("loan", 0).is_empty());
+    assert!(c.column("delegation", 0).is_empty());
     // Where much is left, directories are. What is made in them is never refused, for it was told to be done.
     c.ok(&mut a, quota(d, 4_200, 0));
     let f = c.ok(&mut a, lend(d, "f"));
@@ -384,7 +384,7 @@ fn a_new_leader_continues_a_count_and_delegates_nothing_meanwhile() {
     c.activate_leader();
     c.hello("a", a.session, 0);
     c.ok(a, cmd("mkdir", 1, "e", [i(0o755), i(0), b(true)]));
-    assert!(c.rows("loan").is_empty());
+    assert!(c.rows("delegation").is_empty());
     assert_eq!(c.err(a, quota(1, 9, 0)), "EAGAIN");
     c.pass(1);
     assert_eq!(

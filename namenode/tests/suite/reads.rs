@@ -201,11 +201,11 @@ fn several_read_requests_in_one_run_are_all_answered() {
         ]
     };
     let rows = vec![
-        c.row("ask", question(1, 0, "f", false)),
-        c.row("ask", question(2, 5, "f", false)),
-        c.row("ask", question(3, 0, "x", false)),
-        c.row("ask", question(4, 0, "l", true)),
-        c.row("ask", question(5, 0, "l", false)),
+        c.row("read_request", question(1, 0, "f", false)),
+        c.row("read_request", question(2, 5, "f", false)),
+        c.row("read_request", question(3, 0, "x", false)),
+        c.row("read_request", question(4, 0, "l", true)),
+        c.row("read_request", question(5, 0, "l", false)),
     ];
     c.sent.clear();
     c.run(rows);

@@ -100,7 +100,7 @@ fn new_leader_restarts_recall_timeouts() {
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     pass(&mut c, [&a, &b], 9);
     c.feed("steps_down", vec![list([i(1), i(2)])]);
-    c.feed("begins", vec![list([i(2), i(2)])]);
+    c.feed("becomes_leader", vec![list([i(2), i(2)])]);
     pass(&mut c, [&a, &b], 9);
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     pass(&mut c, [&a, &b], 9);

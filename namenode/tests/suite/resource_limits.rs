@@ -155,14 +155,14 @@ fn session_cannot_hold_an_unlinked_file_it_could_not_have_open() {
     let mut held = vec![];
     for who in [&user, &guest] {
         c.renew(who, &files);
-        held.push(c.column("holds", 1));
+        held.push(c.column("open_orphan", 1));
         c.mono += 1;
         c.renew(who, &[]);
     }
     let [_, all, users, guests] = files;
     assert_eq!(held, [vec![all, users], vec![all, guests]]);
     c.renew(&a, &files);
-    assert_eq!(c.column("holds", 1), files);
+    assert_eq!(c.column("open_orphan", 1), files);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn held_unlinked_files_are_limited_per_session() {
     c.pass(1);
     c.renew(&a, &files);
     assert_eq!(
-        c.column("holds", 1),
+        c.column("open_orphan", 1),
         files[..2],
         "it keeps those that it had"
     );

@@ -52,13 +52,13 @@ fn returns(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]
 
 fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
     let revoked = list(revoked.iter().copied().map(i));
-    c.feed("lists_revoked", vec![Value::addr(conn), i(*node), revoked]);
+    c.feed("reports_revoked", vec![Value::addr(conn), i(*node), revoked]);
 }
 
 /// The errno with which a certificate is refused, for a session and for an observer alike.
 fn refusal(c: &mut Driver, badge: i64) -> Option<String> {
     c.sent.clear();
-    c.feed("observes", vec![Value::addr("o"), i(badge)]);
+    c.feed("hello_observer", vec![Value::addr("o"), i(badge)]);
     c.feed(
         "hello_client",
         vec![i(0), Value::addr("s"), i(0), i(badge), s("s"), i(badge)],
@@ -206,7 +206,7 @@ fn revocations_come_back_from_the_datanodes() {
         returns(&mut c, node, &[]);
     }
     c.pass(1);
-    assert_eq!(c.count_sent("d1", "tell_revoked"), 1);
+    assert_eq!(c.count_sent("d1", "revocation_list"), 1);
     // The first DataNode was down during the revocations.
     lists(&mut c, &nodes[0], &[]);
     assert_eq!(refusal(&mut c, 700).as_deref(), Some("EAGAIN"));

@@ -42,10 +42,10 @@ pub fn rejoin_with(c: &mut Driver, (conn, node): &(String, i64), has: &[Reported
 /// Seconds pass; nodes that are asked what they have say it.
 pub fn run_salvage(c: &mut Driver, a: &Client, nodes: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
-        c.sent.retain(|(event, _)| event != "lead");
+        c.sent.retain(|(event, _)| event != "request_block_report");
         pass(c, a, nodes, 1);
         for (conn, node) in nodes {
-            if c.count_sent(conn, "lead") > 0 {
+            if c.count_sent(conn, "request_block_report") > 0 {
                 let rows = c.rows("replica");
                 let here = rows.iter().filter(|row| row[1] == i(*node));
                 let has = here.map(|row| [0, 2, 3].map(|at| row[at].as_int().unwrap()));
@@ -133,7 +133,7 @@ fn salvage_waits_for_every_datanode_to_answer() {
     rejoin_with(&mut c, &nodes[1], &[]);
     pass(&mut c, &a, &nodes, 1);
     assert_eq!(
-        (c.count_sent("d1", "lead"), c.count_sent("d2", "lead")),
+        (c.count_sent("d1", "request_block_report"), c.count_sent("d2", "request_block_report")),
         (1, 1)
     );
     c.report("d1", nodes[0].1, (true, true), &[(blocks[0], 1, 40)]);

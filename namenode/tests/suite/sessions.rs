@@ -22,7 +22,7 @@ fn names(c: &mut Driver) -> Vec<String> {
 
 /// Numbers of the answers that are kept for a session.
 fn kept(c: &mut Driver, session: i64) -> Vec<i64> {
-    let rows = c.rows("answer");
+    let rows = c.rows("reply_cache");
     let mut kept: Vec<i64> = rows
         .iter()
         .filter(|row| row[0] == i(session))
@@ -291,11 +291,11 @@ fn late_handshake_on_a_replaced_connection_does_not_divert_replies() {
     assert!(c.send(&here, 1, 0, &create(1, "f")).unwrap().is_ok());
     c.renew(&a, &[]);
     for (seq, left) in [(2, "x"), (3, "a")] {
-        c.feed("closed", vec![Value::addr(left)]);
+        c.feed("conn_closed", vec![Value::addr(left)]);
         let name = format!("after {left}");
         assert!(c.send(&here, seq, 0, &create(1, &name)).unwrap().is_ok());
     }
-    c.feed("closed", vec![Value::addr("y")]);
+    c.feed("conn_closed", vec![Value::addr("y")]);
     assert_eq!(c.rows("conn").len(), 0);
 }
 
@@ -316,7 +316,7 @@ fn unknown_sessions_are_refused() {
     c.renew(&ghost, &[1]);
     assert_eq!(c.refusals("ghost"), ["ESTALE"]);
     assert_eq!(
-        (c.count_sent("ghost", "renewed"), c.rows("holds").len()),
+        (c.count_sent("ghost", "renewed"), c.rows("open_orphan").len()),
         (0, 0)
     );
     assert_eq!(c.slot, slot, "nothing of it is even proposed");
@@ -433,10 +433,10 @@ fn ending_a_session_releases_its_resources() {
     assert_eq!(c.rows("lease"), [vec![i(g), i(other.session)]]);
     assert_eq!(c.column("range", 1), [other.session]);
     assert_eq!(
-        c.column("answer", 0),
-        vec![other.session; c.rows("answer").len()]
+        c.column("reply_cache", 0),
+        vec![other.session; c.rows("reply_cache").len()]
     );
-    assert_eq!(c.column("seen", 0), [other.session]);
+    assert_eq!(c.column("last_renewal", 0), [other.session]);
     c.ok(&mut other, cmd("acquire", f, "", []));
 }
 
@@ -449,7 +449,7 @@ fn a_client_closes_its_session() {
         Some(Ok(vec![]))
     );
     assert!(c.sessions().is_empty());
-    for table in ["answer", "lease", "seen", "holds"] {
+    for table in ["reply_cache", "lease", "last_renewal", "open_orphan"] {
         assert_eq!(c.rows(table).len(), 0, "{table}");
     }
     assert!(stale(c.send(&a, 3, 2, &create(1, "g"))));
@@ -506,7 +506,7 @@ fn a_command_of_an_expired_session_never_runs() {
     c.decide(batch);
     assert!(names(&mut c).is_empty());
     assert!(stale(c.reply("a", 1)) && stale(c.reply("a", 2)));
-    assert_eq!(c.rows("answer").len(), 0);
+    assert_eq!(c.rows("reply_cache").len(), 0);
 }
 
 #[test]
@@ -518,7 +518,7 @@ fn commands_before_the_expiry_run() {
     c.decide(list([i(c.wall), list(commands)]));
     assert!(c.sessions().is_empty());
     assert_eq!(names(&mut c), ["\"f\""]);
-    assert_eq!((c.rows("lease").len(), c.rows("answer").len()), (0, 0));
+    assert_eq!((c.rows("lease").len(), c.rows("reply_cache").len()), (0, 0));
 }
 
 // Orphans.
@@ -608,7 +608,7 @@ fn an_open_orphan_goes_when_its_session_ends() {
     assert!(c.sessions().is_empty());
     c.pass(1);
     assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
-    assert!(c.rows("holds").is_empty());
+    assert!(c.rows("open_orphan").is_empty());
 }
 
 #[test]
@@ -724,9 +724,9 @@ fn a_session_keeps_no_more_numbers_than_it_uses() {
     assert_eq!(c.err(&mut a, used), "EINVAL");
     // Nor does it hold files that it makes up, or any number of them.
     c.renew(&a, &[77]);
-    assert!(c.rows("holds").is_empty());
+    assert!(c.rows("open_orphan").is_empty());
     c.renew_fragment(&a, list((0..65_537).map(i)), 1, true);
-    assert!(c.rows("holds").is_empty());
+    assert!(c.rows("open_orphan").is_empty());
     assert_eq!(c.refusals("a"), ["EMFILE"]);
 }
 

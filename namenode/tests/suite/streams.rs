@@ -163,9 +163,9 @@ fn a_call_that_is_retried_through_another_gateway_runs_once() {
     );
     skip(&mut c, 590);
     c.pass(1);
-    assert_eq!(c.rows("outcome").len(), 1);
+    assert_eq!(c.rows("retry_cache").len(), 1);
     c.pass(12);
-    assert_eq!(c.rows("outcome").len(), 0);
+    assert_eq!(c.rows("retry_cache").len(), 0);
 }
 
 #[test]
@@ -244,6 +244,6 @@ fn a_gateways_blocks_have_a_replica_on_its_host() {
         listed(&mut c),
         list([list([s("g:9000"), s("host4"), b(false)])])
     );
-    c.feed("closed", vec![Value::addr("g")]);
+    c.feed("conn_closed", vec![Value::addr("g")]);
     assert_eq!(listed(&mut c), none());
 }

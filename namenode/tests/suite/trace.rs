@@ -5,11 +5,11 @@ const PROBES: &str = include_str!("../../src/trace/probes.olg");
 #[test]
 fn every_rule_that_changes_the_leader_has_a_reason() {
     let program = boomfs_namenode::rules::program().unwrap();
-    for event in ["stand", "resigns", "hands_over", "elected", "follows"] {
+    for event in ["start_election", "resigned", "transfer_started", "elected", "leader_changed"] {
         let rel = program.find(event).unwrap();
         for rule in program.rules.iter().filter(|rule| rule.head.rel == rel) {
             // The rules that derive the event of the same name give the reason.
-            let is_relay = rule.name == "hands_over";
+            let is_relay = rule.name == "transfer_started";
             assert!(
                 is_relay || PROBES.contains(&format!("{:?}", rule.name)),
                 "add {} to probes.olg",

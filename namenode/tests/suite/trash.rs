@@ -320,7 +320,7 @@ fn an_absent_datanode_causes_no_eviction_until_a_writer_needs_space() {
     c.datanode_at("d0", nodes[0], 1, "d0:1");
     c.hello("a", a.session, 0);
     assert_eq!(with_free(&mut c, &a, &nodes, &[0], 35), 5);
-    assert_eq!(c.rows("settled").len(), 1);
+    assert_eq!(c.rows("safe_mode_ended").len(), 1);
     c.read_request("reclaim_space", 0, "", vec![])
         .unwrap()
         .unwrap();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 fn lead(c: &mut Driver, round: i64) {
     let settings = vec![i(1), i(65_536), i(1), s("nn:1"), Value::addr("nn")];
     c.feed("configure", settings);
-    c.feed("begins", vec![list([i(round), i(1)])]);
+    c.feed("becomes_leader", vec![list([i(round), i(1)])]);
 }
 
 /// The leader of two NameNodes. It runs the next release, on a cluster that this release created. Also returns the
@@ -29,7 +29,7 @@ fn upgraded_leader() -> (Driver, Client, i64) {
     let mut c = Driver::running(Arc::new(program));
     old.log.into_iter().for_each(|batch| c.decide(batch));
     lead(&mut c, 2);
-    c.feed("runs_release", vec![s("1"), s("new")]);
+    c.feed("release_started", vec![s("1"), s("new")]);
     let mut admin = c.client("a");
     c.ok(
         &mut admin,
@@ -42,7 +42,7 @@ fn upgraded_leader() -> (Driver, Client, i64) {
 fn report(c: &mut Driver, rules: &str, supported: i64, confirmed: i64) {
     let to = Value::addr("nn");
     let row = vec![to, i(2), s("1"), s(rules), i(supported), i(confirmed)];
-    c.feed("tells_release", row);
+    c.feed("release_report", row);
 }
 
 fn finish() -> Command {

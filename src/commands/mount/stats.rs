@@ -3,7 +3,7 @@
 use crate::host::Signals;
 use crate::output;
 use boomfs_client::Traffic;
-use boomfs_fuse_mount::{Call, Served, Stats};
+use boomfs_fuse_mount::{Call, RequestStats, Stats};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -49,13 +49,13 @@ async fn sample(path: &Path) -> anyhow::Result<Stats> {
 
 /// The difference between two samples. Gauges keep their current values.
 fn since(now: &Stats, before: &Stats) -> Stats {
-    let nothing = Served::default();
+    let nothing = RequestStats::default();
     let calls = now.calls.iter().map(|(call, served)| {
         let mut new = served.since(before.calls.get(call).unwrap_or(&nothing));
         new.begun = new.answered() + served.waiting();
         (*call, new)
     });
-    let calls: BTreeMap<Call, Served> = calls.filter(|(_, served)| served.begun > 0).collect();
+    let calls: BTreeMap<Call, RequestStats> = calls.filter(|(_, served)| served.begun > 0).collect();
     let (new, old) = (now.traffic, before.traffic);
     let traffic = Traffic {
         questions: new.questions - old.questions,

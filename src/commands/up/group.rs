@@ -12,10 +12,10 @@ use anyhow::Context;
 use boomfs_client::{Client, NodeId};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
-use boomfs_namenode::server::partition::{found, set_root_addresses};
-use boomfs_namenode::store::Folder;
-use boomfs_namenode::{Config, Founding, Server, ServerError};
-use boomfs_wire::part;
+use boomfs_namenode::server::partition::{bootstrap, set_root_addresses};
+use boomfs_namenode::store::DataDir;
+use boomfs_namenode::{Config, BootstrapSettings, Server, ServerError};
+use boomfs_wire::role;
 use std::path::{Path, PathBuf};
 
 /// Partition numbers are below this.
@@ -31,7 +31,7 @@ pub struct Group {
 #[derive(Clone, Copy)]
 pub enum Role<'a> {
     /// The root partition, with the settings of a new cluster.
-    Root(Founding),
+    Root(BootstrapSettings),
     /// A further partition, with the addresses of the root partition.
     Partition(&'a [String]),
 }
@@ -87,12 +87,12 @@ impl Starter<'_> {
         let mut io = Io::real();
         for number in 1..=asked {
             let mut config = Config::new(dir.namenode(number), "");
-            let is_new = number == 1 && !Folder::is_made(&io, &config.data).await;
+            let is_new = number == 1 && !DataDir::is_made(&io, &config.data).await;
             if is_new {
                 // No certificate is written into a directory that will be refused.
-                Folder::check_new(&io, &config.data).await?;
+                DataDir::check_new(&io, &config.data).await?;
             }
-            io = self.issuer.member(&config.data, part::NAMENODE)?;
+            io = self.issuer.member(&config.data, role::NAMENODE)?;
             data_dir::restrict_to_owner(&config.data, &data_dir::NAMENODE_PRIVATE);
             match (role, is_new) {
                 (Role::Root(founding), true) => {
@@ -101,7 +101,7 @@ impl Starter<'_> {
                 (Role::Root(_), false) => {}
                 (Role::Partition(root), true) => {
                     dir.check_new()?;
-                    found(&io, &config.data, root).await?;
+                    bootstrap(&io, &config.data, root).await?;
                 }
                 (Role::Partition(root), false) => {
                     set_root_addresses(&io, &config.data, root).await?

@@ -9,9 +9,9 @@ use boomfs_io::Io;
 use boomfs_io::sim::World;
 use boomfs_namenode::server::partition;
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::Folder;
+use boomfs_namenode::store::DataDir;
 use boomfs_namenode::store::backup::Backup;
-use boomfs_namenode::{Founding, Server, fsck};
+use boomfs_namenode::{BootstrapSettings, Server, fsck};
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -60,8 +60,8 @@ impl Machines {
     async fn start_namenode(&self, node: Node, is_root: bool, join: Vec<String>) -> Result<Server> {
         let (io, data, root) = (self.host(node), Path::new(DATA), root_addrs(self));
         if !is_root {
-            match join.is_empty() && !Folder::is_made(&io, data).await {
-                true => drop(partition::found(&io, data, &root).await?),
+            match join.is_empty() && !DataDir::is_made(&io, data).await {
+                true => drop(partition::bootstrap(&io, data, &root).await?),
                 false => partition::set_root_addresses(&io, data, &root).await?,
             }
         }
@@ -100,7 +100,7 @@ impl Testbed for Machines {
                 partition: 0,
                 slot: 0,
             });
-            let founding = Founding {
+            let founding = BootstrapSettings {
                 replication,
                 block_size: BLOCK_SIZE,
             };

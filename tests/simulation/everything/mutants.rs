@@ -4,7 +4,7 @@ use super::simulate;
 use crate::seeds::first;
 use anyhow::{Context, Result, ensure};
 use boomfs_drill::everything::{Length, Settings};
-use boomfs_namenode::planted::{Mistake, plant};
+use boomfs_namenode::mutant::{Mutant, activate};
 
 /// Each mutant must be killed within this many seeds.
 const SEEDS: u64 = 100;
@@ -26,9 +26,9 @@ impl Mutant {
         let mut settings = Settings::new(seed, Length::Rounds(1));
         settings.faults = vec![self.fault.to_owned()];
         (settings.namenodes, settings.replication) = (1, self.replication);
-        plant(Some(Mistake::Rules(self.edits)));
+        activate(Some(Mutant::Rules(self.edits)));
         let (_, outcome) = simulate(&settings);
-        plant(None);
+        activate(None);
         let why = format!("{:#}", outcome.err()?);
         why.contains(self.symptom).then_some((seed, why))
     }
@@ -106,8 +106,8 @@ fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
 fn reads_from_a_rolled_back_replica_are_found() -> Result<()> {
     Mutant {
         edits: &[(
-            "update block(Block, Generation: New) :- does(Cmd), commit_generation(Cmd, _, Block, New)",
-            "update block(Block, Generation: New) :- does(Cmd), commit_generation(Cmd, _, Block, New), New < 0",
+            "update block(Block, Generation: New) :- succeeds(Cmd), commit_generation(Cmd, _, Block, New)",
+            "update block(Block, Generation: New) :- succeeds(Cmd), commit_generation(Cmd, _, Block, New), New < 0",
         )],
         fault: "roll-back-datanode",
         replication: 2,

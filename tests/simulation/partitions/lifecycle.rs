@@ -10,7 +10,7 @@ use boomfs_io::sim::World;
 use boomfs_namenode::Server;
 use boomfs_namenode::server::partition;
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::Folder;
+use boomfs_namenode::store::DataDir;
 use boomfs_namenode::store::backup::Backup;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,10 +33,10 @@ struct Setup {
 impl Setup {
     async fn start(&mut self, host: &'static str) -> Result<()> {
         let (io, data, root) = (self.world.node(host), Path::new(DATA), [addr("root")]);
-        match (host, Folder::is_made(&io, data).await) {
+        match (host, DataDir::is_made(&io, data).await) {
             ("root", _) => bootstrap_once(&io, data, 64 << 10).await?,
             (_, true) => partition::set_root_addresses(&io, data, &root).await?,
-            (_, false) => drop(partition::found(&io, data, &root).await?),
+            (_, false) => drop(partition::bootstrap(&io, data, &root).await?),
         }
         let config = boomfs_namenode::Config::new(DATA, addr(host));
         let server = Server::start_local(io, config).await?;

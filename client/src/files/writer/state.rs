@@ -8,7 +8,7 @@ use crate::blocks::unsynced::{Unsynced, cut};
 use crate::error::Error;
 use crate::files::writer::dirty::{Dirty, clip};
 use crate::limits::PACKET;
-use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PARTS, NodeAddr};
+use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PACKET_RANGES, NodeAddr};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -202,7 +202,7 @@ impl WriterState {
         let mut buffer_space = usize::try_from(PACKET).unwrap_or(usize::MAX) - first.1.len();
         let mut end = first.0 + first.1.len() as u64;
         let mut packet = vec![first];
-        while packet.len() < MAX_PARTS
+        while packet.len() < MAX_PACKET_RANGES
             && end < block_end
             && let Some((start, bytes)) = self.dirty.take_piece(end..block_end, buffer_space)
         {
@@ -516,6 +516,6 @@ mod tests {
             taken.push(packet.len());
             state.acknowledged(PacketFlags::default());
         }
-        assert_eq!(taken, [MAX_PARTS, 39, 1, 5]);
+        assert_eq!(taken, [MAX_PACKET_RANGES, 39, 1, 5]);
     }
 }

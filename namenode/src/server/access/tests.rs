@@ -1,12 +1,12 @@
 use super::*;
 use crate::codec::ConnId;
 use crate::codec::tests::samples;
-use boomfs_wire::{At, Whom};
+use boomfs_wire::{At, AllowedUsers};
 
 const NOBODY: u32 = 65_534;
 const LEASE: &str = r#"{"AcquireLease":{"ino":1}}"#;
 
-fn restricted(whom: Whom, dir: u64, read_only: bool) -> Restriction {
+fn restricted(whom: AllowedUsers, dir: u64, read_only: bool) -> Restriction {
     let limits = Limits {
         whom,
         dir: Ino(dir),
@@ -53,7 +53,7 @@ fn sample(variant: &str) -> &'static str {
 
 #[test]
 fn inode_numbers_round_trip_and_cannot_be_guessed() {
-    let all = restricted(Whom::Everybody, 0, false);
+    let all = restricted(AllowedUsers::Everybody, 0, false);
     let real = [0, 1, 2, 3, u64::MAX >> 1].map(Ino);
     let shown = real.map(|ino| all.shown(ino));
     assert_eq!(shown[..2], real[..2]);
@@ -63,7 +63,7 @@ fn inode_numbers_round_trip_and_cannot_be_guessed() {
 
 #[test]
 fn every_inode_of_a_request_is_translated_and_none_is_chosen_by_the_client() {
-    let all = restricted(Whom::Everybody, 0, false);
+    let all = restricted(AllowedUsers::Everybody, 0, false);
     let row = |variant| {
         send(guest(&all), user(0, 0, &[]), sample(variant))
             .unwrap()
@@ -80,8 +80,8 @@ fn every_inode_of_a_request_is_translated_and_none_is_chosen_by_the_client() {
 
 #[test]
 fn each_operation_needs_its_privilege() {
-    let writer = restricted(Whom::Everybody, 0, false);
-    let reader = restricted(Whom::Everybody, 0, true);
+    let writer = restricted(AllowedUsers::Everybody, 0, false);
+    let reader = restricted(AllowedUsers::Everybody, 0, true);
     let [admin, mount] = ["admin", "mount"].map(|role| Principal {
         role,
         restriction: None,
@@ -167,14 +167,14 @@ fn a_gateway_sets_quotas_as_root_but_administers_nothing_else() {
 
 #[test]
 fn a_user_certificate_fixes_the_identity() {
-    let seven = restricted(Whom::One(user(7, 8, &[9])), 0, false);
+    let seven = restricted(AllowedUsers::One(user(7, 8, &[9])), 0, false);
     let (caller, _) = send(guest(&seven), Caller::default(), LEASE).unwrap();
     assert_eq!(caller, user(7, 8, &[9]));
 }
 
 #[test]
 fn ids_outside_the_range_of_a_guest_are_squashed() {
-    let range = restricted(Whom::Among(1000, 1999), 0, false);
+    let range = restricted(AllowedUsers::Among(1000, 1999), 0, false);
     let runs_as = |caller, json| send(guest(&range), caller, json).unwrap().0;
     let repeated = Vec::from_iter((900..1500).chain(900..1500));
     for (claimed, effective) in [
@@ -199,9 +199,9 @@ fn ids_outside_the_range_of_a_guest_are_squashed() {
 fn only_a_certificate_for_all_users_authorizes_calls() {
     let marked = user(7, 8, &[9]).authorized();
     for (whom, authorized) in [
-        (Whom::Everybody, true),
-        (Whom::One(marked.clone()), false),
-        (Whom::Among(1, u32::MAX), false),
+        (AllowedUsers::Everybody, true),
+        (AllowedUsers::One(marked.clone()), false),
+        (AllowedUsers::Among(1, u32::MAX), false),
     ] {
         let restriction = restricted(whom, 0, false);
         let runs_as = |caller| send(guest(&restriction), caller, LEASE).unwrap().0;
@@ -212,7 +212,7 @@ fn only_a_certificate_for_all_users_authorizes_calls() {
 
 #[test]
 fn paths_cannot_escape_an_exported_directory() {
-    let export = restricted(Whom::Everybody, 44, false);
+    let export = restricted(AllowedUsers::Everybody, 44, false);
     let row = |json: &str| send(guest(&export), Caller::default(), json).map(|(_, row)| row);
     let lookup = |path: &[&str], follow| {
         let path = path.iter().map(|name| name.as_bytes().to_vec()).collect();
@@ -244,7 +244,7 @@ fn paths_cannot_escape_an_exported_directory() {
 
 #[test]
 fn a_guest_creates_no_devices_except_whiteouts() {
-    let all = restricted(Whom::Everybody, 0, false);
+    let all = restricted(AllowedUsers::Everybody, 0, false);
     let errno = |json: &str| send(guest(&all), Caller::default(), json).err();
     for kind in ["CharDevice", "BlockDevice"] {
         let device = sample("Create").replace("File", kind);

@@ -71,7 +71,7 @@ impl Reader {
 
     /// Passes a DataNode's stored revocations to the rules.
     pub(super) async fn revoked(&mut self, node: u64, numbers: Vec<u64>) -> Result<(), Disconnect> {
-        let event = event(&self.context.events.program, "lists_revoked", 3).ok();
+        let event = event(&self.context.events.program, "reports_revoked", 3).ok();
         let event = event.filter(|_| numbers.len() <= MAX_REVOKED);
         let event = event.ok_or(Disconnect::Unexpected("DataNode (list of revocations)"))?;
         let mut row = Packer::new();
