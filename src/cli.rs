@@ -25,15 +25,14 @@ pub struct Cli {
 
 /// The text of `--version`: the release, and the newest formats that it supports.
 fn long_version() -> String {
-    let lines = [
-        env!("CARGO_PKG_VERSION").to_owned(),
-        format!(
-            "NameNode data format: {}",
-            boomfs_namenode::store::record::FORMAT
-        ),
-        format!("wire protocol: {}", boomfs_wire::PROTOCOL_VERSION),
-    ];
-    lines.join("\n")
+    format!(
+        "{}\nrule level: {}\nNameNode data format: {}\nDataNode data format: {}\nwire protocol: {}",
+        env!("CARGO_PKG_VERSION"),
+        boomfs_namenode::store::record::supported_level(),
+        boomfs_namenode::store::record::newest_format(),
+        boomfs_datanode::FORMAT,
+        boomfs_wire::PROTOCOL_VERSION
+    )
 }
 
 const GLOBAL: &str = "Global options";

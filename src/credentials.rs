@@ -14,7 +14,7 @@ use crate::options::ClusterOptions;
 use crate::options::token::Token;
 use anyhow::Context;
 use boomfs_client::request_certificate;
-use boomfs_io::trust::{Principal, Credentials, Keys, CERTIFICATE_LIFETIME};
+use boomfs_io::trust::{CERTIFICATE_LIFETIME, Credentials, Keys, Principal};
 use boomfs_io::{Io, keyring};
 use boomfs_wire::role;
 use std::path::{Path, PathBuf};

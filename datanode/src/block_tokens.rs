@@ -5,7 +5,8 @@ use crate::mutex::lock;
 use boomfs_io::mac::MacKey;
 use boomfs_io::{PeerAuth, watch};
 use boomfs_wire::{
-    BlockId, Failure, BLOCK_TOKEN_EXPIRED, Generation, BlockToken, BlockTokenKeys, NodeId, ToDataNode, role,
+    BLOCK_TOKEN_EXPIRED, BlockId, BlockToken, BlockTokenKeys, Failure, Generation, NodeId,
+    ToDataNode, role,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -372,7 +373,10 @@ mod tests {
         assert_eq!(check(&holder, 3, 1050, good()), Err(EACCES));
         assert_eq!(check(&holder, 2, 1100, good()), Err(BLOCK_TOKEN_EXPIRED));
         assert_eq!(check(&PeerAuth::Anybody, 3, 1100, read(3, None)), Ok(()));
-        assert_eq!(check(&PeerAuth::InClear, 2, 1050, read(3, None)), Err(EACCES));
+        assert_eq!(
+            check(&PeerAuth::InClear, 2, 1050, read(3, None)),
+            Err(EACCES)
+        );
         assert_eq!(check(&PeerAuth::InClear, 2, 1050, good()), Ok(()));
         let cluster = ClusterId(1);
         let scrub = || ToDataNode::Scrub { cluster };

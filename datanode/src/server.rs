@@ -9,7 +9,10 @@ use crate::context::Context;
 use crate::errno::{EACCES, EINVAL, EMFILE, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::store::detached;
-use boomfs_io::{Listener, PeerAuth, ConnectionSlot, ReadHalf, Shares, UnauthenticatedSlots, Stream, WriteHalf, watch};
+use boomfs_io::{
+    ConnectionSlot, Listener, PeerAuth, ReadHalf, Shares, Stream, UnauthenticatedSlots, WriteHalf,
+    watch,
+};
 use boomfs_wire::frame::{FrameError, encode_message, write_message};
 use boomfs_wire::{
     BlockId, ClusterId, Failure, FromDataNode, Generation, MAX_READ, MAX_SYNCED, ReplicaInfo, Seek,
@@ -160,7 +163,11 @@ impl Connection {
 
     /// Serves the connection. A peer without a certificate counts as unauthenticated until it presents a valid block
     /// access token.
-    async fn run(&mut self, mut stranger: ConnectionSlot, slots: Arc<Semaphore>) -> Result<(), FrameError> {
+    async fn run(
+        &mut self,
+        mut stranger: ConnectionSlot,
+        slots: Arc<Semaphore>,
+    ) -> Result<(), FrameError> {
         let mut first = None;
         let certificate = self.met.badge().map(|badge| badge.number);
         if certificate.is_none() {

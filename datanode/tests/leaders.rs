@@ -12,7 +12,7 @@ mod partitions;
 
 use boomfs_datanode::{Config, DataNode};
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_io::trust::{Authority, Principal, Keys};
+use boomfs_io::trust::{Authority, Keys, Principal};
 use boomfs_io::{Io, Listener, Stream};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::*;
@@ -291,7 +291,9 @@ fn revoked_peer_is_disconnected_and_cannot_reconnect() {
         let authority = Authority::found(&world.node("nn1")).unwrap();
         let with_badge = |host: &str, part: &str, number| {
             let (io, part) = (world.node(host), part.to_owned());
-            let own = authority.credentials(&io, &Principal { part, number }).unwrap();
+            let own = authority
+                .credentials(&io, &Principal { part, number })
+                .unwrap();
             io.with_keys(Arc::new(Keys::new(&[own]).unwrap()))
         };
         let namenode = with_badge("nn1", part::NAMENODE, 1);

@@ -111,7 +111,12 @@ impl Inodes {
 
     /// Records attributes that are about to be sent to the kernel. `looked_up` increments the lookup count, and `turn`
     /// is this mount's current write lease. Returns true if the page cache must be invalidated.
-    pub(crate) fn record_reply(&self, attr: &Attr, looked_up: bool, turn: Option<LeasePeriod>) -> bool {
+    pub(crate) fn record_reply(
+        &self,
+        attr: &Attr,
+        looked_up: bool,
+        turn: Option<LeasePeriod>,
+    ) -> bool {
         let (ino, version) = (attr.ino, Version::of(attr));
         self.with(|table| {
             if !looked_up && !table.contains_key(&ino) {

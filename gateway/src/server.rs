@@ -6,7 +6,7 @@ use crate::topology::Topology;
 use crate::writers::Writers;
 use crate::{data, proto, rpc};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
-use boomfs_io::{Io, Listener, ConnectionSlot, UnauthenticatedSlots, Stream, address};
+use boomfs_io::{ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots, address};
 use boomfs_wire::GatewayInfo;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -215,7 +215,11 @@ async fn drill(
             reads: args.reads.name(),
             disks: (args.disks || scenarios.iter().any(|s| s.needs_disks())).then_some(args.files),
         },
-        given: args.cluster.as_deref().map(ExistingCluster::read).transpose()?,
+        given: args
+            .cluster
+            .as_deref()
+            .map(ExistingCluster::read)
+            .transpose()?,
         course,
         clients: args.clients,
         pause: args.pause,

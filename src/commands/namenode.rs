@@ -13,7 +13,7 @@ use boomfs_io::keyring::CERTIFICATE;
 use boomfs_io::{Io, address};
 use boomfs_namenode::server::partition;
 use boomfs_namenode::store::DataDir;
-use boomfs_namenode::{Config, BootstrapSettings, Server};
+use boomfs_namenode::{BootstrapSettings, Config, Server};
 use boomfs_wire::role;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

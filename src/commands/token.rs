@@ -8,7 +8,7 @@ use crate::{connection, credentials, discovery, output};
 use anyhow::{Context, ensure};
 use boomfs_io::Io;
 use boomfs_io::trust::Fingerprint;
-use boomfs_wire::{Caller, Ino, Limits, AllowedUsers, role};
+use boomfs_wire::{AllowedUsers, Caller, Ino, Limits, role};
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -81,7 +81,9 @@ fn check(args: &Args) -> Result<(), &'static str> {
 fn users(text: &str) -> Result<AllowedUsers, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
-        (Ok(first), Ok(last)) if first <= last && last < u32::MAX => Ok(AllowedUsers::Among(first, last)),
+        (Ok(first), Ok(last)) if first <= last && last < u32::MAX => {
+            Ok(AllowedUsers::Among(first, last))
+        }
         _ => Err("must be a numeric ID or an ascending range, such as 1000-1999"),
     }
 }
@@ -112,7 +114,10 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
         whom: match &args.name {
             Some(name) => AllowedUsers::One(user(name)?),
             None if args.root => AllowedUsers::Everybody,
-            None => args.users.clone().unwrap_or(AllowedUsers::Among(1, u32::MAX - 1)),
+            None => args
+                .users
+                .clone()
+                .unwrap_or(AllowedUsers::Among(1, u32::MAX - 1)),
         },
         // Exporting the root is not a restriction.
         dir: if dir == Ino::ROOT { Ino(0) } else { dir },

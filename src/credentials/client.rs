@@ -11,7 +11,7 @@ use crate::options::token::{self, Token};
 use anyhow::{Context, bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY};
-use boomfs_io::trust::{Principal, Credentials};
+use boomfs_io::trust::{Credentials, Principal};
 use boomfs_wire::role;
 use std::fs::File;
 use std::path::Path;

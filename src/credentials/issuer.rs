@@ -4,7 +4,7 @@ use super::{RENEW_BELOW, io_with, random_id, store};
 use anyhow::{Context, bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
-use boomfs_io::trust::{Authority, Principal, Credentials};
+use boomfs_io::trust::{Authority, Credentials, Principal};
 use boomfs_wire::role;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

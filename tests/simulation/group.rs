@@ -11,7 +11,7 @@ use boomfs_datanode::{DataNode, Scrub};
 use boomfs_io::Io;
 use boomfs_io::keyring::AUTHORITY;
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_io::trust::{Authority, Principal, Keys};
+use boomfs_io::trust::{Authority, Keys, Principal};
 use boomfs_namenode::mutant::{Mutant, activate};
 use boomfs_namenode::server::partition;
 use boomfs_namenode::store::DataDir;
@@ -216,7 +216,9 @@ impl Group {
     /// A host with a certificate for this role and ID.
     pub fn with_certificate(&self, host: &str, part: &str, number: u64) -> Result<Io> {
         let (io, part) = (self.world.node(host), part.to_owned());
-        let own = self.authority.credentials(&io, &Principal { part, number })?;
+        let own = self
+            .authority
+            .credentials(&io, &Principal { part, number })?;
         Ok(io.with_keys(Arc::new(Keys::new(&[own])?)))
     }
 

@@ -5,7 +5,9 @@ use crate::faults::Fault;
 use crate::group::Group;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, CreateFile, FileLock, Ino, LockOwner, LockOutcome};
+use boomfs_client::{
+    At, Caller, Client, Config, CreateFile, FileLock, Ino, LockOutcome, LockOwner,
+};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;

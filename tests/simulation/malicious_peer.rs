@@ -6,7 +6,7 @@ use crate::mutated_input::{arrives, change, frames};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino, request_certificate};
-use boomfs_io::trust::{Principal, Keys};
+use boomfs_io::trust::{Keys, Principal};
 use boomfs_io::{Io, Stream, sim::World};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
 use boomfs_wire::*;
@@ -83,7 +83,8 @@ async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
         number,
     };
     let unenrolled_host = group.unenrolled_host("thief")?;
-    let given = request_certificate(&unenrolled_host, &group.addrs(), &badge, &token, minute).await?;
+    let given =
+        request_certificate(&unenrolled_host, &group.addrs(), &badge, &token, minute).await?;
     Ok(unenrolled_host.with_keys(Arc::new(Keys::new(&[given.credentials])?)))
 }
 

@@ -99,7 +99,8 @@ impl NameNodes {
     /// Waits until this NameNode leads, and has had the DataNode's block report for longer than a DataNode takes to die.
     async fn serves_datanode(&self, leader: u64) -> Result<()> {
         self.io.sleep(Duration::from_secs(15)).await;
-        let query = format!("? r(N) :- active_leader([_, {leader}]), up(N), node(N, Reported: true);");
+        let query =
+            format!("? r(N) :- active_leader([_, {leader}]), up(N), node(N, Reported: true);");
         self.has_one(&query).await
     }
 

@@ -13,13 +13,13 @@ use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{
     At, Caller, Client, Config, CreateFile, Error, FileLock, Ino, LockOwner, Op, QueryMode,
-    QueryRequest, request_certificate, errno,
+    QueryRequest, errno, request_certificate,
 };
 use boomfs_drill::workload::{OpMix, Shared, pattern, work};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
-use boomfs_io::trust::{Principal, Keys};
-use boomfs_wire::{Limits, AllowedUsers, role};
+use boomfs_io::trust::{Keys, Principal};
+use boomfs_wire::{AllowedUsers, Limits, role};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -93,7 +93,8 @@ impl TwoGroups {
             .make_token(&ROOT, &token, role, 60 * SECOND, Some(limits))
             .await?;
         let io = self.root.unenrolled_host("user")?;
-        let given = request_certificate(&io, &self.other.addrs(), &badge, &token, 10 * SECOND).await?;
+        let given =
+            request_certificate(&io, &self.other.addrs(), &badge, &token, 10 * SECOND).await?;
         let io = io.with_keys(Arc::new(Keys::new(&[given.credentials])?));
         Ok((
             Client::connect(io, Config::new(self.root.addrs(), role)).await?,

@@ -3,7 +3,7 @@
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, Error, errno};
-use boomfs_io::trust::{Authority, Principal, Credentials, Keys, PrivateKey};
+use boomfs_io::trust::{Authority, Credentials, Keys, Principal, PrivateKey};
 use boomfs_io::{Io, keyring};
 use boomfs_tests::{Process, TestEnv, Up, eventually, within};
 use std::fs;

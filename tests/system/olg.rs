@@ -154,7 +154,7 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
         "{report}"
     );
     ensure!(
-        first("faults").starts_with("isolate a ") && first("inputs").contains("stand"),
+        first("faults").starts_with("isolate a ") && first("inputs").contains("start_election"),
         "{report}"
     );
 

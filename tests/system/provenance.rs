@@ -49,7 +49,10 @@ fn paths_are_explained_by_directory_entries() -> Result<()> {
     };
 
     let proof = run(r#"query --json --why 'fqpath("/a/b", _)'"#)?;
-    let (entry, root) = ("derived full_path_appends_entry_name", "derived full_path_starts_at_root");
+    let (entry, root) = (
+        "derived full_path_appends_entry_name",
+        "derived full_path_starts_at_root",
+    );
     assert_eq!(
         pairs(&proof, ["Kind", "Rule"])?,
         [
@@ -104,8 +107,15 @@ fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
             "0 rmdir /e/sub ",
         ]
     );
-    let firings = up.boomfs(&["query", "--json", r#"trace_firing("unlink_deletes_directory_entry")"#])?;
-    assert_eq!(pairs(&firings, ["Rule", "Count"])?, ["unlink_deletes_directory_entry 2"]);
+    let firings = up.boomfs(&[
+        "query",
+        "--json",
+        r#"trace_firing("unlink_deletes_directory_entry")"#,
+    ])?;
+    assert_eq!(
+        pairs(&firings, ["Rule", "Count"])?,
+        ["unlink_deletes_directory_entry 2"]
+    );
 
     let manual = include_str!("../../docs/PROVENANCE.md").lines();
     let examples: Vec<_> = manual

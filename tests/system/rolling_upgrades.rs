@@ -1,5 +1,5 @@
 //! Rolling upgrades to a stand-in for the next release: the test binary with additional rules, the next rule level and
-//! the next directory format (`namenode/src/planted.rs`).
+//! the next directory format (`namenode/src/mutant.rs`).
 
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};

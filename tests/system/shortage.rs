@@ -96,6 +96,7 @@ fn up_moves_nodes_whose_previous_ports_are_in_use() -> Result<()> {
     let up = Up::start(&env, &[])?;
     env.sh(&up.mount, "seq 9 >file")?;
     up.stop()?;
+    #[allow(clippy::disallowed_types, reason = "occupies a real port")]
     let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
     let port = taken.local_addr()?.port();
     let edit = format!(r#"sed -i -E 's/:[0-9]+"/:{port}"/' data/cluster.json"#);

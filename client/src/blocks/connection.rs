@@ -6,7 +6,7 @@ use crate::retry::Deadline;
 use boomfs_io::{Io, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{FrameError, encode_message, read_message};
 use boomfs_wire::{
-    Failure, FromDataNode, BLOCK_TOKEN_EXPIRED, NodeAddr, NodeId, ToDataNode, errno, role,
+    BLOCK_TOKEN_EXPIRED, Failure, FromDataNode, NodeAddr, NodeId, ToDataNode, errno, role,
 };
 use bytes::Bytes;
 use std::fmt;

@@ -4,8 +4,8 @@ use crate::blocks::connection::{DataConn, Failed, NodeError, write_timeout};
 use crate::blocks::pool::Pool;
 use crate::retry::Deadline;
 use boomfs_wire::{
-    BlockId, CHUNK, Failure, FromDataNode, Generation, BlockToken, LocatedBlock, MAX_READ, NodeAddr,
-    NodeId, PacketRange, ToDataNode,
+    BlockId, BlockToken, CHUNK, Failure, FromDataNode, Generation, LocatedBlock, MAX_READ,
+    NodeAddr, NodeId, PacketRange, ToDataNode,
 };
 use bytes::Bytes;
 

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::limits;
 use crate::retry::{Backoff, Deadline};
 use boomfs_io::Io;
-use boomfs_io::trust::{Principal, Credentials, PrivateKey};
+use boomfs_io::trust::{Credentials, Principal, PrivateKey};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno, role};
 use std::io::ErrorKind;

@@ -6,7 +6,8 @@ use crate::errno::{EAGAIN, EBUSY, EIO, Res, fail};
 use crate::metrics::count;
 use crate::mutex::lock;
 use boomfs_wire::{
-    BlockId, FromDataNode, Generation, BlockToken, MAX_READ, NodeAddr, NodeId, PacketRange, ToDataNode,
+    BlockId, BlockToken, FromDataNode, Generation, MAX_READ, NodeAddr, NodeId, PacketRange,
+    ToDataNode,
 };
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -48,8 +48,9 @@ impl Fence {
     pub fn connect(&self, context: &Context, peer: &PeerAuth) -> Result<(), LinkEnd> {
         let mut state = lock(&self.state);
         (state.peer, state.ballot, state.asked) = (Some(peer.clone()), 0, false);
-        let is_avoided =
-            |(avoided, until_ns): &(PeerAuth, u64)| avoided == peer && context.io.mono_ns() < *until_ns;
+        let is_avoided = |(avoided, until_ns): &(PeerAuth, u64)| {
+            avoided == peer && context.io.mono_ns() < *until_ns
+        };
         if state.avoided.as_ref().is_some_and(is_avoided)
             || context.authorizer.is_revoked(peer, None)
         {

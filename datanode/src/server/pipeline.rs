@@ -7,8 +7,8 @@ use crate::metrics::count;
 use crate::store::{Replica, Writer, detached, packet_matches};
 use boomfs_io::Io;
 use boomfs_wire::{
-    BlockId, ClusterId, Failure, FromDataNode, Generation, BlockToken, MAX_PACKET_RANGES, MAX_READ, NodeAddr,
-    NodeId, PacketRange, ToDataNode,
+    BlockId, BlockToken, ClusterId, Failure, FromDataNode, Generation, MAX_PACKET_RANGES, MAX_READ,
+    NodeAddr, NodeId, PacketRange, ToDataNode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -177,7 +177,12 @@ impl Pipeline {
     }
 
     /// Writes a packet locally and downstream.
-    pub async fn packet(&mut self, parts: Vec<PacketRange>, sync: bool, body: Bytes) -> Res<FromDataNode> {
+    pub async fn packet(
+        &mut self,
+        parts: Vec<PacketRange>,
+        sync: bool,
+        body: Bytes,
+    ) -> Res<FromDataNode> {
         let block = self.writer.replica.block;
         let filled = fill(&self.context, block, &parts, &body)?;
         let deadline = within(PACKET, Duration::from_secs(2), self.behind);

@@ -12,8 +12,8 @@ use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use boomfs_client::{
-    At, Attr, Caller, CreateFile, Error, FileWriter, Ino, Kind, Mode, CopySource, Seek, HasMoreParts,
-    LeasePeriod, WriteOutcome, errno,
+    At, Attr, Caller, CopySource, CreateFile, Error, FileWriter, HasMoreParts, Ino, Kind,
+    LeasePeriod, Mode, Seek, WriteOutcome, errno,
 };
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FopenFlags};

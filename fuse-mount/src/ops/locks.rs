@@ -9,7 +9,7 @@ use crate::handles::OpenFile;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
-use boomfs_client::{Attr, Caller, Error, FileLock, Ino, LockOwner, LockOutcome};
+use boomfs_client::{Attr, Caller, Error, FileLock, Ino, LockOutcome, LockOwner};
 use fuser::Errno;
 use rustix::process::FlockType;
 

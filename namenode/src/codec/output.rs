@@ -9,8 +9,8 @@ use super::error::RulesMismatch;
 use super::operations::internal;
 use super::{errno, event};
 use boomfs_wire::{
-    Answer, Blob, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId, NodeStatus, Order,
-    SessionId, Site, Status, AllowedUsers, Xattr,
+    AllowedUsers, Answer, Blob, ClusterId, Failure, FromNameNode, Limits, NodeAddr, NodeId,
+    NodeStatus, Order, SessionId, Site, Status, Xattr,
 };
 use overlog::ir::{Program, RelId};
 use overlog::{Row, Value, packed};

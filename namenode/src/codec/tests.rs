@@ -3,9 +3,10 @@
 use super::hello;
 use super::input::{self, Numbers};
 use super::output::{self, Cluster, Sent};
-use super::{ConnId, errno, json, steps};
+use super::{ConnId, PeerEvents, errno, json, steps};
 use boomfs_io::trust::Principal;
 use boomfs_wire::*;
+use overlog::ir::{RelId, Relation, Type};
 use overlog::{Row, Value};
 
 const CONN: ConnId = ConnId(17);
@@ -251,6 +252,27 @@ fn peer_slots_and_rounds_near_overflow_are_refused() {
     for (number, is_right) in [(1, true), (1 << 46, true), (i64::MAX - 1, false)] {
         assert_eq!(fits("nack", ints(&[number, 2])), is_right);
         assert_eq!(fits("fetch", Value::Int(number)), is_right);
+    }
+    // A renamed column must not escape the check.
+    for event in PeerEvents::find(&program).unwrap().all() {
+        let event = program.relation(RelId(event.number));
+        let unbounded = [
+            "From",
+            "Node",
+            "Sent",
+            "Wall",
+            "Digest",
+            "Supported",
+            "Confirmed",
+        ];
+        for column in event.columns.iter().filter(|column| column.ty == Type::Int) {
+            let alone = Relation {
+                columns: vec![column.clone()],
+                ..event.clone()
+            };
+            let passes = input::is_in_range(&alone, &Row::new(&[Value::Int(i64::MAX)]));
+            assert_eq!(passes, unbounded.contains(&&*column.name), "{column:?}");
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::writer;
 use crate::codec::{ConnId, errno};
 use crate::metrics::Metrics;
 use boomfs_io::trust::Principal;
-use boomfs_io::{Listener, PeerAuth, ConnectionSlot, Shares, UnauthenticatedSlots, Stream};
+use boomfs_io::{ConnectionSlot, Listener, PeerAuth, Shares, Stream, UnauthenticatedSlots};
 use boomfs_wire::{FrameError, FromNameNode, encode_message, role};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -183,7 +183,13 @@ async fn serve(
 }
 
 /// Rejects a connection and sends the reason.
-async fn reject(context: &Context, stream: Stream, mut place: ConnectionSlot, number: i32, why: &str) {
+async fn reject(
+    context: &Context,
+    stream: Stream,
+    mut place: ConnectionSlot,
+    number: i32,
+    why: &str,
+) {
     Metrics::add(&context.metrics.connections_refused, 1);
     let failure = errno::failure(number, why);
     let Ok(bytes) = encode_message(&FromNameNode::Refused { failure }, 0) else {

@@ -7,8 +7,8 @@
 use boomfs_io::mac::MacKey;
 use boomfs_io::trust::Authority;
 use boomfs_wire::{
-    Answer, BlockId, CredentialSecrets, FromNameNode, Generation, BlockToken, BlockTokenKeys, LocatedBlock,
-    NodeAddr, NodeId, Order,
+    Answer, BlockId, BlockToken, BlockTokenKeys, CredentialSecrets, FromNameNode, Generation,
+    LocatedBlock, NodeAddr, NodeId, Order,
 };
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

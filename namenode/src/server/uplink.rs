@@ -23,8 +23,8 @@ pub(super) struct Uplink {
 
 impl Uplink {
     pub fn new(program: &Program) -> Uplink {
-        let [asks, replied] =
-            [("root_sync_request", 3), ("root_replied", 2)].map(|(name, n)| event(program, name, n).ok());
+        let [asks, replied] = [("root_sync_request", 3), ("root_replied", 2)]
+            .map(|(name, n)| event(program, name, n).ok());
         Uplink {
             events: asks.zip(replied),
             asked: Mutex::default(),

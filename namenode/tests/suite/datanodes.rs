@@ -176,7 +176,11 @@ fn duplicate_handshakes_in_one_run_register_a_datanode_once() {
     ];
     c.run(rows);
     assert_eq!(c.rows("node")[0][1], Value::addr("w"));
-    assert_eq!(c.rows("pending_handshake").len(), 0, "nothing is left of it");
+    assert_eq!(
+        c.rows("pending_handshake").len(),
+        0,
+        "nothing is left of it"
+    );
 }
 
 #[test]
@@ -538,7 +542,11 @@ fn safe_mode_lasts_while_a_report_arrives() {
     assert_eq!(c.rows("safe_mode_ended").len(), 0);
     c.report("d2", nodes[1].1, (false, true), &[(block, 1, 100)]);
     pass(&mut c, &a, &nodes[..2], 1);
-    assert_eq!(c.rows("safe_mode_ended").len(), 1, "the third is not waited for");
+    assert_eq!(
+        c.rows("safe_mode_ended").len(),
+        1,
+        "the third is not waited for"
+    );
 }
 
 // Copies.

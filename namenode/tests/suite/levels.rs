@@ -3,7 +3,7 @@
 use crate::driver::*;
 use crate::order::{LEVEL_0_OPS, LEVEL_1_OPS, draw, seed, stage};
 use crate::salvage::{file, rejoin_with, run_salvage};
-use overlog::ir::{Program, RelKind};
+use overlog::ir::Program;
 use overlog::{CompileOptions, Row, Value, compile};
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
@@ -33,7 +33,25 @@ fn released(level: usize, file: &str) -> Arc<Program> {
 /// A new store that runs the released rules of a level.
 fn old_store(level: usize) -> Driver {
     static RULES: [OnceLock<Arc<Program>>; RELEASES.len()] = [const { OnceLock::new() }; _];
-    let rules = RULES[level].get_or_init(|| released(level, "main.olg"));
+    let rules = RULES[level].get_or_init(|| {
+        let mut old = Arc::unwrap_or_clone(released(level, "main.olg"));
+        // The driver uses today's names.
+        let today = boomfs_namenode::rules::program().unwrap();
+        for (name, released) in [
+            ("becomes_leader", "begins"),
+            ("read_request", "ask"),
+            ("incremental_report", "received"),
+        ] {
+            old.aliases
+                .insert((old.find(released).unwrap(), None), name.to_owned());
+        }
+        for relation in &mut old.relations {
+            if let Some(rel) = today.find(&relation.name).filter(|_| relation.is_table()) {
+                relation.name.clone_from(&today.relation(rel).name);
+            }
+        }
+        Arc::new(old)
+    });
     Driver::running(Arc::clone(rules))
 }
 
@@ -231,22 +249,33 @@ fn a_retry_gets_its_errno_also_when_the_message_is_gone() {
 }
 
 #[test]
-fn released_tables_and_views_keep_their_columns_and_keys() {
+fn released_relations_keep_their_stored_names_columns_and_keys() {
     let today = boomfs_namenode::rules::program().unwrap();
     let released = [0, 1].map(|level| released(level, "namenode.olg"));
     for old in released.iter().flat_map(|program| &program.relations) {
-        if matches!(old.kind, RelKind::Event { .. }) || old.name.starts_with('$') {
+        let is_peer_message = old.location.is_some_and(|at| old.columns[at].name == "To");
+        if old.is_event() && !is_peer_message || old.name.starts_with('$') {
             continue;
         }
-        let new = today.relation(today.find(&old.name).expect(&old.name));
-        let [new, was] = [new, old].map(|relation| {
-            let columns = relation
+        let rel = today.find(&old.name).expect(&old.name);
+        let new = today.relation(rel);
+        let mut columns = new.columns.clone();
+        for (at, column) in columns.iter_mut().enumerate() {
+            // Messages are positional.
+            let released = old
                 .columns
-                .iter()
-                .map(|column| (&column.name, &column.ty));
-            (columns.collect::<Vec<_>>(), &relation.keys)
-        });
-        assert_eq!(new, was, "{}", old.name);
+                .get(at)
+                .map(|old| &*old.name)
+                .filter(|_| is_peer_message);
+            column.name = released
+                .or(today.alias(rel, Some(at)))
+                .unwrap_or(&column.name)
+                .to_owned();
+        }
+        assert_eq!(
+            (today.stored_name(rel), &columns, &new.keys),
+            (&*old.name, &old.columns, &old.keys)
+        );
     }
 }
 

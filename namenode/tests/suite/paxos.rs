@@ -208,10 +208,16 @@ impl Net {
 
     fn start(&mut self, at: usize) {
         let mut options = Options::new(addr(at));
-        options.observe = ["chosen", "lease_expiry", "checkpoint_needed", "becomes_leader", "steps_down"]
-            .iter()
-            .map(|name| self.rel(name))
-            .collect();
+        options.observe = [
+            "chosen",
+            "lease_expiry",
+            "checkpoint_needed",
+            "becomes_leader",
+            "steps_down",
+        ]
+        .iter()
+        .map(|name| self.rel(name))
+        .collect();
         let mut node = Node::of(&self.planned, options).unwrap();
         let peer = &mut self.peers[at];
         // Without a checkpoint the facts are the state that the log starts from.

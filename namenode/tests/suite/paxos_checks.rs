@@ -86,7 +86,9 @@ impl Net {
                     .find(|row| int(&row[0]) == slot);
                 let vote = vote.map(|row| ballot(&row[1].as_list().unwrap()[0]));
                 // Of a slot that is known to be chosen it need not be.
-                let known = self.row(at, "commit_index").map_or(i64::MAX, |row| int(&row[0]));
+                let known = self
+                    .row(at, "commit_index")
+                    .map_or(i64::MAX, |row| int(&row[0]));
                 assert!(
                     slot <= known || vote.is_some_and(|vote| vote >= of),
                     "{at} says {told:?} and has not stored that vote"

@@ -42,8 +42,8 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a leader counts its own vote before it is stored",
         50,
-        "leader_sends_accept: accept(@Addr, Addr == Mine ? addr(\"disk\") : Mine, Ballot, Slot, Upto, Value)",
-        "leader_sends_accept: accept(@Addr, Mine, Ballot, Slot, Upto, Value)",
+        "leader_sends_accept: accept(@Addr, Addr == Self ? addr(\"disk\") : Self, Ballot, Slot, Commit, Value)",
+        "leader_sends_accept: accept(@Addr, Self, Ballot, Slot, Commit, Value)",
     ),
     mutant(
         "a majority of votes is one short",
@@ -72,32 +72,32 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a new leader does not catch up on chosen slots",
         6,
-        "notin quorum_missing(Ballot), notin candidate_lags(Ballot), commit_index(Upto)",
-        "notin quorum_missing(Ballot), commit_index(Upto)",
+        "notin candidate_lags(Ballot), commit_index(Commit)",
+        "commit_index(Commit)",
     ),
     mutant(
         "chosen as soon as it is proposed",
         0,
         "learner_learns_from_vote_majority: known_chosen(Slot) :- quorum_reached(Slot);",
-        "learner_learns_from_vote_majority: known_chosen(Slot) :- quorum_reached(Slot);\nknows_proposed: known_chosen(Slot) :- open(Slot), heartbeat_timer(_);",
+        "learner_learns_from_vote_majority: known_chosen(Slot) :- quorum_reached(Slot);\nlearner_learns_proposal: known_chosen(Slot) :- open(Slot), heartbeat_timer(_);",
     ),
     mutant(
         "a follower treats any of its votes as chosen",
         2,
-        "accepted(Slot, [Ballot, _]);\nknows_fetched",
-        "accepted(Slot, [Any, _]), Any <= Ballot;\nknows_fetched",
+        "accepted(Slot, [Ballot, _]);\nlearner_learns_from_catch_up",
+        "accepted(Slot, [Any, _]), Any <= Ballot;\nlearner_learns_from_catch_up",
     ),
     mutant(
         "a leader serves before its own batch is applied",
         17,
-        "recovering(_, Slot);\nbegins_to_govern",
-        "recovering(_, To), Slot <= To;\nbegins_to_govern",
+        "recovering(_, Slot);\nend_of_recovery",
+        "recovering(_, To), Slot <= To;\nend_of_recovery",
     ),
     mutant(
         "votes are dropped before a checkpoint has them",
         2,
-        "accepted(Slot), Slot <= Upto;\nnotes_kept",
-        "accepted(Slot), Slot <= Upto + 3;\nnotes_kept",
+        "accepted(Slot), Slot <= Last;\ncheckpoint_advances",
+        "accepted(Slot), Slot <= Last + 3;\ncheckpoint_advances",
     ),
     mutant(
         "gaps are not filled",
@@ -114,8 +114,8 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a promise is sent before it is stored",
         0,
-        "event promise(@To: addr, From: int, Ballot: ballot, Upto: int, Votes: list);",
-        "event promise(@To: addr, From: int, Ballot: ballot, Upto: int, Votes: list) eager;",
+        "event promise(@To: addr, From: int, Ballot: ballot, CommitIndex: int, Votes: list);",
+        "event promise(@To: addr, From: int, Ballot: ballot, CommitIndex: int, Votes: list) eager;",
     ),
     mutant(
         "a vote below the promise",
@@ -126,8 +126,8 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "promises of another ballot count",
         4,
-        "promise(_, Node, Ballot, Upto, Votes), campaign(Ballot), notin new_ballot(_);",
-        "promise(_, Node, _, Upto, Votes), campaign(_), notin new_ballot(_);",
+        "promise(_, Node, Ballot, Commit, Votes), campaign(Ballot), notin new_ballot(_);",
+        "promise(_, Node, _, Commit, Votes), campaign(_), notin new_ballot(_);",
     ),
     mutant(
         "votes of another ballot count",

@@ -52,7 +52,10 @@ fn returns(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]
 
 fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
     let revoked = list(revoked.iter().copied().map(i));
-    c.feed("reports_revoked", vec![Value::addr(conn), i(*node), revoked]);
+    c.feed(
+        "reports_revoked",
+        vec![Value::addr(conn), i(*node), revoked],
+    );
 }
 
 /// The errno with which a certificate is refused, for a session and for an observer alike.

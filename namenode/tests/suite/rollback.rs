@@ -73,7 +73,8 @@ fn an_undone_salvage_restores_the_usage_and_recalls_the_delegation() {
         let (mut c, mut a, nodes) = cluster(1, 1);
         let (dir, ino, block) = open_file(&mut c, &mut a, &nodes[0], holes);
         c.ok(&mut a, cmd("release", ino, "", []));
-        let usage = |c: &mut Driver| ["quota", "quota_root", "block_holes"].map(|table| c.rows(table));
+        let usage =
+            |c: &mut Driver| ["quota", "quota_root", "block_holes"].map(|table| c.rows(table));
         let before = usage(&mut c);
         rejoin_with(&mut c, &nodes[0], &[(block, 1, kept)]);
         run_salvage(&mut c, &a, &nodes, 35);

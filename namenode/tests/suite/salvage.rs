@@ -133,7 +133,10 @@ fn salvage_waits_for_every_datanode_to_answer() {
     rejoin_with(&mut c, &nodes[1], &[]);
     pass(&mut c, &a, &nodes, 1);
     assert_eq!(
-        (c.count_sent("d1", "request_block_report"), c.count_sent("d2", "request_block_report")),
+        (
+            c.count_sent("d1", "request_block_report"),
+            c.count_sent("d2", "request_block_report")
+        ),
         (1, 1)
     );
     c.report("d1", nodes[0].1, (true, true), &[(blocks[0], 1, 40)]);

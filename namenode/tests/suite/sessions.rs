@@ -316,7 +316,10 @@ fn unknown_sessions_are_refused() {
     c.renew(&ghost, &[1]);
     assert_eq!(c.refusals("ghost"), ["ESTALE"]);
     assert_eq!(
-        (c.count_sent("ghost", "renewed"), c.rows("open_orphan").len()),
+        (
+            c.count_sent("ghost", "renewed"),
+            c.rows("open_orphan").len()
+        ),
         (0, 0)
     );
     assert_eq!(c.slot, slot, "nothing of it is even proposed");

@@ -55,7 +55,8 @@ fn since(now: &Stats, before: &Stats) -> Stats {
         new.begun = new.answered() + served.waiting();
         (*call, new)
     });
-    let calls: BTreeMap<Call, RequestStats> = calls.filter(|(_, served)| served.begun > 0).collect();
+    let calls: BTreeMap<Call, RequestStats> =
+        calls.filter(|(_, served)| served.begun > 0).collect();
     let (new, old) = (now.traffic, before.traffic);
     let traffic = Traffic {
         questions: new.questions - old.questions,

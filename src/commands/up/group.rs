@@ -14,7 +14,7 @@ use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::server::partition::{bootstrap, set_root_addresses};
 use boomfs_namenode::store::DataDir;
-use boomfs_namenode::{Config, BootstrapSettings, Server, ServerError};
+use boomfs_namenode::{BootstrapSettings, Config, Server, ServerError};
 use boomfs_wire::role;
 use std::path::{Path, PathBuf};
 

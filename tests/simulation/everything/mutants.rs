@@ -106,8 +106,8 @@ fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
 fn reads_from_a_rolled_back_replica_are_found() -> Result<()> {
     Mutant {
         edits: &[(
-            "update block(Block, Generation: New) :- succeeds(Cmd), commit_generation(Cmd, _, Block, New)",
-            "update block(Block, Generation: New) :- succeeds(Cmd), commit_generation(Cmd, _, Block, New), New < 0",
+            "update block(Block, Generation: New) :-\n    succeeds(Cmd), commit_generation(Cmd, _, Block, New)",
+            "update block(Block, Generation: New) :-\n    succeeds(Cmd), commit_generation(Cmd, _, Block, New), New < 0",
         )],
         fault: "roll-back-datanode",
         replication: 2,

@@ -1,7 +1,7 @@
 use super::*;
 use crate::codec::ConnId;
 use crate::codec::tests::samples;
-use boomfs_wire::{At, AllowedUsers};
+use boomfs_wire::{AllowedUsers, At};
 
 const NOBODY: u32 = 65_534;
 const LEASE: &str = r#"{"AcquireLease":{"ino":1}}"#;

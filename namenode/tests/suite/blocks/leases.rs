@@ -57,7 +57,10 @@ fn final_commit_releases_the_lease() {
     assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
     assert_eq!(c.attr(&mut a, last(5)).size, 5);
     assert!(c.rows("lease").is_empty());
-    assert!(c.rows("pending_recall").is_empty(), "nobody is called back for it");
+    assert!(
+        c.rows("pending_recall").is_empty(),
+        "nobody is called back for it"
+    );
     assert_eq!(c.err(&mut a, last(6)), "EIO");
     assert_eq!(c.attr(&mut b, acquire(f)).size, 5);
 }
