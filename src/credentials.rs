@@ -13,7 +13,6 @@ pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
 use crate::options::ClusterOptions;
 use crate::options::token::Token;
 use anyhow::Context;
-use boomfs_client::request_certificate;
 use boomfs_io::trust::{CERTIFICATE_LIFETIME, Credentials, Keys, Principal};
 use boomfs_io::{Io, keyring};
 use boomfs_wire::role;
@@ -51,7 +50,9 @@ async fn request_certificate(
         None => io_with(io, known)?,
     };
     let secret = token.map(|token| token.secret).unwrap_or_default();
-    let asked = request_certificate(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT).await;
+    let asked =
+        boomfs_client::request_certificate(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT)
+            .await;
     asked.with_context(|| format!("cannot obtain a certificate for role {}", principal.part))
 }
 

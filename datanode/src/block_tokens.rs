@@ -1,4 +1,4 @@
-//! Verification of block access tokens ([`Grant`]), without a round trip to the NameNode that issued them.
+//! Verification of block access tokens ([`BlockToken`]), without a round trip to the NameNode that issued them.
 
 use crate::errno::{EACCES, EINVAL, Res, fail};
 use crate::mutex::lock;

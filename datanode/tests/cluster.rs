@@ -420,7 +420,7 @@ fn packet_writes_scattered_ranges_of_its_block() {
             (packet(&parts[..3]), EINVAL),
             (packet(&[]), EINVAL),
             (packet(&[&parts[..], &parts[..1]].concat()), EINVAL),
-            (packet(&vec![part(0, b""); MAX_PARTS + 1]), EINVAL),
+            (packet(&vec![part(0, b""); MAX_PACKET_RANGES + 1]), EINVAL),
         ] {
             assert_eq!(errno(&client.ask(wrong, &data).await.0), why);
         }

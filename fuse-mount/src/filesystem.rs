@@ -7,7 +7,7 @@ use crate::handles::OpenFile;
 use crate::ops::locks::LockRequest;
 use crate::requests::Ticket;
 use crate::state::{State, name_at};
-use boomfs_client::{Ino, LockOwner, Mode, SetAttr};
+use boomfs_client::{Ino, Mode, SetAttr};
 use bytes::Bytes;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags,
@@ -656,7 +656,7 @@ impl Filesystem for FuseHandler {
     ) {
         let file = or_reply!(self.file(handle), reply);
         let wanted_lock = or_reply!(LockRequest::new(start, end, kind), reply);
-        let by = LockOwner {
+        let by = boomfs_client::LockOwner {
             owner: lock_owner.0,
             pid,
         };
@@ -678,7 +678,7 @@ impl Filesystem for FuseHandler {
     ) {
         let file = or_reply!(self.file(handle), reply);
         let wanted_lock = or_reply!(LockRequest::flock(kind), reply);
-        let by = LockOwner {
+        let by = boomfs_client::LockOwner {
             owner: handle.0,
             pid,
         };

@@ -15,7 +15,7 @@ pub struct MacKey(Key);
 
 impl fmt::Debug for MacKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SealingKey")
+        f.write_str("MacKey")
     }
 }
 

@@ -13,7 +13,7 @@ use boomfs_client::ClusterId;
 use boomfs_io::keyring::{self, AUTHORITY};
 use boomfs_io::{Io, LockGuard};
 use boomfs_namenode::server::recovery::Metadata;
-use boomfs_namenode::store::DataDir;
+use boomfs_namenode::store;
 use boomfs_namenode::store::backup::{REPLACED, STAGE};
 use boomfs_wire::role;
 use std::collections::BTreeMap;
@@ -66,7 +66,11 @@ async fn clusters_in(io: &Io, group: &Path) -> Vec<(ClusterId, PathBuf)> {
 async fn clusters_of(io: &Io, dirs: impl Iterator<Item = PathBuf>) -> Vec<(ClusterId, PathBuf)> {
     let mut found = Vec::new();
     for dir in dirs {
-        found.extend(DataDir::cluster_of(io, &dir).await.map(|id| (id, dir)));
+        found.extend(
+            store::DataDir::cluster_of(io, &dir)
+                .await
+                .map(|id| (id, dir)),
+        );
     }
     found
 }

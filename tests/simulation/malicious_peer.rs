@@ -67,7 +67,7 @@ async fn make(client: &Client, path: &str, mode: u32) -> Result<()> {
 async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
     let root = Caller::default();
     let limits = Limits {
-        whom: Whom::One(Caller {
+        whom: AllowedUsers::One(Caller {
             uid: 1_000,
             gid: 1_000,
             groups: vec![1_000],
@@ -255,7 +255,7 @@ fn aimed_at_names(inodes: &[u64]) -> Vec<ToNameNode> {
 
 /// Writes to existing blocks with a missing or forged block access token.
 fn aimed_at_blocks(cluster: ClusterId, blocks: &[u64]) -> Vec<ToDataNode> {
-    let grant = |holder| Grant {
+    let grant = |holder| BlockToken {
         holder,
         period: 0,
         generation: Generation(2),

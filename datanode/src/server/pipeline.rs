@@ -344,7 +344,9 @@ fn fill(
 ) -> Res<Vec<(PacketRange, Bytes)>> {
     let wrong = |why: &str| fail(EINVAL, format!("block {block}: a packet {why}"));
     if parts.is_empty() || parts.len() > MAX_PACKET_RANGES {
-        return Err(wrong(&format!("must have 1 to {MAX_PARTS} byte ranges")));
+        return Err(wrong(&format!(
+            "must have 1 to {MAX_PACKET_RANGES} byte ranges"
+        )));
     }
     let mut rest = body.clone();
     let mut filled = Vec::with_capacity(parts.len());

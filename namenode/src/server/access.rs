@@ -61,13 +61,13 @@ impl Restriction {
 
 /// The authenticated peer of a connection.
 #[derive(Clone, Copy)]
-pub struct Principal<'a> {
+pub struct Requester<'a> {
     /// The role in its certificate; empty in an insecure cluster.
     pub role: &'a str,
     pub restriction: Option<&'a Restriction>,
 }
 
-impl Principal<'_> {
+impl Requester<'_> {
     /// Binds a command to its declaration, with real inode numbers.
     pub fn command(self, op: &Op) -> Result<Call, Failure> {
         match self.restriction {

@@ -1,4 +1,4 @@
-//! Block access tokens (`Grant`), which authorize clients to read and write blocks on DataNodes.
+//! Block access tokens (`BlockToken`), which authorize clients to read and write blocks on DataNodes.
 //!
 //! The rules decide who receives a block's locations, and a token accompanies every location. It carries one MAC per
 //! DataNode, under a key known only to that DataNode and the NameNodes. Keys rotate each period and a token expires at

@@ -9,7 +9,7 @@ mod unknown;
 
 pub use error::Disconnect;
 
-use super::access::Principal;
+use super::access::Requester;
 use super::conn::{Conn, Enrollment, Handshake, Item};
 use super::context::{Context, Role, now};
 use super::queue::{Lane, Payload, Queued};
@@ -508,8 +508,8 @@ impl Reader {
         Ok(())
     }
 
-    fn principal(&self) -> Principal<'_> {
-        Principal {
+    fn requester(&self) -> Requester<'_> {
+        Requester {
             role: self.met.badge().map_or("", |badge| &badge.part),
             restriction: self.conn.restriction(),
         }
@@ -522,7 +522,7 @@ impl Reader {
         op: &Op,
         at_ns: Option<i64>,
     ) -> Result<(), Disconnect> {
-        let principal = self.principal();
+        let principal = self.requester();
         // Only delegated work carries its own time, and restricted clients get no delegations.
         let at_ns = at_ns.filter(|_| principal.restriction.is_none());
         let call = principal.command(op);
@@ -603,8 +603,8 @@ impl Reader {
         } else {
             let req = i64::try_from(req)
                 .map_err(|_| Disconnect::Unexpected("client (request ID out of range)"))?;
-            let allowed = self.principal().read(&op).and_then(|call| {
-                self.principal().authorize(&call, &mut caller)?;
+            let allowed = self.requester().read(&op).and_then(|call| {
+                self.requester().authorize(&call, &mut caller)?;
                 Ok(Payload::Read {
                     req,
                     stale: self.stale,

@@ -13,7 +13,7 @@ use boomfs_client::{Client, NodeId};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::server::partition::{bootstrap, set_root_addresses};
-use boomfs_namenode::store::DataDir;
+use boomfs_namenode::store;
 use boomfs_namenode::{BootstrapSettings, Config, Server, ServerError};
 use boomfs_wire::role;
 use std::path::{Path, PathBuf};
@@ -87,10 +87,10 @@ impl Starter<'_> {
         let mut io = Io::real();
         for number in 1..=asked {
             let mut config = Config::new(dir.namenode(number), "");
-            let is_new = number == 1 && !DataDir::is_made(&io, &config.data).await;
+            let is_new = number == 1 && !store::DataDir::is_made(&io, &config.data).await;
             if is_new {
                 // No certificate is written into a directory that will be refused.
-                DataDir::check_new(&io, &config.data).await?;
+                store::DataDir::check_new(&io, &config.data).await?;
             }
             io = self.issuer.member(&config.data, role::NAMENODE)?;
             data_dir::restrict_to_owner(&config.data, &data_dir::NAMENODE_PRIVATE);

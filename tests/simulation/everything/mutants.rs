@@ -4,7 +4,7 @@ use super::simulate;
 use crate::seeds::first;
 use anyhow::{Context, Result, ensure};
 use boomfs_drill::everything::{Length, Settings};
-use boomfs_namenode::mutant::{Mutant, activate};
+use boomfs_namenode::mutant::{self, activate};
 
 /// Each mutant must be killed within this many seeds.
 const SEEDS: u64 = 100;
@@ -26,7 +26,7 @@ impl Mutant {
         let mut settings = Settings::new(seed, Length::Rounds(1));
         settings.faults = vec![self.fault.to_owned()];
         (settings.namenodes, settings.replication) = (1, self.replication);
-        activate(Some(Mutant::Rules(self.edits)));
+        activate(Some(mutant::Mutant::Rules(self.edits)));
         let (_, outcome) = simulate(&settings);
         activate(None);
         let why = format!("{:#}", outcome.err()?);

@@ -396,7 +396,7 @@ pub enum FromNameNode {
         authority: Option<String>,
     },
     /// The keys for block access tokens, sent to a DataNode before `Welcome` and on each rotation.
-    BlockTokenKeys(BlockTokenKeys),
+    GrantKeys(BlockTokenKeys),
     /// Revoked certificates, sent to a DataNode after `Welcome` and on each revocation. After a restore, an empty
     /// list requests [`ToNameNode::Revoked`].
     Revoked {

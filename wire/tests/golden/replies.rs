@@ -165,7 +165,7 @@ pub(super) fn from_name_node(book: &mut Book) {
     );
     let keys = vec![(5, [7; 32])];
     let keys = BlockTokenKeys { keys, life_ns: 9 };
-    book.add("grant_keys", &FromNameNode::BlockTokenKeys(keys));
+    book.add("grant_keys", &FromNameNode::GrantKeys(keys));
     let numbers = vec![3, 1 << 60];
     book.add("revoked", &FromNameNode::Revoked { numbers });
     book.add(

@@ -13,11 +13,11 @@ fn restricted(whom: AllowedUsers, dir: u64, read_only: bool) -> Restriction {
         read_only,
         queries: false,
     };
-    Restriction::new(limits, SealingKey::new(b"key"))
+    Restriction::new(limits, MacKey::new(b"key"))
 }
 
-fn guest(restriction: &Restriction) -> Principal<'_> {
-    Principal {
+fn guest(restriction: &Restriction) -> Requester<'_> {
+    Requester {
         role: "guest",
         restriction: Some(restriction),
     }
@@ -30,7 +30,7 @@ fn user(uid: u32, gid: u32, groups: &[u32]) -> Caller {
 
 /// The effective caller of a request in JSON and its Op, Base, Path and Args; or the errno.
 fn send(
-    from: Principal<'_>,
+    from: Requester<'_>,
     mut caller: Caller,
     json: &str,
 ) -> Result<(Caller, String), &'static str> {
@@ -82,7 +82,7 @@ fn every_inode_of_a_request_is_translated_and_none_is_chosen_by_the_client() {
 fn each_operation_needs_its_privilege() {
     let writer = restricted(AllowedUsers::Everybody, 0, false);
     let reader = restricted(AllowedUsers::Everybody, 0, true);
-    let [admin, mount] = ["admin", "mount"].map(|role| Principal {
+    let [admin, mount] = ["admin", "mount"].map(|role| Requester {
         role,
         restriction: None,
     });
@@ -137,7 +137,7 @@ fn each_operation_needs_its_privilege() {
 
 #[test]
 fn a_gateway_sets_quotas_as_root_but_administers_nothing_else() {
-    let gateway = Principal {
+    let gateway = Requester {
         role: "gateway",
         restriction: None,
     };

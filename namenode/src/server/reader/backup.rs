@@ -20,7 +20,7 @@ impl Reader {
     /// Sends a backup file. With `key`, it includes the CA's private key.
     pub(super) async fn backup(&mut self, key: bool) -> Result<(), Disconnect> {
         let context = self.context.clone();
-        let allowed = self.principal().authorize_admin();
+        let allowed = self.requester().authorize_admin();
         if let Some(audit) = &context.audit {
             let now_ns = context.io.now_ns();
             audit.log_backup(&self.from, self.met.badge(), key, &allowed, now_ns);

@@ -71,7 +71,7 @@ impl Reader {
     }
 
     fn check_query(&self, request: &QueryRequest) -> Result<(), Failure> {
-        self.principal().authorize_query()?;
+        self.requester().authorize_query()?;
         let text = request.text.len();
         for (part, bytes) in [("query", text), ("sort order", query_size(request) - text)] {
             if bytes > MAX_QUERY {
