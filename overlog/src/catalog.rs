@@ -68,22 +68,26 @@ impl Catalog<'_> {
 
     /// The renamed relations, under the names that they and their columns were released with.
     fn released_relations(&self) -> Vec<Relation> {
-        let renamed = self
-            .program
-            .aliases
-            .iter()
-            .filter(|((_, at), _)| at.is_none());
-        let released = renamed.map(|((rel, _), alias)| {
-            let mut relation = self.program.relation(*rel).clone();
-            relation.name.clone_from(alias);
-            for (at, column) in relation.columns.iter_mut().enumerate() {
-                if let Some(alias) = self.program.alias(*rel, Some(at)) {
-                    alias.clone_into(&mut column.name);
+        let aliases = self.program.aliases.iter();
+        let released = aliases
+            .filter(|((_, at), _)| at.is_none())
+            .map(|((rel, _), alias)| {
+                let mut relation = self.program.relation(*rel).clone();
+                relation.name.clone_from(alias);
+                for (at, column) in relation.columns.iter_mut().enumerate() {
+                    if let Some(alias) = self.program.alias(*rel, Some(at)) {
+                        alias.clone_into(&mut column.name);
+                    }
                 }
-            }
-            relation
-        });
+                relation
+            });
         released.collect()
+    }
+
+    /// The relation itself, also if it is listed under its alias.
+    fn current<'r>(&'r self, listed: &'r Relation) -> &'r Relation {
+        let rel = self.program.find(&listed.name);
+        rel.map_or(listed, |rel| self.program.relation(rel))
     }
 
     /// Whether a declaration or rule is in one of the host's sources.
@@ -122,14 +126,11 @@ impl Catalog<'_> {
             RelKind::View { kept: false, .. } => ("view", "lazy"),
             RelKind::Event { .. } | RelKind::Edge { .. } | RelKind::Tick => ("event", "none"),
         };
-        let description = self.descriptions.get(relation.name.as_str());
-        let current = self
-            .prepared
-            .find(&relation.name)
-            .map(|rel| &self.prepared.relation(rel).name);
-        let text = match current.filter(|current| **current != relation.name) {
-            Some(current) => format!("Alias of {current}."),
-            None => description.map_or("", |d| d.text).to_owned(),
+        let current = &self.current(relation).name;
+        let description = self.descriptions.get(current.as_str());
+        let text = match *current == relation.name {
+            true => description.map_or("", |d| d.text).to_owned(),
+            false => format!("Alias of {current}."),
         };
         vec![
             Value::str(&relation.name),
@@ -142,10 +143,11 @@ impl Catalog<'_> {
     }
 
     fn columns(&self, relation: &Relation) -> Rows {
-        let description = self.descriptions.get(relation.name.as_str());
+        let current = self.current(relation);
+        let description = self.descriptions.get(current.name.as_str());
         let mut rows = Vec::new();
-        for (position, column) in (0..).zip(&relation.columns) {
-            let text = description.and_then(|d| d.columns.get(column.name.as_str()));
+        for ((position, column), current) in (0..).zip(&relation.columns).zip(&current.columns) {
+            let text = description.and_then(|d| d.columns.get(current.name.as_str()));
             rows.push(vec![
                 Value::str(&relation.name),
                 Value::Int(position),

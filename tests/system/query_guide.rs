@@ -184,6 +184,8 @@ fn the_guide_matches_the_catalog() -> Result<()> {
         "sys_rule('detect_under_replicated_block', 'under_replicated', 'derive', S, T), glob(S, 'blocks/*:*'), ends_with(T, 'Have < Want;')",
         "sys_depends('replica_of_deleted_block_is_garbage', 'garbage', 'block', 'negated'), sys_depends(_, 'du', 'fqpath', Use)",
         "sys_stratum('fqpath', A, true), sys_stratum('file', B, false), A < B",
+        "sys_relation('loan', Stable: true, Description: 'Alias of delegation.'), sys_column('realm', 1, 'Of')",
+        "governing(Ballot), active_leader(Ballot), session(Badge: Id), session(CertId: Id)",
         "sys_memory('inode', Rows, Bytes), Rows > 0, Bytes > 0",
     ] {
         assert_eq!(ask(query)?.lines().count(), 1, "{query}");
