@@ -415,30 +415,24 @@ mod tests {
     use overlog::{Row, Value};
 
     /// As [`Stream::end_when_stuck`] promises, and sooner than a message may take.
-    #[test]
-    fn link_closes_when_peer_stops_reading() {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
+    #[tokio::test]
+    async fn link_closes_when_peer_stops_reading() {
+        let io = Io::real();
+        let listener = io.listen("127.0.0.1:0").await.unwrap();
+        let stream = io
+            .connect(&listener.local_addr(), role::NAMENODE, CONNECT_DEADLINE)
+            .await
             .unwrap();
-        runtime.block_on(async {
-            let io = Io::real();
-            let listener = io.listen("127.0.0.1:0").await.unwrap();
-            let stream = io
-                .connect(&listener.local_addr(), role::NAMENODE, CONNECT_DEADLINE)
-                .await
-                .unwrap();
-            let _silent = listener.accept().await.unwrap();
-            let queue = Queue::default();
-            let row = Row::new(&[Value::Bytes(vec![0; 1 << 20].into())]);
-            for _ in 0..32 {
-                queue.lock().0.push_back(vec![(RelId(0), row.clone())]);
-            }
-            let why = io
-                .timeout(SEND_DEADLINE, send_queued(&io, &queue, stream))
-                .await;
-            let why = why.expect("an end");
-            assert!(why.contains("timed out"), "{why}");
-        });
+        let _silent = listener.accept().await.unwrap();
+        let queue = Queue::default();
+        let row = Row::new(&[Value::Bytes(vec![0; 1 << 20].into())]);
+        for _ in 0..32 {
+            queue.lock().0.push_back(vec![(RelId(0), row.clone())]);
+        }
+        let why = io
+            .timeout(SEND_DEADLINE, send_queued(&io, &queue, stream))
+            .await;
+        let why = why.expect("an end");
+        assert!(why.contains("timed out"), "{why}");
     }
 }

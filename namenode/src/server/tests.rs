@@ -58,6 +58,15 @@ async fn start(world: &World) -> Server {
     start_toy(&world.node("nn"), config(Path::new("/nn"), "nn:9000")).await
 }
 
+/// Runs a test against a simulated server, with the `Io` of the node "client".
+fn with_server(seed: u64, test: impl AsyncFnOnce(&World, Server, Io)) {
+    let world = World::new(seed);
+    world.run(async {
+        let server = start(&world).await;
+        test(&world, server, world.node("client")).await;
+    });
+}
+
 async fn start_toy(io: &Io, config: Config) -> Server {
     bootstrap(io, &config.data).await;
     Server::start_local_with(io.clone(), config, toy())
@@ -175,12 +184,7 @@ impl Raw {
     }
 
     async fn read(&mut self, req: u64, op: ReadOp) -> Result<Answer, Failure> {
-        self.send(ToNameNode::Read {
-            req,
-            caller: Caller::default(),
-            op,
-        })
-        .await;
+        self.send(read_request(req, op)).await;
         let answer = self.receive().await;
         let Some(FromNameNode::ReadAnswered { req: got, result }) = answer else {
             panic!("{answer:?}")
@@ -207,6 +211,20 @@ impl Raw {
     }
 }
 
+fn read_request(req: u64, op: ReadOp) -> ToNameNode {
+    let caller = Caller::default();
+    ToNameNode::Read { req, caller, op }
+}
+
+fn query_request(req: u64, text: impl Into<String>, limit: u64, watch: bool) -> ToNameNode {
+    ToNameNode::Query {
+        req,
+        text: text.into(),
+        limit,
+        watch,
+    }
+}
+
 fn at(name: &str) -> At {
     At {
         base: Ino::ROOT,
@@ -229,82 +247,70 @@ fn create(name: &str) -> Op {
     }
 }
 
-#[test]
-fn commands_and_reads_are_answered_on_a_real_network() {
+#[tokio::test]
+async fn commands_and_reads_are_answered_on_a_real_network() {
     let data_dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let io = Io::real();
-        bootstrap(&io, data_dir.path()).await;
-        let make = || Server::start_with(io.clone(), config(data_dir.path(), "127.0.0.1:0"), toy());
-        let server = make().await.unwrap();
-        let mut raw = Raw::client(&io, server.addr(), None).await;
-        let Ok(Answer::Attr(attr)) = raw.create(1, "a").await else {
-            panic!()
-        };
-        assert!(attr.ino.0 > 0);
-        assert_eq!(
-            raw.create(2, "a").await,
-            Err(Failure {
-                errno: 17,
-                message: "a exists".to_owned()
-            })
-        );
-        assert!(raw.exists("a").await);
-        assert!(!raw.exists("b").await);
-        let Ok(Answer::Status(status)) = raw.read(7, ReadOp::Status).await else {
-            panic!()
-        };
-        assert_eq!(
-            (
-                status.sessions,
-                status.space.inodes,
-                status.space.replication
-            ),
-            (1, 1, 3)
-        );
-        assert!(status.applied_slot >= 3);
-        let cluster = server.cluster();
-        server.shutdown().await.unwrap();
-        assert_eq!(raw.receive().await, None);
+    let io = Io::real();
+    bootstrap(&io, data_dir.path()).await;
+    let make = || Server::start_with(io.clone(), config(data_dir.path(), "127.0.0.1:0"), toy());
+    let server = make().await.unwrap();
+    let mut raw = Raw::client(&io, server.addr(), None).await;
+    let Ok(Answer::Attr(attr)) = raw.create(1, "a").await else {
+        panic!()
+    };
+    assert!(attr.ino.0 > 0);
+    assert_eq!(
+        raw.create(2, "a").await,
+        Err(Failure {
+            errno: 17,
+            message: "a exists".to_owned()
+        })
+    );
+    assert!(raw.exists("a").await);
+    assert!(!raw.exists("b").await);
+    let Ok(Answer::Status(status)) = raw.read(7, ReadOp::Status).await else {
+        panic!()
+    };
+    assert_eq!(
+        (
+            status.sessions,
+            status.space.inodes,
+            status.space.replication
+        ),
+        (1, 1, 3)
+    );
+    assert!(status.applied_slot >= 3);
+    let cluster = server.cluster();
+    server.shutdown().await.unwrap();
+    assert_eq!(raw.receive().await, None);
 
-        let server = make().await.unwrap();
-        assert_eq!(server.cluster(), cluster);
-        let mut again = Raw::client(&io, server.addr(), Some(raw.session)).await;
-        assert!(again.exists("a").await);
-        let e = make().await.unwrap_err();
-        assert!(
-            e.to_string().contains("is in use by another NameNode"),
-            "{e}"
-        );
-        server.abort().await.unwrap();
-    });
+    let server = make().await.unwrap();
+    assert_eq!(server.cluster(), cluster);
+    let mut again = Raw::client(&io, server.addr(), Some(raw.session)).await;
+    assert!(again.exists("a").await);
+    let e = make().await.unwrap_err();
+    assert!(
+        e.to_string().contains("is in use by another NameNode"),
+        "{e}"
+    );
+    server.abort().await.unwrap();
 }
 
-#[test]
-fn address_in_use_is_reported() {
+#[tokio::test]
+async fn address_in_use_is_reported() {
     let data_dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let io = Io::real();
-        let taken = io.listen("127.0.0.1:0").await.unwrap();
-        let data = data_dir.path().join("nn");
-        let e = Server::start_with(io.clone(), config(&data, &taken.local_addr()), toy())
-            .await
-            .unwrap_err();
-        assert!(
-            e.to_string()
-                .starts_with("NameNode: cannot listen on 127.0.0.1:"),
-            "{e}"
-        );
-        assert!(!data.exists());
-    });
+    let io = Io::real();
+    let taken = io.listen("127.0.0.1:0").await.unwrap();
+    let data = data_dir.path().join("nn");
+    let e = Server::start_with(io.clone(), config(&data, &taken.local_addr()), toy())
+        .await
+        .unwrap_err();
+    assert!(
+        e.to_string()
+            .starts_with("NameNode: cannot listen on 127.0.0.1:"),
+        "{e}"
+    );
+    assert!(!data.exists());
 }
 
 #[test]
@@ -342,20 +348,23 @@ fn commands_sent_together_are_batched() {
 
 #[test]
 fn a_client_that_sends_many_commands_at_once_gets_all_answers_in_order() {
-    let world = World::new(1);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(1, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         for seq in 1..=1000 {
             raw.command(seq, create(&format!("f{seq}"))).await;
         }
         for seq in 1..=1000 {
             let answer = raw.receive().await;
-            assert!(matches!(answer, Some(FromNameNode::Answered { seq: got, result: Ok(_) }) if got == seq), "{answer:?}");
+            assert!(
+                matches!(answer, Some(FromNameNode::Answered { seq: got, result: Ok(_) }) if got == seq),
+                "{answer:?}"
+            );
         }
         let slots = server.metrics().applied_slot.load(Ordering::Relaxed);
-        assert!(slots < 500, "commands are decided in batches: {slots} slots");
+        assert!(
+            slots < 500,
+            "commands are decided in batches: {slots} slots"
+        );
     });
 }
 

@@ -28,6 +28,12 @@ fn root() -> PathBuf {
     PathBuf::from("/nn")
 }
 
+/// Runs a test on the node "nn" of a new simulated world.
+fn simulate(seed: u64, test: impl AsyncFnOnce(&World, Io)) {
+    let world = World::new(seed);
+    world.run(async { test(&world, world.node("nn")).await });
+}
+
 /// Makes it where it is missing.
 async fn open(io: &Io) -> Result<DataDir, StoreError> {
     if !DataDir::is_made(io, &root()).await {
@@ -102,9 +108,7 @@ async fn files(io: &Io) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn new_directory_is_empty_and_keeps_its_identity() {
-    let world = World::new(1);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(1, async |_, io| {
         let data_dir = open(&io).await.unwrap();
         assert_eq!(
             (data_dir.next, data_dir.checkpoint, data_dir.local),
@@ -123,9 +127,7 @@ fn new_directory_is_empty_and_keeps_its_identity() {
 
 #[test]
 fn log_continues_across_segments_and_restarts() {
-    let world = World::new(2);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(2, async |_, io| {
         for round in 0..5 {
             let data_dir = open(&io).await.unwrap();
             assert_eq!(data_dir.entries, expect(1, round * 20, 300));
@@ -145,9 +147,7 @@ fn log_continues_across_segments_and_restarts() {
 
 #[test]
 fn batches_that_wait_are_synced_together_and_in_order() {
-    let world = World::new(3);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(3, async |_, io| {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let sink = seen.clone();
         let store = start_watched(&io, Arc::new(move |slot| sink.lock().unwrap().push(slot))).await;
@@ -163,9 +163,7 @@ fn batches_that_wait_are_synced_together_and_in_order() {
 
 #[test]
 fn a_batch_longer_than_a_segment_gets_a_longer_one() {
-    let world = World::new(4);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(4, async |_, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         store.log.wait_durable(1).await.unwrap();
@@ -184,9 +182,7 @@ fn a_batch_longer_than_a_segment_gets_a_longer_one() {
 
 #[test]
 fn directory_in_use_is_refused() {
-    let world = World::new(5);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(5, async |_, io| {
         let _held = open(&io).await.unwrap();
         let e = open(&io).await.unwrap_err();
         assert!(matches!(e, StoreError::InUse { .. }));
@@ -200,9 +196,7 @@ fn directory_in_use_is_refused() {
 /// It may be where a disk is not mounted.
 #[test]
 fn unformatted_directory_is_refused_and_unchanged() {
-    let world = World::new(30);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(30, async |_, io| {
         for why in ["does not exist", "is empty"] {
             let e = DataDir::open(&io, &root(), options(), &[])
                 .await
@@ -222,9 +216,7 @@ fn unformatted_directory_is_refused_and_unchanged() {
 
 #[test]
 fn directory_cannot_be_formatted_twice() {
-    let world = World::new(31);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(31, async |_, io| {
         write(&io, 2, 10).await;
         let before = files(&io).await;
         let purpose = FormatPurpose::Found(BootstrapSettings::default());
@@ -238,15 +230,19 @@ fn directory_cannot_be_formatted_twice() {
 
 #[test]
 fn an_identity_of_format_2_is_read() {
-    for founder in [true, false] {
-        let old =
-            encode_record(record::IDENTITY, 2, &(ClusterId(7), 8_i64, 9_u64, founder)).unwrap();
+    for bootstraps in [true, false] {
+        let old = encode_record(
+            record::IDENTITY,
+            2,
+            &(ClusterId(7), 8_i64, 9_u64, bootstraps),
+        )
+        .unwrap();
         let identity = record::decode_identity(Path::new("identity"), &old).unwrap();
         let same = Identity {
             cluster: ClusterId(7),
             created_ns: 8,
             nonce: 9,
-            founding: founder.then(BootstrapSettings::default),
+            founding: bootstraps.then(BootstrapSettings::default),
         };
         assert_eq!(identity, same);
     }
@@ -254,9 +250,7 @@ fn an_identity_of_format_2_is_read() {
 
 #[test]
 fn directory_of_unsupported_format_is_refused_and_unchanged() {
-    let world = World::new(6);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(6, async |_, io| {
         write(&io, 2, 10).await;
         let identity = Identity {
             cluster: ClusterId(1),
@@ -281,9 +275,7 @@ fn directory_of_unsupported_format_is_refused_and_unchanged() {
 
 #[test]
 fn foreign_directory_is_refused() {
-    let world = World::new(7);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(7, async |_, io| {
         io.create_dir_all(&root()).await.unwrap();
         io.write_atomic(&root().join("thesis.tex"), b"x")
             .await
@@ -300,9 +292,7 @@ fn foreign_directory_is_refused() {
 
 #[test]
 fn directory_without_identity_is_refused() {
-    let world = World::new(8);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(8, async |_, io| {
         write(&io, 2, 10).await;
         io.remove_file(&root().join("identity")).await.unwrap();
         let e = open(&io).await.unwrap_err();
@@ -319,9 +309,7 @@ async fn open_cluster(io: &Io) -> ClusterId {
 
 #[test]
 fn commit_index_is_logged_with_entries_and_when_idle() {
-    let world = World::new(19);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(19, async |_, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         store.log.set_applied(7);
@@ -349,9 +337,7 @@ fn commit_index_is_logged_with_entries_and_when_idle() {
 
 #[test]
 fn failed_sync_stops_the_log_permanently() {
-    let world = World::new(13);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(13, async |world, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         store.log.wait_durable(1).await.unwrap();
@@ -373,9 +359,7 @@ fn failed_sync_stops_the_log_permanently() {
 
 #[test]
 fn a_slow_disk_is_not_a_full_one() {
-    let world = World::new(15);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(15, async |world, io| {
         let store = start(&io).await;
         world.set_sync_delay_ms("nn", 80);
         for _ in 0..400 {
@@ -389,9 +373,7 @@ fn a_slow_disk_is_not_a_full_one() {
 
 #[test]
 fn full_disk_is_detected_early_and_recovered_from() {
-    let world = World::new(14);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(14, async |world, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         store.log.wait_durable(1).await.unwrap();
@@ -421,9 +403,7 @@ fn full_disk_is_detected_early_and_recovered_from() {
 
 #[test]
 fn full_disk_is_retried_periodically() {
-    let world = World::new(16);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(16, async |world, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         store.log.wait_durable(1).await.unwrap();
@@ -493,9 +473,7 @@ async fn read(data_dir: &DataDir) -> Result<Vec<(u32, Row)>, StoreError> {
 
 #[test]
 fn a_start_reads_the_newest_checkpoint_and_the_log_after_it() {
-    let world = World::new(15);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(15, async |_, io| {
         let store = start(&io).await;
         for slot in 1..=30 {
             append(&store, 1, 500).await;
@@ -537,9 +515,7 @@ fn a_start_reads_the_newest_checkpoint_and_the_log_after_it() {
 
 #[test]
 fn a_checkpoint_of_equal_rows_has_an_equal_digest_in_any_order() {
-    let world = World::new(16);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(16, async |_, io| {
         let store = start(&io).await;
         append(&store, 3, 10).await;
         store.log.wait_durable(3).await.unwrap();
@@ -562,9 +538,7 @@ fn a_checkpoint_of_equal_rows_has_an_equal_digest_in_any_order() {
 
 #[test]
 fn unfinished_checkpoint_is_ignored() {
-    let world = World::new(18);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(18, async |_, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         let mut writer = store.checkpoint(Part::State, 1, tables());

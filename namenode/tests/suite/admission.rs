@@ -5,7 +5,7 @@ use overlog::Value;
 
 /// A peer that requests a certificate.
 struct Applicant {
-    badge: &'static str,
+    certificate: &'static str,
     shown: i64,
     token: &'static str,
     part: &'static str,
@@ -16,7 +16,7 @@ struct Applicant {
 /// A guest with this token.
 fn guest(token: &'static str, part: &'static str, number: i64, key: &'static str) -> Applicant {
     Applicant {
-        badge: "",
+        certificate: "",
         shown: 0,
         token,
         part,
@@ -26,9 +26,9 @@ fn guest(token: &'static str, part: &'static str, number: i64, key: &'static str
 }
 
 /// A peer that already has a certificate, with the ID 9.
-fn enrolled(badge: &'static str, part: &'static str, number: i64) -> Applicant {
+fn enrolled(certificate: &'static str, part: &'static str, number: i64) -> Applicant {
     Applicant {
-        badge,
+        certificate,
         shown: 9,
         ..guest("", part, number, "k")
     }
@@ -37,7 +37,12 @@ fn enrolled(badge: &'static str, part: &'static str, number: i64) -> Applicant {
 /// Requests a certificate and returns the errors.
 fn enrollment_errors(c: &mut Driver, conn: &str, new: Applicant) -> Vec<String> {
     c.arrival += 1;
-    let mut row = vec![i(c.arrival), Value::addr(conn), s(new.badge), i(new.shown)];
+    let mut row = vec![
+        i(c.arrival),
+        Value::addr(conn),
+        s(new.certificate),
+        i(new.shown),
+    ];
     row.extend([s(new.token), s(new.part), i(new.number), s(new.key)]);
     c.feed("hello_enrollment", row);
     c.refusals(conn)
@@ -54,8 +59,7 @@ fn make_limited(token: &str, part: &str, limits: Value) -> Command {
 
 #[test]
 fn users_and_guests_are_bound_before_the_handshake_completes() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let limits = |of: Value, dir, read_only| list([of, i(dir), b(read_only), b(false)]);
     let user = |uid| list([i(uid), i(uid), none()]);
     for (part, limits) in [
@@ -89,8 +93,7 @@ fn users_and_guests_are_bound_before_the_handshake_completes() {
 
 #[test]
 fn session_is_resumed_only_by_its_creator() {
-    let mut c = Driver::new(3);
-    let a = c.client("a");
+    let (mut c, a) = Driver::with_client(3);
     let session = c.rows("session")[0].clone();
     let greets = |c: &mut Driver, conn: &str, nonce: Value| {
         c.arrival += 1;
@@ -112,8 +115,7 @@ fn session_is_resumed_only_by_its_creator() {
 
 #[test]
 fn join_token_is_single_use_for_one_role_and_expires() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     assert_eq!(
         enrollment_errors(&mut c, "x", guest("t", "datanode", 1, "k1")),
         ["EACCES"]
@@ -149,8 +151,7 @@ fn join_token_is_single_use_for_one_role_and_expires() {
 
 #[test]
 fn administrator_issues_tokens_until_revoked() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     for (at, part) in ["datanode", "mount", "namenode", "user"].iter().enumerate() {
         let asked = enrollment_errors(&mut c, &format!("x{at}"), enrolled(part, "datanode", 8));
         assert_eq!(asked, ["EACCES"], "{part}");
@@ -184,19 +185,18 @@ fn administrator_issues_tokens_until_revoked() {
 
 #[test]
 fn renewal_issues_a_certificate_for_the_same_principal() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, make_token("t", "datanode"));
     assert!(enrollment_errors(&mut c, "x", guest("t", "datanode", 80, "k1")).is_empty());
     c.datanode("d", 40);
     let again = |part, number| Applicant {
-        badge: part,
+        certificate: part,
         shown: number,
         ..guest("", part, number, "k2")
     };
     assert!(enrollment_errors(&mut c, "y", again("datanode", 80)).is_empty());
     assert_eq!(c.count_sent("y", "enrollment_approved"), 1);
-    // One that the founder made, who wrote nothing down.
+    // One issued at bootstrap, of which there is no record.
     assert!(enrollment_errors(&mut c, "z", again("namenode", 99)).is_empty());
     let other = Applicant {
         shown: 99,
@@ -221,8 +221,7 @@ fn renewal_issues_a_certificate_for_the_same_principal() {
 
 #[test]
 fn certificate_ids_are_unique() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     c.datanode("d", 40);
     for number in [80, 81] {
         let new = enrolled("admin", "datanode", number);
@@ -253,12 +252,12 @@ fn certificate_ids_are_unique() {
 #[test]
 fn sessions_are_limited_per_certificate() {
     let mut c = Driver::new(3);
-    let hello = |c: &mut Driver, number: i64, badge: i64| {
+    let hello = |c: &mut Driver, number: i64, certificate: i64| {
         c.arrival += 1;
         let conn = Value::addr(format!("c{number}"));
         c.row(
             "hello_client",
-            vec![i(c.arrival), conn, i(0), i(number), s("s"), i(badge)],
+            vec![i(c.arrival), conn, i(0), i(number), s("s"), i(certificate)],
         )
     };
     for hundred in 0..11 {
@@ -301,7 +300,7 @@ fn id_of_the_bootstrap_node_is_never_issued() {
     assert!(enrollment_errors(&mut c, "y", guest("t", "mount", 8, "k")).is_empty());
     // It is renewed as any other.
     let again = Applicant {
-        badge: "admin",
+        certificate: "admin",
         shown: 7,
         ..guest("", "admin", 7, "k2")
     };
@@ -337,7 +336,7 @@ fn enrollment_fields_are_limited_in_length() {
 #[test]
 fn session_stays_bound_to_its_certificate() {
     let mut c = Driver::new(3);
-    let hello = |c: &mut Driver, conn: &str, session: i64, badge: i64| {
+    let hello = |c: &mut Driver, conn: &str, session: i64, certificate: i64| {
         c.arrival += 1;
         let row = [
             i(c.arrival),
@@ -345,7 +344,7 @@ fn session_stays_bound_to_its_certificate() {
             i(session),
             i(78),
             s("b"),
-            i(badge),
+            i(certificate),
         ];
         c.feed("hello_client", row.to_vec());
         c.refusals(conn)
@@ -361,8 +360,7 @@ fn session_stays_bound_to_its_certificate() {
 
 #[test]
 fn a_token_expires_while_the_time_of_the_log_is_ahead() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     c.decide(list([i(c.wall + 100 * 86_400 * SECOND), none()]));
     c.ok(&mut a, make_token("early", "mount"));
     c.ok(&mut a, make_token("late", "mount"));

@@ -49,17 +49,6 @@ fn release(ino: i64) -> Command {
     cmd("release", ino, "", [])
 }
 
-fn resize(ino: i64, size: i64) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            size: Some(size),
-            ..Set::default()
-        },
-    )
-}
-
 /// A block at this offset, written on all nodes and committed with this length.
 fn written(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, length: i64) -> Block {
     let block = added(c, a, add(ino, offset, &[]));
@@ -184,8 +173,7 @@ fn create_allocates_the_first_block() {
     // A file that is there gets none.
     assert_eq!(c.ok(&mut a, create_with_block(1, "f")).len(), 2);
     // Nor does one where no DataNode is: it is made all the same.
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     assert_eq!(c.ok(&mut a, create_with_block(1, "f")).len(), 2);
 }
 
@@ -338,7 +326,7 @@ fn add_block_returns_an_existing_block() {
         (again.block, again.generation, again.length),
         (block.block, 1, 100)
     );
-    assert_eq!(sorted(again.nodes), nodes, "with who has it");
+    assert_eq!(sorted(again.nodes), nodes, "with its nodes");
     let again = added(&mut c, &mut a, add(f, 0, &nodes));
     assert_eq!(
         again.block, block.block,

@@ -25,11 +25,7 @@ pub fn cluster(replication: i64, count: i64) -> (Driver, Client, Nodes) {
 /// A closed file of one block that these nodes have.
 pub fn file(c: &mut Driver, a: &mut Client, name: &str, nodes: &[(String, i64)]) -> i64 {
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
-    let block = Block::from(
-        c.ok(a, cmd("add_block", ino, "", [i(0), none()]))
-            .as_slice(),
-    )
-    .block;
+    let block = c.add_block(a, ino, 0).block;
     for (conn, node) in nodes {
         c.received(conn, *node, &[(block, 1, 100)], &[]);
     }

@@ -8,11 +8,10 @@ fn delegated_mkdir(base: i64, names: &str) -> Command {
 
 /// Two clients, and a directory that is delegated to the first.
 fn delegated() -> (Driver, Client, Client, i64) {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let other = c.client("bb");
     let d = c.attr(&mut a, mkdir(1, "plain")).ino;
-    assert_eq!(c.column("delegation", 0), [] as [i64; 0], "{d} is not lent");
+    assert_eq!(c.column("delegation", 0), [] as [i64; 0], "{d} is plain");
     let d = c.ok(&mut a, delegated_mkdir(1, "d"));
     let d = Attr::from(&d[1]).ino;
     assert_eq!(c.column("delegation", 0), [d]);
@@ -84,8 +83,8 @@ fn caller_without_search_permission_causes_no_recall() {
         rename(1, "closed/d/f", 1, "d/f"),
     ] {
         let text = format!("{command:?}");
-        let stranger = command.by(7, 7, &[]);
-        assert_eq!(c.err(&mut other, stranger), "EACCES", "{text}");
+        let outsider = command.by(7, 7, &[]);
+        assert_eq!(c.err(&mut other, outsider), "EACCES", "{text}");
         assert_eq!(c.count_sent("a", "recall"), 0, "{text}");
     }
     for names in ["closed/d", "closed/d/f", "closed/none/f"] {
@@ -95,14 +94,10 @@ fn caller_without_search_permission_causes_no_recall() {
     }
     // The holder may just have granted the caller access to the delegated directory.
     for dir in [d, within] {
-        let set = Set {
-            mode: Some(0o700),
-            ..Set::default()
-        };
-        c.ok(&mut a, setattr(dir, "", set));
+        c.ok(&mut a, chmod(dir, 0o700));
         c.ok(&mut a, mkdir(dir, "x"));
-        let stranger = create(dir, "x/f").by(7, 7, &[]);
-        assert_eq!(c.err(&mut other, stranger), "EAGAIN");
+        let outsider = create(dir, "x/f").by(7, 7, &[]);
+        assert_eq!(c.err(&mut other, outsider), "EAGAIN");
         assert_eq!(c.count_sent("a", "recall"), 1);
     }
 }

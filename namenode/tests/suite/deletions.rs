@@ -112,11 +112,7 @@ fn a_datanode_is_not_removed_while_the_other_replica_is_unconfirmed() {
 fn replicas_on_dead_datanodes_do_not_make_others_excess() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-    let block = Block::from(
-        c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]))
-            .as_slice(),
-    )
-    .block;
+    let block = c.add_block(&mut a, f, 0).block;
     c.attr(&mut a, commit(f, 100, &[(block, 1, 100)]));
     c.received("d1", nodes[0].1, &[(block, 1, 100)], &[]);
     c.received("d2", nodes[1].1, &[(block, 1, 100)], &[]);
@@ -131,11 +127,7 @@ fn replicas_on_dead_datanodes_do_not_make_others_excess() {
 fn stale_replicas_go_when_there_are_enough_others() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-    let block = Block::from(
-        c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]))
-            .as_slice(),
-    )
-    .block;
+    let block = c.add_block(&mut a, f, 0).block;
     for (conn, node) in &nodes[..2] {
         c.received(conn, *node, &[(block, 1, 100)], &[]);
     }
@@ -163,7 +155,7 @@ fn stale_replicas_go_when_there_are_enough_others() {
     assert_eq!(
         (copy.0.as_str(), copy.2),
         ("d3", 2),
-        "from who has the new one"
+        "from the node with the new one"
     );
     let (target, stale) = if copy.4 == nodes[0].1 { (0, 1) } else { (1, 0) };
     c.received(&nodes[target].0, nodes[target].1, &[(block, 2, 100)], &[]);
@@ -206,7 +198,7 @@ fn blocks_that_this_log_has_not_allocated_are_never_deleted_or_reused() {
     c.received("d1", node, &[(next + 1, 1, 1)], &[]);
     assert_eq!(c.refusals("d1"), ["ENODEV"]);
     let ino = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-    let add = cmd("add_block", ino, "", [i(0), none()]);
+    let add = add_block(ino, 0);
     assert_eq!(c.err(&mut a, add), "EAGAIN");
     assert!(c.column("counter", 0)[0] > next + 1);
     assert_eq!(refused(&mut c, "again", node, 1, "d1:1"), ["ENODEV"]);
@@ -289,7 +281,7 @@ fn unknown_replicas_are_limited_per_datanode() {
     assert_eq!(c.rows("replica").len(), known);
     // What a file has is noted all the same.
     let file = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-    let added = c.ok(&mut a, cmd("add_block", file, "", [i(0), none()]));
+    let added = c.ok(&mut a, add_block(file, 0));
     let block = added[1].as_int().unwrap();
     c.received(conn, node, &[(block, 1, 10)], &[]);
     assert_eq!(c.rows("replica").len(), known + 1);

@@ -80,7 +80,7 @@ pub fn program() -> Arc<Program> {
     static PROGRAM: OnceLock<Arc<Program>> = OnceLock::new();
     Arc::clone(PROGRAM.get_or_init(|| {
         let mut sources = match std::env::var("BOOMFS_RULES") {
-            Ok(folder) => read_sources(&folder),
+            Ok(directory) => read_sources(&directory),
             Err(_) => rules::sources(),
         };
         sources.add("invariants.olg", include_str!("invariants.olg"));
@@ -96,16 +96,17 @@ pub fn program() -> Arc<Program> {
 }
 
 /// The rule files in a directory and its subdirectories.
-pub fn read_sources(folder: &str) -> Sources {
-    let (mut sources, mut folders) = (Sources::new(), vec![std::path::PathBuf::from(folder)]);
-    while let Some(below) = folders.pop() {
+pub fn read_sources(directory: &str) -> Sources {
+    let (mut sources, mut directories) =
+        (Sources::new(), vec![std::path::PathBuf::from(directory)]);
+    while let Some(below) = directories.pop() {
         for entry in std::fs::read_dir(below).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
                 continue;
             }
-            let name = path.strip_prefix(folder).unwrap().to_str().unwrap();
+            let name = path.strip_prefix(directory).unwrap().to_str().unwrap();
             sources.add(name, std::fs::read_to_string(&path).unwrap());
         }
     }
@@ -617,7 +618,7 @@ impl<E: Engine> Cluster<E> {
             .iter()
             .filter(|(event, row)| event == "read_reply" && row[1] == i(req));
         let answer = found.next().map(|(_, row)| answer(&row[2], &row[3]));
-        assert!(found.next().is_none(), "two answers to question {req}");
+        assert!(found.next().is_none(), "two replies to read request {req}");
         answer
     }
 

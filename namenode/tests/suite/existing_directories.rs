@@ -21,14 +21,6 @@ fn acquire(file: i64) -> Command {
     cmd("acquire", file, "", [])
 }
 
-fn chmod(file: i64) -> Command {
-    let set = Set {
-        mode: Some(0o600),
-        ..Set::default()
-    };
-    setattr(file, "", set)
-}
-
 /// A holder called "reader", whose connection `ask` uses, or "holder"; another client; and its directory with one file.
 fn existing(holder: &str) -> (Driver, Client, Client, i64, i64) {
     let mut c = Driver::new(3);
@@ -76,7 +68,7 @@ fn a_change_by_inode_number_recalls_the_directory() {
     let (mut c, mut holder, mut other, dir, file) = existing("holder");
     c.ok(&mut holder, request(&[dir]));
     let commands = [
-        chmod(file),
+        chmod(file, 0o600),
         acquire(file),
         link(file, 1, "second"),
         setxattr(file, "user.a", Some(s("1")), None),
@@ -88,10 +80,10 @@ fn a_change_by_inode_number_recalls_the_directory() {
         assert_eq!(c.err(&mut other, command), "EAGAIN", "{text}");
         assert_eq!(c.count_sent("holder", "recall"), 1, "{text}");
     }
-    c.ok(&mut holder, chmod(file));
+    c.ok(&mut holder, chmod(file, 0o600));
     c.ok(&mut holder, cmd("return_loans", 0, "", []));
     assert!(c.rows("covers_files").is_empty());
-    c.ok(&mut other, chmod(file));
+    c.ok(&mut other, chmod(file, 0o600));
 }
 
 #[test]
@@ -113,7 +105,7 @@ fn files_that_can_change_elsewhere_are_marked_and_their_writer_commits() {
     assert_eq!((page[4].as_list().unwrap().len(), &page[5]), (3, &b(true)));
     assert_eq!(ints(&page[6]), [linked, written]);
     assert_eq!(read(&mut c, "missing").unwrap()[4], none());
-    c.ok(&mut other, chmod(written));
+    c.ok(&mut other, chmod(written, 0o600));
     c.ok(&mut other, last_commit(written, 5, &[]));
     assert_eq!(ints(&read(&mut c, "written").unwrap()[6]), [] as [i64; 0]);
     assert_eq!(c.err(&mut other, acquire(written)), "EAGAIN");

@@ -1,8 +1,7 @@
-//! The checks of `boomfs fsck`, on a sound state and on states with one planted inconsistency.
+//! The checks of `boomfs fsck`, on a sound state and on states with one injected inconsistency.
 
 use crate::datanodes::{cluster, file};
 use crate::driver::*;
-use crate::helpers::*;
 use crate::restore::by_leader;
 use boomfs_namenode::{fsck, queries, rules};
 use overlog::api::{Options, Time};
@@ -70,11 +69,7 @@ fn each_check_names_the_path_of_its_damage() {
     let sub = c.attr(a, mkdir(dir, "sub")).ino;
     let target = c.attr(a, symlink(1, "dl", "target")).ino;
     let file = c.attr(a, create_with(dir, "f", true, true, 0)).ino;
-    let block = Block::from(
-        c.ok(a, cmd("add_block", file, "", [i(0), none()]))
-            .as_slice(),
-    )
-    .block;
+    let block = c.add_block(a, file, 0).block;
     for (conn, node) in &nodes {
         c.received(conn, *node, &[(block, 1, 100)], &[]);
     }

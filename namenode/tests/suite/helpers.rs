@@ -86,6 +86,18 @@ pub fn with_limits(replication: i64, limits: &[(&str, i64)]) -> Driver {
 }
 
 impl Driver {
+    /// A new NameNode with one client, on the connection "a".
+    pub fn with_client(replication: i64) -> (Driver, Client) {
+        let mut driver = Driver::new(replication);
+        let client = driver.client("a");
+        (driver, client)
+    }
+
+    /// Adds a block to a file, which must succeed.
+    pub fn add_block(&mut self, client: &mut Client, ino: i64, offset: i64) -> Block {
+        Block::from(self.ok(client, add_block(ino, offset)).as_slice())
+    }
+
     /// The node stops and starts again with what is durable.
     pub fn restart(&mut self) {
         self.restart_with(|_, _| ());
@@ -134,8 +146,8 @@ impl Driver {
 
     /// A part of a renewal with a number, or its last one.
     pub fn renew_fragment(&mut self, client: &Client, open: Value, number: i64, ends: bool) {
-        let who = [Value::addr(&client.conn), i(client.session)];
-        let row = who.into_iter().chain([open, i(number), b(ends)]);
+        let sender = [Value::addr(&client.conn), i(client.session)];
+        let row = sender.into_iter().chain([open, i(number), b(ends)]);
         self.feed("renew", row.collect());
     }
 

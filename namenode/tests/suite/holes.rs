@@ -13,13 +13,12 @@ pub fn commit_sparse(file: i64, size: i64, block: i64, length: i64, holes: i64) 
 
 /// A leased file with one empty block, in a directory with a quota of 20,000 bytes.
 fn file_with_block() -> (Driver, Client, i64, i64) {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     c.datanode("d", 1);
     let dir = c.attr(&mut a, mkdir(1, "d")).ino;
     c.ok(&mut a, cmd("set_quota", dir, "", [i(0), i(20_000)]));
     let file = c.attr(&mut a, create_with(dir, "f", true, true, 0)).ino;
-    let block = c.ok(&mut a, cmd("add_block", file, "", [i(0), none()]))[1].as_int();
+    let block = c.ok(&mut a, add_block(file, 0))[1].as_int();
     (c, a, file, block.unwrap())
 }
 
@@ -27,25 +26,15 @@ fn file_with_block() -> (Driver, Client, i64, i64) {
 fn holes_are_not_allocated() {
     let (mut c, mut a, file, block) = file_with_block();
     let sparse = |holes| commit_sparse(file, 60_000, block, 60_000, holes);
-    let truncate = |size| {
-        setattr(
-            file,
-            "",
-            Set {
-                size: Some(size),
-                ..Set::default()
-            },
-        )
-    };
     for (command, allocated) in [
         (sparse(50_000), 10_000),
         (sparse(40_000), 20_000),
-        (truncate(30_000), 20_000),
+        (resize(file, 30_000), 20_000),
         (punch(file, 5_000, 65_536), 5_000),
         (sparse(i64::MAX), 1),
         (commit(file, 60_000, &[(block, 1, 60_000)]), 60_000),
         (sparse(50_000), 10_000),
-        (truncate(0), 0),
+        (resize(file, 0), 0),
     ] {
         assert_eq!(c.attr(&mut a, command).allocated, allocated);
         assert_eq!(c.column("quota", 4), [allocated]);

@@ -25,8 +25,7 @@ fn lock_reply(answer: &[Value]) -> (bool, bool, Value) {
 }
 
 fn shared() -> (Driver, Client, Client, i64) {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let other = c.client("bb");
     let file = c.attr(&mut a, create(1, "f")).ino;
     (c, a, other, file)

@@ -4,8 +4,7 @@ use crate::driver::*;
 
 #[test]
 fn non_member_cannot_be_removed() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let add = cmd("add_namenode", 0, "", [s("host:1"), i(77), i(0)]);
     assert_eq!(c.ok(&mut a, add), [s("namenode"), i(2)]);
     let changes = c.rows("membership");

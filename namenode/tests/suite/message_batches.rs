@@ -10,7 +10,7 @@ use overlog::{Row, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What a node decides by. What is left out only says when it loses patience.
+/// What a node decides by. What is left out only determines its election timeout.
 const TABLES: &[&str] = &[
     "promised",
     "tried",

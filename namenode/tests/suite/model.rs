@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// One step: a caller and an operation.
 #[derive(Clone, Debug)]
 struct Step {
-    who: usize,
+    caller: usize,
     what: Action,
 }
 
@@ -174,8 +174,8 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let who = prop_oneof![1 => Just(0_usize), 4 => Just(1), 4 => Just(2)];
-    (who, action()).prop_map(|(who, what)| Step { who, what })
+    let caller = prop_oneof![1 => Just(0_usize), 4 => Just(1), 4 => Just(2)];
+    (caller, action()).prop_map(|(caller, what)| Step { caller, what })
 }
 
 /// What a step comes to in this tree: a base and an operation. `inos`: those that there have been.
@@ -274,7 +274,7 @@ fn names(path: &[String]) -> String {
 
 /// A list as the rules have it.
 fn packed(acl: &List) -> Value {
-    let named = |who: &[(i64, i64)]| list(who.iter().map(|(id, bits)| list([i(*id), i(*bits)])));
+    let named = |ids: &[(i64, i64)]| list(ids.iter().map(|(id, bits)| list([i(*id), i(*bits)])));
     list([
         i(acl.mode()),
         i(acl.group),
@@ -457,7 +457,7 @@ fn initial_steps() -> Vec<Step> {
         (2, Action::Mkdir(at("a/a/a"), 0o777)),
         (1, Action::Mkdir(at("b/b/c"), 0o777)),
     ];
-    steps.map(|(who, what)| Step { who, what }).to_vec()
+    steps.map(|(caller, what)| Step { caller, what }).to_vec()
 }
 
 /// Runs steps on both.
@@ -468,7 +468,7 @@ fn play(steps: &[Step]) {
     let users = users();
     let mut inos = vec![ROOT];
     for (n, step) in initial_steps().iter().chain(steps).enumerate() {
-        let user = &users[step.who];
+        let user = &users[step.caller];
         let (base, op) = resolve(&tree, &inos, &step.what);
         let answer = run(&mut c, &mut client, user, base, &op);
         let makes = matches!(

@@ -2,15 +2,9 @@
 
 use crate::driver::*;
 
-fn cluster() -> (Driver, Client) {
-    let mut c = Driver::new(3);
-    let client = c.client("a");
-    (c, client)
-}
-
 #[test]
 fn new_inodes_have_the_requested_attributes() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir_mode(1, "d", 0o1750));
     assert_eq!(
         (d.kind.as_str(), d.mode, d.nlink, d.uid),
@@ -47,7 +41,7 @@ fn new_inodes_have_the_requested_attributes() {
 
 #[test]
 fn names_that_exist_are_refused() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f"));
     assert_eq!(c.err(&mut a, create(1, "f")), "EEXIST");
     assert_eq!(c.err(&mut a, mkdir(1, "f")), "EEXIST");
@@ -58,7 +52,7 @@ fn names_that_exist_are_refused() {
 
 #[test]
 fn non_exclusive_create_opens_an_existing_file() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f"));
     assert_eq!(
         c.attr(&mut a, create_with(1, "f", false, false, 0)).ino,
@@ -93,7 +87,7 @@ fn non_exclusive_create_opens_an_existing_file() {
 
 #[test]
 fn create_makes_no_directories_or_links() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     for kind in ["dir", "symlink", "nonsense"] {
         assert_eq!(c.err(&mut a, node_of(kind, 1, "x")), "EINVAL", "{kind}");
     }
@@ -111,7 +105,7 @@ fn create_makes_no_directories_or_links() {
 
 #[test]
 fn modes_have_only_mode_bits() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     assert_eq!(c.attr(&mut a, mkdir_mode(1, "d", 0o100_755)).mode, 0o755);
     let mut f = create(1, "f");
     f.args[1] = i(0o107_644);
@@ -125,7 +119,7 @@ fn modes_have_only_mode_bits() {
 
 #[test]
 fn paths_are_walked() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let e = c.attr(&mut a, mkdir(1, "d/e")).ino;
     assert_eq!(
@@ -161,7 +155,7 @@ fn paths_are_walked() {
 
 #[test]
 fn unresolvable_paths_return_their_errno() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, mkdir(1, "d"));
     c.ok(&mut a, create(1, "f"));
     c.ok(&mut a, symlink(1, "loop", "loop"));
@@ -185,7 +179,7 @@ fn unresolvable_paths_return_their_errno() {
 
 #[test]
 fn invalid_names_are_refused() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let longest = "n".repeat(255);
     c.ok(&mut a, create(1, &longest));
     assert_eq!(
@@ -221,7 +215,7 @@ fn invalid_names_are_refused() {
 
 #[test]
 fn link_gives_another_name() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f"));
     let g = c.attr(&mut a, link(f.ino, 1, "g"));
     assert_eq!((g.ino, g.nlink), (f.ino, 2));
@@ -234,7 +228,7 @@ fn link_gives_another_name() {
 
 #[test]
 fn unlinked_files_are_orphans_and_get_no_other_name() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f"));
     assert_eq!(c.attr(&mut a, unlink(1, "f")).nlink, 0);
     assert_eq!(c.rows("orphan").len(), 1);
@@ -254,7 +248,7 @@ fn unlinked_files_are_orphans_and_get_no_other_name() {
 
 #[test]
 fn unlink_and_rmdir_errors() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, mkdir(1, "d"));
     c.ok(&mut a, create(1, "d/f"));
     assert_eq!(c.err(&mut a, unlink(1, "x")), "ENOENT");
@@ -270,7 +264,7 @@ fn unlink_and_rmdir_errors() {
 
 #[test]
 fn nothing_is_made_in_a_removed_directory() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     c.ok(&mut a, rmdir(1, "d"));
     assert_eq!(c.err(&mut a, create(d, "f")), "ENOENT");
@@ -278,7 +272,7 @@ fn nothing_is_made_in_a_removed_directory() {
 
 #[test]
 fn rename_moves_names() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let e = c.attr(&mut a, mkdir(1, "e")).ino;
     let f = c.attr(&mut a, create(1, "f"));
@@ -301,7 +295,7 @@ fn rename_moves_names() {
 
 #[test]
 fn rename_replaces() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f")).ino;
     c.ok(&mut a, create(1, "g"));
     assert_eq!(c.attr(&mut a, rename(1, "f", 1, "g")).ino, f);
@@ -319,7 +313,7 @@ fn rename_replaces() {
 
 #[test]
 fn invalid_renames_are_refused() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, mkdir(1, "d"));
     c.ok(&mut a, mkdir(1, "d/e"));
     c.ok(&mut a, create(1, "f"));
@@ -342,7 +336,7 @@ fn invalid_renames_are_refused() {
 
 #[test]
 fn rename_to_the_same_inode_does_nothing() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f"));
     c.ok(&mut a, link(f.ino, 1, "g"));
     let before = c.attr_of(f.ino).unwrap();
@@ -356,7 +350,7 @@ fn rename_to_the_same_inode_does_nothing() {
 
 #[test]
 fn exchange_swaps_names() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let e = c.attr(&mut a, mkdir(1, "d/e")).ino;
     c.ok(&mut a, create(1, "d/e/in"));
@@ -392,7 +386,7 @@ fn exchange_swaps_names() {
 
 #[test]
 fn reserved_numbers_are_used() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let mut other = c.client("b");
     let given = c.ok(&mut a, cmd("reserve", 0, "", [i(10)]));
     let first = given[1].as_int().unwrap();
@@ -433,50 +427,20 @@ fn reserved_numbers_are_used() {
 
 #[test]
 fn entry_changes_update_directory_times() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let f = c.attr(&mut a, create(d, "f"));
     assert_eq!(
         (c.attr_of(d).unwrap().mtime, c.attr_of(d).unwrap().ctime),
         (f.mtime, f.mtime)
     );
-    let changed = c.attr(
-        &mut a,
-        setattr(
-            d,
-            "",
-            Set {
-                mode: Some(0o700),
-                ..Set::default()
-            },
-        ),
-    );
+    let changed = c.attr(&mut a, chmod(d, 0o700));
     assert_eq!(changed.mtime, f.mtime, "a new mode leaves the mtime");
-    let old = c.attr(
-        &mut a,
-        setattr(
-            d,
-            "",
-            Set {
-                mtime: Some(Some(5)),
-                ..Set::default()
-            },
-        ),
-    );
+    let old = c.attr(&mut a, utimes(d, None, Some(Some(5))));
     assert_eq!(old.mtime, 5);
     assert!(old.ctime > changed.ctime);
     let future = START * 2;
-    c.attr(
-        &mut a,
-        setattr(
-            d,
-            "",
-            Set {
-                mtime: Some(Some(future)),
-                ..Set::default()
-            },
-        ),
-    );
+    c.attr(&mut a, utimes(d, None, Some(Some(future))));
     let g = c.attr(&mut a, create(d, "g"));
     assert_eq!(
         c.attr_of(d).unwrap().mtime,
@@ -487,14 +451,13 @@ fn entry_changes_update_directory_times() {
 
 #[test]
 fn unknown_operations_are_refused() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     assert_eq!(c.err(&mut a, cmd("no_such_op", 1, "x", [])), "EOPNOTSUPP");
 }
 
 #[test]
 fn long_symlinks_count_as_several_hops() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, mkdir(1, "d"));
     for (slashes, errno) in [(200, ""), (4_000, "ELOOP")] {
         let (link, target) = (format!("l{slashes}"), "d".to_owned() + &"/".repeat(slashes));
@@ -508,7 +471,7 @@ fn long_symlinks_count_as_several_hops() {
 
 #[test]
 fn replication_factor_is_limited() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     for (replicas, errno) in [(16, ""), (17, "EINVAL")] {
         let mut file = create(1, &format!("f{replicas}"));
         file.args[6] = i(replicas);

@@ -9,7 +9,7 @@ use crate::helpers::*;
 fn open_and_short() -> (Driver, Client, i64, i64, Nodes, (String, i64)) {
     let (mut c, mut a, mut nodes) = cluster(3, 4);
     let f = c.attr(&mut a, create_with(1, "log", true, true, 0)).ino;
-    let added = c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]));
+    let added = c.ok(&mut a, add_block(f, 0));
     let Block {
         block, nodes: has, ..
     } = Block::from(added.as_slice());

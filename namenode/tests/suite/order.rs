@@ -29,24 +29,12 @@ pub fn stage(mut c: Driver) -> Stage {
     let d = c.attr(a, mkdir_mode(1, "d", 0o777)).ino;
     let e = c.attr(a, mkdir_mode(1, "d/e", 0o777)).ino;
     let g = c.attr(a, mkdir_mode(1, "g", 0o1777)).ino;
-    c.ok(
-        a,
-        setattr(
-            1,
-            "",
-            Set {
-                mode: Some(0o777),
-                ..Set::default()
-            },
-        ),
-    );
+    c.ok(a, chmod(1, 0o777));
     let x = c.attr(a, create(d, "x")).ino;
     let y = c.attr(a, create_with(1, "y", true, true, 0)).ino;
     c.ok(a, link(x, g, "z"));
     c.ok(a, symlink(1, "l", "d/e"));
-    let block = c.ok(a, cmd("add_block", y, "", [i(0), none()]))[1]
-        .as_int()
-        .unwrap();
+    let block = c.ok(a, add_block(y, 0))[1].as_int().unwrap();
     c.ok(a, commit(y, 100, &[(block, 1, 100)]));
     let mut reserved = vec![];
     for client in &mut clients {
@@ -151,17 +139,10 @@ impl Stage {
                     ..Set::default()
                 },
             ),
-            20 => setattr(
-                base,
-                "",
-                Set {
-                    size: Some(size),
-                    ..Set::default()
-                },
-            ),
+            20 => resize(base, size),
             21 => cmd("acquire", file, "", []),
             22 => cmd("release", file, "", []),
-            23 => cmd("add_block", file, "", [i(65_536 * i64::from(flag)), none()]),
+            23 => add_block(file, 65_536 * i64::from(flag)),
             24 if flag => last_commit(file, size, &[]),
             24 => commit(file, size, &[(self.block, 1, size.min(100))]),
             25 if flag => cmd("reserve_generation", file, "", [i(self.block)]),
@@ -173,22 +154,8 @@ impl Stage {
             ),
             27 => tmpfile(base, 0o777),
             28 => punch(file, size / 2, size),
-            29 => setattr(
-                file,
-                "",
-                Set {
-                    mode: Some([0o6666, 0o6777][pick % 2]),
-                    ..Set::default()
-                },
-            ),
-            30 => setattr(
-                file,
-                "",
-                Set {
-                    gid: Some(i64::from(flag)),
-                    ..Set::default()
-                },
-            ),
+            29 => chmod(file, [0o6666, 0o6777][pick % 2]),
+            30 => chgrp(file, i64::from(flag)),
             31 | 32 => create_stream(base, &path, holder, pick < 6),
             33 => once(holder, create_stream(base, &path, holder, true)),
             34 => once(holder, rename(base, &path, to, &to_path)),
@@ -307,8 +274,7 @@ fn batch_equals_serial_execution() {
 
 #[test]
 fn creates_in_one_directory_are_one_tick() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     for round in 0..4 {
         let commands: Vec<Command> = (0..256)
@@ -325,8 +291,7 @@ fn creates_in_one_directory_are_one_tick() {
 
 #[test]
 fn of_two_creates_of_one_name_the_first_wins() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let answers = c.batch(
         &mut a,
         &[
@@ -347,8 +312,7 @@ fn of_two_creates_of_one_name_the_first_wins() {
 /// A path of several names that is in the way leads elsewhere once what is before it has run.
 #[test]
 fn commands_after_a_blocked_path_wait() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let inner = c.attr(&mut a, mkdir(d, "s")).ino;
     let answers = c.batch(
@@ -366,8 +330,7 @@ fn commands_after_a_blocked_path_wait() {
 /// Whether a rename moves a directory may depend on the command before it.
 #[test]
 fn renames_between_directories_keep_their_order() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let z = c.attr(&mut a, mkdir(1, "z")).ino;
     let under_z = c.attr(&mut a, mkdir(z, "d")).ino;
     let q = c.attr(&mut a, mkdir(1, "q")).ino;

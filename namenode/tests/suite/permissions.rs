@@ -8,10 +8,62 @@ const MEMBER: i64 = 20;
 const OUTSIDER: i64 = 30;
 const GROUP: i64 = 100;
 
-fn cluster() -> (Driver, Client) {
-    let mut c = Driver::new(3);
-    let client = c.client("a");
-    (c, client)
+/// A NameNode with one client.
+struct Fixture {
+    driver: Driver,
+    client: Client,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let (driver, client) = Driver::with_client(3);
+        Fixture { driver, client }
+    }
+
+    fn attr(&mut self, command: Command) -> Attr {
+        self.driver.attr(&mut self.client, command)
+    }
+
+    fn ok(&mut self, command: Command) {
+        self.driver.ok(&mut self.client, command);
+    }
+
+    /// The error of a command; empty if it succeeds.
+    fn errno(&mut self, command: Command) -> String {
+        let answer = self.driver.run_one(&mut self.client, command);
+        answer.err().unwrap_or_default()
+    }
+
+    fn lookup(&mut self, uid: i64, base: i64, path: &str) -> Answer {
+        let args = vec![b(false)];
+        let answer = self.driver.read_as(uid, "lookup", base, path, args);
+        answer.unwrap()
+    }
+
+    /// A directory of the owner and the group.
+    fn dir(&mut self, name: &str, mode: i64) -> i64 {
+        let ino = self.attr(mkdir_mode(1, name, mode)).ino;
+        self.give_to_owner(ino, None);
+        ino
+    }
+
+    /// A file of the owner and the group.
+    fn file(&mut self, name: &str, mode: i64) -> i64 {
+        let ino = self.attr(create(1, name)).ino;
+        self.give_to_owner(ino, Some(mode));
+        self.attr(chmod(ino, mode));
+        ino
+    }
+
+    fn give_to_owner(&mut self, ino: i64, mode: Option<i64>) {
+        let set = Set {
+            mode,
+            uid: Some(OWNER),
+            gid: Some(GROUP),
+            ..Set::default()
+        };
+        self.attr(setattr(ino, "", set));
+    }
 }
 
 fn owner(command: Command) -> Command {
@@ -27,109 +79,12 @@ fn outsider(command: Command) -> Command {
     command.by(OUTSIDER, 300, &[])
 }
 
-/// A directory of the owner and the group.
-fn dir(c: &mut Driver, a: &mut Client, name: &str, mode: i64) -> i64 {
-    let ino = c.attr(a, mkdir_mode(1, name, mode)).ino;
-    let set = Set {
-        uid: Some(OWNER),
-        gid: Some(GROUP),
-        ..Set::default()
-    };
-    c.attr(a, setattr(ino, "", set));
-    ino
-}
-
-/// A file of the owner and the group.
-fn file(c: &mut Driver, a: &mut Client, name: &str, mode: i64) -> i64 {
-    let ino = c.attr(a, create(1, name)).ino;
-    let set = Set {
-        mode: Some(mode),
-        uid: Some(OWNER),
-        gid: Some(GROUP),
-        ..Set::default()
-    };
-    c.attr(a, setattr(ino, "", set));
-    c.attr(
-        a,
-        setattr(
-            ino,
-            "",
-            Set {
-                mode: Some(mode),
-                ..Set::default()
-            },
-        ),
-    );
-    ino
-}
-
-/// The error, or nothing.
-fn tried(c: &mut Driver, a: &mut Client, command: Command) -> String {
-    c.run_one(a, command).err().unwrap_or_default()
-}
-
-fn chmod(ino: i64, mode: i64) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            mode: Some(mode),
-            ..Set::default()
-        },
-    )
-}
-
-fn chown(ino: i64, uid: i64) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            uid: Some(uid),
-            ..Set::default()
-        },
-    )
-}
-
-fn chgrp(ino: i64, gid: i64) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            gid: Some(gid),
-            ..Set::default()
-        },
-    )
-}
-
-fn resize(ino: i64) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            size: Some(0),
-            ..Set::default()
-        },
-    )
-}
-
-fn utimes(ino: i64, atime: Option<Option<i64>>, mtime: Option<Option<i64>>) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            atime,
-            mtime,
-            ..Set::default()
-        },
-    )
-}
-
 // Directories.
 
 #[test]
 fn changing_a_directory_needs_write_and_search_permission() {
-    let (mut c, mut a) = cluster();
-    let f = file(&mut c, &mut a, "target", 0o666);
+    let mut fs = Fixture::new();
+    let f = fs.file("target", 0o666);
     // The mode, and whether the owner, a group member and others are allowed.
     for (mode, may) in [
         (0o700, [true, false, false]),
@@ -139,8 +94,8 @@ fn changing_a_directory_needs_write_and_search_permission() {
         (0o666, [false, false, false]),
         (0o333, [true, true, true]),
     ] {
-        let d = dir(&mut c, &mut a, &format!("{mode:o}"), mode);
-        for (who, may) in [owner, member, outsider].into_iter().zip(may) {
+        let d = fs.dir(&format!("{mode:o}"), mode);
+        for (caller, may) in [owner, member, outsider].into_iter().zip(may) {
             let expected = if may { "" } else { "EACCES" };
             let steps = [
                 create(d, "f"),
@@ -157,18 +112,18 @@ fn changing_a_directory_needs_write_and_search_permission() {
             ];
             for step in steps {
                 let text = format!("{mode:o} {step:?}");
-                assert_eq!(tried(&mut c, &mut a, who(step)), expected, "{text}");
+                assert_eq!(fs.errno(caller(step)), expected, "{text}");
             }
         }
-        assert_eq!(c.attr(&mut a, create(d, "root")).uid, 0, "root may always");
+        assert_eq!(fs.attr(create(d, "root")).uid, 0, "root may always");
     }
 }
 
 /// As with Linux's fs.protected_hardlinks, others link only files that they could copy, and no set-ID programs.
 #[test]
 fn link_by_non_owner_needs_read_and_write_permission() {
-    let (mut c, mut a) = cluster();
-    let d = dir(&mut c, &mut a, "d", 0o777);
+    let mut fs = Fixture::new();
+    let d = fs.dir("d", 0o777);
     for (mode, may) in [
         (0o600, [true, false, false]),
         (0o664, [true, true, false]),
@@ -178,91 +133,70 @@ fn link_by_non_owner_needs_read_and_write_permission() {
         (0o2777, [true, false, false]),
         (0o2767, [true, true, true]),
     ] {
-        let f = file(&mut c, &mut a, &format!("{mode:o}"), mode);
-        for (who, may) in [owner, member, outsider].into_iter().zip(may) {
+        let f = fs.file(&format!("{mode:o}"), mode);
+        for (caller, may) in [owner, member, outsider].into_iter().zip(may) {
             let expected = if may { "" } else { "EPERM" };
-            let command = who(link(f, d, "l"));
+            let command = caller(link(f, d, "l"));
             let text = format!("{mode:o} {command:?}");
-            assert_eq!(tried(&mut c, &mut a, command), expected, "{text}");
-            tried(&mut c, &mut a, unlink(d, "l"));
+            assert_eq!(fs.errno(command), expected, "{text}");
+            fs.errno(unlink(d, "l"));
         }
-        c.ok(&mut a, link(f, d, "l"));
-        c.ok(&mut a, unlink(d, "l"));
+        fs.ok(link(f, d, "l"));
+        fs.ok(unlink(d, "l"));
     }
-    let pipe = c.attr(&mut a, node_of("fifo", 1, "p")).ino;
-    c.attr(&mut a, chmod(pipe, 0o666));
+    let pipe = fs.attr(node_of("fifo", 1, "p")).ino;
+    fs.attr(chmod(pipe, 0o666));
     let other = outsider(link(pipe, d, "l"));
-    assert_eq!(tried(&mut c, &mut a, other.clone()), "EPERM");
+    assert_eq!(fs.errno(other.clone()), "EPERM");
     // What a mount has answered by itself its kernel has allowed.
-    let now = c.wall;
-    c.ok(&mut a, applied_at(now, other));
+    let now = fs.driver.wall;
+    fs.ok(applied_at(now, other));
 }
 
 #[test]
 fn a_rename_needs_both_directories() {
-    let (mut c, mut a) = cluster();
-    let from = dir(&mut c, &mut a, "from", 0o777);
-    let to = dir(&mut c, &mut a, "to", 0o755);
-    c.attr(&mut a, create(from, "f"));
-    c.attr(&mut a, create(to, "g"));
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(from, "f", to, "f"))),
-        "EACCES"
-    );
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(to, "g", from, "g"))),
-        "EACCES"
-    );
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(exchange(from, "f", to, "g"))),
-        "EACCES"
-    );
-    assert_eq!(tried(&mut c, &mut a, owner(rename(from, "f", to, "f"))), "");
+    let mut fs = Fixture::new();
+    let from = fs.dir("from", 0o777);
+    let to = fs.dir("to", 0o755);
+    fs.attr(create(from, "f"));
+    fs.attr(create(to, "g"));
+    assert_eq!(fs.errno(outsider(rename(from, "f", to, "f"))), "EACCES");
+    assert_eq!(fs.errno(outsider(rename(to, "g", from, "g"))), "EACCES");
+    assert_eq!(fs.errno(outsider(exchange(from, "f", to, "g"))), "EACCES");
+    assert_eq!(fs.errno(owner(rename(from, "f", to, "f"))), "");
 }
 
 #[test]
 fn a_directory_that_changes_its_parent_must_be_writable_itself() {
-    let (mut c, mut a) = cluster();
-    let from = dir(&mut c, &mut a, "from", 0o777);
-    let to = dir(&mut c, &mut a, "to", 0o777);
-    c.attr(&mut a, mkdir_mode(from, "root's", 0o755));
-    c.attr(&mut a, mkdir_mode(from, "all's", 0o777));
-    c.attr(&mut a, create(to, "f"));
+    let mut fs = Fixture::new();
+    let from = fs.dir("from", 0o777);
+    let to = fs.dir("to", 0o777);
+    fs.attr(mkdir_mode(from, "root's", 0o755));
+    fs.attr(mkdir_mode(from, "all's", 0o777));
+    fs.attr(create(to, "f"));
     assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(from, "root's", to, "x"))),
+        fs.errno(outsider(rename(from, "root's", to, "x"))),
         "EACCES"
     );
     assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(from, "root's", from, "x"))),
+        fs.errno(outsider(rename(from, "root's", from, "x"))),
         "",
         "here it does not"
     );
     // Nor does an exchange move one, from either side.
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(exchange(from, "x", to, "f"))),
-        "EACCES"
-    );
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(exchange(to, "f", from, "x"))),
-        "EACCES"
-    );
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(from, "all's", to, "y"))),
-        ""
-    );
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(exchange(to, "f", to, "y"))),
-        ""
-    );
+    assert_eq!(fs.errno(outsider(exchange(from, "x", to, "f"))), "EACCES");
+    assert_eq!(fs.errno(outsider(exchange(to, "f", from, "x"))), "EACCES");
+    assert_eq!(fs.errno(outsider(rename(from, "all's", to, "y"))), "");
+    assert_eq!(fs.errno(outsider(exchange(to, "f", to, "y"))), "");
 }
 
 #[test]
 fn every_directory_on_the_way_must_be_searchable() {
-    let (mut c, mut a) = cluster();
-    let d = dir(&mut c, &mut a, "d", 0o766);
-    c.attr(&mut a, mkdir_mode(d, "e", 0o777));
-    c.attr(&mut a, create(d, "e/f"));
-    c.attr(&mut a, symlink(1, "link", "d/e"));
+    let mut fs = Fixture::new();
+    let d = fs.dir("d", 0o766);
+    fs.attr(mkdir_mode(d, "e", 0o777));
+    fs.attr(create(d, "e/f"));
+    fs.attr(symlink(1, "link", "d/e"));
     for path in [
         "d/e/new",
         "link/new",
@@ -270,22 +204,12 @@ fn every_directory_on_the_way_must_be_searchable() {
         "d/nothing/new",
         "d/e/f/new",
     ] {
-        assert_eq!(
-            tried(&mut c, &mut a, outsider(create(1, path))),
-            "EACCES",
-            "{path}"
-        );
-        assert_eq!(
-            tried(&mut c, &mut a, member(create(1, path))),
-            "EACCES",
-            "{path}"
-        );
+        assert_eq!(fs.errno(outsider(create(1, path))), "EACCES", "{path}");
+        assert_eq!(fs.errno(member(create(1, path))), "EACCES", "{path}");
     }
     let names = ["d/e/f", "d/e", "link/f", "d/..", "d/nothing"];
     for path in names {
-        let asked = c
-            .read_as(OUTSIDER, "lookup", 1, path, vec![b(false)])
-            .unwrap();
+        let asked = fs.lookup(OUTSIDER, 1, path);
         assert_eq!(asked.unwrap_err(), "EACCES", "{path}");
         let set = setattr(
             1,
@@ -295,68 +219,46 @@ fn every_directory_on_the_way_must_be_searchable() {
                 ..Set::default()
             },
         );
-        assert_eq!(tried(&mut c, &mut a, outsider(set)), "EACCES", "{path}");
+        assert_eq!(fs.errno(outsider(set)), "EACCES", "{path}");
     }
-    assert!(
-        c.read_as(OUTSIDER, "lookup", 1, "d", vec![b(false)])
-            .unwrap()
-            .is_ok()
-    );
-    assert!(
-        c.read_as(OUTSIDER, "lookup", d, "", vec![b(false)])
-            .unwrap()
-            .is_ok(),
-        "no way, no search"
-    );
+    assert!(fs.lookup(OUTSIDER, 1, "d").is_ok());
+    assert!(fs.lookup(OUTSIDER, d, "").is_ok(), "no way, no search");
     for path in &names[..4] {
-        assert!(
-            c.read_as(OWNER, "lookup", 1, path, vec![b(false)])
-                .unwrap()
-                .is_ok(),
-            "{path}"
-        );
-        assert!(
-            c.read_as(0, "lookup", 1, path, vec![b(false)])
-                .unwrap()
-                .is_ok(),
-            "{path}"
-        );
+        assert!(fs.lookup(OWNER, 1, path).is_ok(), "{path}");
+        assert!(fs.lookup(0, 1, path).is_ok(), "{path}");
     }
     // Where to is a path, too.
-    c.attr(&mut a, create(1, "g"));
-    c.attr(&mut a, chmod(1, 0o777));
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(1, "g", 1, "d/e/g"))),
-        "EACCES"
-    );
-    assert_eq!(tried(&mut c, &mut a, owner(rename(1, "g", 1, "d/e/g"))), "");
+    fs.attr(create(1, "g"));
+    fs.attr(chmod(1, 0o777));
+    assert_eq!(fs.errno(outsider(rename(1, "g", 1, "d/e/g"))), "EACCES");
+    assert_eq!(fs.errno(owner(rename(1, "g", 1, "d/e/g"))), "");
 }
 
 #[test]
 fn only_the_first_matching_permission_class_applies() {
-    let (mut c, mut a) = cluster();
+    let mut fs = Fixture::new();
     // Others may, and owner and group may not.
-    let d = dir(&mut c, &mut a, "d", 0o007);
-    assert_eq!(tried(&mut c, &mut a, owner(create(d, "f"))), "EACCES");
-    assert_eq!(tried(&mut c, &mut a, member(create(d, "f"))), "EACCES");
+    let d = fs.dir("d", 0o007);
+    assert_eq!(fs.errno(owner(create(d, "f"))), "EACCES");
+    assert_eq!(fs.errno(member(create(d, "f"))), "EACCES");
     assert_eq!(
-        tried(&mut c, &mut a, create(d, "f").by(OUTSIDER, GROUP, &[])),
+        fs.errno(create(d, "f").by(OUTSIDER, GROUP, &[])),
         "EACCES",
         "by its own group"
     );
-    assert_eq!(tried(&mut c, &mut a, outsider(create(d, "f"))), "");
+    assert_eq!(fs.errno(outsider(create(d, "f"))), "");
 }
 
 #[test]
 fn sticky_directory_restricts_removal_to_owners() {
-    let (mut c, mut a) = cluster();
-    let d = dir(&mut c, &mut a, "tmp", 0o1777);
+    let mut fs = Fixture::new();
+    let d = fs.dir("tmp", 0o1777);
     for name in ["f", "g", "h"] {
-        c.attr(&mut a, member(create(d, name)));
+        fs.attr(member(create(d, name)));
     }
-    c.attr(&mut a, member(mkdir(d, "dir")));
-    c.attr(&mut a, outsider(create(d, "mine")));
-    c.attr(&mut a, outsider(mkdir(d, "my_dir")));
+    fs.attr(member(mkdir(d, "dir")));
+    fs.attr(outsider(create(d, "mine")));
+    fs.attr(outsider(mkdir(d, "my_dir")));
     for step in [
         unlink(d, "f"),
         rmdir(d, "dir"),
@@ -367,111 +269,100 @@ fn sticky_directory_restricts_removal_to_owners() {
         exchange(d, "f", d, "mine"),
     ] {
         let text = format!("{step:?}");
-        assert_eq!(tried(&mut c, &mut a, outsider(step)), "EPERM", "{text}");
+        assert_eq!(fs.errno(outsider(step)), "EPERM", "{text}");
     }
+    assert_eq!(fs.errno(outsider(rename(d, "mine", d, "new"))), "");
+    assert_eq!(fs.errno(outsider(unlink(d, "new"))), "");
     assert_eq!(
-        tried(&mut c, &mut a, outsider(rename(d, "mine", d, "new"))),
-        ""
-    );
-    assert_eq!(tried(&mut c, &mut a, outsider(unlink(d, "new"))), "");
-    assert_eq!(
-        tried(&mut c, &mut a, member(unlink(d, "f"))),
+        fs.errno(member(unlink(d, "f"))),
         "",
         "the owner of the file"
     );
     assert_eq!(
-        tried(&mut c, &mut a, owner(unlink(d, "g"))),
+        fs.errno(owner(unlink(d, "g"))),
         "",
         "the owner of the directory"
     );
-    assert_eq!(tried(&mut c, &mut a, unlink(d, "h")), "", "root");
-    assert_eq!(tried(&mut c, &mut a, member(rmdir(d, "dir"))), "");
+    assert_eq!(fs.errno(unlink(d, "h")), "", "root");
+    assert_eq!(fs.errno(member(rmdir(d, "dir"))), "");
 }
 
 #[test]
 fn new_names_in_a_set_gid_directory_have_its_group() {
-    let (mut c, mut a) = cluster();
-    let plain = dir(&mut c, &mut a, "plain", 0o777);
-    let d = dir(&mut c, &mut a, "d", 0o2777);
-    let made = c.attr(&mut a, outsider(create(plain, "f")));
+    let mut fs = Fixture::new();
+    let plain = fs.dir("plain", 0o777);
+    let d = fs.dir("d", 0o2777);
+    let made = fs.attr(outsider(create(plain, "f")));
     assert_eq!((made.uid, made.gid), (OUTSIDER, 300));
-    let made = c.attr(&mut a, outsider(create(d, "f")));
+    let made = fs.attr(outsider(create(d, "f")));
     assert_eq!((made.uid, made.gid, made.mode), (OUTSIDER, GROUP, 0o644));
-    assert_eq!(c.attr(&mut a, outsider(symlink(d, "s", "x"))).gid, GROUP);
-    let made = c.attr(&mut a, outsider(mkdir(d, "e")));
+    assert_eq!(fs.attr(outsider(symlink(d, "s", "x"))).gid, GROUP);
+    let made = fs.attr(outsider(mkdir(d, "e")));
     assert_eq!(
         (made.gid, made.mode),
         (GROUP, 0o2755),
         "and directories hand it on"
     );
-    assert_eq!(c.attr(&mut a, outsider(create(made.ino, "f"))).gid, GROUP);
+    assert_eq!(fs.attr(outsider(create(made.ino, "f"))).gid, GROUP);
 }
 
 #[test]
 fn non_member_cannot_create_a_setgid_executable() {
-    let (mut c, mut a) = cluster();
-    let d = dir(&mut c, &mut a, "d", 0o2777);
+    let mut fs = Fixture::new();
+    let d = fs.dir("d", 0o2777);
     let program = |name: &str| {
         let mut command = create(d, name);
         command.args[1] = i(0o2755);
         command
     };
-    assert_eq!(c.attr(&mut a, outsider(program("f"))).mode, 0o755);
-    assert_eq!(c.attr(&mut a, member(program("g"))).mode, 0o2755);
-    assert_eq!(c.attr(&mut a, program("h")).mode, 0o2755);
+    assert_eq!(fs.attr(outsider(program("f"))).mode, 0o755);
+    assert_eq!(fs.attr(member(program("g"))).mode, 0o2755);
+    assert_eq!(fs.attr(program("h")).mode, 0o2755);
 }
 
 // Attributes.
 
 #[test]
 fn the_owner_changes_the_mode() {
-    let (mut c, mut a) = cluster();
-    for ino in [
-        file(&mut c, &mut a, "f", 0o777),
-        dir(&mut c, &mut a, "d", 0o777),
-    ] {
-        assert_eq!(tried(&mut c, &mut a, member(chmod(ino, 0o700))), "EPERM");
-        assert_eq!(tried(&mut c, &mut a, outsider(chmod(ino, 0o700))), "EPERM");
-        assert_eq!(c.attr(&mut a, owner(chmod(ino, 0o4711))).mode, 0o4711);
-        assert_eq!(c.attr(&mut a, chmod(ino, 0o1600)).mode, 0o1600);
+    let mut fs = Fixture::new();
+    for ino in [fs.file("f", 0o777), fs.dir("d", 0o777)] {
+        assert_eq!(fs.errno(member(chmod(ino, 0o700))), "EPERM");
+        assert_eq!(fs.errno(outsider(chmod(ino, 0o700))), "EPERM");
+        assert_eq!(fs.attr(owner(chmod(ino, 0o4711))).mode, 0o4711);
+        assert_eq!(fs.attr(chmod(ino, 0o1600)).mode, 0o1600);
     }
 }
 
 #[test]
 fn set_gid_is_for_members_of_the_group() {
-    let (mut c, mut a) = cluster();
-    let f = file(&mut c, &mut a, "f", 0o755);
-    let d = dir(&mut c, &mut a, "d", 0o755);
+    let mut fs = Fixture::new();
+    let f = fs.file("f", 0o755);
+    let d = fs.dir("d", 0o755);
     let outside = |command: Command| command.by(OWNER, 200, &[]);
-    assert_eq!(c.attr(&mut a, outside(chmod(f, 0o2755))).mode, 0o755);
+    assert_eq!(fs.attr(outside(chmod(f, 0o2755))).mode, 0o755);
     assert_eq!(
-        c.attr(&mut a, outside(chmod(d, 0o2755))).mode,
+        fs.attr(outside(chmod(d, 0o2755))).mode,
         0o2755,
         "on directories it is no privilege"
     );
     assert_eq!(
-        c.attr(&mut a, chmod(f, 0o2755).by(OWNER, 200, &[GROUP]))
-            .mode,
+        fs.attr(chmod(f, 0o2755).by(OWNER, 200, &[GROUP])).mode,
         0o2755
     );
-    assert_eq!(c.attr(&mut a, chmod(f, 0o2711).by(0, 0, &[])).mode, 0o2711);
+    assert_eq!(fs.attr(chmod(f, 0o2711).by(0, 0, &[])).mode, 0o2711);
 }
 
 #[test]
 fn only_root_changes_the_owner() {
-    let (mut c, mut a) = cluster();
-    let f = file(&mut c, &mut a, "f", 0o644);
-    for who in [owner, member, outsider] {
-        assert_eq!(tried(&mut c, &mut a, who(chown(f, OUTSIDER))), "EPERM");
+    let mut fs = Fixture::new();
+    let f = fs.file("f", 0o644);
+    for caller in [owner, member, outsider] {
+        assert_eq!(fs.errno(caller(chown(f, OUTSIDER))), "EPERM");
     }
+    assert_eq!(fs.errno(owner(chown(f, OWNER))), "", "to whom it belongs");
+    assert_eq!(fs.attr(chown(f, OUTSIDER)).uid, OUTSIDER);
     assert_eq!(
-        tried(&mut c, &mut a, owner(chown(f, OWNER))),
-        "",
-        "to whom it belongs"
-    );
-    assert_eq!(c.attr(&mut a, chown(f, OUTSIDER)).uid, OUTSIDER);
-    assert_eq!(
-        tried(&mut c, &mut a, owner(chown(f, OWNER))),
+        fs.errno(owner(chown(f, OWNER))),
         "EPERM",
         "nor does one take them back"
     );
@@ -479,60 +370,45 @@ fn only_root_changes_the_owner() {
 
 #[test]
 fn owner_changes_the_group_only_to_its_own_groups() {
-    let (mut c, mut a) = cluster();
-    let f = file(&mut c, &mut a, "f", 0o644);
+    let mut fs = Fixture::new();
+    let f = fs.file("f", 0o644);
     let mine = |gid: i64| chgrp(f, gid).by(OWNER, 200, &[300, 400]);
-    assert_eq!(
-        c.attr(&mut a, mine(GROUP)).gid,
-        GROUP,
-        "what it has already"
-    );
+    assert_eq!(fs.attr(mine(GROUP)).gid, GROUP, "what it has already");
     for gid in [200, 300, 400] {
-        assert_eq!(c.attr(&mut a, mine(gid)).gid, gid);
+        assert_eq!(fs.attr(mine(gid)).gid, gid);
     }
-    assert_eq!(tried(&mut c, &mut a, mine(GROUP)), "EPERM");
-    assert_eq!(
-        tried(&mut c, &mut a, member(chgrp(f, GROUP))),
-        "EPERM",
-        "the owner does"
-    );
-    assert_eq!(c.attr(&mut a, chgrp(f, 500)).gid, 500);
+    assert_eq!(fs.errno(mine(GROUP)), "EPERM");
+    assert_eq!(fs.errno(member(chgrp(f, GROUP))), "EPERM", "the owner does");
+    assert_eq!(fs.attr(chgrp(f, 500)).gid, 500);
 }
 
 #[test]
 fn a_new_owner_or_group_takes_set_id_bits_off() {
-    let (mut c, mut a) = cluster();
+    let mut fs = Fixture::new();
     for (n, command) in [chown as fn(i64, i64) -> Command, chgrp]
         .into_iter()
         .enumerate()
     {
-        let f = file(&mut c, &mut a, &format!("f{n}"), 0o7755);
-        assert_eq!(c.attr(&mut a, command(f, 500)).mode, 0o1755, "also root's");
-        let d = dir(&mut c, &mut a, &format!("d{n}"), 0o7755);
-        assert_eq!(
-            c.attr(&mut a, command(d, 500)).mode,
-            0o7755,
-            "not a directory's"
-        );
+        let f = fs.file(&format!("f{n}"), 0o7755);
+        assert_eq!(fs.attr(command(f, 500)).mode, 0o1755, "also root's");
+        let d = fs.dir(&format!("d{n}"), 0o7755);
+        assert_eq!(fs.attr(command(d, 500)).mode, 0o7755, "not a directory's");
     }
-    let f = file(&mut c, &mut a, "f", 0o7755);
-    assert_eq!(
-        c.attr(&mut a, chgrp(f, 200).by(OWNER, 200, &[])).mode,
-        0o1755
-    );
+    let f = fs.file("f", 0o7755);
+    assert_eq!(fs.attr(chgrp(f, 200).by(OWNER, 200, &[])).mode, 0o1755);
     // An explicit mode is applied if the caller may set it.
     let both = Set {
         mode: Some(0o4711),
         uid: Some(OUTSIDER),
         ..Set::default()
     };
-    assert_eq!(c.attr(&mut a, setattr(f, "", both)).mode, 0o4711);
+    assert_eq!(fs.attr(setattr(f, "", both)).mode, 0o4711);
 }
 
 #[test]
 fn explicit_times_need_ownership_and_now_needs_write_permission() {
-    let (mut c, mut a) = cluster();
-    let f = file(&mut c, &mut a, "f", 0o664);
+    let mut fs = Fixture::new();
+    let f = fs.file("f", 0o664);
     let (now, old) = (Some(None), Some(Some(5)));
     for (atime, mtime) in [
         (old, old),
@@ -544,82 +420,68 @@ fn explicit_times_need_ownership_and_now_needs_write_permission() {
         (None, now),
     ] {
         assert_eq!(
-            tried(&mut c, &mut a, member(utimes(f, atime, mtime))),
+            fs.errno(member(utimes(f, atime, mtime))),
             "EPERM",
             "{atime:?} {mtime:?}"
         );
-        assert_eq!(
-            tried(&mut c, &mut a, outsider(utimes(f, atime, mtime))),
-            "EPERM"
-        );
-        assert_eq!(tried(&mut c, &mut a, owner(utimes(f, atime, mtime))), "");
+        assert_eq!(fs.errno(outsider(utimes(f, atime, mtime))), "EPERM");
+        assert_eq!(fs.errno(owner(utimes(f, atime, mtime))), "");
     }
-    assert_eq!(tried(&mut c, &mut a, member(utimes(f, now, now))), "");
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(utimes(f, now, now))),
-        "EACCES"
-    );
-    let set = c.attr(&mut a, owner(utimes(f, Some(Some(-7)), Some(Some(8)))));
+    assert_eq!(fs.errno(member(utimes(f, now, now))), "");
+    assert_eq!(fs.errno(outsider(utimes(f, now, now))), "EACCES");
+    let set = fs.attr(owner(utimes(f, Some(Some(-7)), Some(Some(8)))));
     assert_eq!((set.atime, set.mtime), (-7, 8));
     assert!(set.ctime > START);
-    assert_eq!(tried(&mut c, &mut a, utimes(f, old, old)), "", "root may");
+    assert_eq!(fs.errno(utimes(f, old, old)), "", "root may");
 }
 
 #[test]
 fn truncate_needs_write_permission() {
-    let (mut c, mut a) = cluster();
-    let f = file(&mut c, &mut a, "f", 0o464);
-    assert_eq!(tried(&mut c, &mut a, outsider(resize(f))), "EACCES");
-    assert_eq!(tried(&mut c, &mut a, member(resize(f))), "");
+    let mut fs = Fixture::new();
+    let f = fs.file("f", 0o464);
+    assert_eq!(fs.errno(outsider(resize(f, 0))), "EACCES");
+    assert_eq!(fs.errno(member(resize(f, 0))), "");
     // The owner may have it open since before it was made read-only.
-    assert_eq!(tried(&mut c, &mut a, owner(resize(f))), "");
+    assert_eq!(fs.errno(owner(resize(f, 0))), "");
     let with_time = Set {
         size: Some(0),
         mtime: Some(None),
         ..Set::default()
     };
     assert_eq!(
-        tried(&mut c, &mut a, member(setattr(f, "", with_time))),
+        fs.errno(member(setattr(f, "", with_time))),
         "",
-        "the time of the cut"
+        "the time of the truncation"
     );
-    let d = dir(&mut c, &mut a, "d", 0o777);
-    let p = c.attr(&mut a, node_of("fifo", 1, "p")).ino;
-    assert_eq!(tried(&mut c, &mut a, resize(d)), "EISDIR");
-    assert_eq!(tried(&mut c, &mut a, resize(p)), "EINVAL");
-    let negative = Set {
-        size: Some(-1),
-        ..Set::default()
-    };
-    assert_eq!(tried(&mut c, &mut a, setattr(f, "", negative)), "EINVAL");
+    let d = fs.dir("d", 0o777);
+    let p = fs.attr(node_of("fifo", 1, "p")).ino;
+    assert_eq!(fs.errno(resize(d, 0)), "EISDIR");
+    assert_eq!(fs.errno(resize(p, 0)), "EINVAL");
+    assert_eq!(fs.errno(resize(f, -1)), "EINVAL");
 }
 
 #[test]
 fn create_of_an_existing_file_checks_the_file_not_the_directory() {
-    let (mut c, mut a) = cluster();
-    let d = dir(&mut c, &mut a, "d", 0o755);
-    let f = c.attr(&mut a, owner(create(d, "f"))).ino;
+    let mut fs = Fixture::new();
+    let d = fs.dir("d", 0o755);
+    let f = fs.attr(owner(create(d, "f"))).ino;
     let open = |lease: bool| create_with(d, "f", false, lease, 0);
-    assert_eq!(c.attr(&mut a, outsider(open(false))).ino, f);
+    assert_eq!(fs.attr(outsider(open(false))).ino, f);
     assert_eq!(
-        tried(&mut c, &mut a, outsider(open(true))),
+        fs.errno(outsider(open(true))),
         "EACCES",
         "it is opened for writing"
     );
-    c.attr(&mut a, chmod(f, 0o602));
-    assert_eq!(tried(&mut c, &mut a, outsider(open(false))), "EACCES");
-    assert_eq!(tried(&mut c, &mut a, member(open(true))), "EACCES");
-    assert_eq!(c.rows("lease").len(), 0);
-    assert_eq!(c.attr(&mut a, outsider(open(true))).ino, f);
-    assert_eq!(c.column("lease", 0), [f]);
-    c.attr(&mut a, chmod(f, 0));
-    assert_eq!(c.attr(&mut a, open(true)).ino, f, "root may");
+    fs.attr(chmod(f, 0o602));
+    assert_eq!(fs.errno(outsider(open(false))), "EACCES");
+    assert_eq!(fs.errno(member(open(true))), "EACCES");
+    assert_eq!(fs.driver.rows("lease").len(), 0);
+    assert_eq!(fs.attr(outsider(open(true))).ino, f);
+    assert_eq!(fs.driver.column("lease", 0), [f]);
+    fs.attr(chmod(f, 0));
+    assert_eq!(fs.attr(open(true)).ino, f, "root may");
     assert_eq!(
-        tried(
-            &mut c,
-            &mut a,
-            outsider(create_with(d, "new", false, false, 0))
-        ),
+        fs.errno(outsider(create_with(d, "new", false, false, 0))),
         "EACCES"
     );
 }
@@ -638,7 +500,7 @@ fn access(mode: i64, group: i64, users: &[(i64, i64)], groups: &[(i64, i64)]) ->
 fn mount_has_the_permissions_of_any_of_its_users() {
     const ANY_USER: i64 = 4_294_967_295;
     const NOBODY: i64 = 65_534;
-    let (mut c, mut a) = cluster();
+    let mut fs = Fixture::new();
     let lists = [
         none(),
         access(0o600, 0, &[(OUTSIDER, 2)], &[]),
@@ -649,10 +511,10 @@ fn mount_has_the_permissions_of_any_of_its_users() {
     let mut allowed = 0;
     for (number, names) in lists.into_iter().enumerate() {
         for mode in [0o600, 0o200, 0o020, 0o002, 0o060, 0o404, 0o000] {
-            let ino = file(&mut c, &mut a, &format!("{number}-{mode:o}"), mode);
+            let ino = fs.file(&format!("{number}-{mode:o}"), mode);
             if names != none() {
                 let name = "system.posix_acl_access";
-                c.ok(&mut a, setxattr(ino, name, Some(names.clone()), None));
+                fs.ok(setxattr(ino, name, Some(names.clone()), None));
             }
             for (first, last) in [(1, 9), (10, 10), (10, 29), (20, 100), (30, 300), (100, 100)] {
                 let is_in = |id: &i64| (first..=last).contains(id);
@@ -661,12 +523,12 @@ fn mount_has_the_permissions_of_any_of_its_users() {
                 let groups: Vec<i64> = [GROUP, 300].into_iter().filter(is_in).collect();
                 let one = users.iter().any(|user| {
                     [vec![], groups.clone()].iter().any(|groups| {
-                        let cut = resize(ino).by(*user, NOBODY, groups);
-                        tried(&mut c, &mut a, cut).is_empty()
+                        let cut = resize(ino, 0).by(*user, NOBODY, groups);
+                        fs.errno(cut).is_empty()
                     })
                 });
-                let any = resize(ino).by(ANY_USER, ANY_USER, &[first, last]);
-                let any = tried(&mut c, &mut a, any).is_empty();
+                let any = resize(ino, 0).by(ANY_USER, ANY_USER, &[first, last]);
+                let any = fs.errno(any).is_empty();
                 assert_eq!(any, one, "{number} {mode:o} {first}-{last}");
                 allowed += usize::from(any);
             }
@@ -674,39 +536,37 @@ fn mount_has_the_permissions_of_any_of_its_users() {
     }
     assert!(allowed > 20, "{allowed}");
     // Only root gives a file away.
-    let ino = file(&mut c, &mut a, "kept", 0o600);
+    let ino = fs.file("kept", 0o600);
     let given = chown(ino, OUTSIDER).by(ANY_USER, ANY_USER, &[1, 1000]);
-    assert_eq!(tried(&mut c, &mut a, given), "EPERM");
+    assert_eq!(fs.errno(given), "EPERM");
 }
 
 #[test]
 fn readdir_needs_read_and_search_permission() {
-    let (mut c, mut a) = cluster();
+    let mut fs = Fixture::new();
     for (mode, errno) in [(0o744, "EACCES"), (0o711, "EACCES"), (0o755, "")] {
-        let d = dir(&mut c, &mut a, &format!("d{mode:o}"), mode);
-        let asked = c.read_as(OUTSIDER, "readdir", d, "", vec![i(0), i(10)]);
+        let d = fs.dir(&format!("d{mode:o}"), mode);
+        let asked = fs
+            .driver
+            .read_as(OUTSIDER, "readdir", d, "", vec![i(0), i(10)]);
         assert_eq!(asked.unwrap().err().unwrap_or_default(), errno, "{mode:o}");
     }
 }
 
 #[test]
 fn only_root_makes_device_nodes() {
-    let (mut c, mut a) = cluster();
-    let d = dir(&mut c, &mut a, "d", 0o777);
+    let mut fs = Fixture::new();
+    let d = fs.dir("d", 0o777);
     for (kind, errno) in [
         ("char", "EPERM"),
         ("block", "EPERM"),
         ("fifo", ""),
         ("file", ""),
     ] {
-        let made = tried(&mut c, &mut a, outsider(node_of(kind, d, kind)));
+        let made = fs.errno(outsider(node_of(kind, d, kind)));
         assert_eq!(made, errno, "{kind}");
     }
     let mut empty = node_of("char", d, "whiteout");
     empty.args[2] = i(0);
-    assert_eq!(
-        tried(&mut c, &mut a, outsider(empty)),
-        "",
-        "it is no device"
-    );
+    assert_eq!(fs.errno(outsider(empty)), "", "it is no device");
 }

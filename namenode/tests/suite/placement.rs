@@ -36,7 +36,7 @@ fn join_at(c: &mut Driver, site: (&str, &str), conn: &str, node: i64, nonce: i64
 fn placed(c: &mut Driver, a: &mut Client, count: i64) -> Vec<Vec<i64>> {
     let ino = c.attr(a, create_with(1, "placed", true, true, 0)).ino;
     let add = |n: i64| {
-        let added = c.ok(a, cmd("add_block", ino, "", [i(n * 65_536), none()]));
+        let added = c.ok(a, add_block(ino, n * 65_536));
         Block::from(added.as_slice()).nodes
     };
     (0..count).map(add).collect()
@@ -115,7 +115,7 @@ fn a_sample_of_a_large_cluster_places_as_well_as_all_of_it() {
         let (mut used, mut fewest) = (BTreeSet::new(), usize::MAX);
         for round in 0..5 {
             pass(&mut c, &a, &nodes, 1);
-            let add = |n: i64| cmd("add_block", ino, "", [i((round * 30 + n) * 65_536), none()]);
+            let add = |n: i64| add_block(ino, (round * 30 + n) * 65_536);
             let mut of_round = BTreeSet::new();
             for added in c.batch(&mut a, &Vec::from_iter((0..30).map(add))) {
                 let block = Block::from(added.unwrap().as_slice()).nodes;

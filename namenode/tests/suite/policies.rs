@@ -58,7 +58,7 @@ fn the_highest_override_applies_and_the_file_keeps_its_own_replication() {
 
     c.ok(&mut a, cmd("set_replication", ino, "", [i(4)]));
     c.ok(&mut a, cmd("acquire", ino, "", []));
-    c.ok(&mut a, cmd("add_block", ino, "", [i(65_536), none()]));
+    c.ok(&mut a, add_block(ino, 65_536));
     c.restart();
     assert_eq!(c.column("block", 5), [5, 5]);
     step(&mut c, "p", p, ino, 0);
@@ -93,9 +93,7 @@ fn a_policy_recalls_neither_a_delegation_nor_a_write_lease() {
     let (mut c, mut a, nodes) = cluster(2, 3);
     let dir = Attr::from(&c.ok(&mut a, cmd("mkdir", 1, "d", [i(0o755), i(0), b(true)]))[1]).ino;
     let ino = Attr::from(&c.ok(&mut a, create_with(dir, "f", true, true, 0))[1]).ino;
-    let block = c.ok(&mut a, cmd("add_block", ino, "", [i(0), none()]))[1]
-        .as_int()
-        .unwrap();
+    let block = c.ok(&mut a, add_block(ino, 0))[1].as_int().unwrap();
     for (conn, node) in &nodes[..2] {
         c.received(conn, *node, &[(block, 1, 0)], &[]);
     }

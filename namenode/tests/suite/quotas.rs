@@ -24,15 +24,14 @@ fn has(c: &mut Driver, dir: i64) -> (i64, i64) {
 
 /// Writes a block of a file.
 fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, length: i64) -> Answer {
-    let block = c.run_one(a, cmd("add_block", ino, "", [i(offset), none()]))?;
+    let block = c.run_one(a, add_block(ino, offset))?;
     let (block, size) = (block[1].as_int().unwrap(), offset + length);
     c.run_one(a, commit(ino, size, &[(block, 1, length)]))
 }
 
 #[test]
 fn a_directory_holds_no_more_than_its_quota() {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     c.datanode("d", 1);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let below = c.attr(&mut a, mkdir(d, "below")).ino;
@@ -63,11 +62,7 @@ fn a_directory_holds_no_more_than_its_quota() {
     assert_eq!(has(&mut c, d), (5, 2500));
     let more = write(&mut c, &mut a, file, 2 * size, 1);
     assert_eq!(more, Err("EDQUOT".to_owned()));
-    let cut = Set {
-        size: Some(10),
-        ..Set::default()
-    };
-    c.ok(&mut a, setattr(file, "", cut));
+    c.ok(&mut a, resize(file, 10));
     write(&mut c, &mut a, file, size, 1500).unwrap();
     // What is removed makes room at once; what is written to it while it is open counts.
     c.ok(&mut a, unlink(d, "f"));
@@ -75,11 +70,7 @@ fn a_directory_holds_no_more_than_its_quota() {
     assert_eq!(has(&mut c, d), (4, 0));
     write(&mut c, &mut a, file, 2 * size, 30).unwrap();
     assert_eq!(has(&mut c, d), (4, 30));
-    let cut = Set {
-        size: Some(0),
-        ..Set::default()
-    };
-    c.ok(&mut a, setattr(file, "", cut));
+    c.ok(&mut a, resize(file, 0));
     assert_eq!(has(&mut c, d), (4, 0));
     c.ok(&mut a, create(d, "i"));
     retrying(&mut c, &mut a, quota(d, 0, 0)).unwrap();
@@ -89,27 +80,31 @@ fn a_directory_holds_no_more_than_its_quota() {
 
 #[test]
 fn nearly_full_quota_prevents_delegation() {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
-    let lend = |base: i64, name: &str| cmd("mkdir", base, name, [i(0o755), i(0), b(true)]);
+    let (mut c, mut a) = Driver::with_client(1);
+    let delegated_mkdir =
+        |base: i64, name: &str| cmd("mkdir", base, name, [i(0o755), i(0), b(true)]);
     let ino = |answer: &[Value]| Attr::from(&answer[1]).ino;
-    let d = c.ok(&mut a, lend(1, "d"));
+    let d = c.ok(&mut a, delegated_mkdir(1, "d"));
     assert_eq!((d.len(), c.column("delegation", 0)), (2, vec![ino(&d)]));
     let d = ino(&d);
-    let e = c.ok(&mut a, lend(1, "e"));
+    let e = c.ok(&mut a, delegated_mkdir(1, "e"));
     let e = ino(&e);
     // All delegations are recalled first, because their holders would ignore the quota.
     let mut other = c.client("bb");
     let wrong = quota(d, 3, 0).by(7, 7, &[]);
     assert_eq!(c.err(&mut other, wrong), "EPERM");
-    assert_eq!(c.count_sent("a", "recall"), 0, "by who may not");
+    assert_eq!(
+        c.count_sent("a", "recall"),
+        0,
+        "by a caller without permission"
+    );
     assert_eq!(c.err(&mut other, quota(d, 3, 0)), "EAGAIN");
     assert_eq!(c.count_sent("a", "recall"), 1);
     assert_eq!(c.err(&mut a, quota(d, 3, 0)), "EAGAIN");
     c.ok(&mut a, cmd("return_loans", 0, "", []));
     c.ok(&mut other, quota(d, 3, 0));
     c.ok(&mut a, create(e, "f"));
-    let kept = c.ok(&mut a, lend(d, "kept"));
+    let kept = c.ok(&mut a, delegated_mkdir(d, "kept"));
     assert_eq!((kept.len(), &kept[2]), (3, &s("kept")));
     let made: Vec<_> = (0..3).map(|n| create(d, &format!("{n}"))).collect();
     let made = c.batch(&mut a, &made);
@@ -121,7 +116,7 @@ fn nearly_full_quota_prevents_delegation() {
     assert!(c.column("delegation", 0).is_empty());
     // Where much is left, directories are. What is made in them is never refused, for it was told to be done.
     c.ok(&mut a, quota(d, 4_200, 0));
-    let f = c.ok(&mut a, lend(d, "f"));
+    let f = c.ok(&mut a, delegated_mkdir(d, "f"));
     let f = ino(&f);
     let mut count = 0;
     let mut make = |c: &mut Driver, a: &mut Client, most: i64| {
@@ -137,9 +132,9 @@ fn nearly_full_quota_prevents_delegation() {
     c.sent.clear();
     make(&mut c, &mut a, 400);
     assert_eq!(c.count_sent("a", "recall"), 1);
-    let within = applied_at(c.wall, lend(f, "within"));
+    let within = applied_at(c.wall, delegated_mkdir(f, "within"));
     let within = c.ok(&mut a, within);
-    assert_eq!(within.len(), 2, "its holder knows it as lent");
+    assert_eq!(within.len(), 2, "its holder knows it as delegated");
     make(&mut c, &mut a, 4_400);
     assert!(has(&mut c, d).0 > 4_400);
     assert_eq!(c.err(&mut a, create(f, "more")), "EDQUOT", "it waits");
@@ -214,7 +209,7 @@ fn quota_usage_stays_correct_under_random_commands() {
             0 => (1, "none".to_owned(), 1),
             all => seen.names[chance.below(all)].clone(),
         };
-        let realm = |dir| seen.quota(dir).map(|quota| quota.0);
+        let quota_root = |dir| seen.quota(dir).map(|quota| quota.0);
         let (command, comes, moves) = match chance.below(14) {
             0 | 1 => (mkdir(dir, &name), true, false),
             2..=4 => (create_with(dir, &name, true, true, 0), true, false),
@@ -223,7 +218,7 @@ fn quota_usage_stays_correct_under_random_commands() {
             7 | 8 => (
                 rename(old.0, &old.1, other, &name),
                 false,
-                realm(old.0) != realm(other),
+                quota_root(old.0) != quota_root(other),
             ),
             9 => (link(old.2, dir, &name), false, false),
             10 => (
@@ -273,8 +268,7 @@ fn quota_usage_stays_correct_under_random_commands() {
 
 #[test]
 fn failed_block_is_replaced_regardless_of_the_quota() {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     let nodes = [c.datanode("d1", 1), c.datanode("d2", 2)];
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let [f, g] = ["f", "g"].map(|name| c.attr(&mut a, create_with(d, name, true, true, 0)).ino);

@@ -3,12 +3,6 @@
 use crate::driver::*;
 use crate::helpers::*;
 
-fn cluster() -> (Driver, Client) {
-    let mut c = Driver::new(3);
-    let client = c.client("a");
-    (c, client)
-}
-
 fn asked(c: &mut Driver, op: &str, ino: i64, args: Vec<overlog::Value>) -> Answer {
     c.read_request(op, ino, "", args).unwrap()
 }
@@ -53,7 +47,7 @@ fn listing(c: &mut Driver, dir: i64, limit: i64) -> Vec<String> {
 
 #[test]
 fn lookup_follows_the_last_link_if_asked() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let f = c.attr(&mut a, create(d, "f")).ino;
     for (name, target) in [
@@ -92,7 +86,7 @@ fn lookup_follows_the_last_link_if_asked() {
 
 #[test]
 fn lookup_resolves_dot_and_dot_dot() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let e = c.attr(&mut a, mkdir(d, "e")).ino;
     c.ok(&mut a, symlink(1, "link", "d/e"));
@@ -126,7 +120,7 @@ fn lookup_resolves_dot_and_dot_dot() {
 
 #[test]
 fn lookup_in_a_non_directory_fails() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f")).ino;
     for path in ["x", "x/y", "..", "../f"] {
         assert_eq!(c.lookup(f, path, false).unwrap_err(), "ENOTDIR", "{path}");
@@ -150,7 +144,7 @@ fn chain(c: &mut Driver, a: &mut Client, last: usize) -> i64 {
 
 #[test]
 fn at_most_40_links_are_followed() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = chain(&mut c, &mut a, 41);
     let f = c.attr(&mut a, create(d, "f")).ino;
     c.ok(&mut a, symlink(d, "s", "f"));
@@ -173,7 +167,7 @@ fn at_most_40_links_are_followed() {
 
 #[test]
 fn symlink_loops_fail() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, symlink(1, "a", "b"));
     c.ok(&mut a, symlink(1, "b", "a"));
     c.ok(&mut a, symlink(1, "self", "self/x"));
@@ -184,7 +178,7 @@ fn symlink_loops_fail() {
 
 #[test]
 fn several_read_requests_in_one_run_are_all_answered() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f")).ino;
     c.ok(&mut a, symlink(1, "l", "f"));
     let question = |req: i64, uid: i64, name: &str, follow: bool| {
@@ -220,7 +214,7 @@ fn several_read_requests_in_one_run_are_all_answered() {
 
 #[test]
 fn read_requests_change_nothing() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     c.ok(&mut a, create(1, "f"));
     let (before, slot) = (c.replicated(), c.slot);
     c.lookup(1, "f", true).unwrap();
@@ -234,7 +228,7 @@ fn read_requests_change_nothing() {
 
 #[test]
 fn a_directory_is_read_by_pages() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     assert_eq!(page(&mut c, d, 0, 10), (1, vec![], true));
     for name in ["c", "a", "b", "d"] {
@@ -262,7 +256,7 @@ fn a_directory_is_read_by_pages() {
 
 #[test]
 fn a_page_has_at_most_1024_entries() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     for n in 0..5 {
         let commands: Vec<Command> = (0..206).map(|m| create(1, &format!("{n}.{m}"))).collect();
         c.batch(&mut a, &commands);
@@ -282,7 +276,7 @@ fn a_page_has_at_most_1024_entries() {
 
 #[test]
 fn names_that_stay_are_listed_once_while_others_come_and_go() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     for name in ["a", "b", "c", "d", "e", "f"] {
         c.ok(&mut a, create(1, name));
     }
@@ -311,7 +305,7 @@ fn names_that_stay_are_listed_once_while_others_come_and_go() {
 
 #[test]
 fn a_name_that_is_replaced_keeps_its_place() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     for name in ["a", "b", "c", "d", "new"] {
         c.ok(&mut a, create(1, name));
     }
@@ -341,7 +335,7 @@ fn a_name_that_is_replaced_keeps_its_place() {
 
 #[test]
 fn the_parent_of_a_directory_comes_with_its_page() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     let e = c.attr(&mut a, mkdir(d, "e")).ino;
     assert_eq!(
@@ -358,7 +352,7 @@ fn the_parent_of_a_directory_comes_with_its_page() {
 
 #[test]
 fn readdir_of_a_non_directory_fails() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f")).ino;
     let d = c.attr(&mut a, mkdir(1, "d")).ino;
     c.ok(&mut a, rmdir(1, "d"));
@@ -376,7 +370,7 @@ fn readdir_of_a_non_directory_fails() {
 
 #[test]
 fn readlink_gives_the_target_as_it_was_set() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     for (name, target) in [("l", "../a//b/./c"), ("abs", "/"), ("odd", "no such")] {
         let l = c.attr(&mut a, symlink(1, name, target));
         assert_eq!(
@@ -393,17 +387,13 @@ fn readlink_gives_the_target_as_it_was_set() {
 
 #[test]
 fn locate_gives_the_blocks_of_a_range() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let node = c.datanode("d1", 1);
     let size = 65_536;
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     let mut blocks = vec![];
     for n in [0, 1, 3] {
-        let block = Block::from(
-            c.ok(&mut a, cmd("add_block", f, "", [i(n * size), none()]))
-                .as_slice(),
-        )
-        .block;
+        let block = c.add_block(&mut a, f, n * size).block;
         c.received("d1", node, &[(block, 1, size)], &[]);
         blocks.push((block, 1, if n == 3 { 10 } else { size }));
     }
@@ -465,7 +455,7 @@ fn locate_gives_the_blocks_of_a_range() {
 
 #[test]
 fn statfs_adds_up_the_live_nodes_and_each_disk_once() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let statfs = |c: &mut Driver| ints(&list(asked(c, "statfs", 0, vec![]).unwrap()[1..].to_vec()));
     let room: i64 = 1 << 40;
     assert_eq!(statfs(&mut c), [0, 0, 1, 0, 3, 65_536, 0]);
@@ -480,7 +470,7 @@ fn statfs_adds_up_the_live_nodes_and_each_disk_once() {
     c.feed("heartbeat", row.clone());
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     c.datanode("d3", 3);
-    c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]));
+    c.ok(&mut a, add_block(f, 0));
     assert_eq!(statfs(&mut c), [3 * room, 2 * room + 7, 2, 1, 3, 65_536, 0]);
     for _ in 0..2 {
         c.pass(6);
@@ -511,7 +501,7 @@ fn statfs_adds_up_the_live_nodes_and_each_disk_once() {
 
 #[test]
 fn status_reports_datanodes_and_replicas() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let status = |c: &mut Driver| asked(c, "status", 0, vec![]).unwrap();
     assert_eq!(
         status(&mut c),
@@ -533,11 +523,7 @@ fn status_reports_datanodes_and_replicas() {
     let two = c.datanode("d2", 2);
     c.pass(1);
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-    let block = Block::from(
-        c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]))
-            .as_slice(),
-    )
-    .block;
+    let block = c.add_block(&mut a, f, 0).block;
     let room: i64 = 1 << 40;
     // One that was not heard of has said neither what room it has nor where it is.
     let node = |id: i64, conn: &str, up: bool, blocks: i64, room: i64, scrub: overlog::Value| {

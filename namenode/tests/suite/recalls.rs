@@ -4,8 +4,7 @@ use crate::driver::*;
 
 /// Two clients and a file that the first one writes.
 fn leased() -> (Driver, Client, Client, i64) {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let b = c.client("bb");
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     (c, a, b, f)
@@ -26,14 +25,10 @@ fn pass(c: &mut Driver, clients: [&Client; 2], seconds: i64) {
 #[test]
 fn conflicting_request_recalls_the_lease() {
     let (mut c, mut a, mut b, f) = leased();
-    let cut = Set {
-        size: Some(0),
-        ..Set::default()
-    };
     for command in [
         acquire(f),
         create_with(1, "f", false, true, 0),
-        setattr(f, "", cut),
+        resize(f, 0),
     ] {
         assert_eq!(c.err(&mut b, command), "EAGAIN");
         assert_eq!(
@@ -56,12 +51,8 @@ fn conflicting_request_recalls_the_lease() {
 #[test]
 fn caller_without_write_permission_recalls_no_lease() {
     let (mut c, _, mut b, f) = leased();
-    let cut = Set {
-        size: Some(0),
-        ..Set::default()
-    };
     for command in [
-        setattr(f, "", cut),
+        resize(f, 0),
         create_with(1, "f", false, true, 0),
         cmd("release", f, "", []),
     ] {
@@ -120,7 +111,7 @@ fn retried_block_allocation_is_answered_while_the_file_is_written() {
     let made = c.send(&a, 1, 0, &create).unwrap().unwrap();
     assert_eq!(made.len(), 3, "with its first block");
     let f = Attr::from(&made[1]).ino;
-    let add = cmd("add_block", f, "", [i(65_536), none()]);
+    let add = add_block(f, 65_536);
     let added = c.send(&a, 2, 0, &add).unwrap().unwrap();
     // The answers may have been lost with a leader.
     c.restart();

@@ -50,7 +50,7 @@ impl Model {
     fn write(&mut self, name: &str, blocks: i64, on: &[usize]) -> i64 {
         let Model { c, a, .. } = self;
         let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
-        let add = |n: i64| cmd("add_block", ino, "", [i(n * 65_536), none()]);
+        let add = |n: i64| add_block(ino, n * 65_536);
         let added = c.batch(a, &Vec::from_iter((0..blocks).map(add)));
         let told = added
             .into_iter()
@@ -197,9 +197,7 @@ impl Model {
             .c
             .attr(&mut self.a, create_with(1, name, true, true, 0))
             .ino;
-        let added = self
-            .c
-            .ok(&mut self.a, cmd("add_block", ino, "", [i(0), none()]));
+        let added = self.c.ok(&mut self.a, add_block(ino, 0));
         Block::from(added.as_slice()).nodes.into_iter().collect()
     }
 }

@@ -85,8 +85,7 @@ fn write_leases_are_limited_per_session() {
 
 #[test]
 fn session_without_renewals_expires_despite_handshakes() {
-    let mut c = Driver::new(1);
-    let a = c.client("a");
+    let (mut c, a) = Driver::with_client(1);
     for _ in 0..4 {
         c.pass(3);
         c.hello("a", a.session, 0);
@@ -103,15 +102,15 @@ fn session_without_renewals_expires_despite_handshakes() {
 }
 
 /// Opens a session with this certificate.
-fn session_with(c: &mut Driver, conn: &str, badge: i64) -> Client {
+fn session_with(c: &mut Driver, conn: &str, certificate_id: i64) -> Client {
     c.arrival += 1;
     let row = vec![
         i(c.arrival),
         Value::addr(conn),
         i(0),
-        i(badge),
+        i(certificate_id),
         s(conn),
-        i(badge),
+        i(certificate_id),
     ];
     c.feed("hello_client", row);
     let session = *c.sessions().last().unwrap();
@@ -153,11 +152,11 @@ fn session_cannot_hold_an_unlinked_file_it_could_not_have_open() {
         ino
     });
     let mut held = vec![];
-    for who in [&user, &guest] {
-        c.renew(who, &files);
+    for client in [&user, &guest] {
+        c.renew(client, &files);
         held.push(c.column("open_orphan", 1));
         c.mono += 1;
-        c.renew(who, &[]);
+        c.renew(client, &[]);
     }
     let [_, all, users, guests] = files;
     assert_eq!(held, [vec![all, users], vec![all, guests]]);
@@ -190,7 +189,7 @@ fn held_unlinked_files_are_limited_per_session() {
 fn duplicate_datanodes_from_a_writer_count_once() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let f = leased(&mut c, &mut a, "f");
-    let added = c.ok(&mut a, cmd("add_block", f, "", [i(0), none()]));
+    let added = c.ok(&mut a, add_block(f, 0));
     let named = list((0..1_000).map(|_| i(nodes[0].1)));
     let reserve = cmd("reserve_generation", f, "", [added[1].clone(), named]);
     let reserved = c.ok(&mut a, reserve);
@@ -204,16 +203,12 @@ fn commit_reads_a_bounded_number_of_blocks() {
     let mut a = c.client("a");
     let f = leased(&mut c, &mut a, "f");
     for at in 0..4 {
-        c.ok(&mut a, cmd("add_block", f, "", [i(at * BLOCK), none()]));
+        c.ok(&mut a, add_block(f, at * BLOCK));
     }
     c.attr(&mut a, commit(f, 4 * BLOCK, &[]));
     assert_eq!(c.err(&mut a, commit(f, BLOCK, &[])), "EINVAL");
     assert_eq!(c.attr(&mut a, commit(f, 2 * BLOCK, &[])).size, 2 * BLOCK);
-    let cut = Set {
-        size: Some(0),
-        ..Set::default()
-    };
-    assert_eq!(c.attr(&mut a, setattr(f, "", cut)).size, 0);
+    assert_eq!(c.attr(&mut a, resize(f, 0)).size, 0);
 }
 
 #[test]
@@ -222,7 +217,7 @@ fn command_without_a_block_reads_no_blocks() {
     c.datanode("d", 1);
     let mut a = c.client("a");
     let f = leased(&mut c, &mut a, "f");
-    let add = |at: i64| cmd("add_block", f, "", [i(at * BLOCK), none()]);
+    let add = |at: i64| add_block(f, at * BLOCK);
     let all: Vec<Command> = (0..1_000).map(add).collect();
     for some in all.chunks(100) {
         assert!(c.batch(&mut a, some).iter().all(Result::is_ok));
@@ -232,11 +227,7 @@ fn command_without_a_block_reads_no_blocks() {
     c.hello("a", a.session, 0);
     // Nor do commands look at blocks that they do not reach.
     let empty = commit(f, 1_000 * BLOCK, &[]);
-    let short = Set {
-        size: Some(1_000 * BLOCK - 1),
-        ..Set::default()
-    };
-    for command in [empty, setattr(f, "", short)] {
+    for command in [empty, resize(f, 1_000 * BLOCK - 1)] {
         let all = vec![command; 100];
         assert!(c.batch(&mut a, &all).iter().all(Result::is_ok));
     }
@@ -254,13 +245,7 @@ fn large_files_are_truncated_one_at_a_time() {
             c.ok(&mut a, add);
         }
     }
-    let cuts = files.map(|file| {
-        let cut = Set {
-            size: Some(0),
-            ..Set::default()
-        };
-        setattr(file, "", cut)
-    });
+    let cuts = files.map(|file| resize(file, 0));
     let cut: Vec<String> = c
         .batch(&mut a, &cuts)
         .into_iter()
@@ -309,8 +294,7 @@ fn xattrs_are_limited_per_inode() {
 
 #[test]
 fn xattrs_are_read_only_when_their_command_runs() {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     let f = c.attr(&mut a, create(1, "f")).ino;
     let set = |n: usize| setxattr(f, &format!("user.{n}"), Some(s("1")), None);
     let all: Vec<Command> = (0..1_000).map(set).collect();

@@ -34,8 +34,7 @@ fn restore(c: &mut Driver, age: i64) -> i64 {
 /// A closed file with one block of 100 bytes; its inode and block.
 fn file(c: &mut Driver, a: &mut Client, name: &str) -> (i64, i64) {
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
-    let added = c.ok(a, cmd("add_block", ino, "", [i(0), none()]));
-    let block = Block::from(added.as_slice()).block;
+    let block = c.add_block(a, ino, 0).block;
     c.attr(a, last_commit(ino, 100, &[(block, 1, 100)]));
     (ino, block)
 }
@@ -59,12 +58,19 @@ fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
 }
 
 /// The errno with which a certificate is refused, for a session and for an observer alike.
-fn refusal(c: &mut Driver, badge: i64) -> Option<String> {
+fn refusal(c: &mut Driver, certificate_id: i64) -> Option<String> {
     c.sent.clear();
-    c.feed("hello_observer", vec![Value::addr("o"), i(badge)]);
+    c.feed("hello_observer", vec![Value::addr("o"), i(certificate_id)]);
     c.feed(
         "hello_client",
-        vec![i(0), Value::addr("s"), i(0), i(badge), s("s"), i(badge)],
+        vec![
+            i(0),
+            Value::addr("s"),
+            i(0),
+            i(certificate_id),
+            s("s"),
+            i(certificate_id),
+        ],
     );
     let refusal = c.refusals("o");
     assert_eq!(refusal, c.refusals("s"));

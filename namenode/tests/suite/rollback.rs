@@ -46,8 +46,7 @@ fn open_file(c: &mut Driver, a: &mut Client, node: &(String, i64), holes: i64) -
     let dir = c.attr(a, mkdir(1, "d")).ino;
     c.ok(a, cmd("set_quota", dir, "", [i(0), i(1 << 40)]));
     let ino = c.attr(a, create_with(dir, "f", true, true, 0)).ino;
-    let added = c.ok(a, cmd("add_block", ino, "", [i(0), none()]));
-    let block = Block::from(added.as_slice()).block;
+    let block = c.add_block(a, ino, 0).block;
     c.received(&node.0, node.1, &[(block, 1, 100)], &[]);
     c.attr(a, commit_sparse(ino, 100, block, 100, holes));
     (dir, ino, block)
@@ -145,11 +144,7 @@ fn lost_data_of_a_changed_file_is_kept_until_the_loss_is_acknowledged() {
     let (ino, blocks) = file(&mut c, &mut a, "f", &nodes, &[100]);
     rejoin_with(&mut c, &nodes[0], &[]);
     run_salvage(&mut c, &a, &nodes, 35);
-    let set = Set {
-        size: Some(500),
-        ..Set::default()
-    };
-    c.attr(&mut a, setattr(ino, "", set));
+    c.attr(&mut a, resize(ino, 500));
     rejoin_with(&mut c, &nodes[0], &[(blocks[0], 1, 100)]);
     pass(&mut c, &a, &nodes, 3);
     assert_eq!((c.rows("block"), c.deletions()), (vec![], vec![]));

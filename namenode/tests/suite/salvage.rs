@@ -19,8 +19,7 @@ pub fn file(
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
     let mut told: Vec<ReportedReplica> = vec![];
     for at in 0..lengths.len() as i64 {
-        let added = c.ok(a, cmd("add_block", ino, "", [i(at * BLOCK), none()]));
-        let block = Block::from(added.as_slice()).block;
+        let block = c.add_block(a, ino, at * BLOCK).block;
         told.push((block, 1, lengths[at as usize]));
     }
     for (conn, node) in nodes {
@@ -243,18 +242,14 @@ fn loss_in_the_middle_of_a_file_is_held_until_acknowledged() {
     let held = both.map(|(_, at, len, _)| list([i(at), i(len)]));
     assert_eq!(located[4], list(held));
     c.ok(&mut a, cmd("acquire", ino, "", []));
-    let add = |at: i64| cmd("add_block", ino, "", [i(at), none()]);
+    let add = |at: i64| add_block(ino, at);
     let reserve = |block: i64| cmd("reserve_generation", ino, "", [i(block)]);
     assert_eq!(c.err(&mut a, add(BLOCK)), "EIO");
     assert_eq!(c.err(&mut a, reserve(blocks[0])), "EIO");
     c.ok(&mut a, add(3 * BLOCK));
     c.ok(&mut a, reserve(blocks[2]));
     // Truncating before the loss, or acknowledging it, unblocks the file.
-    let set = Set {
-        size: Some(BLOCK),
-        ..Set::default()
-    };
-    c.attr(&mut a, setattr(ino, "", set));
+    c.attr(&mut a, resize(ino, BLOCK));
     c.ok(&mut a, add(BLOCK));
     assert_eq!(c.err(&mut a, reserve(blocks[0])), "EIO");
     let before = c.attr_of(ino).unwrap().mtime;

@@ -3,12 +3,6 @@
 use crate::driver::*;
 use overlog::Value;
 
-fn cluster() -> (Driver, Client) {
-    let mut c = Driver::new(3);
-    let client = c.client("a");
-    (c, client)
-}
-
 /// Names in the root.
 fn names(c: &mut Driver) -> Vec<String> {
     let mut names: Vec<String> = c
@@ -40,14 +34,14 @@ fn stale(answer: Option<Answer>) -> bool {
 
 #[test]
 fn command_with_an_unknown_operation_is_answered() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     assert_eq!(c.err(&mut a, cmd("mkdir", 1, "x", [])), "EPROTO");
     c.ok(&mut a, cmd("mkdir", 1, "x", [i(0o755), i(0)]));
 }
 
 #[test]
 fn a_command_runs_once_and_its_retry_is_answered_again() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let first = c.send(&a, 1, 0, &create(1, "f")).unwrap().unwrap();
     let slot = c.slot;
     assert_eq!(c.send(&a, 1, 0, &create(1, "f")), Some(Ok(first)));
@@ -73,7 +67,7 @@ fn a_command_runs_once_and_its_retry_is_answered_again() {
 
 #[test]
 fn repeats_in_one_batch_run_once() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let first = c.request(&a, 1, 0, &mkdir(1, "d"));
     let again = c.request(&a, 1, 0, &mkdir(1, "d"));
     c.run(vec![first, again]);
@@ -83,7 +77,7 @@ fn repeats_in_one_batch_run_once() {
 
 #[test]
 fn commands_run_in_the_order_of_their_numbers() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let steps = [create(1, "f"), rename(1, "f", 1, "g"), unlink(1, "g")];
     let rows: Vec<_> = (1..)
         .zip(&steps)
@@ -99,7 +93,7 @@ fn commands_run_in_the_order_of_their_numbers() {
 
 #[test]
 fn out_of_order_command_is_refused() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let rows = [3, 2, 1].map(|seq| c.request(&a, seq, 0, &create(1, &format!("f{seq}"))));
     c.run(rows.to_vec());
     assert!(c.reply("a", 1).unwrap().is_ok());
@@ -112,7 +106,7 @@ fn out_of_order_command_is_refused() {
 
 #[test]
 fn a_gap_is_refused_until_it_is_filled() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     assert_eq!(
         c.send(&a, 2, 0, &create(1, "g")),
         Some(Err("EPROTO".into()))
@@ -130,7 +124,7 @@ fn a_gap_is_refused_until_it_is_filled() {
 
 #[test]
 fn acknowledged_commands_leave_no_gap() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     // Command 1 was answered before it came to the rules, for instance as malformed.
     assert!(c.send(&a, 2, 1, &create(1, "f")).unwrap().is_ok());
     assert_eq!(
@@ -143,7 +137,7 @@ fn acknowledged_commands_leave_no_gap() {
 
 #[test]
 fn sessions_do_not_wait_for_one_another() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let other = c.client("bb");
     let rows = vec![
         c.request(&a, 1, 0, &create(1, "f")),
@@ -164,7 +158,7 @@ fn sessions_do_not_wait_for_one_another() {
 
 #[test]
 fn acknowledged_answers_are_forgotten() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     for seq in 1..=3 {
         c.send(&a, seq, 0, &create(1, &format!("f{seq}")));
     }
@@ -180,7 +174,7 @@ fn acknowledged_answers_are_forgotten() {
 
 #[test]
 fn at_most_1024_answers_are_kept_and_then_commands_wait() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let full = 1_024;
     let rows = (1..=full + 2)
         .map(|seq| c.request(&a, seq, 0, &unlink(1, &seq.to_string())))
@@ -210,7 +204,7 @@ fn at_most_1024_answers_are_kept_and_then_commands_wait() {
 
 #[test]
 fn answers_survive_a_restart() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let made = c.send(&a, 1, 0, &create(1, "f")).unwrap().unwrap();
     c.restart();
     c.hello("a2", a.session, 0);
@@ -267,7 +261,7 @@ fn duplicate_handshakes_in_one_run_open_one_session() {
 
 #[test]
 fn late_handshake_on_a_replaced_connection_does_not_divert_replies() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let nonce = c.nonces[&a.session];
     let hello = |conn: &str, arrival| {
         vec![
@@ -328,7 +322,7 @@ fn unknown_sessions_are_refused() {
 
 #[test]
 fn without_a_session_there_are_no_commands() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let nobody = Client {
         conn: "nobody".into(),
         session: 0,
@@ -350,7 +344,7 @@ fn without_a_session_there_are_no_commands() {
 
 #[test]
 fn a_session_ends_after_10_s_of_silence() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     c.pass(10);
     assert_eq!(c.sessions(), [a.session]);
     c.renew(&a, &[]);
@@ -374,7 +368,7 @@ fn a_session_ends_after_10_s_of_silence() {
 
 #[test]
 fn commands_do_not_renew() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     c.pass(8);
     c.send(&a, 1, 0, &create(1, "f"));
     c.pass(3);
@@ -383,7 +377,7 @@ fn commands_do_not_renew() {
 
 #[test]
 fn a_renewal_that_waited_with_the_timer_counts() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     c.wall += 20 * SECOND;
     c.mono += 20 * SECOND;
     // The NameNode was stopped for a while; what came meanwhile comes with the timer.
@@ -400,7 +394,7 @@ fn a_renewal_that_waited_with_the_timer_counts() {
 
 #[test]
 fn restart_gives_every_session_a_full_timeout() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     c.pass(9);
     c.restart();
     c.pass(10);
@@ -422,7 +416,7 @@ fn restart_gives_every_session_a_full_timeout() {
 
 #[test]
 fn ending_a_session_releases_its_resources() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let mut other = c.client("bb");
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     let g = c.attr(&mut other, create_with(1, "g", true, true, 0)).ino;
@@ -445,7 +439,7 @@ fn ending_a_session_releases_its_resources() {
 
 #[test]
 fn a_client_closes_its_session() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     c.send(&a, 1, 0, &create_with(1, "f", true, true, 0));
     assert_eq!(
         c.send(&a, 2, 0, &cmd("close_session", 0, "", [])),
@@ -465,7 +459,7 @@ fn a_client_closes_its_session() {
 
 #[test]
 fn commands_behind_a_close_do_not_run() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let rows = vec![
         c.request(&a, 1, 0, &create(1, "f")),
         c.request(&a, 2, 0, &cmd("close_session", 0, "", [])),
@@ -493,7 +487,7 @@ fn expiry_then(c: &mut Driver, a: &Client, commands: &[Command]) -> Value {
 
 #[test]
 fn a_command_of_an_expired_session_never_runs() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     // The end was decided in the same batch, before it.
     let batch = expiry_then(
         &mut c,
@@ -514,7 +508,7 @@ fn a_command_of_an_expired_session_never_runs() {
 
 #[test]
 fn commands_before_the_expiry_run() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let batch = expiry_then(&mut c, &a, &[create_with(1, "f", true, true, 0)]);
     let mut commands = batch.as_list().unwrap()[1].as_list().unwrap().to_vec();
     commands.reverse();
@@ -528,7 +522,7 @@ fn commands_before_the_expiry_run() {
 
 #[test]
 fn orphan_is_reaped_after_two_renewals_of_every_session_omit_it() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     c.pass(20);
     let mut b = c.client("bb");
     let f = c.attr(&mut b, create(1, "f")).ino;
@@ -555,7 +549,7 @@ fn orphan_is_reaped_after_two_renewals_of_every_session_omit_it() {
 
 #[test]
 fn delegated_unlink_orphans_the_file_at_commit_time() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     c.pass(20);
     let mut b = c.client("bb");
     let f = c.attr(&mut b, create(1, "f")).ino;
@@ -577,7 +571,7 @@ fn delegated_unlink_orphans_the_file_at_commit_time() {
 
 #[test]
 fn an_open_orphan_stays_while_a_session_renews_it() {
-    let (mut c, a) = cluster();
+    let (mut c, a) = Driver::with_client(3);
     let mut b = c.client("bb");
     let f = c.attr(&mut b, create(1, "f")).ino;
     c.ok(&mut b, unlink(1, "f"));
@@ -595,7 +589,7 @@ fn an_open_orphan_stays_while_a_session_renews_it() {
 
 #[test]
 fn an_open_orphan_goes_when_its_session_ends() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f")).ino;
     c.ok(&mut a, unlink(1, "f"));
     for _ in 0..6 {
@@ -616,7 +610,7 @@ fn an_open_orphan_goes_when_its_session_ends() {
 
 #[test]
 fn a_node_that_starts_waits_15_s_before_it_reaps() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create(1, "f")).ino;
     c.ok(&mut a, unlink(1, "f"));
     for _ in 0..5 {
@@ -632,7 +626,7 @@ fn a_node_that_starts_waits_15_s_before_it_reaps() {
     assert_eq!(
         c.attr_of(f).unwrap().nlink,
         0,
-        "who holds it had time to say so"
+        "its holder had time to say so"
     );
     c.pass(1);
     assert_eq!(c.attr_of(f).unwrap_err(), "ENOENT");
@@ -640,7 +634,7 @@ fn a_node_that_starts_waits_15_s_before_it_reaps() {
 
 #[test]
 fn an_orphan_that_is_being_written_stays() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let f = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
     c.ok(&mut a, unlink(1, "f"));
     for _ in 0..6 {
@@ -660,7 +654,7 @@ fn an_orphan_that_is_being_written_stays() {
 
 #[test]
 fn tmpfile_is_reaped_unless_linked() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let dir = c.attr(&mut a, mkdir_mode(1, "d", 0o2775)).ino;
     let made = [0, 1].map(|_| c.attr(&mut a, tmpfile(dir, 0o640)));
     for file in &made {
@@ -684,13 +678,13 @@ fn tmpfile_is_reaped_unless_linked() {
     // Where none can be made.
     assert_eq!(c.err(&mut a, tmpfile(named, 0o600)), "ENOTDIR");
     assert_eq!(c.err(&mut a, tmpfile(99_999, 0o600)), "ENOENT");
-    let stranger = tmpfile(dir, 0o600).by(7, 7, &[]);
-    assert_eq!(c.err(&mut a, stranger), "EACCES");
+    let outsider = tmpfile(dir, 0o600).by(7, 7, &[]);
+    assert_eq!(c.err(&mut a, outsider), "EACCES");
 }
 
 #[test]
 fn orphans_are_freed_in_steps_of_256() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let all: Vec<String> = (0..4_097).map(|n| n.to_string()).collect();
     for step in [create, unlink] {
         for some in all.chunks(1_000) {
@@ -712,7 +706,7 @@ fn orphans_are_freed_in_steps_of_256() {
 /// T9.
 #[test]
 fn a_session_keeps_no_more_numbers_than_it_uses() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let mut firsts = Vec::new();
     for _ in 0..6 {
         let answer = c.ok(&mut a, cmd("reserve", 0, "", [i(100)]));
@@ -762,7 +756,7 @@ fn many_dead_sessions_expire_in_steps() {
 /// S17.
 #[test]
 fn fragmented_renewal_holds_the_files_of_all_fragments() {
-    let (mut c, mut a) = cluster();
+    let (mut c, mut a) = Driver::with_client(3);
     let files: Vec<i64> = ["f", "g", "h"]
         .map(|name| {
             let ino = c.attr(&mut a, create(1, name)).ino;

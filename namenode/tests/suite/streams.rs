@@ -52,14 +52,10 @@ fn a_stream_excludes_other_writers_until_its_renewals_stop() {
     let file = c
         .attr(&mut gateway, create_stream(1, "f", "job", false))
         .ino;
-    let truncate = Set {
-        size: Some(0),
-        ..Set::default()
-    };
     let writers = [
         cmd("acquire", file, "", []),
         create_with(1, "f", false, true, 0),
-        setattr(file, "", truncate),
+        resize(file, 0),
         by_holder("open_stream", file, "other"),
     ];
     skip(&mut c, 50);
@@ -87,11 +83,7 @@ fn an_abandoned_stream_ends_after_an_hour_or_by_recovery() {
         c.attr(&mut gateway, create_stream(1, name, name, false))
             .ino
     });
-    let private = Set {
-        mode: Some(0o644),
-        ..Set::default()
-    };
-    c.ok(&mut gateway, setattr(other, "", private));
+    c.ok(&mut gateway, chmod(other, 0o644));
     let recover = cmd("recover_stream", other, "", []);
     assert_eq!(c.err(&mut gateway, recover.clone().by(7, 7, &[])), "EACCES");
     c.ok(&mut gateway, recover);
@@ -154,13 +146,7 @@ fn a_call_that_is_retried_through_another_gateway_runs_once() {
         c.read_as(7, "outcome", 0, "", vec![s("call")]),
         Some(Err("ENOENT".to_owned()))
     );
-    assert_eq!(
-        c.err(
-            &mut g2,
-            once("other", cmd("add_block", again, "", [i(0), none()]))
-        ),
-        "EINVAL"
-    );
+    assert_eq!(c.err(&mut g2, once("other", add_block(again, 0))), "EINVAL");
     skip(&mut c, 590);
     c.pass(1);
     assert_eq!(c.rows("retry_cache").len(), 1);
@@ -200,7 +186,7 @@ fn names_are_listed_in_byte_order_at_every_page_size() {
 fn a_new_replication_factor_applies_to_existing_blocks() {
     let (mut c, mut client, _) = cluster();
     let file = c.attr(&mut client, create_with(1, "f", true, true, 0)).ino;
-    c.ok(&mut client, cmd("add_block", file, "", [i(0), none()]));
+    c.ok(&mut client, add_block(file, 0));
     let set = |ino, want| cmd("set_replication", ino, "", [i(want)]);
     assert_eq!(c.attr(&mut client, set(file, 5)).replication, 5);
     assert_eq!(c.column("block", 5), [5]);
@@ -232,10 +218,7 @@ fn a_gateways_blocks_have_a_replica_on_its_host() {
     );
     let file = c.attr(&mut gateway, create_with(1, "f", true, true, 0)).ino;
     for n in 0..20 {
-        let added = c.ok(
-            &mut gateway,
-            cmd("add_block", file, "", [i(n * 65_536), none()]),
-        );
+        let added = c.ok(&mut gateway, add_block(file, n * 65_536));
         assert!(Block::from(added.as_slice()).nodes.contains(&nodes[3]));
     }
     let listed =

@@ -2,17 +2,6 @@
 
 use crate::driver::*;
 
-fn chmod(ino: i64, mode: i64) -> Command {
-    setattr(
-        ino,
-        "",
-        Set {
-            mode: Some(mode),
-            ..Set::default()
-        },
-    )
-}
-
 #[test]
 fn a_tree_vanishes_at_once_and_is_deleted_in_steps() {
     let mut c = Driver::new(1);

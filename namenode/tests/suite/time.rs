@@ -15,8 +15,7 @@ fn off(c: &mut Driver, a: &mut Client, last: &mut i64, name: &str, jumped: i64) 
 
 #[test]
 fn clock_jump_is_accepted_after_a_minute() {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     let mut last = 0;
     pass(&mut c, &a, &[], 5);
     assert!(off(&mut c, &mut a, &mut last, "a", 0) < SECOND);
@@ -38,8 +37,7 @@ fn clock_jump_is_accepted_after_a_minute() {
 
 #[test]
 fn small_clock_step_is_followed_and_timestamps_stay_monotonic() {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     let mut last = 0;
     pass(&mut c, &a, &[], 5);
     // Going back takes as long as the clock went back: stamps wait for it.

@@ -12,8 +12,7 @@ fn enable(keep: i64) -> Command {
 }
 
 fn cluster() -> (Driver, Client) {
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     c.ok(&mut a, enable(HOUR));
     (c, a)
 }
@@ -38,9 +37,7 @@ fn undelete(c: &mut Driver, name: &str, base: i64, to: &str) -> Command {
 /// Creates a file of one block.
 fn written(c: &mut Driver, a: &mut Client, dir: i64, name: &str, length: i64) -> i64 {
     let ino = c.attr(a, create_with(dir, name, true, true, 0)).ino;
-    let block = c.ok(a, cmd("add_block", ino, "", [i(0), none()]))[1]
-        .as_int()
-        .unwrap();
+    let block = c.ok(a, add_block(ino, 0))[1].as_int().unwrap();
     c.ok(a, last_commit(ino, length, &[(block, 1, length)]));
     ino
 }

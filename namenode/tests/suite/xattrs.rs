@@ -27,8 +27,7 @@ fn acl(mode: i64) -> Value {
 
 #[test]
 fn xattrs_are_set_replaced_and_removed() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let file = c.attr(&mut a, create(1, "f"));
     assert!(!file.extended);
     let ino = file.ino;
@@ -50,8 +49,7 @@ fn xattrs_are_set_replaced_and_removed() {
 
 #[test]
 fn invalid_xattr_requests_are_refused_and_change_nothing() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let file = c.attr(&mut a, create(1, "f")).ino;
     let link = c.attr(&mut a, symlink(1, "l", "f")).ino;
     c.ok(&mut a, setxattr(file, "user.there", bytes(30_000), None));
@@ -86,23 +84,18 @@ fn invalid_xattr_requests_are_refused_and_change_nothing() {
 
 #[test]
 fn each_xattr_namespace_has_its_own_permissions() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let made = create(1, "f").by(5, 50, &[]);
-    let root = Set {
-        mode: Some(0o777),
-        ..Set::default()
-    };
-    c.ok(&mut a, setattr(1, "", root));
+    c.ok(&mut a, chmod(1, 0o777));
     let file = c.attr(&mut a, made).ino;
     let list = "system.posix_acl_access";
-    for (name, value, owner, stranger) in [
+    for (name, value, owner, outsider) in [
         ("user.a", s("1"), None, Some("EACCES")),
         (list, acl(0o644), None, Some("EPERM")),
         ("trusted.a", s("1"), Some("EPERM"), Some("EPERM")),
         ("security.a", s("1"), Some("EPERM"), Some("EPERM")),
     ] {
-        for (uid, errno) in [(5, owner), (6, stranger), (0, None)] {
+        for (uid, errno) in [(5, owner), (6, outsider), (0, None)] {
             let command = setxattr(file, name, Some(value.clone()), None).by(uid, uid * 10, &[]);
             match errno {
                 Some(errno) => assert_eq!(c.err(&mut a, command), errno, "{name} by {uid}"),
@@ -114,17 +107,12 @@ fn each_xattr_namespace_has_its_own_permissions() {
 
 #[test]
 fn acl_reflects_the_file_mode() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let ino = c.attr(&mut a, create(1, "f")).ino;
     let name = "system.posix_acl_access";
     let attr = c.attr(&mut a, setxattr(ino, name, Some(acl(0o640)), None));
     assert_eq!(attr.mode, 0o640);
-    let set = Set {
-        mode: Some(0o4600),
-        ..Set::default()
-    };
-    c.ok(&mut a, setattr(ino, "", set));
+    c.ok(&mut a, chmod(ino, 0o4600));
     assert_eq!(xattrs_of(&mut c, ino), [(name.to_owned(), acl(0o600))]);
     // A list that says no more than the mode is none.
     let plain = list([i(0o644), i(4), b(false), list([]), list([])]);
@@ -135,19 +123,14 @@ fn acl_reflects_the_file_mode() {
 
 #[test]
 fn xattrs_are_freed_with_the_inode_and_chown_clears_capabilities() {
-    let mut c = Driver::new(3);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(3);
     let file = c.attr(&mut a, create(1, "f")).ino;
     let dir = c.attr(&mut a, mkdir(1, "d")).ino;
     for ino in [file, dir] {
         c.ok(&mut a, setxattr(ino, "user.a", bytes(1), None));
         c.ok(&mut a, setxattr(ino, "security.capability", bytes(1), None));
     }
-    let owner = Set {
-        uid: Some(5),
-        ..Set::default()
-    };
-    c.ok(&mut a, setattr(file, "", owner));
+    c.ok(&mut a, chown(file, 5));
     assert_eq!(xattrs_of(&mut c, file), [("user.a".to_owned(), s("x"))]);
     c.ok(&mut a, rmdir(1, "d"));
     c.ok(&mut a, unlink(1, "f"));
@@ -160,10 +143,9 @@ fn xattrs_are_freed_with_the_inode_and_chown_clears_capabilities() {
 #[test]
 fn write_clears_setuid_and_file_capabilities() {
     const SOMEBODY: i64 = 4_294_967_295;
-    let mut c = Driver::new(1);
-    let mut a = c.client("a");
+    let (mut c, mut a) = Driver::with_client(1);
     c.datanode("d", 1);
-    for (mode, owner, who, groups, left, keeps) in [
+    for (mode, owner, writer, groups, left, keeps) in [
         (0o6755, 5, 0, vec![], 0o6755, true),
         (0o6755, 5, 5, vec![], 0o6755, false),
         (0o6777, 5, 6, vec![], 0o777, false),
@@ -182,42 +164,34 @@ fn write_clears_setuid_and_file_capabilities() {
             &mut a,
             setxattr(file, "security.capability", Some(s("all")), None),
         );
-        let block = cmd("add_block", file, "", [i(0), none()]).by(who, who, &groups);
+        let block = add_block(file, 0).by(writer, writer, &groups);
         let block = c.ok(&mut a, block);
         assert_eq!(
             c.attr_of(file).unwrap().mode,
             left,
-            "before it is written: {who}"
+            "before it is written: {writer}"
         );
         let block = block[1].as_int().unwrap();
-        let written = commit(file, 9, &[(block, 1, 9)]).by(who, who, &groups);
+        let written = commit(file, 9, &[(block, 1, 9)]).by(writer, writer, &groups);
         let attr = c.attr(&mut a, written);
         assert_eq!(
             (attr.mode, attr.mode),
             (left, c.attr_of(file).unwrap().mode),
-            "{who}"
+            "{writer}"
         );
-        assert_eq!(!xattrs_of(&mut c, file).is_empty(), keeps, "{who}");
+        assert_eq!(!xattrs_of(&mut c, file).is_empty(), keeps, "{writer}");
         c.ok(&mut a, unlink(1, "f"));
     }
     // Truncation clears the bits too.
     for (mode, gid, left) in [(0o6777, 0, 0o777), (0o6767, 0, 0o2767), (0o6767, 6, 0o767)] {
-        let shorter = Set {
-            size: Some(0),
-            ..Set::default()
-        };
-        let cut = |file| setattr(file, "", shorter.clone());
+        let cut = |file| resize(file, 0);
         let hole = |file| cmd("punch", file, "", [i(0), i(9)]);
-        for harm in [&cut as &dyn Fn(i64) -> Command, &hole] {
+        for change in [&cut as &dyn Fn(i64) -> Command, &hole] {
             let file = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
-            let armed = Set {
-                mode: Some(mode),
-                ..Set::default()
-            };
-            c.ok(&mut a, setattr(file, "", armed));
+            c.ok(&mut a, chmod(file, mode));
             let value = Some(s("all"));
             c.ok(&mut a, setxattr(file, "security.capability", value, None));
-            let attr = c.attr(&mut a, harm(file).by(6, gid, &[]));
+            let attr = c.attr(&mut a, change(file).by(6, gid, &[]));
             assert_eq!((attr.mode, c.attr_of(file).unwrap().mode), (left, left));
             assert!(xattrs_of(&mut c, file).is_empty());
             c.ok(&mut a, unlink(1, "f"));

@@ -28,7 +28,7 @@ async fn checkpoints(io: &Io, part: Part) -> Vec<PathBuf> {
     all
 }
 
-/// Runs a NameNode through many checkpoints, crashes it, and gives the session of who made the files.
+/// Runs a NameNode through many checkpoints, crashes it, and returns the session that created the files.
 async fn filled(world: &World) -> u64 {
     let server = start_toy(&world.node("nn"), short()).await;
     let mut raw = Raw::client(&world.node("client"), server.addr(), None).await;

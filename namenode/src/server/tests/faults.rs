@@ -5,10 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 #[test]
 fn foreign_peers_are_refused_and_malformed_frames_disconnect() {
-    let world = World::new(4);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(4, async |world, server, io| {
         let malformed = || server.metrics().malformed_frames.load(Ordering::Relaxed);
 
         let mut raw = Raw::connect(&io, server.addr()).await;
@@ -67,7 +64,7 @@ fn foreign_peers_are_refused_and_malformed_frames_disconnect() {
         assert_eq!(raw.receive().await, None);
         assert_eq!(malformed(), before + 1);
 
-        // Who says nothing is cut off after five seconds.
+        // A silent peer is disconnected after five seconds.
         let mut raw = Raw::connect(&io, server.addr()).await;
         let from = world.elapsed();
         assert_eq!(raw.receive().await, None);
@@ -107,10 +104,7 @@ fn connection_over_the_limit_is_refused_with_a_reason() {
 
 #[test]
 fn invalid_commands_fail_and_the_session_continues() {
-    let world = World::new(6);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(6, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         assert_eq!(raw.create(1, "a/b").await.unwrap_err().errno, 22);
         let (key, command) = (Vec::new(), Vec::new());
@@ -163,10 +157,7 @@ fn a_full_disk_refuses_commands_and_reads_go_on() {
 
 #[test]
 fn a_failed_sync_stops_the_namenode_and_nothing_is_acknowledged() {
-    let world = World::new(8);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(8, async |world, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         raw.create(1, "a").await.unwrap();
         world.fail_next_sync("nn");
@@ -179,10 +170,7 @@ fn a_failed_sync_stops_the_namenode_and_nothing_is_acknowledged() {
 
 #[test]
 fn failing_read_does_not_affect_others_in_its_run() {
-    let world = World::new(12);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(12, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         raw.create(1, "a").await.unwrap();
         let mut all = Vec::new();
@@ -194,11 +182,7 @@ fn failing_read_does_not_affect_others_in_its_run() {
                     follow: false,
                 },
             };
-            let read = ToNameNode::Read {
-                req,
-                caller: Caller::default(),
-                op,
-            };
+            let read = read_request(req, op);
             all.extend(encode_message(&read, 0).unwrap());
         }
         raw.stream.write_all(&all).await.unwrap();
@@ -222,10 +206,7 @@ fn failing_read_does_not_affect_others_in_its_run() {
 
 #[test]
 fn rolled_back_batch_is_answered_and_rolled_back_in_replay() {
-    let world = World::new(13);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(13, async |world, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         raw.create(1, "a").await.unwrap();
         let failure = raw.call(2, Op::Unlink { at: at("a") }).await.unwrap_err();
@@ -233,7 +214,7 @@ fn rolled_back_batch_is_answered_and_rolled_back_in_replay() {
         raw.create(3, "b").await.unwrap();
         world.crash_with("nn", Unsynced::Lost);
         drop(server);
-        let server = start(&world).await;
+        let server = start(world).await;
         let mut raw = Raw::client(&io, server.addr(), Some(raw.session)).await;
         assert!(raw.exists("a").await && raw.exists("b").await);
         assert!(raw.create(4, "c").await.is_ok());
@@ -242,10 +223,7 @@ fn rolled_back_batch_is_answered_and_rolled_back_in_replay() {
 
 #[test]
 fn slow_reader_is_throttled_while_others_are_served() {
-    let world = World::new(14);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(14, async |_, server, io| {
         let mut deaf = Raw::client(&io, server.addr(), None).await;
         let mut all = Vec::new();
         for req in 1..=500 {
@@ -253,17 +231,7 @@ fn slow_reader_is_throttled_while_others_are_served() {
                 at: at("a"),
                 follow: false,
             };
-            all.extend(
-                encode_message(
-                    &ToNameNode::Read {
-                        req,
-                        caller: Caller::default(),
-                        op,
-                    },
-                    0,
-                )
-                .unwrap(),
-            );
+            all.extend(encode_message(&read_request(req, op), 0).unwrap());
         }
         // Its answers fill its own stream and queue, then its requests wait, and nothing else does.
         let flood = async {
@@ -410,17 +378,9 @@ fn busy_client_does_not_starve_others() {
 
 #[test]
 fn partial_message_times_out() {
-    let world = World::new(23);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(23, async |_, server, io| {
         let mut silent = Raw::observer(&io, server.addr()).await;
-        let query = ToNameNode::Query {
-            req: 1,
-            text: "x".repeat(1_000),
-            limit: 1,
-            watch: false,
-        };
+        let query = query_request(1, "x".repeat(1_000), 1, false);
         let frame = encode_message(&query, 0).unwrap();
         for begun in [&frame[..1], &frame[..frame.len() - 1]] {
             let mut slow = Raw::observer(&io, server.addr()).await;

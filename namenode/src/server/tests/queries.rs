@@ -107,14 +107,7 @@ fn datanodes_report_and_get_orders() {
 
         let mut observer = Raw::observer(&io, server.addr()).await;
         let text = "? n(count<B>) :- replica(B, _)".to_owned();
-        observer
-            .send(ToNameNode::Query {
-                req: 1,
-                text,
-                limit: 10,
-                watch: false,
-            })
-            .await;
+        observer.send(query_request(1, text, 10, false)).await;
         let Some(FromNameNode::Rows {
             added,
             end: true,
@@ -130,10 +123,7 @@ fn datanodes_report_and_get_orders() {
 
 #[test]
 fn queries_are_answered_in_pages_and_refused_with_reasons() {
-    let world = World::new(10);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(10, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         for seq in 1..=1200 {
             raw.command(seq, create(&format!("f{seq:04}"))).await;
@@ -142,12 +132,7 @@ fn queries_are_answered_in_pages_and_refused_with_reasons() {
             raw.receive().await.unwrap();
         }
         let mut observer = Raw::observer(&io, server.addr()).await;
-        let query = |text: &str, limit| ToNameNode::Query {
-            req: 9,
-            text: text.to_owned(),
-            limit,
-            watch: false,
-        };
+        let query = |text: &str, limit| query_request(9, text, limit, false);
         observer
             .send(query("? d(N) :- dentry(Name: N)", 5000))
             .await;
@@ -200,21 +185,11 @@ fn queries_are_answered_in_pages_and_refused_with_reasons() {
 
 #[test]
 fn a_watched_query_sends_its_answer_and_then_changes() {
-    let world = World::new(11);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(11, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         let mut observer = Raw::observer(&io, server.addr()).await;
         let text = "? d(N) :- dentry(Name: N)".to_owned();
-        observer
-            .send(ToNameNode::Query {
-                req: 4,
-                text,
-                limit: 100,
-                watch: true,
-            })
-            .await;
+        observer.send(query_request(4, text, 100, true)).await;
         let mut added = async || match observer.receive().await {
             Some(FromNameNode::Rows {
                 req: 4,
@@ -237,26 +212,13 @@ fn a_watched_query_sends_its_answer_and_then_changes() {
         assert_eq!(added().await, ["[\"b\"]"]);
         observer.send(ToNameNode::Cancel { req: 4 }).await;
         let text = "? d(count<N>) :- dentry(Name: N)".to_owned();
-        observer
-            .send(ToNameNode::Query {
-                req: 5,
-                text,
-                limit: 100,
-                watch: false,
-            })
-            .await;
+        observer.send(query_request(5, text, 100, false)).await;
         let Some(FromNameNode::Rows { req: 5, added, .. }) = observer.receive().await else {
             panic!()
         };
         assert_eq!(added, ["[2]"]);
         raw.create(4, "c").await.unwrap();
-        observer
-            .send(ToNameNode::Read {
-                req: 1,
-                caller: Caller::default(),
-                op: ReadOp::StatFs,
-            })
-            .await;
+        observer.send(read_request(1, ReadOp::StatFs)).await;
         assert!(
             matches!(
                 observer.receive().await,
@@ -277,20 +239,12 @@ async fn make_pairs(raw: &mut Raw) {
 }
 
 fn query(req: u64, text: &str, watch: bool) -> ToNameNode {
-    ToNameNode::Query {
-        req,
-        text: text.to_owned(),
-        limit: 1_000_000,
-        watch,
-    }
+    query_request(req, text, 1_000_000, watch)
 }
 
 #[test]
 fn queries_of_one_certificate_share_a_memory_budget() {
-    let world = World::new(24);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(24, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         make_pairs(&mut raw).await;
         let mut both = Vec::new();
@@ -314,10 +268,7 @@ fn queries_of_one_certificate_share_a_memory_budget() {
 
 #[test]
 fn sent_rows_do_not_count_against_memory_budget() {
-    let world = World::new(25);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(25, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         make_pairs(&mut raw).await;
         raw.send(query(1, PAIRS, false)).await;
@@ -352,10 +303,7 @@ fn sent_rows_do_not_count_against_memory_budget() {
 
 #[test]
 fn subscription_counts_against_other_queries_and_survives() {
-    let world = World::new(26);
-    world.run(async {
-        let server = start(&world).await;
-        let io = world.node("client");
+    with_server(26, async |_, server, io| {
         let mut raw = Raw::client(&io, server.addr(), None).await;
         make_pairs(&mut raw).await;
         // The answer is short; to keep it right takes all pairs.

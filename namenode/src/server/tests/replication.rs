@@ -45,13 +45,7 @@ impl Group {
     /// Waits until a query has so many rows.
     async fn has_rows(&self, mut raw: Raw, text: &str, count: usize) {
         for req in 1..200 {
-            raw.send(ToNameNode::Query {
-                req,
-                text: text.to_owned(),
-                limit: 9,
-                watch: false,
-            })
-            .await;
+            raw.send(query_request(req, text, 9, false)).await;
             match raw.receive().await {
                 Some(FromNameNode::Rows { added, .. }) if added.len() == count => return,
                 Some(FromNameNode::Rows { .. }) => {}
@@ -103,11 +97,7 @@ impl Group {
         };
         raw.hello(Peer::Observer { stale: true }).await?;
         // One that has fetched a state starts again at any time.
-        let read = ToNameNode::Read {
-            req: 1,
-            caller: Caller::default(),
-            op: ReadOp::Identify,
-        };
+        let read = read_request(1, ReadOp::Identify);
         raw.try_send(read).await.ok()?;
         match raw.receive().await? {
             FromNameNode::ReadAnswered {
@@ -153,12 +143,12 @@ impl Group {
             raw.hello(Peer::Observer { stale: true }).await;
             for (req, (table, columns)) in (1..).zip(tables) {
                 let names = ["A", "B", "C", "D"][..columns].join(", ");
-                raw.send(ToNameNode::Query {
+                raw.send(query_request(
                     req,
-                    text: format!("? x({names}) :- {table}({names});"),
-                    limit: 100,
-                    watch: false,
-                })
+                    format!("? x({names}) :- {table}({names});"),
+                    100,
+                    false,
+                ))
                 .await;
                 if let Some(FromNameNode::Rows { added, failure, .. }) = raw.receive().await {
                     text += &format!("  {table}: {added:?} {failure:?}\n");
@@ -238,10 +228,7 @@ impl Group {
 
 fn mkdir(name: &str) -> Op {
     Op::Mkdir {
-        at: At {
-            base: Ino::ROOT,
-            path: vec![name.as_bytes().to_vec()],
-        },
+        at: at(name),
         mode: 0o755.into(),
         ino: Ino(0),
         lend: false,
@@ -264,7 +251,7 @@ fn added_members_learn_committed_slots() {
             nodes.push(id.await.unwrap().node.0);
         }
         assert_eq!(nodes, [1, 2, 3]);
-        // A follower says who leads.
+        // A follower names the leader.
         let follower = if group.leader().await == 1 { 2 } else { 1 };
         let mut raw = Raw::connect(&group.io(), &addr(follower)).await;
         let told = raw.hello(Peer::Observer { stale: false }).await;
@@ -308,10 +295,7 @@ fn acknowledged_commands_survive_leader_crash() {
             let mut raw = group.client(session).await;
             for round in 0..6 {
                 for n in 0..5 {
-                    let at = At {
-                        base: Ino::ROOT,
-                        path: vec![format!("d{round}.{n}").into_bytes()],
-                    };
+                    let at = at(&format!("d{round}.{n}"));
                     let found = raw.read(9, ReadOp::Lookup { at, follow: false }).await;
                     found.unwrap_or_else(|e| panic!("seed {seed}: d{round}.{n} is lost: {e}"));
                 }
@@ -365,10 +349,7 @@ fn lagging_member_fetches_a_checkpoint() {
         group.start_one(leader).await;
         let mut raw = group.client(Some(raw.session)).await;
         for n in [1, 450, 900] {
-            let at = At {
-                base: Ino::ROOT,
-                path: vec![format!("d{n}").into_bytes()],
-            };
+            let at = at(&format!("d{n}"));
             assert!(
                 raw.read(9, ReadOp::Lookup { at, follow: false })
                     .await

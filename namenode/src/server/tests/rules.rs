@@ -99,7 +99,12 @@ fn created_files_are_listed_and_survive_a_crash() {
                 after,
                 limit: 30,
             };
-            let Ok(Answer::Entries { entries, end, parent }) = raw.read(5, page).await else {
+            let Ok(Answer::Entries {
+                entries,
+                end,
+                parent,
+            }) = raw.read(5, page).await
+            else {
                 panic!()
             };
             assert_eq!(parent, Ino::ROOT);

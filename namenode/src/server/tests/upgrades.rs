@@ -130,13 +130,13 @@ fn unknown_requests_are_declined_and_the_session_goes_on() {
         assert_eq!(result.unwrap_err().errno, errno::EOPNOTSUPP);
         raw.create(2, "a").await.unwrap();
 
-        let mut stranger = Raw::connect(&io, "nn:9000").await;
+        let mut unsupported = Raw::connect(&io, "nn:9000").await;
         let hello = ToNameNode::Hello {
             cluster: None,
             peer: Peer::Observer { stale: true },
         };
-        stranger.send_with_unknown_end(hello, 5).await;
-        assert!(refusal(stranger.receive().await).contains("does not support the handshake"));
+        unsupported.send_with_unknown_end(hello, 5).await;
+        assert!(refusal(unsupported.receive().await).contains("does not support the handshake"));
     });
 }
 

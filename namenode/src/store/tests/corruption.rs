@@ -97,9 +97,7 @@ fn flipped_bits_are_refused_or_cost_only_a_tail() {
 
 #[test]
 fn corrupt_record_reports_file_and_offset_and_changes_nothing() {
-    let world = World::new(11);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(11, async |world, io| {
         write(&io, 1, 20).await;
         world.corrupt("nn", &segment(1), 100, 0x10).unwrap();
         let before = files(&io).await;
@@ -120,9 +118,7 @@ fn corrupt_record_reports_file_and_offset_and_changes_nothing() {
 
 #[test]
 fn torn_tail_is_truncated_and_log_continues() {
-    let world = World::new(12);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(12, async |world, io| {
         let store = start(&io).await;
         append(&store, 2, 50).await;
         store.log.wait_durable(2).await.unwrap();
@@ -155,9 +151,7 @@ async fn segment_end(io: &Io) -> u64 {
 /// A power cut may take sectors of what was not synced in any order: marks, and a group that was never acknowledged.
 #[test]
 fn lost_mark_is_not_treated_as_lost_entry() {
-    let world = World::new(27);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(27, async |_, io| {
         let store = start(&io).await;
         let mut marks = Vec::new();
         for slot in 1..=3 {
@@ -237,9 +231,7 @@ fn recovered_log_is_made_durable_at_startup() {
 
 #[test]
 fn corrupt_or_truncated_checkpoint_is_refused() {
-    let world = World::new(17);
-    world.run(async {
-        let io = world.node("nn");
+    simulate(17, async |_, io| {
         let store = start(&io).await;
         append(&store, 1, 10).await;
         store.log.wait_durable(1).await.unwrap();

@@ -24,17 +24,7 @@ fn one_session_writes_at_a_time() {
         assert_eq!(c.err(&mut b, command), "EIO");
     }
     assert_eq!(c.err(&mut b, resize(f, 0)), "EAGAIN", "cutting is writing");
-    c.ok(
-        &mut b,
-        setattr(
-            f,
-            "",
-            Set {
-                mode: Some(0o600),
-                ..Set::default()
-            },
-        ),
-    );
+    c.ok(&mut b, chmod(f, 0o600));
     assert_eq!(
         c.ok(&mut b, release(f)),
         vec![],

@@ -136,31 +136,21 @@ pub fn rmdir(base: i64, names: &str) -> Command {
     cmd("rmdir", base, names, [])
 }
 
+fn rename_with(base: i64, from: &str, to_base: i64, to: &str, keep: bool, swap: bool) -> Command {
+    let args = [i(to_base), path(to), b(keep), b(swap)];
+    cmd("rename", base, from, args)
+}
+
 pub fn rename(base: i64, from: &str, to_base: i64, to: &str) -> Command {
-    cmd(
-        "rename",
-        base,
-        from,
-        [i(to_base), path(to), b(false), b(false)],
-    )
+    rename_with(base, from, to_base, to, false, false)
 }
 
 pub fn rename_noreplace(base: i64, from: &str, to_base: i64, to: &str) -> Command {
-    cmd(
-        "rename",
-        base,
-        from,
-        [i(to_base), path(to), b(true), b(false)],
-    )
+    rename_with(base, from, to_base, to, true, false)
 }
 
 pub fn exchange(base: i64, from: &str, to_base: i64, to: &str) -> Command {
-    cmd(
-        "rename",
-        base,
-        from,
-        [i(to_base), path(to), b(false), b(true)],
-    )
+    rename_with(base, from, to_base, to, false, true)
 }
 
 /// What `setattr` changes.
@@ -191,6 +181,37 @@ pub fn setattr(base: i64, names: &str, set: Set) -> Command {
         time(set.mtime),
     ];
     cmd("setattr", base, names, args)
+}
+
+/// A `setattr` of the inode itself, with the fields that `fill` sets.
+fn change(ino: i64, fill: impl FnOnce(&mut Set)) -> Command {
+    let mut set = Set::default();
+    fill(&mut set);
+    setattr(ino, "", set)
+}
+
+pub fn chmod(ino: i64, mode: i64) -> Command {
+    change(ino, |set| set.mode = Some(mode))
+}
+
+pub fn resize(ino: i64, size: i64) -> Command {
+    change(ino, |set| set.size = Some(size))
+}
+
+pub fn chown(ino: i64, uid: i64) -> Command {
+    change(ino, |set| set.uid = Some(uid))
+}
+
+pub fn chgrp(ino: i64, gid: i64) -> Command {
+    change(ino, |set| set.gid = Some(gid))
+}
+
+pub fn utimes(ino: i64, atime: Option<Option<i64>>, mtime: Option<Option<i64>>) -> Command {
+    change(ino, |set| (set.atime, set.mtime) = (atime, mtime))
+}
+
+pub fn add_block(ino: i64, offset: i64) -> Command {
+    cmd("add_block", ino, "", [i(offset), none()])
 }
 
 pub fn remove_tree(base: i64, names: &str) -> Command {
