@@ -23,6 +23,28 @@ fn named(name: &str) -> At {
     }
 }
 
+fn inode(base: Ino) -> At {
+    At { base, path: vec![] }
+}
+
+/// Runs a test with a connected client, and the given number of DataNodes and block size.
+fn with_client(seed: u64, nodes: u64, block_size: u64, test: impl AsyncFnOnce(&Fake, Client)) {
+    let fake = Fake::new(seed, nodes, block_size);
+    fake.world.run(async {
+        fake.start().await;
+        test(&fake, fake.client().await).await;
+    });
+    nothing_wrong(&fake);
+}
+
+async fn sleep(fake: &Fake, duration: std::time::Duration) {
+    fake.world.node("client").sleep(duration).await;
+}
+
+async fn getattr(client: &Client, ino: Ino) -> Attr {
+    client.getattr(&root(), ino).await.unwrap()
+}
+
 async fn create(client: &Client, name: &str) -> Attr {
     let file = CreateFile {
         lease: true,

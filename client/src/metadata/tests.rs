@@ -166,8 +166,8 @@ fn attr(ino: u64, kind: Kind) -> Attr {
     }
 }
 
-/// A session that created directory 70. With `returns`, it returned its delegations before the reply arrived.
-fn delegated(returns: bool) -> State {
+/// A session that asks for delegations, and a command to create a directory.
+fn before_mkdir() -> (State, Op) {
     let mut state = State::new(1);
     state.welcome(SessionId(5));
     state.hooks.delegations.enabled = true;
@@ -177,6 +177,12 @@ fn delegated(returns: bool) -> State {
         ino: Ino(0),
         lend: false,
     };
+    (state, mkdir)
+}
+
+/// A session that created directory 70. With `returns`, it returned its delegations before the reply arrived.
+fn delegated(returns: bool) -> State {
+    let (mut state, mkdir) = before_mkdir();
     let _answer = enqueue(&mut state, mkdir);
     if returns {
         let _answer = enqueue(&mut state, Op::ReturnLoans);
@@ -195,15 +201,7 @@ fn a_return_covers_delegations_still_in_flight() {
 
 #[test]
 fn delegations_are_tracked_across_session_loss_and_cancellation() {
-    let mut state = State::new(1);
-    state.welcome(SessionId(5));
-    state.hooks.delegations.enabled = true;
-    let mkdir = Op::Mkdir {
-        at: named(1, "d"),
-        mode: 0o755.into(),
-        ino: Ino(0),
-        lend: false,
-    };
+    let (mut state, mkdir) = before_mkdir();
     // The session expires while the command is queued.
     let _answer = enqueue(&mut state, mkdir);
     let delegates = |next: &Command<Tag>| matches!(next.op, Op::Mkdir { lend: true, .. });

@@ -6,24 +6,17 @@ use boomfs_wire::NodeId;
 use std::time::Duration;
 
 fn with_files(nodes: u64, files: usize, test: impl AsyncFnOnce(&Fake, &Client, &[FileWriter])) {
-    let fake = Fake::new(1, nodes, 64 << 20);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(1, nodes, 64 << 20, async |fake, client| {
         let mut writers = Vec::new();
         for number in 0..files {
             writers.push(create_open(&client, &format!("f{number}")).await);
         }
-        test(&fake, &client, &writers).await;
+        test(fake, &client, &writers).await;
     });
-    nothing_wrong(&fake);
 }
 
 async fn sleep(fake: &Fake, seconds: u64) {
-    fake.world
-        .node("client")
-        .sleep(Duration::from_secs(seconds))
-        .await;
+    super::sleep(fake, Duration::from_secs(seconds)).await;
 }
 
 async fn append_line(writers: &[FileWriter], round: u64) {

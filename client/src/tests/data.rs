@@ -16,14 +16,10 @@ fn writing(
     block_size: u64,
     what: impl AsyncFnOnce(&Fake, &Client, FileWriter),
 ) {
-    let fake = Fake::new(seed, nodes, block_size);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(seed, nodes, block_size, async |fake, client| {
         let writer = create_open(&client, "a").await;
-        what(&fake, &client, writer).await;
+        what(fake, &client, writer).await;
     });
-    nothing_wrong(&fake);
 }
 
 /// Starts a flush in the background.
@@ -33,10 +29,7 @@ fn flushing(writer: &FileWriter) -> JoinHandle<Result<(), Error>> {
 }
 
 async fn set_attr(client: &Client, ino: Ino, set: SetAttr) {
-    let at = At {
-        base: ino,
-        path: vec![],
-    };
+    let at = inode(ino);
     client.setattr(&root(), &at, set).await.unwrap();
 }
 
@@ -61,10 +54,7 @@ fn small_file_takes_three_commands() {
     writing(11, 3, 1 << 20, async |fake, client, writer| {
         let bytes = pattern(1, 10_000);
         writer.write_at(0, bytes.clone()).await.unwrap();
-        assert_eq!(
-            client.getattr(&root(), writer.ino()).await.unwrap().size,
-            10_000
-        );
+        assert_eq!(getattr(client, writer.ino()).await.size, 10_000);
         writer.close().await.unwrap();
         assert_eq!(verbs(fake), ["create", "add", "last"]);
         assert_eq!(fake.contents(writer.ino()), bytes);
@@ -297,10 +287,7 @@ fn members_that_come_back_are_used_again() {
         node(true);
         writer.write_at(3000, pattern(2, 1000)).await.unwrap();
         let flushing = flushing(&writer);
-        fake.world
-            .node("client")
-            .sleep(Duration::from_secs(3))
-            .await;
+        sleep(fake, Duration::from_secs(3)).await;
         node(false);
         flushing.await.unwrap().unwrap();
         writer.close().await.unwrap();
@@ -391,10 +378,7 @@ fn writer_waits_for_block_without_known_locations() {
         let writer = client.open_write(&root(), ino).await.unwrap();
         writer.write_at(100, pattern(2, 100)).await.unwrap();
         let flushing = flushing(&writer);
-        fake.world
-            .node("client")
-            .sleep(Duration::from_secs(3))
-            .await;
+        sleep(fake, Duration::from_secs(3)).await;
         assert!(!flushing.is_finished());
         members(&[1]);
         flushing.await.unwrap().unwrap();
@@ -435,20 +419,9 @@ fn fsync_covers_blocks_whose_pipelines_are_closed() {
 fn time_set_on_open_file_is_preserved() {
     writing(22, 3, 4096, async |fake, client, writer| {
         writer.write_at(0, pattern(1, 10)).await.unwrap();
-        let written = client
-            .getattr(&root(), writer.ino())
-            .await
-            .unwrap()
-            .mtime_ns;
+        let written = getattr(client, writer.ino()).await.mtime_ns;
         writer.flush().await.unwrap();
-        assert_eq!(
-            client
-                .getattr(&root(), writer.ino())
-                .await
-                .unwrap()
-                .mtime_ns,
-            written
-        );
+        assert_eq!(getattr(client, writer.ino()).await.mtime_ns, written);
         writer.write_at(0, pattern(2, 10)).await.unwrap();
         let set = SetAttr {
             mtime: Some(SetTime::At(5)),
@@ -632,10 +605,7 @@ fn synced_blocks_are_untracked_without_a_command() {
         writer.write_at(0, pattern(1, 5000)).await.unwrap();
         writer.close().await.unwrap();
         let commands = fake.state().log.len();
-        fake.world
-            .node("client")
-            .sleep(Duration::from_secs(10))
-            .await;
+        sleep(fake, Duration::from_secs(10)).await;
         assert!(fake.all_on_disk(writer.ino()));
         assert!(client.own.files.is_quiet());
         assert_eq!(fake.state().log.len(), commands);

@@ -56,10 +56,7 @@ fn closed_file_is_stored_before_leaving_delegated_directory() {
 /// S31. The sync of a directory waits for the bytes of closed files.
 #[test]
 fn flush_waits_for_background_closes() {
-    let fake = Fake::new(54, 3, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(54, 3, 4096, async |fake, client| {
         client.borrow_directories();
         let (_, writer, closing) = closed_behind(&client).await;
         let settling = client.settle_closed();
@@ -73,16 +70,12 @@ fn flush_waits_for_background_closes() {
         assert_eq!(fake.contents(writer.ino()), pattern(1, 100));
         writer.close().await.unwrap();
     });
-    nothing_wrong(&fake);
 }
 
 /// S25. The next holder of a lock finds the closed files, even if this client crashes after the unlock.
 #[test]
 fn an_unlock_waits_for_background_closes() {
-    let fake = Fake::new(52, 3, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(52, 3, 4096, async |fake, client| {
         let locked = create(&client, "lock").await.ino;
         let by = LockOwner { owner: 1, pid: 1 };
         let lock = FileLock {
@@ -104,5 +97,4 @@ fn an_unlock_waits_for_background_closes() {
         unlocking.await;
         assert_eq!(fake.contents(writer.ino()), pattern(1, 100));
     });
-    nothing_wrong(&fake);
 }

@@ -8,10 +8,16 @@ use std::time::Duration;
 
 const SECOND: &str = OTHERS[0];
 
-async fn start_three(fake: &Fake) {
-    for addr in Fake::namenodes() {
-        fake.start_namenode(&addr).await;
-    }
+/// Runs a test against three NameNodes.
+fn with_three(seed: u64, test: impl AsyncFnOnce(&Fake)) {
+    let fake = Fake::new(seed, 0, 4096);
+    fake.world.run(async {
+        for addr in Fake::namenodes() {
+            fake.start_namenode(&addr).await;
+        }
+        test(&fake).await;
+    });
+    nothing_wrong(&fake);
 }
 
 fn config(namenodes: &[&str]) -> Config {
@@ -31,9 +37,7 @@ async fn timed(fake: &Fake, client: &Client, name: &str) -> u128 {
 
 #[test]
 fn client_follows_redirect_to_unconfigured_leader() {
-    let fake = Fake::new(21, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(21, async |fake| {
         fake.elect("nn3");
         let io = fake.world.node("client");
         let client = Client::connect(io, config(&[NAMENODE])).await.unwrap();
@@ -44,14 +48,11 @@ fn client_follows_redirect_to_unconfigured_leader() {
         fake.elect("nn2");
         create(&client, "b").await;
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn unresponsive_and_partitioned_namenodes_do_not_delay_discovery() {
-    let fake = Fake::new(22, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(22, async |fake| {
         fake.elect("nn3");
         fake.state().stopped.insert("nn".to_owned());
         fake.world.partition("client", "nn2", true);
@@ -61,14 +62,11 @@ fn unresponsive_and_partitioned_namenodes_do_not_delay_discovery() {
         let passed = fake.world.elapsed() - start;
         assert!(passed < Duration::from_millis(50), "{passed:?}");
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn commands_run_exactly_once_across_leader_crash() {
-    let fake = Fake::new(23, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(23, async |fake| {
         let client = fake.client_of_three().await;
         let session = client.session();
         let mut calls = tokio::task::JoinSet::new();
@@ -81,10 +79,7 @@ fn commands_run_exactly_once_across_leader_crash() {
         assert!(fake.state().log.len() < 1900);
         fake.world.crash("nn");
         fake.elect("");
-        fake.world
-            .node("client")
-            .sleep(Duration::from_millis(600))
-            .await;
+        sleep(fake, Duration::from_millis(600)).await;
         let elected = fake.world.elapsed();
         fake.elect("nn2");
         let more = fake.state().log.len();
@@ -99,14 +94,11 @@ fn commands_run_exactly_once_across_leader_crash() {
         assert_eq!(fake.state().log.len(), 2000);
         assert_eq!(client.session(), session);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn a_command_that_the_old_leader_ran_is_answered_by_the_new_one() {
-    let fake = Fake::new(24, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(24, async |fake| {
         let client = fake.client_of_three().await;
         fake.state().cut_after = Some(0);
         let call = tokio::spawn({
@@ -120,35 +112,26 @@ fn a_command_that_the_old_leader_ran_is_answered_by_the_new_one() {
         assert_eq!(attr.ino, state.names[&b"a".to_vec()]);
         assert_eq!((state.log.len(), state.arrived), (1, 2));
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn client_leaves_leader_immediately_after_step_down() {
-    let fake = Fake::new(25, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(25, async |fake| {
         let client = fake.client_of_three().await;
         create(&client, "a").await;
         for (host, name) in [("nn2", "b"), ("nn3", "c"), ("nn", "d")] {
             fake.elect(host);
-            let took = timed(&fake, &client, name).await;
+            let took = timed(fake, &client, name).await;
             assert!(took < 100, "{host}: {took} ms");
-            fake.world
-                .node("client")
-                .sleep(Duration::from_secs(2))
-                .await;
+            sleep(fake, Duration::from_secs(2)).await;
         }
         assert_eq!(fake.state().sessions.len(), 1);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn client_leaves_paused_leader_within_500_ms_of_election() {
-    let fake = Fake::new(26, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(26, async |fake| {
         let client = fake.client_of_three().await;
         create(&client, "a").await;
         // Idle time does not count: silence is measured from the request.
@@ -156,24 +139,21 @@ fn client_leaves_paused_leader_within_500_ms_of_election() {
         io.sleep(Duration::from_secs(20)).await;
         fake.state().stopped.insert("nn".to_owned());
         fake.elect("nn2");
-        let took = timed(&fake, &client, "b").await;
+        let took = timed(fake, &client, "b").await;
         assert!((200..500).contains(&took), "{took} ms");
         // An idle client finds out by its renewals, long before its session ends.
         fake.state().stopped.insert("nn2".to_owned());
         fake.elect("nn3");
         io.sleep(Duration::from_secs(4)).await;
-        assert!(timed(&fake, &client, "c").await < 50);
+        assert!(timed(fake, &client, "c").await < 50);
         let state = fake.state();
         assert_eq!((state.sessions.len(), state.log.len()), (1, 3));
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn client_keeps_slow_leader_without_a_successor() {
-    let fake = Fake::new(27, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(27, async |fake| {
         let client = fake.client_of_three().await;
         create(&client, "a").await;
         let hellos = fake.state().hellos.clone();
@@ -194,31 +174,25 @@ fn client_keeps_slow_leader_without_a_successor() {
         // The command came once.
         assert_eq!((state.log.len(), state.arrived), (2, 2));
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn leader_with_two_addresses_gets_one_session_handshake() {
-    let fake = Fake::new(28, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(28, async |fake| {
         fake.start_namenode(ALIAS).await;
         fake.elect("nn2");
         fake.state().hint = Some(ALIAS.to_owned());
         for seed in 0..20 {
             let client = fake.client_of_three().await;
-            assert!(timed(&fake, &client, &format!("f{seed}")).await < 50);
+            assert!(timed(fake, &client, &format!("f{seed}")).await < 50);
             client.close().await.unwrap();
         }
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn a_watched_query_starts_again_at_the_next_leader() {
-    let fake = Fake::new(29, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(29, async |fake| {
         let client = fake.client_of_three().await;
         let page = crate::QueryPage {
             added: vec!["[1]".to_owned()],
@@ -236,7 +210,6 @@ fn a_watched_query_starts_again_at_the_next_leader() {
             (true, vec!["[1]".to_owned()])
         );
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
@@ -277,9 +250,7 @@ fn timeout_error_lists_each_namenodes_reply() {
 
 #[test]
 fn refusal_by_all_namenodes_ends_discovery_with_reasons() {
-    let fake = Fake::new(31, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(31, async |fake| {
         fake.elect("nn2");
         let refuse = |errno, message: &str| Failure {
             errno,
@@ -302,14 +273,11 @@ fn refusal_by_all_namenodes_ends_discovery_with_reasons() {
         assert_eq!(error, Error::Refused(refuse(24, text)));
         assert!(fake.world.elapsed() - start < Duration::from_secs(1));
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn session_unknown_to_new_leader_is_replaced() {
-    let fake = Fake::new(32, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(32, async |fake| {
         let client = fake.client_of_three().await;
         let lost = client.session();
         fake.state().expired.insert(lost);
@@ -319,14 +287,11 @@ fn session_unknown_to_new_leader_is_replaced() {
         create(&client, "a").await;
         assert_ne!(client.session(), lost);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn only_stale_observers_are_served_by_followers() {
-    let fake = Fake::new(33, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(33, async |fake| {
         fake.elect("nn2");
         let io = fake.world.node("client");
         let one = Config {
@@ -345,14 +310,11 @@ fn only_stale_observers_are_served_by_followers() {
         fresh.identify().await.unwrap();
         assert_eq!(fake.state().hellos["nn3"], 1);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn membership_commands_are_sent_unchanged() {
-    let fake = Fake::new(34, 0, 4096);
-    fake.world.run(async {
-        start_three(&fake).await;
+    with_three(34, async |fake| {
         let client = fake.client_of_three().await;
         let (root, two) = (root(), NodeId(2));
         let added = client.add_namenode(&root, "nn4:7000", 5, two).await;
@@ -371,5 +333,4 @@ fn membership_commands_are_sent_unchanged() {
         ];
         assert_eq!(fake.state().log, expected);
     });
-    nothing_wrong(&fake);
 }

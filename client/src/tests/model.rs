@@ -102,17 +102,7 @@ async fn run(fake: &Fake, steps: &[Step]) {
                         size: Some(size),
                         ..SetAttr::default()
                     };
-                    client
-                        .setattr(
-                            &root(),
-                            &At {
-                                base: ino,
-                                path: vec![],
-                            },
-                            set,
-                        )
-                        .await
-                        .unwrap();
+                    client.setattr(&root(), &inode(ino), set).await.unwrap();
                 }
                 // Appends may have taken it beyond what writes reach.
                 let got = reader.read_at(0, model.len() + 1).await.unwrap();
@@ -131,7 +121,7 @@ async fn run(fake: &Fake, steps: &[Step]) {
             Step::Kill(..) => {}
             Step::Cut(commands) => fake.state().cut_after = Some(commands),
         }
-        let attr = client.getattr(&root(), ino).await.unwrap();
+        let attr = getattr(&client, ino).await;
         assert_eq!(attr.size, model.len() as u64);
     }
     writer.close().await.unwrap();

@@ -127,10 +127,7 @@ fn failed_flush_on_recall_is_reported_to_all_opens() {
 fn truncate_runs_between_other_clients_leases() {
     sharing(34, async |fake, [one, two], [first, second]| {
         append(&second, 2).await;
-        let at = At {
-            base: first.ino(),
-            path: vec![],
-        };
+        let at = inode(first.ino());
         for (client, size) in [(one, 50), (two, 70), (one, 10)] {
             let attr = client.setattr(&root(), &at, SetAttr::size(size)).await;
             assert_eq!(attr.unwrap().size, size);

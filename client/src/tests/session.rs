@@ -7,25 +7,18 @@ use std::time::Duration;
 
 #[test]
 fn command_whose_answer_is_lost_is_answered_after_the_reconnect_and_not_repeated() {
-    let fake = Fake::new(1, 0, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(1, 0, 4096, async |fake, client| {
         fake.state().cut_after = Some(0);
         let attr = create(&client, "a").await;
         assert_eq!(attr.ino, fake.state().names[&b"a".to_vec()]);
         assert_eq!(fake.state().log.len(), 1);
         assert_eq!(fake.state().arrived, 2);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn commands_run_exactly_once_across_many_disconnects() {
-    let fake = Fake::new(2, 0, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(2, 0, 4096, async |fake, client| {
         let mut calls = tokio::task::JoinSet::new();
         for n in 0..3000 {
             let client = client.clone();
@@ -47,7 +40,6 @@ fn commands_run_exactly_once_across_many_disconnects() {
         assert_eq!(inodes.len(), 3000);
         assert_eq!(fake.state().log.len(), 3000);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
@@ -76,10 +68,7 @@ fn namenode_that_cannot_be_reached_is_named() {
 
 #[test]
 fn silent_namenode_is_named_when_the_deadline_passes() {
-    let fake = Fake::new(4, 0, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(4, 0, 4096, async |fake, client| {
         fake.state().mute = true;
         let error = client.unlink(&root(), &named("x")).await.unwrap_err();
         assert_eq!(error.errno(), errno::ETIMEDOUT);
@@ -99,15 +88,11 @@ fn silent_namenode_is_named_when_the_deadline_passes() {
             state.log
         );
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn lost_session_fails_its_writers_and_is_followed_by_a_new_one() {
-    let fake = Fake::new(5, 3, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(5, 3, 4096, async |fake, client| {
         let writer = create_open(&client, "a").await;
         writer.write_at(0, pattern(1, 100)).await.unwrap();
         let lost = client.session();
@@ -125,17 +110,13 @@ fn lost_session_fails_its_writers_and_is_followed_by_a_new_one() {
         again.close().await.unwrap();
         assert_eq!(fake.contents(again.ino()), pattern(2, 10));
     });
-    nothing_wrong(&fake);
 }
 
 /// S3, S27. An `fsync` that returns 0 has brought all bytes of the file that this mount wrote, through whatever
 /// descriptor.
 #[test]
 fn data_loss_is_reported_to_other_opens_until_file_is_rewritten() {
-    let fake = Fake::new(11, 3, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(11, 3, 4096, async |fake, client| {
         let writer = create_open(&client, "a").await;
         let ino = writer.ino();
         let reader = client.open_read(ino).await.unwrap();
@@ -160,16 +141,12 @@ fn data_loss_is_reported_to_other_opens_until_file_is_rewritten() {
         client.sync_file(&root(), ino).await.unwrap();
         assert_eq!(reader.read_at(0, 10).await.unwrap(), pattern(2, 10));
     });
-    nothing_wrong(&fake);
 }
 
 /// S27.
 #[test]
 fn session_loss_keeps_stored_data() {
-    let fake = Fake::new(12, 3, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(12, 3, 4096, async |fake, client| {
         let writer = create_open(&client, "a").await;
         writer.write_at(0, pattern(1, 100)).await.unwrap();
         writer.flush().await.unwrap();
@@ -186,39 +163,28 @@ fn session_loss_keeps_stored_data() {
             "{closed:?}"
         );
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn close_succeeds_if_its_reply_is_lost() {
-    let fake = Fake::new(10, 0, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(10, 0, 4096, async |fake, client| {
         let session = client.session();
         fake.state().mute = true;
         let closing = tokio::spawn({
             let client = client.clone();
             async move { client.close().await }
         });
-        fake.world
-            .node("client")
-            .sleep(limits::SILENCE_LIMIT * 2)
-            .await;
+        sleep(fake, limits::SILENCE_LIMIT * 2).await;
         // A NameNode ended the session and died before it replied.
         fake.state().expired.insert(session);
         fake.state().mute = false;
         closing.await.unwrap().unwrap();
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn command_that_was_sent_under_a_lost_session_fails_and_later_ones_do_not() {
-    let fake = Fake::new(9, 0, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(9, 0, 4096, async |fake, client| {
         let lost = client.session();
         fake.state().mute = true;
         let sent = tokio::spawn({
@@ -226,10 +192,7 @@ fn command_that_was_sent_under_a_lost_session_fails_and_later_ones_do_not() {
             async move { client.unlink(&root(), &named("a")).await }
         });
         // Long enough for the client to take the silence for a dead NameNode.
-        fake.world
-            .node("client")
-            .sleep(limits::SILENCE_LIMIT * 2)
-            .await;
+        sleep(fake, limits::SILENCE_LIMIT * 2).await;
         fake.state().expired.insert(lost);
         fake.state().mute = false;
         let error = sent.await.unwrap().unwrap_err();
@@ -239,15 +202,11 @@ fn command_that_was_sent_under_a_lost_session_fails_and_later_ones_do_not() {
         assert_ne!(client.session(), lost);
         assert_eq!(fake.state().log.len(), 1);
     });
-    nothing_wrong(&fake);
 }
 
 #[test]
 fn session_that_is_renewed_outlives_its_idle_time_and_names_open_inodes() {
-    let fake = Fake::new(6, 0, 4096);
-    fake.world.run(async {
-        fake.start().await;
-        let client = fake.client().await;
+    with_client(6, 0, 4096, async |fake, client| {
         let ino = create(&client, "a").await.ino;
         client.note_open(ino);
         client.unlink(&root(), &named("a")).await.unwrap();
@@ -271,7 +230,6 @@ fn session_that_is_renewed_outlives_its_idle_time_and_names_open_inodes() {
             errno::ENOTCONN
         );
     });
-    nothing_wrong(&fake);
 }
 
 fn rows(added: &[&str], removed: &[&str], run: u64, up_to_date: bool) -> FromNameNode {

@@ -2,6 +2,12 @@
 
 use super::*;
 
+/// The error of reading the start of a file.
+async fn read_error(client: &Client, ino: Ino) -> Error {
+    let reader = client.open_read(ino).await.unwrap();
+    reader.read_at(0, 10).await.unwrap_err()
+}
+
 /// S15.
 #[test]
 fn reader_uses_another_replica_for_corrupt_chunk() {
@@ -16,19 +22,13 @@ fn reader_uses_another_replica_for_corrupt_chunk() {
         for _ in 0..20 {
             let reader = client.open_read(writer.ino()).await.unwrap();
             assert!(reader.read_at(1000, 2_000_000).await.unwrap() == bytes.slice(1000..2_001_000));
-            fake.world.node("client").sleep(limits::DEMOTION).await;
+            sleep(fake, limits::DEMOTION).await;
         }
         let suspected = |node| fake.state().nodes[&NodeId(node)].suspected.len();
         assert!(suspected(1) > 0 && suspected(2) > 0 && suspected(3) == 0);
         // Without a valid replica, the read fails.
         fake.state().nodes.get_mut(&NodeId(3)).unwrap().rotten = true;
-        let error = client
-            .open_read(writer.ino())
-            .await
-            .unwrap()
-            .read_at(0, 10)
-            .await
-            .unwrap_err();
+        let error = read_error(client, writer.ino()).await;
         assert_eq!(error.errno(), errno::EIO);
         assert!(
             error.to_string().contains("does not match its checksum"),
@@ -72,13 +72,7 @@ fn reader_skips_dead_and_unresponsive_replicas() {
             assert!(reader.read_at(0, 1 << 20).await.unwrap() == bytes);
         }
         fake.state().nodes.get_mut(&NodeId(3)).unwrap().dead = true;
-        let error = client
-            .open_read(writer.ino())
-            .await
-            .unwrap()
-            .read_at(0, 10)
-            .await
-            .unwrap_err();
+        let error = read_error(client, writer.ino()).await;
         assert_eq!(error.errno(), errno::ETIMEDOUT);
         let text = error.to_string();
         assert!(
