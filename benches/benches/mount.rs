@@ -20,15 +20,13 @@ const ROUNDS: usize = 3;
 
 fn main() -> Result<()> {
     println!("mount against a local directory: {}", machine());
-    let folder = tempfile::tempdir()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
-    let mountpoint = folder.path().join("mnt");
-    let local = folder.path().join("local");
+    let directory = tempfile::tempdir()?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mountpoint = directory.path().join("mnt");
+    let local = directory.path().join("local");
     fs::create_dir_all(&mountpoint)?;
     fs::create_dir_all(&local)?;
-    let (server, nodes, client, mount) = runtime.block_on(up(folder.path(), &mountpoint))?;
+    let (server, nodes, client, mount) = runtime.block_on(up(directory.path(), &mountpoint))?;
     let mut results: Vec<(&str, Vec<Duration>, Vec<Duration>)> = Vec::new();
     for round in 0..ROUNDS {
         let there = measure(&mountpoint.join(format!("r{round}")))?;
@@ -75,15 +73,15 @@ fn main() -> Result<()> {
     })
 }
 
-async fn up(folder: &Path, mountpoint: &Path) -> Result<(Server, Vec<DataNode>, Client, Mount)> {
+async fn up(directory: &Path, mountpoint: &Path) -> Result<(Server, Vec<DataNode>, Client, Mount)> {
     let io = Io::real();
-    let config = boomfs_namenode::Config::new(folder.join("namenode"), "127.0.0.1:0");
+    let config = boomfs_namenode::Config::new(directory.join("namenode"), "127.0.0.1:0");
     boomfs_namenode::format(&io, &config.data, BootstrapSettings::default()).await?;
     let server = Server::start(io.clone(), config).await?;
     let mut nodes = Vec::new();
     for n in 0..3 {
         let config = boomfs_datanode::Config::new(
-            folder.join(format!("datanode{n}")),
+            directory.join(format!("datanode{n}")),
             "127.0.0.1:0",
             vec![server.addr().to_owned()],
         );

@@ -187,9 +187,9 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
 /// Where `cargo build --release` puts the binary, beside this bench.
 fn binary() -> Result<std::path::PathBuf> {
     let bench = std::env::current_exe()?;
-    let folder = bench.parent().and_then(std::path::Path::parent);
-    let binary = folder
-        .context("no target folder")?
+    let directory = bench.parent().and_then(std::path::Path::parent);
+    let binary = directory
+        .context("no target directory")?
         .join("cannot find the target directory");
     if !binary.exists() {
         bail!(
@@ -235,11 +235,11 @@ async fn measure(io: &Io, addr: &str) -> Result<()> {
 }
 
 /// Several NameNodes, in processes of their own.
-fn several(namenodes: usize, folder: &std::path::Path) -> Result<()> {
+fn several(namenodes: usize, directory: &std::path::Path) -> Result<()> {
     let plan = Plan {
         binary: binary()?,
-        folder: folder.to_owned(),
-        config: folder.join("config"),
+        folder: directory.to_owned(),
+        config: directory.join("config"),
         namenodes,
         datanodes: 0,
         namespaces: false,
@@ -271,15 +271,15 @@ fn main() -> Result<()> {
         "{namenodes} NameNodes over the socket, synced, load generator included: {}",
         machine()
     );
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     if namenodes > 1 {
-        return several(namenodes, folder.path());
+        return several(namenodes, directory.path());
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let config = boomfs_namenode::Config::new(folder.path().join("namenode"), "127.0.0.1:0");
+        let config = boomfs_namenode::Config::new(directory.path().join("namenode"), "127.0.0.1:0");
         let founding = boomfs_namenode::BootstrapSettings::default();
         boomfs_namenode::format(&Io::real(), &config.data, founding).await?;
         let server = boomfs_namenode::Server::start(Io::real(), config).await?;

@@ -322,15 +322,21 @@ mod tests {
         }
     }
 
-    /// T4.
-    #[test]
-    fn block_token_allows_only_its_access_until_it_expires() {
+    /// Has received key 5 at time 1000, with a lifetime of 100.
+    fn authorizer() -> Authorizer {
         let authorizer = Authorizer::default();
         let keys = BlockTokenKeys {
             keys: vec![(5, KEY)],
             life_ns: 100,
         };
         authorizer.learn("one", &keys, 1000);
+        authorizer
+    }
+
+    /// T4.
+    #[test]
+    fn block_token_allows_only_its_access_until_it_expires() {
+        let authorizer = authorizer();
         let check = |met: &PeerAuth, me, now_ns, message| {
             let me = NodeId(me);
             let checked = authorizer.check(&RequestContext { met, me, now_ns }, &message);
@@ -400,12 +406,7 @@ mod tests {
     /// T5.
     #[test]
     fn block_tokens_of_a_revoked_certificate_are_rejected() {
-        let authorizer = Authorizer::default();
-        let keys = BlockTokenKeys {
-            keys: vec![(5, KEY)],
-            life_ns: 100,
-        };
-        authorizer.learn("one", &keys, 1000);
+        let authorizer = authorizer();
         let check = |met: &PeerAuth| {
             let (me, now_ns) = (NodeId(2), 1050);
             let message = open(3, Some(grant(true)));
@@ -428,12 +429,7 @@ mod tests {
     /// T9.
     #[test]
     fn plaintext_peer_is_authorized_by_its_block_token_alone() {
-        let authorizer = Authorizer::default();
-        let keys = BlockTokenKeys {
-            keys: vec![(5, KEY)],
-            life_ns: 100,
-        };
-        authorizer.learn("one", &keys, 1000);
+        let authorizer = authorizer();
         let knows = |met: &PeerAuth, message: ToDataNode| {
             let (me, now_ns) = (NodeId(2), 1050);
             authorizer.knows(&RequestContext { met, me, now_ns }, &message)

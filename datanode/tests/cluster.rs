@@ -734,10 +734,7 @@ fn a_namenode_of_another_cluster_is_left_alone() {
         drop(io);
     });
     let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let io = Io::real();
         let first = NameNode::start(&io, CLUSTER).await;

@@ -360,10 +360,7 @@ pub fn on_both(test: impl AsyncFn(Cluster)) {
     let world = simulated(5, &test);
     assert!(!world.trace().is_empty());
     let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let ios = [Io::real(), Io::real(), Io::real(), Io::real()];
         let cluster = Cluster::start(&ios, &ios[0], |i| dir.path().join(format!("dn{i}"))).await;

@@ -1,5 +1,6 @@
 //! Behavior that the real and simulated backends must share.
 
+use crate::assert_fails;
 use boomfs_io::sim::World;
 use boomfs_io::{Io, Open};
 use std::io::ErrorKind;
@@ -105,92 +106,67 @@ fn next_data_skips_holes() {
 }
 
 /// What is in memory is read without a hand-off; nobody may see a difference.
-#[test]
-fn many_files_are_written_and_read_at_once_on_several_threads() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn many_files_are_written_and_read_at_once_on_several_threads() {
     let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(4)
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let io = Io::real();
-        let mut tasks = tokio::task::JoinSet::new();
-        for task in 0..32u8 {
-            let (io, path) = (io.clone(), dir.path().join(task.to_string()));
-            tasks.spawn(async move {
-                let file = io.open(&path, Open::create_new()).await.unwrap();
-                let mut expected = Vec::new();
-                // Below and above what counts as short.
-                for len in [1usize, 4096, 100_000, 300_000] {
-                    let bytes = vec![task.wrapping_add(len as u8); len];
-                    let at = expected.len() as u64;
-                    file.write_at(at, bytes.clone()).await.unwrap();
-                    expected.extend(bytes);
-                    assert_eq!(file.read_at(at, len + 1).await.unwrap().len(), len);
-                }
-                file.set_len(400_000).await.unwrap();
-                expected.truncate(400_000);
-                assert!(file.read_at(0, 1 << 20).await.unwrap() == expected);
-                assert!(io.exists(&path).await);
-            });
-        }
-        tokio::time::timeout(SOON, tasks.join_all())
-            .await
-            .expect("in time");
-    });
+    let io = Io::real();
+    let mut tasks = tokio::task::JoinSet::new();
+    for task in 0..32u8 {
+        let (io, path) = (io.clone(), dir.path().join(task.to_string()));
+        tasks.spawn(async move {
+            let file = io.open(&path, Open::create_new()).await.unwrap();
+            let mut expected = Vec::new();
+            // Below and above what counts as short.
+            for len in [1usize, 4096, 100_000, 300_000] {
+                let bytes = vec![task.wrapping_add(len as u8); len];
+                let at = expected.len() as u64;
+                file.write_at(at, bytes.clone()).await.unwrap();
+                expected.extend(bytes);
+                assert_eq!(file.read_at(at, len + 1).await.unwrap().len(), len);
+            }
+            file.set_len(400_000).await.unwrap();
+            expected.truncate(400_000);
+            assert!(file.read_at(0, 1 << 20).await.unwrap() == expected);
+            assert!(io.exists(&path).await);
+        });
+    }
+    tokio::time::timeout(SOON, tasks.join_all())
+        .await
+        .expect("in time");
 }
 
 #[test]
 fn open_errors_have_the_expected_kinds() {
     both(async |io, dir| {
         let p = dir.join("f");
-        let kind = async |p: &Path, how| io.open(p, how).await.err().map(|e| e.kind());
-        assert_eq!(kind(&p, Open::read()).await, Some(ErrorKind::NotFound));
-        assert_eq!(
-            kind(&dir.join("no/f"), Open::create_new()).await,
-            Some(ErrorKind::NotFound)
-        );
-        assert_eq!(
-            kind(
-                &p,
-                Open {
-                    create: true,
-                    ..Open::read()
-                }
-            )
-            .await,
-            Some(ErrorKind::InvalidInput)
-        );
-        assert_eq!(kind(&p, Open::create_new()).await, None);
-        assert_eq!(
-            kind(&p, Open::create_new()).await,
-            Some(ErrorKind::AlreadyExists)
-        );
-        assert_eq!(
-            kind(&p.join("below"), Open::write_create()).await,
-            Some(ErrorKind::NotADirectory)
-        );
-        assert_eq!(
-            kind(&dir, Open::write_create()).await,
-            Some(ErrorKind::IsADirectory)
-        );
+        let (missing, below) = (dir.join("no/f"), p.join("below"));
+        let read_create = Open {
+            create: true,
+            ..Open::read()
+        };
+        for (path, how, expected) in [
+            (&p, Open::read(), Some(ErrorKind::NotFound)),
+            (&missing, Open::create_new(), Some(ErrorKind::NotFound)),
+            (&p, read_create, Some(ErrorKind::InvalidInput)),
+            (&p, Open::create_new(), None),
+            (&p, Open::create_new(), Some(ErrorKind::AlreadyExists)),
+            (&below, Open::write_create(), Some(ErrorKind::NotADirectory)),
+            (&dir, Open::write_create(), Some(ErrorKind::IsADirectory)),
+        ] {
+            let kind = io.open(path, how).await.err().map(|e| e.kind());
+            assert_eq!(kind, expected, "{}", path.display());
+        }
 
         let file = io.open(&p, Open::read()).await.unwrap();
         assert_eq!(
             file.write_at(0, vec![1]).await.unwrap_err().raw_os_error(),
             Some(9)
         );
-        let file = io
-            .open(
-                &p,
-                Open {
-                    write: true,
-                    ..Open::default()
-                },
-            )
-            .await
-            .unwrap();
+        let how = Open {
+            write: true,
+            ..Open::default()
+        };
+        let file = io.open(&p, how).await.unwrap();
         file.write_at(0, vec![1]).await.unwrap();
         assert_eq!(
             file.read_at(0, 1).await.unwrap_err().raw_os_error(),
@@ -205,16 +181,11 @@ fn truncate_empties_and_open_handles_see_it() {
         let p = dir.join("f");
         let first = io.open(&p, Open::write_create()).await.unwrap();
         first.write_at(0, b"abc".to_vec()).await.unwrap();
-        let second = io
-            .open(
-                &p,
-                Open {
-                    truncate: true,
-                    ..Open::write_create()
-                },
-            )
-            .await
-            .unwrap();
+        let how = Open {
+            truncate: true,
+            ..Open::write_create()
+        };
+        let second = io.open(&p, how).await.unwrap();
         assert_eq!(first.len().await.unwrap(), 0);
         second.write_at(0, b"z".to_vec()).await.unwrap();
         assert_eq!(first.clone().read_at(0, 9).await.unwrap(), b"z");
@@ -247,13 +218,10 @@ fn directories_list_sorted() {
             [file("a"), file("b"), ("e".to_owned(), true, 0)]
         );
         assert_eq!(list(&dir.join("d/e/./f")).await, []);
-        assert_eq!(
-            io.read_dir(&dir.join("none")).await.unwrap_err().kind(),
-            ErrorKind::NotFound
-        );
-        assert_eq!(
-            io.read_dir(&dir.join("d/a")).await.unwrap_err().kind(),
-            ErrorKind::NotADirectory
+        assert_fails(io.read_dir(&dir.join("none")).await, ErrorKind::NotFound);
+        assert_fails(
+            io.read_dir(&dir.join("d/a")).await,
+            ErrorKind::NotADirectory,
         );
         assert!(io.create_dir_all(&dir.join("d/a/x")).await.is_err());
         assert!(io.exists(&dir.join("d/e")).await);
@@ -273,10 +241,7 @@ fn renaming_replaces_files_and_moves_directories() {
         assert_eq!(io.read_file(&at("b")).await.unwrap(), b"1");
         assert_eq!(old.read_at(0, 1).await.unwrap(), b"2");
         assert!(!io.exists(&at("a")).await);
-        assert_eq!(
-            io.rename(&at("a"), &at("b")).await.unwrap_err().kind(),
-            ErrorKind::NotFound
-        );
+        assert_fails(io.rename(&at("a"), &at("b")).await, ErrorKind::NotFound);
         io.rename(&at("b"), &at("b")).await.unwrap();
         assert_eq!(io.read_file(&at("b")).await.unwrap(), b"1");
 
@@ -285,10 +250,7 @@ fn renaming_replaces_files_and_moves_directories() {
         io.rename(&at("d"), &at("e")).await.unwrap();
         assert_eq!(io.read_file(&at("e/x")).await.unwrap(), b"3");
         assert!(!io.exists(&at("d")).await);
-        assert_eq!(
-            io.rename(&at("b"), &at("e")).await.unwrap_err().kind(),
-            ErrorKind::IsADirectory
-        );
+        assert_fails(io.rename(&at("b"), &at("e")).await, ErrorKind::IsADirectory);
     });
 }
 
@@ -302,14 +264,8 @@ fn a_removed_file_lives_as_long_as_its_handles() {
         file.write_at(0, b"still".to_vec()).await.unwrap();
         assert_eq!(file.read_at(0, 5).await.unwrap(), b"still");
         file.sync_data().await.unwrap();
-        assert_eq!(
-            io.remove_file(&p).await.unwrap_err().kind(),
-            ErrorKind::NotFound
-        );
-        assert_eq!(
-            io.remove_file(&dir).await.unwrap_err().kind(),
-            ErrorKind::IsADirectory
-        );
+        assert_fails(io.remove_file(&p).await, ErrorKind::NotFound);
+        assert_fails(io.remove_file(&dir).await, ErrorKind::IsADirectory);
     });
 }
 
@@ -324,10 +280,7 @@ fn atomic_writes_replace_and_leave_nothing_behind() {
         assert!(io.write_atomic(Path::new("/"), b"").await.is_err());
         assert!(io.write_atomic(&dir.join("no/f"), b"").await.is_err());
         io.sync_dir(&dir).await.unwrap();
-        assert_eq!(
-            io.sync_dir(&dir.join("no")).await.unwrap_err().kind(),
-            ErrorKind::NotFound
-        );
+        assert_fails(io.sync_dir(&dir.join("no")).await, ErrorKind::NotFound);
     });
 }
 
@@ -336,7 +289,7 @@ fn a_lock_excludes_until_it_is_dropped() {
     both(async |io, dir| {
         let p = dir.join("lock");
         let held = io.lock(&p).await.unwrap();
-        assert_eq!(io.lock(&p).await.unwrap_err().kind(), ErrorKind::WouldBlock);
+        assert_fails(io.lock(&p).await, ErrorKind::WouldBlock);
         drop(held);
         io.lock(&p).await.unwrap();
         assert!(io.exists(&p).await);
@@ -467,10 +420,7 @@ fn connect_without_listener_is_refused() {
     both(async |io, _| {
         let listener = io.listen("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr();
-        assert_eq!(
-            io.listen(&addr).await.unwrap_err().kind(),
-            ErrorKind::AddrInUse
-        );
+        assert_fails(io.listen(&addr).await, ErrorKind::AddrInUse);
         drop(listener);
         let err = io.connect(&addr, "server", SOON).await.unwrap_err();
         assert_eq!(err.kind(), ErrorKind::ConnectionRefused);
@@ -481,33 +431,27 @@ fn connect_without_listener_is_refused() {
 }
 
 /// Nothing gets lost on a loopback, so the other side does not read: its system takes nothing then either.
-#[test]
-fn stalled_connection_is_closed() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
+#[tokio::test]
+async fn stalled_connection_is_closed() {
+    let io = Io::real();
+    let listener = io.listen("127.0.0.1:0").await.unwrap();
+    let stream = io
+        .connect(&listener.local_addr(), "server", SOON)
+        .await
         .unwrap();
-    runtime.block_on(async {
-        let io = Io::real();
-        let listener = io.listen("127.0.0.1:0").await.unwrap();
-        let stream = io
-            .connect(&listener.local_addr(), "server", SOON)
-            .await
-            .unwrap();
-        let _silent = listener.accept().await.unwrap();
-        stream.end_when_stuck(Duration::from_millis(200)).unwrap();
-        let (_reader, mut writer) = stream.into_split();
-        let piece = vec![0; 1 << 20];
-        let writing = async {
-            loop {
-                if let Err(e) = writer.write_all(&piece).await {
-                    break e;
-                }
+    let _silent = listener.accept().await.unwrap();
+    stream.end_when_stuck(Duration::from_millis(200)).unwrap();
+    let (_reader, mut writer) = stream.into_split();
+    let piece = vec![0; 1 << 20];
+    let writing = async {
+        loop {
+            if let Err(e) = writer.write_all(&piece).await {
+                break e;
             }
-        };
-        let end = tokio::time::timeout(SOON, writing).await.expect("an end");
-        assert_eq!(end.kind(), ErrorKind::TimedOut, "{end}");
-    });
+        }
+    };
+    let end = tokio::time::timeout(SOON, writing).await.expect("an end");
+    assert_eq!(end.kind(), ErrorKind::TimedOut, "{end}");
 }
 
 #[test]

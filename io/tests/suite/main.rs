@@ -14,3 +14,8 @@ mod backends;
 mod shortage;
 mod sim;
 mod trust;
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: std::io::Result<T>, kind: std::io::ErrorKind) {
+    assert_eq!(result.unwrap_err().kind(), kind);
+}

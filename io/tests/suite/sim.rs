@@ -1,5 +1,6 @@
 //! Virtual time, crashes, partitions and determinism of the simulator.
 
+use crate::assert_fails;
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_io::{Io, Open, Stream};
 use std::io::ErrorKind;
@@ -30,11 +31,32 @@ async fn echo(io: Io, addr: &'static str) {
     }
 }
 
-async fn ask(stream: &mut Stream, text: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn round_trip(stream: &mut Stream, text: &[u8]) -> std::io::Result<Vec<u8>> {
     stream.write_all(text).await?;
     let mut got = vec![0; text.len()];
     stream.read_exact(&mut got).await?;
     Ok(got)
+}
+
+/// Runs a test on the node "n" of a new simulated world.
+fn simulate(seed: u64, test: impl AsyncFnOnce(&World, Io)) {
+    let world = World::new(seed);
+    world.run(async { test(&world, world.node("n")).await });
+}
+
+async fn connect(io: &Io) -> Stream {
+    io.connect("s:1", "server", SOON).await.unwrap()
+}
+
+/// Runs a test on the node "c", with a connection to an echo server on "s" that is made after `delay`.
+fn with_echo(seed: u64, delay: Duration, test: impl AsyncFnOnce(&World, &Io, Stream)) {
+    let world = World::new(seed);
+    world.run(async {
+        tokio::spawn(echo(world.node("s"), "s:1"));
+        let io = world.node("c");
+        io.sleep(delay).await;
+        test(&world, &io, connect(&io).await).await;
+    });
 }
 
 /// A bit of everything, on three nodes.
@@ -58,7 +80,7 @@ fn busy(seed: u64) -> String {
                 let file = io.open(Path::new(&path), Open::create_new()).await.unwrap();
                 for round in 0..20 {
                     let text = io.random_u64().to_le_bytes();
-                    assert_eq!(ask(&mut stream, &text).await.unwrap(), text);
+                    assert_eq!(round_trip(&mut stream, &text).await.unwrap(), text);
                     file.write_at(round * 8, text.to_vec()).await.unwrap();
                     file.sync_data().await.unwrap();
                 }
@@ -113,17 +135,12 @@ fn hanging_run_hits_the_time_limit() {
 
 #[test]
 fn a_crash_breaks_streams_and_frees_the_address() {
-    let world = World::new(2);
-    world.run(async {
-        tokio::spawn(echo(world.node("s"), "s:1"));
-        let io = world.node("c");
-        io.sleep(ms(1)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
-        assert_eq!(ask(&mut stream, b"hi").await.unwrap(), b"hi");
+    with_echo(2, ms(1), async |world, io, mut stream| {
+        assert_eq!(round_trip(&mut stream, b"hi").await.unwrap(), b"hi");
         world.crash("s");
-        assert_eq!(
-            ask(&mut stream, b"hi").await.unwrap_err().kind(),
-            ErrorKind::ConnectionReset
+        assert_fails(
+            round_trip(&mut stream, b"hi").await,
+            ErrorKind::ConnectionReset,
         );
         let refused = io.connect("s:1", "server", SOON).await.unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
@@ -133,8 +150,8 @@ fn a_crash_breaks_streams_and_frees_the_address() {
         );
         tokio::spawn(echo(world.node("s"), "s:1"));
         io.sleep(ms(1)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
-        assert_eq!(ask(&mut stream, b"again").await.unwrap(), b"again");
+        let mut stream = connect(io).await;
+        assert_eq!(round_trip(&mut stream, b"again").await.unwrap(), b"again");
     });
 }
 
@@ -143,24 +160,13 @@ fn a_connection_that_waits_for_accept_breaks_too() {
     let world = World::new(2);
     world.run(async {
         let listener = world.node("s").listen("s:1").await.unwrap();
-        let mut stream = world
-            .node("c")
-            .connect("s:1", "server", SOON)
-            .await
-            .unwrap();
+        let mut stream = connect(&world.node("c")).await;
         world.crash("s");
-        assert_eq!(
-            stream.read(&mut [0]).await.unwrap_err().kind(),
-            ErrorKind::ConnectionReset
-        );
+        assert_fails(stream.read(&mut [0]).await, ErrorKind::ConnectionReset);
         drop(listener);
         // A listener that is dropped in peace only closes.
         let listener = world.node("s").listen("s:1").await.unwrap();
-        let mut stream = world
-            .node("c")
-            .connect("s:1", "server", SOON)
-            .await
-            .unwrap();
+        let mut stream = connect(&world.node("c")).await;
         drop(listener);
         assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
     });
@@ -197,14 +203,8 @@ fn crashed_incarnation_completes_no_operations() {
         let _listening = new.listen("n:5").await.unwrap();
         // What the dead one drops is not the new one's.
         drop((lock, listener, file));
-        assert_eq!(
-            new.lock(Path::new("lock")).await.unwrap_err().kind(),
-            ErrorKind::WouldBlock
-        );
-        assert_eq!(
-            new.listen("n:5").await.unwrap_err().kind(),
-            ErrorKind::AddrInUse
-        );
+        assert_fails(new.lock(Path::new("lock")).await, ErrorKind::WouldBlock);
+        assert_fails(new.listen("n:5").await, ErrorKind::AddrInUse);
         assert_eq!(new.read_file(Path::new("f")).await.unwrap(), b"");
     });
 }
@@ -255,9 +255,7 @@ fn interrupted_atomic_write_leaves_old_or_new_contents() {
 
 #[test]
 fn failed_sync_is_reported_once_and_loses_its_bytes() {
-    let world = World::new(5);
-    world.run(async {
-        let io = world.node("n");
+    simulate(5, async |world, io| {
         let p = Path::new("f");
         io.write_atomic(p, b"aaaa").await.unwrap();
         let file = io.open(p, Open::write_create()).await.unwrap();
@@ -272,9 +270,7 @@ fn failed_sync_is_reported_once_and_loses_its_bytes() {
 
 #[test]
 fn a_full_disk_fails_writes_and_keeps_the_rest() {
-    let world = World::new(6);
-    world.run(async {
-        let io = world.node("n");
+    simulate(6, async |world, io| {
         world.set_capacity("n", 8192);
         io.write_atomic(Path::new("a"), &[1; 4096]).await.unwrap();
         let full = io
@@ -292,12 +288,7 @@ fn a_full_disk_fails_writes_and_keeps_the_rest() {
 
 #[test]
 fn a_partition_holds_bytes_back_until_it_heals() {
-    let world = World::new(8);
-    world.run(async {
-        tokio::spawn(echo(world.node("s"), "s:1"));
-        let io = world.node("c");
-        io.sleep(ms(1)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
+    with_echo(8, ms(1), async |world, io, mut stream| {
         world.partition("s", "c", true);
         stream.write_all(b"later").await.unwrap();
         let mut got = [0; 5];
@@ -309,11 +300,7 @@ fn a_partition_holds_bytes_back_until_it_heals() {
             "cannot connect to s:1: timed out after 500ms"
         );
         // Others are not concerned.
-        world
-            .node("d")
-            .connect("s:1", "server", SOON)
-            .await
-            .unwrap();
+        connect(&world.node("d")).await;
 
         let heal = async {
             io.sleep(ms(100)).await;
@@ -331,20 +318,12 @@ fn a_partition_holds_bytes_back_until_it_heals() {
 
 #[test]
 fn a_crash_behind_a_partition_shows_when_it_heals() {
-    let world = World::new(8);
-    world.run(async {
-        tokio::spawn(echo(world.node("s"), "s:1"));
-        let io = world.node("c");
-        io.sleep(ms(1)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
+    with_echo(8, ms(1), async |world, io, mut stream| {
         world.partition("s", "c", true);
         world.crash("s");
         assert!(io.timeout(SOON, stream.read_u8()).await.is_err());
         world.partition("s", "c", false);
-        assert_eq!(
-            stream.read_u8().await.unwrap_err().kind(),
-            ErrorKind::ConnectionReset
-        );
+        assert_fails(stream.read_u8().await, ErrorKind::ConnectionReset);
     });
 }
 
@@ -375,9 +354,7 @@ fn latency_is_as_set_and_bytes_stay_in_order() {
 
 #[test]
 fn corruption_changes_one_byte() {
-    let world = World::new(11);
-    world.run(async {
-        let io = world.node("n");
+    simulate(11, async |world, io| {
         io.write_atomic(Path::new("f"), b"abc").await.unwrap();
         world.corrupt("n", Path::new("./f"), 1, 0x20).unwrap();
         assert_eq!(io.read_file(Path::new("f")).await.unwrap(), b"aBc");
@@ -387,13 +364,8 @@ fn corruption_changes_one_byte() {
 
 #[test]
 fn an_address_belongs_to_its_node() {
-    let world = World::new(12);
-    world.run(async {
-        let io = world.node("n");
-        assert_eq!(
-            io.listen("m:1").await.unwrap_err().kind(),
-            ErrorKind::AddrNotAvailable
-        );
+    simulate(12, async |world, io| {
+        assert_fails(io.listen("m:1").await, ErrorKind::AddrNotAvailable);
         let own = io.listen("localhost:0").await.unwrap();
         let other = io.listen("n:0").await.unwrap();
         assert_ne!(own.local_addr(), other.local_addr());
@@ -412,15 +384,10 @@ fn an_address_belongs_to_its_node() {
 
 #[test]
 fn one_way_partition_delays_only_one_direction() {
-    let world = World::new(30);
-    world.run(async {
-        tokio::spawn(echo(world.node("s"), "s:1"));
-        let io = world.node("c");
-        io.sleep(ms(10)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
-        assert_eq!(ask(&mut stream, b"one").await.unwrap(), b"one");
+    with_echo(30, ms(10), async |world, io, mut stream| {
+        assert_eq!(round_trip(&mut stream, b"one").await.unwrap(), b"one");
         world.cut("s", "c", true);
-        // The question gets through, and the answer does not.
+        // The request gets through, and the reply does not.
         stream.write_all(b"two").await.unwrap();
         io.sleep(ms(500)).await;
         let mut got = [0; 3];
@@ -437,32 +404,22 @@ fn one_way_partition_delays_only_one_direction() {
 
 #[test]
 fn reset_breaks_connections_on_both_sides() {
-    let world = World::new(31);
-    world.run(async {
-        tokio::spawn(echo(world.node("s"), "s:1"));
-        let io = world.node("c");
-        io.sleep(ms(10)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
-        assert_eq!(ask(&mut stream, b"one").await.unwrap(), b"one");
+    with_echo(31, ms(10), async |world, io, mut stream| {
+        assert_eq!(round_trip(&mut stream, b"one").await.unwrap(), b"one");
         world.reset("s", "c");
-        let why = ask(&mut stream, b"two").await.unwrap_err();
+        let why = round_trip(&mut stream, b"two").await.unwrap_err();
         assert_eq!(why.kind(), ErrorKind::ConnectionReset);
-        let mut again = io.connect("s:1", "server", SOON).await.unwrap();
-        assert_eq!(ask(&mut again, b"three").await.unwrap(), b"three");
+        let mut again = connect(io).await;
+        assert_eq!(round_trip(&mut again, b"three").await.unwrap(), b"three");
     });
 }
 
 #[test]
 fn paused_node_does_nothing_until_resumed() {
-    let world = World::new(32);
-    world.run(async {
-        tokio::spawn(echo(world.node("s"), "s:1"));
-        let io = world.node("c");
-        io.sleep(ms(10)).await;
-        let mut stream = io.connect("s:1", "server", SOON).await.unwrap();
+    with_echo(32, ms(10), async |world, io, mut stream| {
         world.pause("s", true);
         let before = io.mono_ns();
-        let asked = io.timeout(ms(700), ask(&mut stream, b"one")).await;
+        let asked = io.timeout(ms(700), round_trip(&mut stream, b"one")).await;
         assert!(asked.is_err(), "{asked:?}");
         let slept = world.node("s");
         let sleeping = tokio::spawn(async move {
@@ -479,7 +436,7 @@ fn paused_node_does_nothing_until_resumed() {
         // What was paused can still crash.
         world.pause("s", true);
         world.crash("s");
-        assert!(ask(&mut stream, b"two").await.is_err());
+        assert!(round_trip(&mut stream, b"two").await.is_err());
     });
 }
 

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const SOON: Duration = Duration::from_secs(5);
 
-fn badge(part: &str, number: u64) -> Principal {
+fn principal(part: &str, number: u64) -> Principal {
     Principal {
         part: part.to_owned(),
         number,
@@ -36,21 +36,25 @@ async fn meet(
 /// What must hold on two machines, of which the second gets a listener's address.
 async fn all(server: &Io, client: &Io, addr: &str) {
     let authority = Authority::found(server).unwrap();
-    let with = |io: &Io, who: &Credentials| {
-        io.with_keys(Arc::new(Keys::new(std::slice::from_ref(who)).unwrap()))
+    let with = |io: &Io, credentials: &Credentials| {
+        io.with_keys(Arc::new(
+            Keys::new(std::slice::from_ref(credentials)).unwrap(),
+        ))
     };
     let own = authority
-        .credentials(server, &badge("namenode", 7))
+        .credentials(server, &principal("namenode", 7))
         .unwrap();
     let server_io = with(server, &own);
-    let mount = authority.credentials(client, &badge("mount", 8)).unwrap();
+    let mount = authority
+        .credentials(client, &principal("mount", 8))
+        .unwrap();
     let client_io = with(client, &mount);
 
     // Both know one another, and what one says the other hears.
     let (there, here) = meet(&server_io, &client_io, addr, "namenode").await;
     let (there, mut here) = (there.unwrap(), here.unwrap());
-    assert_eq!(*there.met(), PeerAuth::Known(badge("mount", 8)));
-    assert_eq!(*here.met(), PeerAuth::Known(badge("namenode", 7)));
+    assert_eq!(*there.met(), PeerAuth::Known(principal("mount", 8)));
+    assert_eq!(*here.met(), PeerAuth::Known(principal("namenode", 7)));
     here.write_all(b"hello").await.unwrap();
     here.flush().await.unwrap();
     let (mut read, mut write) = there.into_split();
@@ -69,17 +73,17 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     let other = Authority::found(client).unwrap();
     let foreign = with(
         client,
-        &other.credentials(client, &badge("mount", 8)).unwrap(),
+        &other.credentials(client, &principal("mount", 8)).unwrap(),
     );
     let (there, here) = meet(&server_io, &foreign, addr, "namenode").await;
     assert!(there.is_err());
     assert_eq!(here.unwrap_err().kind(), ErrorKind::PermissionDenied);
 
     // Somebody new knows the authority by its fingerprint, and gets a certificate for a key that nobody else sees.
-    let newcomer = |of: &Authority| Arc::new(Keys::newcomer(of.fingerprint()).unwrap());
+    let enrolling = |of: &Authority| Arc::new(Keys::newcomer(of.fingerprint()).unwrap());
     let (there, here) = meet(
         &server_io,
-        &client.with_keys(newcomer(&authority)),
+        &client.with_keys(enrolling(&authority)),
         addr,
         "namenode",
     )
@@ -88,7 +92,7 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     here.unwrap();
     let (_, here) = meet(
         &server_io,
-        &client.with_keys(newcomer(&other)),
+        &client.with_keys(enrolling(&other)),
         addr,
         "namenode",
     )
@@ -96,20 +100,26 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     assert_eq!(here.unwrap_err().kind(), ErrorKind::PermissionDenied);
     let secret = PrivateKey::new(client).unwrap();
     let given = authority
-        .certify(&secret.public(), &badge("datanode", 9), server.now_ns())
+        .certify(&secret.public(), &principal("datanode", 9), server.now_ns())
         .unwrap();
     let own = Credentials::new(&secret, &given).unwrap();
     let (there, _) = meet(&server_io, &with(client, &own), addr, "namenode").await;
-    assert_eq!(*there.unwrap().met(), PeerAuth::Known(badge("datanode", 9)));
+    assert_eq!(
+        *there.unwrap().met(),
+        PeerAuth::Known(principal("datanode", 9))
+    );
 
     // Of credentials for several clusters the right ones are shown.
     let both = [
-        other.credentials(client, &badge("mount", 1)).unwrap(),
+        other.credentials(client, &principal("mount", 1)).unwrap(),
         mount,
     ];
     let both = client.with_keys(Arc::new(Keys::new(&both).unwrap()));
     let (there, _) = meet(&server_io, &both, addr, "namenode").await;
-    assert_eq!(*there.unwrap().met(), PeerAuth::Known(badge("mount", 8)));
+    assert_eq!(
+        *there.unwrap().met(),
+        PeerAuth::Known(principal("mount", 8))
+    );
 }
 
 #[tokio::test]
@@ -128,7 +138,9 @@ fn simulated_connections() {
 async fn plaintext_peer_is_detected() {
     let io = Io::real();
     let authority = Authority::found(&io).unwrap();
-    let own = authority.credentials(&io, &badge("namenode", 7)).unwrap();
+    let own = authority
+        .credentials(&io, &principal("namenode", 7))
+        .unwrap();
     let guarded = io.with_keys(Arc::new(Keys::new(&[own]).unwrap()));
     let listener = guarded.listen("127.0.0.1:0").await.unwrap();
     let mut here = io
@@ -160,11 +172,15 @@ fn credentials_round_trip_through_pem() {
     let authority = Authority::found(&io).unwrap();
     let again = Authority::from_pem(authority.to_pem().as_bytes()).unwrap();
     assert_eq!(again.fingerprint(), authority.fingerprint());
-    let own = again.credentials(&io, &badge("mount", 3)).unwrap();
+    let own = again.credentials(&io, &principal("mount", 3)).unwrap();
     let read = Credentials::from_pem(own.to_pem().as_bytes()).unwrap();
-    assert_eq!(*read.badge(), badge("mount", 3));
+    assert_eq!(*read.badge(), principal("mount", 3));
     for broken in ["", "x", &authority.to_pem()] {
         assert!(Credentials::from_pem(broken.as_bytes()).is_err());
     }
-    assert!(authority.certify(&[1, 2], &badge("mount", 3), 0).is_err());
+    assert!(
+        authority
+            .certify(&[1, 2], &principal("mount", 3), 0)
+            .is_err()
+    );
 }

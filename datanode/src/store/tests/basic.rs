@@ -24,10 +24,7 @@ fn on_both(test: impl AsyncFn(Io, PathBuf)) {
     let world = World::new(7);
     world.run(test(world.node("dn"), PathBuf::from(DATA)));
     let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(test(Io::real(), dir.path().join("data")));
 }
 
