@@ -3,11 +3,10 @@
 
 use crate::faults::{DRIFT, Fault, TimedFault, plan};
 use crate::group::Group;
+use crate::paths::{child, chmod, in_root, inode};
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_client::{
-    At, Attr, Caller, Client, Config, CreateFile, Error, Ino, Kind, SetAttr, errno,
-};
+use boomfs_client::{Attr, Caller, Client, Config, CreateFile, Error, Ino, Kind, errno};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
@@ -130,10 +129,7 @@ impl Step {
         let caller = Caller::default();
         let at = |path: &str| {
             let (directory, name) = split(path);
-            At {
-                base: tree.get(directory).map_or(root, |node| node.ino),
-                path: vec![name.as_bytes().to_vec()],
-            }
+            child(tree.get(directory).map_or(root, |node| node.ino), name)
         };
         let file = CreateFile {
             exclusive: true,
@@ -160,15 +156,8 @@ impl Step {
             }
             Step::Mode(path, mode) => {
                 let found = client.lookup(&caller, &at(path), false).await?;
-                let itself = At {
-                    base: found.ino,
-                    path: Vec::new(),
-                };
-                let set = SetAttr {
-                    mode: Some(*mode),
-                    ..SetAttr::default()
-                };
-                client.setattr(&caller, &itself, set).await?.ino
+                let set = chmod(*mode);
+                client.setattr(&caller, &inode(found.ino), set).await?.ino
             }
             Step::Sync => {
                 client.settle().await?;
@@ -288,10 +277,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
         &client
     };
     client.borrow_directories();
-    let place = At {
-        base: Ino::ROOT,
-        path: vec![b"work".to_vec()],
-    };
+    let place = in_root("work");
     let root = creator.mkdir(&Caller::default(), &place, 0o755).await?.ino;
     client.settle().await?;
     let work = Rc::new(RefCell::new(Work {

@@ -2,9 +2,10 @@
 
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::paths::in_root;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, Ino, NodeId, errno};
+use boomfs_client::{Caller, Client, Config, NodeId, errno};
 use boomfs_io::sim::World;
 use boomfs_namenode::Reads;
 use std::time::Duration;
@@ -13,13 +14,6 @@ use std::time::Duration;
 const SEEDS: u64 = 30;
 /// How slow the leader's clock runs and how fast the others do, ppm.
 const APART: i64 = 400_000;
-
-fn place() -> At {
-    At {
-        base: Ino::ROOT,
-        path: vec![b"new".to_vec()],
-    }
-}
 
 fn config(addrs: Vec<String>, name: &str) -> Config {
     Config {
@@ -38,7 +32,10 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
     let leader = usize::try_from(leader.0)? - 1;
     let at_leader = config(vec![group.addr(leader)], "look");
     let reader = Client::connect(group.user("look")?, at_leader).await?;
-    reader.lookup(&Caller::default(), &place(), true).await.ok();
+    reader
+        .lookup(&Caller::default(), &in_root("new"), true)
+        .await
+        .ok();
     for at in 0..3 {
         let ppm = if at == leader { -APART } else { APART };
         group.inject(Fault::Drift(at, ppm));
@@ -49,7 +46,10 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
             let mut missed = Vec::new();
             loop {
                 let begun = io.mono_ns();
-                match reader.lookup(&Caller::default(), &place(), true).await {
+                match reader
+                    .lookup(&Caller::default(), &in_root("new"), true)
+                    .await
+                {
                     Err(e) if e.errno() == errno::ENOENT => missed.push(begun),
                     // The write is visible, or the old leader has stepped down.
                     Ok(_) | Err(_) => break,
@@ -61,12 +61,14 @@ async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
     });
     io.sleep(Duration::from_millis(500)).await;
     let cut = io.mono_ns();
-    group.inject(Fault::Apart(leader));
+    group.inject(Fault::IsolateFromPeers(leader));
     world.partition(&group.host(leader), "user", true);
-    writer.mkdir(&Caller::default(), &place(), 0o755).await?;
+    writer
+        .mkdir(&Caller::default(), &in_root("new"), 0o755)
+        .await?;
     let acked = io.mono_ns();
     let missed = reading.await?;
-    group.inject(Fault::Join);
+    group.inject(Fault::Heal);
     for at in 0..3 {
         group.inject(Fault::Drift(at, 0));
     }
@@ -85,8 +87,12 @@ fn single_namenode_confirms_reads_locally() -> Result<()> {
     world.run(async {
         let group = Group::start_with(&world, 1, 0, Reads::Confirm).await?;
         let client = Client::connect(group.user("user")?, config(group.addrs(), "user")).await?;
-        let made = client.mkdir(&Caller::default(), &place(), 0o755).await?;
-        let found = client.lookup(&Caller::default(), &place(), true).await?;
+        let made = client
+            .mkdir(&Caller::default(), &in_root("new"), 0o755)
+            .await?;
+        let found = client
+            .lookup(&Caller::default(), &in_root("new"), true)
+            .await?;
         ensure!(made.ino == found.ino, "{made:?} is not {found:?}");
         client.close().await?;
         group.settle().await
@@ -133,10 +139,7 @@ fn one_fast_wall_clock_does_not_advance_cluster_time() -> Result<()> {
                     io.sleep(Duration::from_millis(200)).await;
                 }
                 io.sleep(Duration::from_secs(3)).await;
-                let new = At {
-                    base: Ino::ROOT,
-                    path: vec![format!("{when}-{at}").into_bytes()],
-                };
+                let new = in_root(format!("{when}-{at}"));
                 let made = client.mkdir(&root, &new, 0o755).await?.ctime_ns;
                 let off = (made - io.now_ns()).abs();
                 ensure!(off < 1_000_000_000, "{when} {at} leads: {off} ns off");

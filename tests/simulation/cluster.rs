@@ -19,7 +19,7 @@ pub const BLOCK: usize = 64 << 10;
 pub const NAMENODE: &str = "nn:9000";
 
 /// Deadline for background work, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Formats a new cluster, unless the data directory is already initialized.
 pub async fn bootstrap_once(io: &Io, data: &Path, block_size: u64) -> Result<()> {
@@ -81,7 +81,7 @@ impl Cluster {
             boomfs_datanode::Config::new("/datanode", listen, vec![NAMENODE.to_owned()]);
         host.clone_into(&mut config.site.host);
         let node = DataNode::start(self.world.node(&name), config).await?;
-        ensure!(node.registered(PATIENCE).await, "{name} is not registered");
+        ensure!(node.registered(TIMEOUT).await, "{name} is not registered");
         self.datanodes.insert(number, node);
         Ok(())
     }
@@ -172,14 +172,14 @@ pub async fn until(
     query: &str,
     wanted: impl Fn(&[String]) -> bool,
 ) -> Result<()> {
-    let deadline = io.mono_ns() + u64::try_from(PATIENCE.as_nanos())?;
+    let deadline = io.mono_ns() + u64::try_from(TIMEOUT.as_nanos())?;
     loop {
         let rows = client.query(query, 10).await?.rows;
         if wanted(&rows) {
             return Ok(());
         }
         if io.mono_ns() >= deadline {
-            bail!("{query} still has {rows:?} after {PATIENCE:?}");
+            bail!("{query} still has {rows:?} after {TIMEOUT:?}");
         }
         io.sleep(Duration::from_millis(200)).await;
     }

@@ -184,7 +184,7 @@ impl Group {
                 return Ok(());
             };
             let passed = Duration::from_nanos(self.io.mono_ns() - started);
-            ensure!(passed < super::PATIENCE, "nobody mends {block:?}");
+            ensure!(passed < super::TIMEOUT, "{block:?} is not repaired");
             self.io.sleep(Duration::from_millis(500)).await;
         }
     }

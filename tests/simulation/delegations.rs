@@ -1,6 +1,7 @@
 //! Directory delegations: a client's local results must match the NameNode's decisions and other clients' views.
 
 use crate::cluster::Cluster;
+use crate::paths::{child, in_root, inode};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, SetAttr, SetTime};
@@ -40,10 +41,7 @@ impl Worker {
             2
         };
         let dir = self.dirs.iter().nth_back(self.draw(among)).copied();
-        At {
-            base: dir.unwrap_or(Ino::ROOT),
-            path: vec![format!("n{}", self.draw(NAMES)).into_bytes()],
-        }
+        child(dir.unwrap_or(Ino::ROOT), format!("n{}", self.draw(NAMES)))
     }
 
     /// Root, an unrelated user, or a group member.
@@ -62,18 +60,14 @@ impl Worker {
     /// Creates two nested directories with some files. A step that the client cannot decide locally ends its use of a
     /// delegation, so new ones are needed often.
     async fn new_tree(&mut self, client: &Client, turn: u64) -> Result<(), Error> {
-        let at = |base, name: &str| At {
-            base,
-            path: vec![name.into()],
-        };
         let owner = self.caller();
-        let top = at(Ino::ROOT, &format!("d{turn}"));
+        let top = in_root(format!("d{turn}"));
         let top = client.mkdir(&Caller::default(), &top, 0o777).await?.ino;
         let below = client
-            .mkdir(&Caller::default(), &at(top, "n0"), 0o777)
+            .mkdir(&Caller::default(), &child(top, "n0"), 0o777)
             .await?
             .ino;
-        for file in [at(top, "n1"), at(below, "n1"), at(below, "n2")] {
+        for file in [child(top, "n1"), child(below, "n1"), child(below, "n2")] {
             client
                 .create(&Caller::default(), &file, CreateFile::file(0o644))
                 .await?;
@@ -82,11 +76,9 @@ impl Worker {
             uid: Some(owner.uid),
             ..SetAttr::default()
         };
-        let itself = At {
-            base: below,
-            path: Vec::new(),
-        };
-        client.setattr(&Caller::default(), &itself, set).await?;
+        client
+            .setattr(&Caller::default(), &inode(below), set)
+            .await?;
         self.dirs.extend([top, below]);
         Ok(())
     }
@@ -131,11 +123,7 @@ impl Worker {
                     atime: (self.draw(4) == 0).then_some(SetTime::Now),
                     size: None,
                 };
-                let itself = At {
-                    base: ino,
-                    path: Vec::new(),
-                };
-                client.setattr(&caller, &itself, set).await?;
+                client.setattr(&caller, &inode(ino), set).await?;
             }
             11 => {
                 let found = client.lookup(&caller, &at, false).await?;
@@ -149,12 +137,8 @@ impl Worker {
             12 => {
                 let found = client.lookup(&caller, &at, false).await?;
                 if found.kind == Kind::File {
-                    let itself = At {
-                        base: found.ino,
-                        path: Vec::new(),
-                    };
                     let size = SetAttr::size(self.draw(3) as u64 * 1_000);
-                    client.setattr(&caller, &itself, size).await?;
+                    client.setattr(&caller, &inode(found.ino), size).await?;
                 }
             }
             _ => {
@@ -286,16 +270,9 @@ fn leased() -> CreateFile {
 async fn unpack(io: Io, client: Client) -> Result<()> {
     let caller = Caller::default();
     for turn in 0_u64.. {
-        let name = |name: String| vec![name.into_bytes()];
-        let at = At {
-            base: Ino::ROOT,
-            path: name(format!("d{turn}")),
-        };
+        let at = in_root(format!("d{turn}"));
         let dir = client.mkdir(&caller, &at, 0o755).await?.ino;
-        let at = At {
-            base: dir,
-            path: name("f".to_owned()),
-        };
+        let at = child(dir, "f");
         let file = client.create(&caller, &at, leased()).await?;
         let writer = client.open_write(&caller, file.ino).await?;
         writer.write_at(0, Bytes::from_static(b"bytes")).await?;
@@ -332,10 +309,7 @@ async fn set_quota_meanwhile(world: &World) -> Result<()> {
 /// Whether a new file is closed asynchronously when its first write comes `pause_ms` after its creation.
 async fn is_closed_behind(client: &Client, io: &Io, dir: Ino, pause_ms: u64) -> Result<bool> {
     let caller = Caller::default();
-    let at = At {
-        base: dir,
-        path: vec![format!("f{pause_ms}").into_bytes()],
-    };
+    let at = child(dir, format!("f{pause_ms}"));
     let file = client.create(&caller, &at, leased()).await?;
     let writer = client.open_write(&caller, file.ino).await?;
     io.sleep(Duration::from_millis(pause_ms)).await;
@@ -352,10 +326,7 @@ fn close_waits_for_a_block_that_a_quota_could_refuse() -> Result<()> {
         let cluster = Cluster::start(&world, 3).await?;
         let (client, io) = (cluster.client("user").await?, world.node("user"));
         client.borrow_directories();
-        let at = At {
-            base: Ino::ROOT,
-            path: vec![b"d".to_vec()],
-        };
+        let at = in_root("d");
         let dir = client.mkdir(&Caller::default(), &at, 0o755).await?.ino;
         ensure!(is_closed_behind(&client, &io, dir, 0).await?);
         // The file was created without a block, and a quota could refuse one.
@@ -374,24 +345,16 @@ fn file_truncated_before_its_flush_is_rewritten() -> Result<()> {
         let (client, io) = (cluster.client("user").await?, world.node("user"));
         client.borrow_directories();
         let caller = Caller::default();
-        let at = |base, name: &str| At {
-            base,
-            path: vec![name.as_bytes().to_vec()],
-        };
-        let dir = client.mkdir(&caller, &at(Ino::ROOT, "d"), 0o755).await?.ino;
+        let dir = client.mkdir(&caller, &in_root("d"), 0o755).await?.ino;
         // Truncate both before the create is sent and after it has allocated a block.
         for pause_ms in [0, 100] {
-            let file = at(dir, &format!("f{pause_ms}"));
+            let file = child(dir, format!("f{pause_ms}"));
             let ino = client.create(&caller, &file, leased()).await?.ino;
             let writer = client.open_write(&caller, ino).await?;
             writer.write_at(0, Bytes::from_static(b"old")).await?;
             io.sleep(Duration::from_millis(pause_ms)).await;
-            let itself = At {
-                base: ino,
-                path: Vec::new(),
-            };
             let cut = SetAttr::size(0);
-            client.setattr(&caller, &itself, cut).await?;
+            client.setattr(&caller, &inode(ino), cut).await?;
             writer.write_at(0, Bytes::from_static(b"new")).await?;
             writer.close().await?;
             let read = client.open_read(ino).await?.read_at(0, 10).await?;
@@ -445,15 +408,11 @@ fn renaming_a_delegated_subdirectory_updates_its_ctime() -> Result<()> {
         let cluster = Cluster::start(&world, 1).await?;
         let (client, root) = (cluster.client("user").await?, Caller::default());
         client.borrow_directories();
-        let at = |base, name: &str| At {
-            base,
-            path: vec![name.into()],
-        };
-        let top = client.mkdir(&root, &at(Ino::ROOT, "top"), 0o755).await?.ino;
-        let before = client.mkdir(&root, &at(top, "a"), 0o755).await?;
+        let top = client.mkdir(&root, &in_root("top"), 0o755).await?.ino;
+        let before = client.mkdir(&root, &child(top, "a"), 0o755).await?;
         world.node("user").sleep(Duration::from_millis(100)).await;
         client
-            .rename(&root, &at(top, "a"), &at(top, "b"), false, false)
+            .rename(&root, &child(top, "a"), &child(top, "b"), false, false)
             .await?;
         let after = client.getattr(&root, before.ino).await?;
         ensure!(after.ctime_ns > before.ctime_ns, "{after:?}");

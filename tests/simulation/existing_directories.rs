@@ -4,9 +4,10 @@
 //! those of a run without delegations, whichever client performs a step.
 
 use crate::cluster::Cluster;
+use crate::paths::{ROOT, child, chmod, in_root, inode};
 use crate::seeds::{first, scaled};
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, SetAttr, Xattr};
+use boomfs_client::{At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, Xattr};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
 use boomfs_tests::Numbers;
@@ -20,25 +21,6 @@ const STEPS: u64 = 300;
 const NAMES: u64 = 12;
 /// Other entries of the first directory, so that it takes two pages and the tasks' names are on the second.
 const FILLERS: u64 = 1030;
-const ROOT: Caller = Caller {
-    uid: 0,
-    gid: 0,
-    groups: Vec::new(),
-};
-
-fn at(base: Ino, name: String) -> At {
-    At {
-        base,
-        path: vec![name.into_bytes()],
-    }
-}
-
-fn itself(base: Ino) -> At {
-    At {
-        base,
-        path: Vec::new(),
-    }
-}
 
 fn shown(attr: &Attr) -> String {
     format!(
@@ -59,7 +41,7 @@ impl Task {
     fn place(&mut self) -> At {
         let dir = self.dirs.iter().cycle().nth(self.numbers.below(3) as usize);
         let name = format!("t{}-{}", self.number, self.numbers.below(NAMES));
-        at(dir.copied().unwrap_or(Ino::ROOT), name)
+        child(dir.copied().unwrap_or(Ino::ROOT), name)
     }
 
     async fn read(&mut self, client: &Client) -> Result<String, Error> {
@@ -133,12 +115,9 @@ impl Task {
                 client.getattr(&ROOT, attr.ino).await?
             }
             _ => {
-                let set = SetAttr {
-                    mode: Some(value as u32),
-                    ..SetAttr::default()
-                };
+                let set = chmod(value as u32);
                 client
-                    .setattr(&ROOT, &itself(found().await?.ino), set)
+                    .setattr(&ROOT, &inode(found().await?.ino), set)
                     .await?
             }
         };
@@ -177,18 +156,15 @@ async fn work(world: &World, seed: u64, delegates: bool) -> Result<(Vec<String>,
     let cluster = Cluster::start(world, 1).await?;
     let (own, other) = (cluster.client("own").await?, cluster.client("other").await?);
     ensure!(!delegates || own.delegate_all());
-    let top = other
-        .mkdir(&ROOT, &at(Ino::ROOT, "top".into()), 0o755)
-        .await?
-        .ino;
+    let top = other.mkdir(&ROOT, &in_root("top"), 0o755).await?.ino;
     let mut dirs = vec![top];
     for name in ["a", "b"] {
-        dirs.push(other.mkdir(&ROOT, &at(top, name.into()), 0o755).await?.ino);
+        dirs.push(other.mkdir(&ROOT, &child(top, name), 0o755).await?.ino);
     }
     let fillers = (0..if seed.is_multiple_of(4) { FILLERS } else { 0 })
-        .map(|n| at(top, format!("filler-{n}")));
+        .map(|n| child(top, format!("filler-{n}")));
     let files = dirs.iter().flat_map(|dir| {
-        (0..TASKS * NAMES / 2).map(|n| at(*dir, format!("t{}-{}", n % TASKS, n / TASKS)))
+        (0..TASKS * NAMES / 2).map(|n| child(*dir, format!("t{}-{}", n % TASKS, n / TASKS)))
     });
     let mut creating = tokio::task::JoinSet::new();
     for place in fillers.chain(files) {
@@ -203,7 +179,7 @@ async fn work(world: &World, seed: u64, delegates: bool) -> Result<(Vec<String>,
         .try_for_each(|created| created.map(drop))?;
     // The other client writes a file in a shared directory for the whole run.
     let log = other
-        .create(&ROOT, &at(top, "log".into()), CreateFile::file(0o644))
+        .create(&ROOT, &child(top, "log"), CreateFile::file(0o644))
         .await?
         .ino;
     let writer = other.open_write(&ROOT, log).await?;
@@ -223,7 +199,7 @@ async fn work(world: &World, seed: u64, delegates: bool) -> Result<(Vec<String>,
     for (task, size) in tasks.into_iter().zip(1..) {
         writer.append(Bytes::from_static(b"x")).await?;
         writer.flush().await?;
-        ensure!(own.lookup(&ROOT, &at(top, "log".into()), false).await?.size == size);
+        ensure!(own.lookup(&ROOT, &child(top, "log"), false).await?.size == size);
         let (steps, count) = task.await?;
         history.extend(steps);
         local += count;

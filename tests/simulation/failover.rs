@@ -12,10 +12,11 @@ mod mutants;
 
 use crate::faults::{self, TimedFault, kept};
 use crate::group::Group;
+use crate::paths::in_root;
 use crate::seeds::{first, number, scaled};
 use crate::trace;
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_client::{At, Caller, Client, Config, Ino};
+use boomfs_client::{Caller, Client, Config, Ino};
 use boomfs_drill::drill::{broken, by_directory};
 use boomfs_drill::workload::{OpMix, Shared, list_all, work};
 use boomfs_io::sim::World;
@@ -113,10 +114,7 @@ impl Run {
         io.sleep(Duration::from_secs(2)).await;
         // The cluster must accept writes again.
         let client = Client::connect(io.clone(), Config::new(group.addrs(), "after")).await?;
-        let place = At {
-            base: Ino::ROOT,
-            path: vec![b"after".to_vec()],
-        };
+        let place = in_root("after");
         client.mkdir(&Caller::default(), &place, 0o755).await?;
         client.close().await?;
         let errors = shared.errors.load(Ordering::Relaxed);

@@ -18,17 +18,17 @@ pub enum Fault {
     /// immediately. On a DataNode only replicas of closed files with a good copy elsewhere are hit.
     Rot(usize, u64),
     /// A one-way partition from the first node to the second.
-    Cut(usize, usize),
+    OneWayPartition(usize, usize),
     /// A partition between two nodes.
-    Part(usize, usize),
+    Partition(usize, usize),
     /// Isolates a node from all nodes and clients.
-    Alone(usize),
+    Isolate(usize),
     /// Isolates a NameNode from the other NameNodes.
-    Apart(usize),
+    IsolateFromPeers(usize),
     /// Isolates a NameNode from the clients.
-    PartUsers(usize),
+    IsolateFromClients(usize),
     /// Heals all partitions.
-    Join,
+    Heal,
     /// Resets the connections between two nodes.
     Reset(usize, usize),
     /// Pauses a node for the given time.
@@ -92,11 +92,11 @@ impl Draw<'_> {
                 let unsynced = unsynced.get(which).copied().unwrap_or(Unsynced::Random);
                 Fault::Crash(node, unsynced, 1 + self.below(1_500))
             }
-            5 | 6 => Fault::Cut(node, other),
-            7 | 8 => Fault::Part(node, other),
-            9 => Fault::Alone(node),
-            10 => Fault::PartUsers(self.node(namenodes)),
-            11..15 => Fault::Join,
+            5 | 6 => Fault::OneWayPartition(node, other),
+            7 | 8 => Fault::Partition(node, other),
+            9 => Fault::Isolate(node),
+            10 => Fault::IsolateFromClients(self.node(namenodes)),
+            11..15 => Fault::Heal,
             15 | 16 => Fault::Reset(node, other),
             17 | 18 => Fault::Pause(node, 20 + self.below(1_500)),
             19 => Fault::SlowDisk(node, 1 + self.below(80)),
@@ -104,7 +104,7 @@ impl Draw<'_> {
             21 => Fault::FillDisk(node, 20 + self.below(1_000)),
             22 => Fault::Jump(node, self.around_zero(10_000)),
             23 => Fault::Drift(node, self.around_zero(self.drift)),
-            24 | 25 => Fault::Apart(self.node(namenodes)),
+            24 | 25 => Fault::IsolateFromPeers(self.node(namenodes)),
             _ => Fault::Latency(1 + self.below(20)),
         }
     }

@@ -2,8 +2,9 @@
 
 use crate::cluster::{BLOCK, Cluster};
 use crate::model_client::{User, pattern};
+use crate::paths::in_root;
 use anyhow::{Result, ensure};
-use boomfs_client::{At, Caller, Client, CreateFile, Ino};
+use boomfs_client::{Caller, Client, CreateFile};
 use boomfs_io::sim::World;
 use bytes::Bytes;
 use std::time::Duration;
@@ -91,10 +92,7 @@ fn only_the_frozen_datanode_is_left_out() -> Result<()> {
 
 async fn write_small_file(client: Client, number: u64) -> Result<()> {
     let caller = Caller::default();
-    let at = At {
-        base: Ino::ROOT,
-        path: vec![format!("f{number}").into_bytes()],
-    };
+    let at = in_root(format!("f{number}"));
     let file = CreateFile::file(0o644);
     let ino = client.create(&caller, &at, file).await?.ino;
     let writer = client.open_write(&caller, ino).await?;

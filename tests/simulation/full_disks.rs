@@ -4,21 +4,15 @@ use crate::cluster::{BLOCK, Cluster};
 use crate::data_loss::check_each;
 use crate::group::Group;
 use crate::model_client::{User, pattern};
+use crate::paths::{below, in_root};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_client::{At, Caller, Client, Config, Ino, errno};
+use boomfs_client::{Caller, Client, Config, Ino, errno};
 use boomfs_io::sim::World;
 use bytes::Bytes;
 use std::time::Duration;
 
 /// Enough directories to exhaust a NameNode's reserved space.
 const MANY: usize = 1_500;
-
-fn place(name: &str) -> At {
-    At {
-        base: Ino::ROOT,
-        path: vec![name.as_bytes().to_vec()],
-    }
-}
 
 /// The index of the leader.
 async fn leader(client: &Client) -> Result<usize> {
@@ -28,7 +22,7 @@ async fn leader(client: &Client) -> Result<usize> {
 
 async fn make(client: &Client, name: &str) -> Result<(), boomfs_client::Error> {
     client
-        .mkdir(&Caller::default(), &place(name), 0o755)
+        .mkdir(&Caller::default(), &in_root(name), 0o755)
         .await
         .map(|_| ())
 }
@@ -66,7 +60,7 @@ fn leader_with_a_full_disk_steps_down() -> Result<()> {
         }
         refused.context("nothing was refused")?;
         client
-            .lookup(&Caller::default(), &place("before"), true)
+            .lookup(&Caller::default(), &in_root("before"), true)
             .await?;
         for at in 0..3 {
             world.set_capacity(&group.host(at), 1 << 40);
@@ -107,11 +101,8 @@ fn delegation_is_returned_once_the_namenode_has_disk_space() -> Result<()> {
         }
         let looker = other.clone();
         let looks = tokio::task::spawn_local(async move {
-            let below = At {
-                base: Ino::ROOT,
-                path: vec![b"lent".to_vec(), b"nothing".to_vec()],
-            };
-            looker.lookup(&Caller::default(), &below, false).await
+            let missing = below(Ino::ROOT, "lent/nothing");
+            looker.lookup(&Caller::default(), &missing, false).await
         });
         io.sleep(Duration::from_secs(5)).await;
         ensure!(!looks.is_finished(), "{:?}", looks.await?);

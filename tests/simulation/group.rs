@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Deadline for recovery.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// The scrub interval: short enough to find corruption before the run ends.
 const ROUND: Duration = Duration::from_secs(5);
 /// Spacing of certificate IDs. Some bits of an ID are ignored, so consecutive IDs could collide.
@@ -457,13 +457,13 @@ impl Group {
         nodes.into_iter().chain(USERS.map(str::to_owned)).collect()
     }
 
-    fn alone(&self, host: &str) {
+    fn isolate(&self, host: &str) {
         for other in self.all_hosts().iter().filter(|other| *other != host) {
             self.world.partition(host, other, true);
         }
     }
 
-    fn join_all(&self) {
+    fn heal_all(&self) {
         let all = self.all_hosts();
         for a in &all {
             for b in all.iter().filter(|b| *b != a) {
@@ -508,20 +508,20 @@ impl Group {
                     group.corrupt_replicas(at, which).await
                 });
             }
-            Fault::Cut(a, b) => world.cut(&self.host(a), &self.host(b), true),
-            Fault::Part(a, b) => world.partition(&self.host(a), &self.host(b), true),
-            Fault::Alone(at) => self.alone(&self.host(at)),
-            Fault::Apart(at) => {
+            Fault::OneWayPartition(a, b) => world.cut(&self.host(a), &self.host(b), true),
+            Fault::Partition(a, b) => world.partition(&self.host(a), &self.host(b), true),
+            Fault::Isolate(at) => self.isolate(&self.host(at)),
+            Fault::IsolateFromPeers(at) => {
                 for other in (0..self.namenodes).filter(|other| *other != at) {
                     world.partition(&self.host(at), &self.host(other), true);
                 }
             }
-            Fault::PartUsers(at) => {
+            Fault::IsolateFromClients(at) => {
                 for user in USERS {
                     world.partition(&self.host(at), user, true);
                 }
             }
-            Fault::Join => self.join_all(),
+            Fault::Heal => self.heal_all(),
             Fault::Reset(a, b) => world.reset(&self.host(a), &self.host(b)),
             Fault::Pause(at, ms) => {
                 world.pause(&self.host(at), true);
@@ -599,7 +599,7 @@ impl Group {
 
     /// Heals the network and the disks, and restarts stopped nodes.
     pub async fn calm(&self) -> Result<()> {
-        self.join_all();
+        self.heal_all();
         self.world.set_latency_ms(0, 2);
         for at in 0..self.count() {
             let host = self.host(at);
@@ -627,7 +627,7 @@ impl Group {
     pub async fn settle(&self) -> Result<()> {
         let started = self.io.mono_ns();
         let mut last = String::new();
-        while Duration::from_nanos(self.io.mono_ns() - started) < PATIENCE {
+        while Duration::from_nanos(self.io.mono_ns() - started) < TIMEOUT {
             let mut states = Vec::new();
             for at in 0..self.namenodes {
                 states.push(self.state(at).await.unwrap_or_else(|e| format!("{e:#}")));

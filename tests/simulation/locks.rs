@@ -3,11 +3,10 @@
 use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::paths::in_root;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{
-    At, Caller, Client, Config, CreateFile, FileLock, Ino, LockOutcome, LockOwner,
-};
+use boomfs_client::{Caller, Client, Config, CreateFile, FileLock, Ino, LockOutcome, LockOwner};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
@@ -25,9 +24,9 @@ const BYTES: u64 = 8;
 
 type Held = Rc<RefCell<Vec<((usize, u64), FileLock)>>>;
 
-async fn program(io: Io, client: Client, ino: Ino, who: (usize, u64), held: Held) -> Result<()> {
+async fn program(io: Io, client: Client, ino: Ino, locker: (usize, u64), held: Held) -> Result<()> {
     let by = LockOwner {
-        owner: who.1,
+        owner: locker.1,
         pid: 1,
     };
     for round in 0..ROUNDS {
@@ -44,13 +43,13 @@ async fn program(io: Io, client: Client, ino: Ino, who: (usize, u64), held: Held
             let is_beside = lock.last < theirs.first || theirs.last < lock.first;
             ensure!(
                 is_shared || is_beside,
-                "round {round}: {who:?} has {lock:?}, and {other:?} {theirs:?}"
+                "round {round}: {locker:?} has {lock:?}, and {other:?} {theirs:?}"
             );
         }
-        held.borrow_mut().push((who, lock));
+        held.borrow_mut().push((locker, lock));
         io.sleep(Duration::from_millis(io.random_u64() % 30)).await;
-        held.borrow_mut().retain(|(other, _)| *other != who);
-        client.unlock(ino, who.1, lock.first, lock.last).await;
+        held.borrow_mut().retain(|(other, _)| *other != locker);
+        client.unlock(ino, locker.1, lock.first, lock.last).await;
     }
     Ok(())
 }
@@ -62,10 +61,7 @@ async fn work(world: &World) -> Result<()> {
         let config = Config::new(group.addrs(), *name);
         clients.push(Client::connect(group.user(name)?, config).await?);
     }
-    let at = At {
-        base: Ino::ROOT,
-        path: vec![b"f".to_vec()],
-    };
+    let at = in_root("f");
     let first = clients.first().context("no client")?;
     let caller = Caller::default();
     let made = first.create(&caller, &at, CreateFile::file(0o644)).await?;
@@ -112,10 +108,7 @@ fn many_range_locks_escalate_to_the_whole_file() -> Result<()> {
             anyhow::Ok(Client::connect(group.user(name)?, config).await?)
         };
         let (many, one) = (client("many").await?, client("one").await?);
-        let at = At {
-            base: Ino::ROOT,
-            path: vec![b"f".to_vec()],
-        };
+        let at = in_root("f");
         let caller = Caller::default();
         let made = many.create(&caller, &at, CreateFile::file(0o644)).await?;
         let by = LockOwner { owner: 1, pid: 1 };
@@ -149,10 +142,7 @@ fn continuous_writer_does_not_starve_lock_requests() -> Result<()> {
         let (one, two) = (cluster.client("one").await?, cluster.client("two").await?);
         let caller = Caller::default();
         let create = async |name: &str| {
-            let at = At {
-                base: Ino::ROOT,
-                path: vec![name.as_bytes().to_vec()],
-            };
+            let at = in_root(name);
             let how = CreateFile {
                 block_size: 8 << 20,
                 ..CreateFile::file(0o644)

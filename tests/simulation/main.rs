@@ -25,6 +25,7 @@ mod model_client;
 mod mutated_input;
 mod overload;
 mod partitions;
+mod paths;
 mod publishing;
 mod queries;
 mod rollback;

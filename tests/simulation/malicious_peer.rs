@@ -3,6 +3,7 @@
 
 use crate::group::Group;
 use crate::mutated_input::{arrives, change, frames};
+use crate::paths::inode;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Ino, request_certificate};
@@ -78,13 +79,13 @@ async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
     let token = number.to_le_bytes();
     let made = owner.make_token(&root, &token, part::USER, minute, Some(limits));
     made.await?;
-    let badge = Principal {
+    let principal = Principal {
         part: part::USER.to_owned(),
         number,
     };
     let unenrolled_host = group.unenrolled_host("thief")?;
     let given =
-        request_certificate(&unenrolled_host, &group.addrs(), &badge, &token, minute).await?;
+        request_certificate(&unenrolled_host, &group.addrs(), &principal, &token, minute).await?;
     Ok(unenrolled_host.with_keys(Arc::new(Keys::new(&[given.credentials])?)))
 }
 
@@ -199,13 +200,7 @@ fn aimed_at_names(inodes: &[u64]) -> Vec<ToNameNode> {
         ]);
     }
     for ino in inodes.iter().copied().map(Ino) {
-        let (at, path) = (
-            At {
-                base: ino,
-                path: Vec::new(),
-            },
-            vec![b"f".to_vec()],
-        );
+        let (at, path) = (inode(ino), vec![b"f".to_vec()]);
         let size = Some(1);
         ops.extend([
             Op::AcquireLease { ino },
@@ -448,7 +443,7 @@ fn idle_unauthenticated_connections_yield_to_authenticated_peers() -> Result<()>
                 }
             }
             let met = known.connect(&addr, part, SOON).await;
-            met.with_context(|| format!("beside {} who are silent", silent.len()))?;
+            met.with_context(|| format!("beside {} silent peers", silent.len()))?;
         }
         Ok(())
     })

@@ -1,17 +1,15 @@
 //! Membership under network partitions.
 
 use crate::group::Group;
+use crate::paths::in_root;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, Ino};
+use boomfs_client::{Caller, Client, Config};
 use boomfs_io::sim::World;
 use std::time::Duration;
 
 async fn make(client: &Client, name: &str) -> Result<()> {
-    let at = At {
-        base: Ino::ROOT,
-        path: vec![name.as_bytes().to_vec()],
-    };
+    let at = in_root(name);
     client.mkdir(&Caller::default(), &at, 0o755).await?;
     Ok(())
 }

@@ -3,9 +3,10 @@
 
 use super::{Run, failure};
 use crate::group::Group;
+use crate::paths::in_root;
 use crate::seeds::first;
 use anyhow::{Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, Ino};
+use boomfs_client::{Caller, Client, Config};
 use boomfs_io::sim::World;
 use boomfs_namenode::mutant::{Mutant, activate};
 
@@ -84,10 +85,7 @@ fn diverged_follower_stops() -> Result<()> {
         let client =
             Client::connect(group.user("user")?, Config::new(group.addrs(), "user")).await?;
         for number in 0..100 {
-            let place = At {
-                base: Ino::ROOT,
-                path: vec![format!("d{number}").into_bytes()],
-            };
+            let place = in_root(format!("d{number}"));
             client.mkdir(&Caller::default(), &place, 0o755).await?;
         }
         group.why_ended(2).await

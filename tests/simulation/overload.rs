@@ -2,9 +2,10 @@
 
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::paths::in_root;
 use crate::seeds::scaled;
 use anyhow::{Result, ensure};
-use boomfs_client::{At, Caller, Client, Config, Ino};
+use boomfs_client::{Caller, Client, Config};
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_namenode::Reads;
 use std::time::Duration;
@@ -15,13 +16,6 @@ const RUNS: u64 = 20;
 const WAITS: u64 = 600;
 /// Duration of the outage, ms.
 const DEAD: u64 = 10_000;
-
-fn place(name: &str) -> At {
-    At {
-        base: Ino::ROOT,
-        path: vec![name.as_bytes().to_vec()],
-    }
-}
 
 /// Kills two of three NameNodes. Returns the time from their restart to the first write, and from there to the first
 /// read.
@@ -34,7 +28,7 @@ async fn outage(world: &World) -> Result<[Duration; 2]> {
     };
     let client = Client::connect(io.clone(), config).await?;
     client
-        .mkdir(&Caller::default(), &place("before"), 0o755)
+        .mkdir(&Caller::default(), &in_root("before"), 0o755)
         .await?;
     let busy: Vec<_> = (0..3)
         .map(|at| {
@@ -58,11 +52,11 @@ async fn outage(world: &World) -> Result<[Duration; 2]> {
     io.sleep(Duration::from_millis(DEAD)).await;
     let began = io.mono_ns();
     client
-        .mkdir(&Caller::default(), &place("after"), 0o755)
+        .mkdir(&Caller::default(), &in_root("after"), 0o755)
         .await?;
     let written = io.mono_ns();
     client
-        .lookup(&Caller::default(), &place("after"), true)
+        .lookup(&Caller::default(), &in_root("after"), true)
         .await?;
     let read = io.mono_ns();
     busy.iter().for_each(tokio::task::JoinHandle::abort);

@@ -9,6 +9,7 @@ use crate::cluster::until;
 use crate::failover::check_histories;
 use crate::faults::{self, Fault};
 use crate::group::Group;
+use crate::paths::{ROOT, below, child, chmod};
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{
@@ -24,11 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const ROOT: Caller = Caller {
-    uid: 0,
-    gid: 0,
-    groups: Vec::new(),
-};
 const USER: Caller = Caller {
     uid: 7,
     gid: 7,
@@ -37,11 +33,7 @@ const USER: Caller = Caller {
 const SECOND: Duration = Duration::from_secs(1);
 
 fn at(path: &str) -> At {
-    let names = path.split('/').filter(|name| !name.is_empty());
-    At {
-        base: Ino::ROOT,
-        path: names.map(Vec::from).collect(),
-    }
+    below(Ino::ROOT, path)
 }
 
 fn errno_of<T>(result: Result<T, Error>) -> i32 {
@@ -82,7 +74,7 @@ impl TwoGroups {
     /// A client with a new restricted certificate, and the certificate's ID. It asks the partition for it.
     async fn restricted(&self, role: &str, limits: Limits) -> Result<(Client, u64)> {
         let number = self.io.random_u64() >> 1;
-        let (token, badge) = (
+        let (token, principal) = (
             number.to_le_bytes(),
             Principal {
                 part: role.to_owned(),
@@ -94,7 +86,7 @@ impl TwoGroups {
             .await?;
         let io = self.root.unenrolled_host("user")?;
         let given =
-            request_certificate(&io, &self.other.addrs(), &badge, &token, 10 * SECOND).await?;
+            request_certificate(&io, &self.other.addrs(), &principal, &token, 10 * SECOND).await?;
         let io = io.with_keys(Arc::new(Keys::new(&[given.credentials])?));
         Ok((
             Client::connect(io, Config::new(self.root.addrs(), role)).await?,
@@ -292,11 +284,7 @@ fn a_delegated_directory_is_recalled_before_it_is_attached() -> Result<()> {
             Client::connect(root.user("user")?, Config::new(root.addrs(), "holder")).await?;
         assert!(holder.delegate_all());
         let up = holder.mkdir(&ROOT, &at("/up"), 0o755).await?.ino;
-        let within = |base, name: &str| At {
-            base,
-            path: vec![name.into()],
-        };
-        let top = holder.mkdir(&ROOT, &within(up, "p"), 0o755).await?.ino;
+        let top = holder.mkdir(&ROOT, &child(up, "p"), 0o755).await?.ino;
         holder.settle().await?;
         assert!(holder.is_delegated(up) && holder.is_delegated(top));
         let other = root.start_beside(1).await?;
@@ -304,10 +292,10 @@ fn a_delegated_directory_is_recalled_before_it_is_attached() -> Result<()> {
         for n in 0..20 {
             let file = CreateFile::file(0o644);
             holder
-                .create(&ROOT, &within(up, &format!("f{n}")), file.clone())
+                .create(&ROOT, &child(up, format!("f{n}")), file.clone())
                 .await?;
             let inside = holder
-                .create(&ROOT, &within(top, &format!("f{n}")), file)
+                .create(&ROOT, &child(top, format!("f{n}")), file)
                 .await?;
             assert_eq!(inside.ino.partition(), 1);
         }
@@ -315,7 +303,7 @@ fn a_delegated_directory_is_recalled_before_it_is_attached() -> Result<()> {
         assert_eq!(
             errno_of(
                 holder
-                    .rename(&ROOT, &within(up, "p"), &within(up, "q"), false, false)
+                    .rename(&ROOT, &child(up, "p"), &child(up, "q"), false, false)
                     .await
             ),
             errno::EBUSY
@@ -337,10 +325,7 @@ fn search_permission_above_a_partition_is_cached_for_a_second() -> Result<()> {
             client.lookup(&USER, &file, false).await?;
         }
         assert_eq!(client.traffic().questions - before, 20);
-        let closed = boomfs_client::SetAttr {
-            mode: Some(0o700),
-            ..Default::default()
-        };
+        let closed = chmod(0o700);
         two.admin.setattr(&ROOT, &at("/up"), closed).await?;
         two.io.sleep(SECOND).await;
         assert_eq!(
@@ -480,16 +465,7 @@ fn a_partition_works_without_the_root_partition() -> Result<()> {
         two.other.inject(Fault::Crash(0, Unsynced::Lost, 100));
         two.io.sleep(5 * SECOND).await;
         check_contents(&two.admin, old).await?;
-        put(
-            &two.admin,
-            &USER,
-            &At {
-                base: two.top,
-                path: vec![b"new".into()],
-            },
-            0,
-        )
-        .await?;
+        put(&two.admin, &USER, &child(two.top, "new"), 0).await?;
         let direct =
             Client::connect(two.io.clone(), Config::new(two.other.addrs(), "direct")).await?;
         check_contents(

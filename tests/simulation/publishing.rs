@@ -2,6 +2,7 @@
 
 use crate::cluster::{BLOCK, Cluster};
 use crate::model_client::pattern;
+use crate::paths::{ROOT, below};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
@@ -12,20 +13,7 @@ use boomfs_io::sim::World;
 use boomfs_tests::Numbers;
 use std::time::Duration;
 
-const ROOT: Caller = Caller {
-    uid: 0,
-    gid: 0,
-    groups: Vec::new(),
-};
 const DATANODES: [&str; 3] = ["dn1", "dn2", "dn3"];
-
-fn at(base: Ino, path: &str) -> At {
-    let names = path.split('/').filter(|name| !name.is_empty());
-    At {
-        base,
-        path: names.map(Vec::from).collect(),
-    }
-}
 
 /// How a step gives its file the final name.
 #[derive(Clone, Copy, Debug)]
@@ -90,14 +78,17 @@ impl Maildir {
             None => client.borrow_directories(),
         }
         let creator = creator.unwrap_or(&client);
-        let top = creator.mkdir(&ROOT, &at(Ino::ROOT, name), 0o755).await?.ino;
-        let tmp = creator.mkdir(&ROOT, &at(top, "tmp"), 0o755).await?.ino;
-        let new = creator.mkdir(&ROOT, &at(top, "new"), 0o755).await?.ino;
+        let top = creator
+            .mkdir(&ROOT, &below(Ino::ROOT, name), 0o755)
+            .await?
+            .ino;
+        let tmp = creator.mkdir(&ROOT, &below(top, "tmp"), 0o755).await?.ino;
+        let new = creator.mkdir(&ROOT, &below(top, "new"), 0o755).await?.ino;
         for (number, dir) in [tmp, tmp, tmp, tmp, new, new].into_iter().enumerate() {
             client
                 .create(
                     &ROOT,
-                    &at(dir, &format!("burst{number}")),
+                    &below(dir, &format!("burst{number}")),
                     CreateFile::file(0o644),
                 )
                 .await?;
@@ -111,7 +102,7 @@ impl Maildir {
         };
         // The first background close asks for the free space.
         maildir
-            .close(maildir.write(&at(tmp, "first"), b"x").await?, 0)
+            .close(maildir.write(&below(tmp, "first"), b"x").await?, 0)
             .await?;
         maildir.client.settle_closed().await?;
         Ok(maildir)
@@ -148,13 +139,13 @@ impl Maildir {
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<Attr, boomfs_client::Error> {
-        let (from, to) = (at(self.tmp, from), at(self.new, to));
+        let (from, to) = (below(self.tmp, from), below(self.new, to));
         self.client.rename(&ROOT, &from, &to, false, false).await
     }
 
     async fn publish(&self, step: usize, way: Method, release_ms: u64) -> Result<()> {
         let (client, name, contents) = (&self.client, step.to_string(), way.contents(step));
-        let (from, to) = (at(self.tmp, &name), at(self.new, &name));
+        let (from, to) = (below(self.tmp, &name), below(self.new, &name));
         let writer = match way {
             Method::LinkUnnamed => {
                 let file = client.tmpfile(&ROOT, self.tmp, 0o644.into()).await?;
@@ -162,7 +153,7 @@ impl Maildir {
             }
             Method::RenameParent => {
                 let dir = client.mkdir(&ROOT, &from, 0o755).await?.ino;
-                self.write(&at(dir, "file"), &contents).await?
+                self.write(&below(dir, "file"), &contents).await?
             }
             _ => self.write(&from, &contents).await?,
         };
@@ -209,9 +200,9 @@ impl Maildir {
             } else {
                 ""
             };
-            let found = find(at(self.new, &format!("{step}/{inside}"))).await?;
+            let found = find(below(self.new, &format!("{step}/{inside}"))).await?;
             if published < step {
-                let begun = find(at(self.tmp, &step.to_string())).await?;
+                let begun = find(below(self.tmp, &step.to_string())).await?;
                 ensure!(
                     found.or(begun).is_none(),
                     "step {step} survives an earlier one"
@@ -329,7 +320,7 @@ fn data_overtakes_a_full_queue() -> Result<()> {
             };
             maildir
                 .client
-                .setattr(&ROOT, &at(dir, ""), SetAttr::default())
+                .setattr(&ROOT, &below(dir, ""), SetAttr::default())
                 .await?;
         }
         maildir.client.settle_closed().await?;
@@ -347,31 +338,31 @@ fn changes_to_a_file_whose_rename_is_waiting_keep_their_order() -> Result<()> {
             ..SetAttr::default()
         };
         let ino = maildir
-            .close(maildir.write(&at(maildir.tmp, "a"), b"old").await?, 50)
+            .close(maildir.write(&below(maildir.tmp, "a"), b"old").await?, 50)
             .await?;
         maildir.rename("a", "a").await?;
-        client.setattr(&ROOT, &at(ino, ""), set.clone()).await?;
+        client.setattr(&ROOT, &below(ino, ""), set.clone()).await?;
         maildir.close(maildir.open(ino, b"new").await?, 50).await?;
         let seen = client.getattr(&ROOT, ino).await?;
         client.settle_closed().await?;
 
         // This change needs the NameNode, and keeps the close from sending its data.
         let held = maildir
-            .close(maildir.write(&at(maildir.tmp, "b"), b"old").await?, 50)
+            .close(maildir.write(&below(maildir.tmp, "b"), b"old").await?, 50)
             .await?;
         maildir.rename("b", "b").await?;
-        let stranger = Caller { uid: 7, ..ROOT };
-        let refused = client.setattr(&stranger, &at(held, ""), set).await;
+        let outsider = Caller { uid: 7, ..ROOT };
+        let refused = client.setattr(&outsider, &below(held, ""), set).await;
         assert_eq!(refused.map_err(|error| error.errno()), Err(errno::EPERM));
 
-        let committed = other.lookup(&ROOT, &at(maildir.new, "a"), false).await?;
+        let committed = other.lookup(&ROOT, &below(maildir.new, "a"), false).await?;
         assert_eq!(
             (committed.size, committed.mtime_ns, committed.ctime_ns),
             (6, seen.mtime_ns, seen.ctime_ns)
         );
         assert_eq!(
             other
-                .lookup(&ROOT, &at(maildir.new, "b"), false)
+                .lookup(&ROOT, &below(maildir.new, "b"), false)
                 .await?
                 .size,
             3
@@ -388,7 +379,10 @@ fn a_file_that_cannot_be_stored_gets_no_new_name() -> Result<()> {
             world.partition("user", datanode, true);
         }
         maildir
-            .close(maildir.write(&at(maildir.tmp, "late"), b"lost").await?, 0)
+            .close(
+                maildir.write(&below(maildir.tmp, "late"), b"lost").await?,
+                0,
+            )
             .await?;
         let ways = [Method::Rename, Method::Link];
         for (step, way) in ways.iter().enumerate() {
@@ -410,7 +404,7 @@ fn a_file_that_cannot_be_stored_gets_no_new_name() -> Result<()> {
 fn a_file_that_is_still_being_written_holds_up_no_rename() -> Result<()> {
     with_maildir(async |_, maildir, _| {
         let (client, io) = (&maildir.client, &maildir.io);
-        let log = maildir.write(&at(maildir.tmp, "log"), b"header").await?;
+        let log = maildir.write(&below(maildir.tmp, "log"), b"header").await?;
         let closing = client.close_behind(log.ino()).await;
         ensure!(closing.is_some());
         let keep_writing = async {

@@ -3,10 +3,11 @@
 use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::group::Group;
+use crate::paths::{child, in_root};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
-    At, Caller, Client, Config, CreateFile, Error, Ino, QueryMode, QueryPage, QueryRequest,
+    Caller, Client, Config, CreateFile, Error, Ino, QueryMode, QueryPage, QueryRequest,
     QueryStream, errno,
 };
 use boomfs_io::sim::World;
@@ -17,16 +18,9 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const NAMES: &str = "? names(N) :- dentry(_, N, _, _);";
 
-fn at(base: Ino, name: &str) -> At {
-    At {
-        base,
-        path: vec![name.into()],
-    }
-}
-
 async fn mkdir(client: &Client, base: Ino, name: &str) -> Result<Ino> {
     Ok(client
-        .mkdir(&Caller::default(), &at(base, name), 0o755)
+        .mkdir(&Caller::default(), &child(base, name), 0o755)
         .await?
         .ino)
 }
@@ -150,9 +144,7 @@ fn requests_select_order_limit_and_update_interval() -> Result<()> {
         for name in ["a", "b", "c", "gone"] {
             mkdir(&client, Ino::ROOT, name).await?;
         }
-        client
-            .rmdir(&Caller::default(), &at(Ino::ROOT, "gone"))
-            .await?;
+        client.rmdir(&Caller::default(), &in_root("gone")).await?;
         let update = page(&mut paced).await?;
         assert_eq!((update.added.len(), update.removed.len()), (3, 0));
         let top = |key: &str| QueryRequest {
@@ -195,7 +187,7 @@ async fn write_behind(client: &Client, dir: Ino, name: &str) -> Result<()> {
             ..CreateFile::file(0o644)
         },
     );
-    let ino = client.create(&caller, &at(dir, name), file).await?.ino;
+    let ino = client.create(&caller, &child(dir, name), file).await?.ino;
     let writer = client.open_write(&caller, ino).await?;
     writer.write_at(0, Bytes::from_static(b"bytes")).await?;
     match client.close_behind(ino).await {

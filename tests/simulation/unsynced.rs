@@ -1,8 +1,9 @@
 //! The client's check that closed files have reached a disk (S2). It warns about a file for as long as it repeats.
 
 use crate::cluster::{Cluster, until};
+use crate::paths::in_root;
 use anyhow::{Context, Result};
-use boomfs_client::{At, Caller, CreateFile, Ino, Op};
+use boomfs_client::{Caller, CreateFile, Op};
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
 use std::time::Duration;
@@ -24,10 +25,7 @@ fn keeps_checking(is_drained: bool) -> Result<bool> {
             .first()
             .context("no DataNode")?
             .node;
-        let name = At {
-            base: Ino::ROOT,
-            path: vec![b"file".to_vec()],
-        };
+        let name = in_root("file");
         let file = CreateFile {
             replication: 1,
             ..CreateFile::file(0o644)

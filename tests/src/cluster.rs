@@ -25,8 +25,8 @@ impl<'a> Up<'a> {
     pub fn start(env: &'a TestEnv, more: &[&str]) -> Result<Up<'a>> {
         let mount = env.mountpoint("mnt")?;
         let data = env.path("data");
-        let (place, folder) = (mount.display().to_string(), data.display().to_string());
-        let mut args = vec!["up", "--mount", &place, "--data", &folder];
+        let (place, directory) = (mount.display().to_string(), data.display().to_string());
+        let mut args = vec!["up", "--mount", &place, "--data", &directory];
         args.extend(more);
         let mut process = env.start(&args)?;
         process.ready(START)?;

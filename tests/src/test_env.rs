@@ -24,7 +24,7 @@ static CLOSED: Condvar = Condvar::new();
 pub struct TestEnv {
     binary: PathBuf,
     // Taken out to keep the directory if unmounting fails.
-    folder: Option<TempDir>,
+    directory: Option<TempDir>,
     mounts: Mutex<Vec<PathBuf>>,
 }
 
@@ -69,13 +69,13 @@ impl TestEnv {
         }
         *open += 1;
         drop(open);
-        let folder = tempfile::Builder::new().prefix("boomfs-test-").tempdir();
+        let directory = tempfile::Builder::new().prefix("boomfs-test-").tempdir();
         let mut env = TestEnv {
             binary: PathBuf::from(binary),
-            folder: None,
+            directory: None,
             mounts: Mutex::default(),
         };
-        env.folder = Some(folder.context("cannot make a temporary folder")?);
+        env.directory = Some(directory.context("cannot make a temporary directory")?);
         Ok(env)
     }
 
@@ -95,9 +95,10 @@ impl TestEnv {
 
     /// A path in the environment's directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder
-            .as_ref()
-            .map_or_else(|| PathBuf::from(name), |folder| folder.path().join(name))
+        self.directory.as_ref().map_or_else(
+            || PathBuf::from(name),
+            |directory| directory.path().join(name),
+        )
     }
 
     /// Creates a mount point that is unmounted when the test ends.
@@ -191,24 +192,24 @@ impl TestEnv {
     }
 
     /// Runs a shell script in a directory and returns its stdout. It must succeed within two minutes.
-    pub fn sh(&self, folder: &Path, script: &str) -> Result<String> {
+    pub fn sh(&self, directory: &Path, script: &str) -> Result<String> {
         let mut command = Command::new("sh");
         command
             .arg("-euc")
             .arg(script)
-            .current_dir(folder)
+            .current_dir(directory)
             .env("LC_ALL", "C");
         let ran = run("sh", &mut command, COMMAND)?;
         ran.ok()
-            .with_context(|| format!("in {}: {script}", folder.display()))
+            .with_context(|| format!("in {}: {script}", directory.display()))
     }
 }
 
 fn run(name: &str, command: &mut Command, deadline: Duration) -> Result<Outcome> {
-    let folder = tempfile::tempdir()?;
-    let file = |name: &str| std::fs::File::create(folder.path().join(name));
+    let directory = tempfile::tempdir()?;
+    let file = |name: &str| std::fs::File::create(directory.path().join(name));
     let read = |name: &str| {
-        std::fs::read(folder.path().join(name))
+        std::fs::read(directory.path().join(name))
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     };
     // Use files, because a background process would keep an inherited pipe open.
@@ -257,9 +258,9 @@ impl Drop for TestEnv {
             while is_mounted(&path) && unmount(&path, flags).is_ok() {}
             left |= is_mounted(&path);
         }
-        if left && let Some(folder) = self.folder.take() {
+        if left && let Some(directory) = self.directory.take() {
             // Removing the directory would also delete the mounted files.
-            let kept = folder.keep();
+            let kept = directory.keep();
             eprintln!(
                 "something is still mounted in {}; it is left there",
                 kept.display()

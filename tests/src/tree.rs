@@ -21,12 +21,12 @@ impl Tree {
     pub fn generate(path: &Path, files: usize, seed: u64) -> Result<Tree> {
         let mut numbers = Numbers(seed);
         fs::create_dir_all(path)?;
-        let mut folders = vec![path.to_owned()];
+        let mut directories = vec![path.to_owned()];
         for number in 0..files / 12 {
-            let above = numbers.pick(&folders).context("no folder")?;
-            let folder = above.join(format!("folder {number}"));
-            fs::create_dir(&folder)?;
-            folders.push(folder);
+            let above = numbers.pick(&directories).context("no directory")?;
+            let directory = above.join(format!("folder {number}"));
+            fs::create_dir(&directory)?;
+            directories.push(directory);
         }
         let names = [
             "plain",
@@ -38,9 +38,9 @@ impl Tree {
             "trailing.",
         ];
         for number in 0..files {
-            let folder = numbers.pick(&folders).context("no folder")?;
+            let directory = numbers.pick(&directories).context("no directory")?;
             let base = names.get(number % names.len()).copied().unwrap_or_default();
-            let file = folder.join(format!("{base}{number}"));
+            let file = directory.join(format!("{base}{number}"));
             let size = match number % 10 {
                 0 => 0,
                 9 => numbers.below(40_000),
@@ -54,8 +54,8 @@ impl Tree {
                 .unwrap_or(0o644);
             fs::set_permissions(&file, Permissions::from_mode(mode))?;
             if number % 25 == 0 {
-                symlink("../somewhere/else", folder.join(format!("link{number}")))?;
-                fs::hard_link(&file, folder.join(format!("hard{number}")))?;
+                symlink("../somewhere/else", directory.join(format!("link{number}")))?;
+                fs::hard_link(&file, directory.join(format!("hard{number}")))?;
             }
         }
         Ok(Tree {
@@ -108,8 +108,8 @@ fn list(root: &Path) -> Result<BTreeMap<PathBuf, Node>> {
     ensure!(root.is_dir(), "{} is no directory", root.display());
     let mut nodes = BTreeMap::new();
     let mut todo = vec![root.to_owned()];
-    while let Some(folder) = todo.pop() {
-        for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
+    while let Some(directory) = todo.pop() {
+        for entry in fs::read_dir(&directory).with_context(|| directory.display().to_string())? {
             let path = entry?.path();
             let meta = path
                 .symlink_metadata()
@@ -159,8 +159,8 @@ mod tests {
 
     #[test]
     fn generated_tree_is_deterministic_and_changes_are_detected() {
-        let folder = tempfile::tempdir().unwrap();
-        let (a, b) = (folder.path().join("a"), folder.path().join("b"));
+        let directory = tempfile::tempdir().unwrap();
+        let (a, b) = (directory.path().join("a"), directory.path().join("b"));
         Tree::generate(&a, 60, 7).unwrap();
         let copied = std::process::Command::new("cp")
             .arg("-a")
@@ -170,8 +170,8 @@ mod tests {
             .unwrap();
         assert!(copied.success());
         assert_eq!(differences(&a, &b).unwrap(), Vec::<String>::new());
-        Tree::generate(&folder.path().join("c"), 60, 7).unwrap();
-        let other = differences(&a, &folder.path().join("c")).unwrap();
+        Tree::generate(&directory.path().join("c"), 60, 7).unwrap();
+        let other = differences(&a, &directory.path().join("c")).unwrap();
         assert!(other.iter().all(|line| line.contains("mtime")), "{other:?}");
         fs::remove_file(b.join("link0"))
             .or_else(|_| fs::remove_dir_all(b.join("folder 0")))

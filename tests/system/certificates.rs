@@ -171,10 +171,10 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     let said = there.refused(&env, &join)?;
     ensure!(said.contains("boomfs token namenode"), "{said}");
     // Access to a NameNode's data directory is enough to administer its cluster.
-    let folder = up.data.join("namenode").display().to_string();
+    let directory = up.data.join("namenode").display().to_string();
     there.ran(
         &env,
-        &["token", "admin", "--data", &folder, "--namenodes", &all],
+        &["token", "admin", "--data", &directory, "--namenodes", &all],
     )?;
     fs::write(up.mount.join("f"), "from here")?;
     let far = PathBuf::from(&place).join("f");
@@ -285,14 +285,14 @@ fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
     let authority = Authority::from_pem(&authority)?;
     let io = Io::real();
     let made = |part: &str, number, days: u64| -> Result<Credentials> {
-        let badge = Principal {
+        let principal = Principal {
             part: part.to_owned(),
             number,
         };
         let age = Duration::from_secs(days * 24 * 3600).as_nanos();
         let then = io.now_ns() - i64::try_from(age)?;
         let secret = PrivateKey::new(&io)?;
-        let certificate = authority.certify(&secret.public(), &badge, then)?;
+        let certificate = authority.certify(&secret.public(), &principal, then)?;
         Ok(Credentials::new(&secret, &certificate)?)
     };
     let data = env.path("old");
@@ -370,11 +370,12 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
         let errno = refused(Client::connect(datanode.clone(), config()).await)?;
         ensure!(errno == errno::EACCES, "{errno}");
         // A DataNode certificate cannot obtain other certificates.
-        let badge = Principal {
+        let principal = Principal {
             part: "mount".to_owned(),
             number: 5,
         };
-        let asked = boomfs_client::request_certificate(&datanode, &all, &badge, b"", MINUTE).await;
+        let asked =
+            boomfs_client::request_certificate(&datanode, &all, &principal, b"", MINUTE).await;
         let why = asked.err().context("it was let in")?;
         ensure!(why.errno() == errno::EACCES, "{why}");
         let (person, _) = load_identity(&up.data.join("client.pem"))?;

@@ -62,11 +62,11 @@ impl Cluster {
     fn serves_with_correct_clocks(&self) -> Result<()> {
         let nodes = self.start(0, 0)?;
         ensure!(self.fs(0, "cat /f")? == "kept\n");
-        let newcomer = format!(
+        let enrolling = format!(
             "t=$($BOOMFS token mount --namenodes {0}); XDG_CONFIG_HOME=$PWD/new $BOOMFS fs --namenodes {0} --token $t cat /f",
             self.port.addr()
         );
-        ensure!(self.env.script(&newcomer)?.ok()? == "kept\n");
+        ensure!(self.env.script(&enrolling)?.ok()? == "kept\n");
         stop(nodes)
     }
 

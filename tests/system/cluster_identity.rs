@@ -32,14 +32,14 @@ fn empty_namenode_does_not_bootstrap_and_foreign_namenode_is_ignored() -> Result
         again.code == Some(1) && again.stderr.contains("is already formatted"),
         "{again}"
     );
-    let mut stranger = eventually(MINUTE, "the stranger", || {
+    let mut foreign = eventually(MINUTE, "the foreign NameNode", || {
         let args = ["namenode", "--data", &other, "--listen", &parts.address];
-        let mut stranger = env.start(&args)?;
-        stranger.ready(MINUTE)?;
-        Ok(stranger)
+        let mut foreign = env.start(&args)?;
+        foreign.ready(MINUTE)?;
+        Ok(foreign)
     })?;
-    for (who, process) in [("DataNode", &parts.datanodes[0]), ("mount", &parts.mount)] {
-        eventually(MINUTE, who, || {
+    for (role, process) in [("DataNode", &parts.datanodes[0]), ("mount", &parts.mount)] {
+        eventually(MINUTE, role, || {
             let said = process.stderr();
             let warned = said
                 .iter()
@@ -48,7 +48,7 @@ fn empty_namenode_does_not_bootstrap_and_foreign_namenode_is_ignored() -> Result
             Ok(())
         })?;
     }
-    stranger.stop(MINUTE)?;
+    foreign.stop(MINUTE)?;
     // Restore the disk. The DataNode and the mount must recover without a restart.
     fs::remove_dir(&data)?;
     fs::rename(&away, &data)?;
@@ -124,8 +124,8 @@ fn datanode_with_a_new_directory_waits_for_removal_of_the_old_one() -> Result<()
     let ready = parts.datanodes[0].stdout().join("\n");
     let listen = address(&ready)?;
     let namenode = parts.address.clone();
-    let start = |folder: &str, listen: &str| {
-        let data = env.path(folder).display().to_string();
+    let start = |directory: &str, listen: &str| {
+        let data = env.path(directory).display().to_string();
         let args = [
             "datanode",
             "--data",

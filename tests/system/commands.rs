@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result};
-use boomfs_tests::{Fuse, Process, Up, fuse};
+use boomfs_tests::{Process, Up};
 use serde_json::Value;
 use std::process::Command;
 
@@ -165,9 +165,7 @@ fn server_started_with_nohup_survives_sighup() -> Result<()> {
 
 #[test]
 fn second_up_on_the_same_data_directory_is_refused() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "1"])?;
     let other = env.mountpoint("other")?.display().to_string();
@@ -189,9 +187,7 @@ fn second_up_on_the_same_data_directory_is_refused() -> Result<()> {
 
 #[test]
 fn fs_commands_work_without_a_mount() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let env = test_env()?;
     let up = Up::start(&env, &[])?;
     let local = env.path("local");

@@ -22,8 +22,8 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// The only file in a directory tree.
-fn only_file(folder: &Path) -> Result<PathBuf> {
-    let mut at = folder.to_owned();
+fn only_file(directory: &Path) -> Result<PathBuf> {
+    let mut at = directory.to_owned();
     while at.is_dir() {
         let items: Vec<_> = std::fs::read_dir(&at)?.collect::<Result<_, _>>()?;
         ensure!(items.len() == 1, "{}: {items:?}", at.display());

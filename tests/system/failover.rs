@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Deadline for a drill to start or to stop after a signal.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 fn runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread()
@@ -145,14 +145,14 @@ fn interrupted_drill_cleans_up() -> Result<()> {
     }
     let mut command = env.command(&args);
     let mut drill = Process::start("drill", command.env("TMPDIR", &temporary))?;
-    eventually(PATIENCE, "the second fault", || {
+    eventually(TIMEOUT, "the second fault", || {
         let said = drill.stderr();
         let second = said.iter().any(|line| line.starts_with("2/1000: "));
         ensure!(second, "it said {said:?}");
         Ok(())
     })?;
     drill.signal(rustix::process::Signal::INT)?;
-    let status = drill.wait(PATIENCE)?;
+    let status = drill.wait(TIMEOUT)?;
     let last = drill.stderr().last().cloned().unwrap_or_default();
     ensure!(status.code() == Some(1), "{status}: {last}");
     ensure!(last == "boomfs: stopped by SIGINT", "{last}");
@@ -284,7 +284,7 @@ fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
     let copied = AtomicBool::new(false);
     let runtime = runtime()?;
     let kills = std::thread::scope(|scope| {
-        let harm = scope.spawn(|| {
+        let fault = scope.spawn(|| {
             let mut kills = 0;
             while kills < 2 || (!copied.load(Ordering::Relaxed) && kills < 20) {
                 let leader = runtime.block_on(cluster.wait_leader())?;
@@ -300,7 +300,7 @@ fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
         std::fs::create_dir(place.join("copy"))?;
         let done = env.sh(&place, &script);
         copied.store(true, Ordering::Relaxed);
-        let kills = harm
+        let kills = fault
             .join()
             .map_err(|_| anyhow::anyhow!("the killer panicked"))??;
         done?;
@@ -322,7 +322,7 @@ fn a_namenode_is_replaced_and_leadership_handed_over() -> Result<()> {
     let leader = runtime.block_on(cluster.wait_leader())?;
     let node = |at: usize| -> Result<String> {
         // A new member may not know its ID yet.
-        eventually(PATIENCE, "its number", || {
+        eventually(TIMEOUT, "its number", || {
             let identity = runtime.block_on(cluster.identity(at));
             let node = identity.context("no answer")?.node;
             ensure!(node != NodeId(0), "it knows none");

@@ -34,8 +34,8 @@ fn numbers(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Collects the labels in the doc comments of tests, with one source file for each.
-fn quoted(folder: &Path, found: &mut BTreeMap<String, PathBuf>) -> Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn quoted(directory: &Path, found: &mut BTreeMap<String, PathBuf>) -> Result<()> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if path.is_dir() && name != "target" && !name.starts_with('.') {

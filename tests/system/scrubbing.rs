@@ -9,9 +9,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// All files in a directory tree.
-fn files(folder: &Path) -> Result<Vec<PathBuf>> {
+fn files(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut all = Vec::new();
-    for item in fs::read_dir(folder)? {
+    for item in fs::read_dir(directory)? {
         let path = item?.path();
         match path.is_dir() {
             true => all.extend(files(&path)?),

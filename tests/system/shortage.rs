@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Fuse, Up, eventually, fuse};
+use boomfs_tests::{Up, eventually};
 use rustix::mount::{MountFlags, mount_remount};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use serde_json::Value;
@@ -21,9 +21,7 @@ fn wait_for_health(up: &Up, healthy: bool) -> Result<()> {
 
 #[test]
 fn a_closed_file_survives_emfile_on_all_servers() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let env = test_env()?;
     let up = Up::start(&env, &[])?;
     let text = "0123456789\n".repeat(200_000);
@@ -56,9 +54,7 @@ fn a_closed_file_survives_emfile_on_all_servers() -> Result<()> {
 
 #[test]
 fn a_cluster_restarts_and_recovers_on_a_disk_without_inodes() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let env = test_env()?;
     let disk = env.disk("data", 2000)?;
     mount_remount(&disk, MountFlags::empty(), "nr_inodes=300")?;
@@ -89,9 +85,7 @@ fn a_cluster_restarts_and_recovers_on_a_disk_without_inodes() -> Result<()> {
 
 #[test]
 fn up_moves_nodes_whose_previous_ports_are_in_use() -> Result<()> {
-    if fuse()? == Fuse::Skip {
-        return Ok(());
-    }
+    require_fuse!();
     let env = test_env()?;
     let up = Up::start(&env, &[])?;
     env.sh(&up.mount, "seq 9 >file")?;

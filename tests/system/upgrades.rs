@@ -58,32 +58,29 @@ fn upgrade<'a>(env: &'a TestEnv, fixture: &str, flags: &[&str]) -> Result<Up<'a>
     Ok(up)
 }
 
-#[test]
-fn directories_of_format_3_open_with_their_contents() -> Result<()> {
-    require_fuse!();
-    for fixture in ["0.1.1/clean", "0.1.1/killed", "0.1.1/uneven"] {
+/// Upgrades each fixture, and checks that it no longer has the old format.
+fn upgrade_from(format: u8, fixtures: &[&'static str]) -> Result<()> {
+    for &fixture in fixtures {
         let env = unpack(fixture)?;
-        upgrade(&env, fixture, &["--insecure"])
-            .context(fixture)?
-            .stop()?;
+        let up = upgrade(&env, fixture, &["--insecure"]).context(fixture)?;
+        up.stop()?;
         let identity = fs::read(env.path("data/namenode/identity"))?;
-        ensure!(identity[6] > 3, "the old release must refuse the directory");
+        let refused = identity.get(6).is_some_and(|found| *found > format);
+        ensure!(refused, "the old release must refuse the directory");
     }
     Ok(())
 }
 
 #[test]
+fn directories_of_format_3_open_with_their_contents() -> Result<()> {
+    require_fuse!();
+    upgrade_from(3, &["0.1.1/clean", "0.1.1/killed", "0.1.1/uneven"])
+}
+
+#[test]
 fn directories_of_format_4_open_with_their_contents() -> Result<()> {
     require_fuse!();
-    for fixture in ["0.1.2/killed", "0.1.2/uneven"] {
-        let env = unpack(fixture)?;
-        upgrade(&env, fixture, &["--insecure"])
-            .context(fixture)?
-            .stop()?;
-        let identity = fs::read(env.path("data/namenode/identity"))?;
-        ensure!(identity[6] > 4, "the old release must refuse the directory");
-    }
-    Ok(())
+    upgrade_from(4, &["0.1.2/killed", "0.1.2/uneven"])
 }
 
 #[test]
@@ -187,13 +184,13 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
         let dir = env.path("data").join(name);
         let mut nonce = [0; 8];
         fs::File::open(dir.join("identity"))?.read_exact_at(&mut nonce, offset)?;
-        let badge = Principal {
+        let principal = Principal {
             part: role.to_owned(),
             number: u64::from_le_bytes(nonce),
         };
         keyring::write(
             &dir.join(CERTIFICATE),
-            authority.credentials(&io, &badge)?.to_pem(),
+            authority.credentials(&io, &principal)?.to_pem(),
         )?;
     }
     is_refused()?;

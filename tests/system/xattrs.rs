@@ -48,10 +48,10 @@ fn runs(uid: u32, script: &str, path: &Path) -> Result<bool> {
 /// Makes a path's ancestors searchable by other users.
 fn let_in(path: &Path) -> Result<()> {
     let above = path.ancestors().skip(1);
-    for folder in above.take_while(|folder| folder.parent().is_some()) {
-        let mode = fs::metadata(folder)?.mode();
+    for directory in above.take_while(|directory| directory.parent().is_some()) {
+        let mode = fs::metadata(directory)?.mode();
         if mode & 0o011 != 0o011 {
-            fs::set_permissions(folder, Permissions::from_mode(mode | 0o011))?;
+            fs::set_permissions(directory, Permissions::from_mode(mode | 0o011))?;
         }
     }
     Ok(())

@@ -1,16 +1,11 @@
 //! A simulated client that uses the library as the FUSE mount does.
 
+use crate::paths::{ROOT, inode};
 use anyhow::Result;
-use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, FileWriter, Ino};
+use boomfs_client::{At, Client, Config, CreateFile, Error, FileWriter, Ino};
 use boomfs_drill::everything::testbed::{CALL_TIMEOUT, Call, Mount, OpenFile};
 use boomfs_io::sim::World;
 use std::io;
-
-const ROOT: Caller = Caller {
-    uid: 0,
-    gid: 0,
-    groups: Vec::new(),
-};
 
 fn call<'a, T>(act: impl Future<Output = Result<T, Error>> + 'a) -> Call<'a, T> {
     let as_io = |why: Error| io::Error::new(io::Error::from_raw_os_error(why.errno()).kind(), why);
@@ -49,10 +44,7 @@ impl SimulatedMount {
 
     /// Resolves all but the last name of a path, one at a time like the kernel.
     async fn at(&self, path: &str) -> Result<At, Error> {
-        let mut at = At {
-            base: Ino::ROOT,
-            path: Vec::new(),
-        };
+        let mut at = inode(Ino::ROOT);
         for name in path.split('/').skip(1) {
             if !at.path.is_empty() {
                 at.base = self.client.lookup(&ROOT, &at, false).await?.ino;

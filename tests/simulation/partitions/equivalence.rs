@@ -3,9 +3,10 @@
 
 use super::{ROOT, TwoGroups, USER, at, errno_of};
 use crate::group::Group;
+use crate::paths::chmod;
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{Attr, Client, Config, CreateFile, Error, SetAttr, errno};
+use boomfs_client::{Attr, Client, Config, CreateFile, Error, errno};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
 
@@ -43,7 +44,7 @@ impl Step {
     }
 
     async fn run(&self, client: &Client) -> Result<String, Error> {
-        let (who, place, other) = (
+        let (caller, place, other) = (
             if self.by_root { &ROOT } else { &USER },
             at(&self.path),
             at(&self.other),
@@ -55,42 +56,39 @@ impl Step {
             )
         };
         let attr = match self.kind {
-            0 | 1 => client.mkdir(who, &place, self.mode).await?,
+            0 | 1 => client.mkdir(caller, &place, self.mode).await?,
             2 => {
                 client
-                    .create(who, &place, CreateFile::file(self.mode))
+                    .create(caller, &place, CreateFile::file(self.mode))
                     .await?
             }
-            3 => client.symlink(who, &place, self.other.as_bytes()).await?,
+            3 => {
+                client
+                    .symlink(caller, &place, self.other.as_bytes())
+                    .await?
+            }
             4 => {
                 client
-                    .symlink(who, &place, format!(".{}", self.other).as_bytes())
+                    .symlink(caller, &place, format!(".{}", self.other).as_bytes())
                     .await?
             }
-            5 => client.unlink(who, &place).await?,
-            6 => return client.rmdir(who, &place).await.map(|()| String::new()),
-            7 => client.rename(who, &place, &other, false, false).await?,
-            8 => {
+            5 => client.unlink(caller, &place).await?,
+            6 => return client.rmdir(caller, &place).await.map(|()| String::new()),
+            7 => client.rename(caller, &place, &other, false, false).await?,
+            8 => client.setattr(caller, &place, chmod(self.mode)).await?,
+            9 => client.lookup(caller, &place, false).await?,
+            10 => {
                 client
-                    .setattr(
-                        who,
-                        &place,
-                        SetAttr {
-                            mode: Some(self.mode),
-                            ..SetAttr::default()
-                        },
+                    .link(
+                        caller,
+                        client.lookup(caller, &place, false).await?.ino,
+                        &other,
                     )
                     .await?
             }
-            9 => client.lookup(who, &place, false).await?,
-            10 => {
-                client
-                    .link(who, client.lookup(who, &place, false).await?.ino, &other)
-                    .await?
-            }
             _ => {
-                let dir = client.lookup(who, &place, true).await?.ino;
-                let (entries, _) = client.list_names(who, dir, b"", 100).await?;
+                let dir = client.lookup(caller, &place, true).await?.ino;
+                let (entries, _) = client.list_names(caller, dir, b"", 100).await?;
                 return Ok(entries
                     .iter()
                     .map(|e| format!("{} {}\n", e.name.escape_ascii(), show(&e.attr)))
@@ -104,16 +102,7 @@ impl Step {
 /// The steps that the partitioned cluster did not refuse for being partitioned, with their results.
 async fn partitioned(world: &World) -> Result<Vec<(Step, Result<String, Error>)>> {
     let two = TwoGroups::start(world, 1, 0).await?;
-    two.admin
-        .setattr(
-            &ROOT,
-            &at("/"),
-            SetAttr {
-                mode: Some(0o777),
-                ..SetAttr::default()
-            },
-        )
-        .await?;
+    two.admin.setattr(&ROOT, &at("/"), chmod(0o777)).await?;
     let (mut client, mut done) = (two.client().await?, Vec::new());
     for number in 0..STEPS {
         let step = Step::draw(&two.io);
@@ -143,16 +132,7 @@ async fn compare(world: &World, done: Vec<(Step, Result<String, Error>)>) -> Res
     for path in ["/up", "/up/p"] {
         client.mkdir(&ROOT, &at(path), 0o777).await?;
     }
-    client
-        .setattr(
-            &ROOT,
-            &at("/"),
-            SetAttr {
-                mode: Some(0o777),
-                ..SetAttr::default()
-            },
-        )
-        .await?;
+    client.setattr(&ROOT, &at("/"), chmod(0o777)).await?;
     ensure!(
         done.iter().filter(|(_, result)| result.is_ok()).count() > STEPS / 10,
         "too few steps succeeded"
