@@ -25,7 +25,6 @@ pub const ADMIN_FILE: &str = "client.pem";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Credentials with less remaining validity are renewed, which happens 90 days after issue.
 const RENEW_BELOW: Duration = CERTIFICATE_LIFETIME.saturating_sub(DAY.saturating_mul(90));
-/// Timeout of a certificate request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A random certificate ID. A node's ID also identifies its data directory.

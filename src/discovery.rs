@@ -10,7 +10,6 @@ use crate::options::ClusterOptions;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-/// Timeout of a connection probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The NameNode addresses from the options or from the cluster file of a running `boomfs up`.

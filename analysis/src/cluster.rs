@@ -263,7 +263,6 @@ fn failed(deployment: &Deployment, node: usize, round: u32, why: &RunError) -> E
     Error::Invalid(format!("node {node}, round {round}: {why}"))
 }
 
-/// The rows of a table or view.
 pub(crate) fn rows(node: &mut Node, id: RelId) -> Result<Vec<Vec<Value>>> {
     Ok(node
         .rows(id)

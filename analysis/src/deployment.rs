@@ -11,7 +11,6 @@ use std::time::Duration;
 
 /// The address whose messages return to the sender in the next round, after its changes are stored.
 const DISK: &str = "disk";
-/// The maximum number of nodes.
 const MAX_NODES: usize = 256;
 
 /// A program and where to run it.
@@ -140,7 +139,6 @@ impl Deployment {
         self.round_ns.saturating_mul(round.into())
     }
 
-    /// The timers that fire in a round.
     pub(crate) fn timers(&self, round: u32) -> impl Iterator<Item = (RelId, Vec<Value>)> {
         let (before, now) = (self.now_ns(round.saturating_sub(1)), self.now_ns(round));
         let due = periods(&self.program).filter(move |(_, period)| before / period < now / period);

@@ -186,7 +186,6 @@ impl Bounds {
         }
     }
 
-    /// The limit for the fault's kind.
     pub(crate) fn limit(&self, fault: Fault) -> Option<usize> {
         match fault {
             Fault::Input(_) => Some(self.inputs),
@@ -199,7 +198,6 @@ impl Bounds {
         }
     }
 
-    /// Whether the fault can occur at all.
     pub(crate) fn allows(&self, fault: Fault) -> bool {
         let in_time =
             matches!(fault, Fault::Input(_) | Fault::Crash(..)) || fault.round() < self.eff;
@@ -214,7 +212,6 @@ impl Bounds {
             && (!fault.is_failure() || self.faults.is_none_or(|most| failures.count() < most))
     }
 
-    /// The bounds in words.
     pub(crate) fn describe(&self) -> String {
         let mut parts = vec![format!("EOT {}, EFF {}", self.eot, self.eff)];
         if self.eff > 1 && self.losses.is_none() {

@@ -21,7 +21,6 @@ pub struct Load {
     renewed: Instant,
 }
 
-/// The session renewal interval.
 const RENEWAL: Duration = Duration::from_secs(3);
 
 /// A request.

@@ -70,7 +70,6 @@ impl Config {
         }
     }
 
-    /// Returns the listener and its URL.
     async fn bind(&self) -> Result<(Listener, String), Error> {
         let failed = |cause| Error::Listen {
             addr: self.listen.clone(),

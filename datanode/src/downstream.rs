@@ -12,7 +12,6 @@ use tokio::io::BufReader;
 
 pub(crate) use idle::IdlePool;
 
-/// Connection timeout.
 const CONNECT: Duration = Duration::from_secs(2);
 
 /// A connection to the next DataNode in a pipeline.

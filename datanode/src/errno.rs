@@ -5,7 +5,6 @@ use std::io;
 
 pub(crate) use boomfs_wire::errno::{failure as fail, *};
 
-/// The result of an operation on a block.
 pub(crate) type Res<T> = Result<T, Failure>;
 
 /// A failed file operation: a resource shortage keeps its error number, anything else is EIO.

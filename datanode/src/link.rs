@@ -26,7 +26,6 @@ use tokio::task::JoinSet;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for sending a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Interval between full block reports, which correct any drift in the NameNode's view.
@@ -42,7 +41,6 @@ const MAX_ORDERS: usize = 256;
 /// Minimum interval between log messages about the same connection error.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The link to one NameNode.
 pub(crate) struct Link {
     context: Arc<Context>,
     namenode: String,

@@ -11,12 +11,10 @@ use tokio::sync::Notify;
 /// Maximum queued changes. On overflow, a full report is sent instead.
 const MAX_WAITING: usize = 65_536;
 
-/// A change to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// The replica's current state.
     There(ReplicaInfo),
-    /// The replica is gone.
     Gone,
 }
 

@@ -173,7 +173,6 @@ impl Scrubber {
         true
     }
 
-    /// The progress to persist.
     fn to_save(&self) -> Progress {
         let progress = lock(&self.progress);
         Progress {

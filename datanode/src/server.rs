@@ -30,13 +30,10 @@ use tokio::sync::Semaphore;
 const MAX_CONNECTIONS: usize = 1024;
 /// Maximum unauthenticated connections per IPv4 address or IPv6 network.
 const MAX_UNAUTHENTICATED_PER_HOST: usize = MAX_CONNECTIONS / 4;
-/// Maximum connections per certificate.
 const MAX_PER_CERTIFICATE: usize = MAX_CONNECTIONS / 2;
-/// Handshake timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle timeout without an open pipeline.
 const IDLE: Duration = Duration::from_secs(60);
-/// Idle timeout with an open pipeline.
 const PIPELINE_IDLE: Duration = Duration::from_secs(600);
 /// Timeout for a disk read.
 const READ: Duration = Duration::from_secs(10);
@@ -137,7 +134,6 @@ async fn reject(context: &Context, stream: Stream, failure: Failure) {
 
 struct Connection {
     context: Arc<Context>,
-    /// The peer's identity.
     met: PeerAuth,
     reader: BufReader<ReadHalf>,
     writer: WriteHalf,

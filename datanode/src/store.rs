@@ -42,7 +42,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 pub(crate) struct Options {
-    /// The data directory.
     pub data: PathBuf,
     /// Maximum bytes for replicas; 0 means unlimited.
     pub capacity: u64,
@@ -258,7 +257,6 @@ impl Store {
         )
     }
 
-    /// The index of a block's stripe lock.
     fn stripe_of(&self, block: BlockId) -> usize {
         usize::try_from(block.0).unwrap_or(0) % self.stripes.len().max(1)
     }

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-/// Timeout for a node to start or stop.
 const NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The port of a NameNode that has its own network namespace.
 const NAMESPACE_PORT: u16 = 9000;

@@ -339,7 +339,6 @@ async fn data_nodes(io: &Io, addrs: &[String], target: &Target) -> Result<usize>
     Ok(status?.nodes.iter().filter(|d| d.live).count())
 }
 
-/// Mounts the filesystem and starts the mount workload.
 async fn start_mounted(
     settings: &Settings,
     shared: &Arc<Shared>,

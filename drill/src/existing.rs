@@ -71,7 +71,6 @@ pub struct ExistingCluster {
     open: BTreeMap<NodeIndex, Action>,
 }
 
-/// A node, by its index in the cluster file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum NodeIndex {
     NameNode(usize),

@@ -11,11 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Timeout for mounting and unmounting.
 const MOUNT: Duration = Duration::from_secs(60);
 /// Directories per tree.
 const DIRECTORIES: u64 = 4;
-/// Files per directory.
 const FILES: u64 = 12;
 /// The longest file, bytes.
 const LONGEST: u64 = 64 << 10;

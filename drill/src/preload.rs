@@ -7,7 +7,6 @@ use boomfs_io::Io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Files in one directory.
 const PER_DIRECTORY: u64 = 1_000;
 /// Concurrent creates.
 const AT_ONCE: u64 = 64;

@@ -18,9 +18,7 @@ use std::time::Duration;
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(90);
 /// Clients switch to new directories at this interval, which keeps each history short enough to check.
 const EPOCH: Duration = Duration::from_secs(5);
-/// Directories of one epoch.
 const DIRECTORIES: u64 = 4;
-/// Names in a directory.
 const NAMES: u64 = 4;
 /// Entries per readdir request.
 const PAGE: u32 = 64;
@@ -78,7 +76,6 @@ impl Shared {
     }
 }
 
-/// One client.
 struct Worker {
     shared: Arc<Shared>,
     client: Client,

@@ -62,7 +62,6 @@ pub(crate) fn offset_after(cookie: u64) -> u64 {
     cookie.saturating_add(DOTS).min(i64::MAX as u64)
 }
 
-/// An open directory handle.
 pub(crate) struct OpenDir {
     pub ino: Ino,
     pub page: Mutex<Page>,
@@ -85,7 +84,6 @@ pub(crate) struct Page {
     pub entries: Arc<[Entry]>,
     /// This is the last page.
     end: bool,
-    /// The directory's parent.
     pub parent: Ino,
     pub fetched: Option<Fetched>,
     /// Entries to ask for next.

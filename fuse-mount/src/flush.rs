@@ -30,7 +30,6 @@ pub fn return_delegations(dir: &Path) {
 /// Longer than a mount waits for DataNodes and NameNodes by default, and shorter than systemd waits for umount(8).
 const DEADLINE: Duration = Duration::from_secs(80);
 
-/// Flushes the mount at `path`.
 pub(crate) fn flush(path: &Path) -> io::Result<()> {
     let (path, (done, answer)) = (path.to_owned(), mpsc::channel());
     std::thread::Builder::new()

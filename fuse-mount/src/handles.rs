@@ -66,7 +66,6 @@ impl OpenFile {
     }
 }
 
-/// The writers of the handles that are being released.
 #[derive(Default)]
 pub(crate) struct Releasing(Mutex<HashMap<Ino, FileWriter>>);
 

@@ -246,7 +246,6 @@ impl Inodes {
         })
     }
 
-    /// Decrements the lookup count.
     pub(crate) fn forget(&self, ino: Ino, lookups: u64) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
@@ -274,7 +273,6 @@ impl Inodes {
         })
     }
 
-    /// All inodes with an open handle.
     pub(crate) fn open(&self) -> BTreeSet<Ino> {
         self.with(|table| {
             let open = table.iter().filter(|(_, inode)| inode.opens > 0);

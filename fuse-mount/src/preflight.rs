@@ -73,7 +73,6 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Whether this user may mount with `allow_other`.
 pub(crate) fn may_allow_other() -> bool {
     is_root() || std::fs::read_to_string("/etc/fuse.conf").is_ok_and(|text| allows_other(&text))
 }

@@ -43,7 +43,6 @@ pub(crate) struct Credentials {
     pub namespace: Option<UserNamespace>,
 }
 
-/// The ids that a user namespace maps.
 pub(crate) struct UserNamespace {
     uids: Vec<Range<u32>>,
     gids: Vec<Range<u32>>,

@@ -206,7 +206,6 @@ pub(crate) fn inode_at(ino: Ino) -> At {
     }
 }
 
-/// Logs a client error and returns its errno.
 pub(crate) fn failed(what: &'static str, error: &boomfs_client::Error) -> Errno {
     let number = error.errno();
     // Routine errors do not merit a warning.

@@ -30,7 +30,6 @@ const SEND: Duration = Duration::from_secs(480);
 /// How long input is discarded after a fatal error, so that a TCP reset does not destroy the error.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// An authenticated connection.
 struct Connection<'a> {
     context: &'a Context,
     login: Login,

@@ -14,7 +14,6 @@ pub struct Writers {
     pub buffered: Semaphore,
 }
 
-/// The latest write of a file.
 struct LatestWrite {
     epoch: u64,
     /// Dropping it tells the write to stop.

@@ -45,7 +45,6 @@ fn explain_failure(error: io::Error) -> io::Error {
     }
 }
 
-/// The peer's identity.
 fn peer_auth<T>(stream: &TlsStream<T>) -> PeerAuth {
     let (_, session) = stream.get_ref();
     let certificate = session.peer_certificates().and_then(|chain| chain.first());

@@ -24,7 +24,6 @@ use tokio::net::{TcpListener, TcpStream};
 /// The largest read attempted inline: about 50 us of copying.
 const SHORT: usize = 256 << 10;
 
-/// The state of the real backend.
 #[derive(Debug)]
 pub(crate) struct Real {
     random: Mutex<StdRng>,

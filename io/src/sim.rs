@@ -231,7 +231,6 @@ impl Node {
         self.while_alive(()).await;
     }
 
-    /// Waits for one network latency.
     async fn latency(&self) {
         let wait = self.act(|state| state.net.latency(&mut state.rng)).await;
         tokio::time::sleep(wait).await;

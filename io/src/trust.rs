@@ -54,7 +54,6 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The name in the certificate.
     fn name(&self) -> String {
         format!("{:016x}.{}", self.number, domain(&self.part))
     }
@@ -328,7 +327,6 @@ impl ServerCertVerifier for PinnedCaVerifier {
 #[derive(Debug)]
 pub struct Keys(Mutex<Arc<KeySnapshot>>);
 
-/// A snapshot of [`Keys`].
 #[derive(Debug)]
 pub(crate) struct KeySnapshot {
     pub(crate) client: Arc<ClientConfig>,

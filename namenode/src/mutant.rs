@@ -86,7 +86,6 @@ pub(crate) const fn next_level() -> Option<&'static str> {
     None
 }
 
-/// Whether this mutant is active.
 pub(crate) fn is_active(mutant: Mutant) -> bool {
     active_mutant() == Some(mutant)
 }

@@ -71,7 +71,6 @@ pub struct Server {
     ended: watch::Receiver<Ended>,
 }
 
-/// The result of a successful start.
 struct Started {
     addr: String,
     cluster: ClusterId,
@@ -255,7 +254,6 @@ fn spawn_thread(
     spawned.map_err(|e| ServerError::Thread(e.to_string()))
 }
 
-/// Serves on the current `LocalSet`.
 fn serve_here(
     io: Io,
     config: Config,

@@ -49,7 +49,6 @@ pub use query::{CompiledQuery, compile_query};
 struct Additions {
     /// The host's sources. The program's precede them.
     host_sources: Range<usize>,
-    /// Names of the host's functions.
     functions: Vec<String>,
     /// Relations whose names were taken by helpers.
     shadowed: BTreeMap<String, RelId>,

@@ -49,7 +49,6 @@ struct Comment {
 #[derive(Default)]
 struct Piece {
     text: String,
-    /// The preceding comments.
     comments: Vec<Comment>,
     /// Preceded by a blank line.
     blank: bool,
@@ -240,7 +239,6 @@ fn comments(gap: &str, first: bool) -> (Vec<Comment>, bool) {
     }
 }
 
-/// A bracket that is open.
 #[derive(Clone, Copy, PartialEq)]
 enum Open {
     /// `(`, `[` or a legacy type list, with no spaces inside.

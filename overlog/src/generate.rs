@@ -102,7 +102,6 @@ impl<'p> Plans<'p> {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a function is `range`.
     fn is_range(&self, id: FnId) -> bool {
         let function = self.program.functions.get(id.0 as usize);
         function.is_some_and(|f| f.name == "range")

@@ -317,7 +317,6 @@ impl Program {
         &self.relations[id.0 as usize]
     }
 
-    /// Finds the position of a column by its name or alias.
     pub(crate) fn find_column(&self, rel: RelId, name: &str) -> Option<usize> {
         let mut columns = self.relation(rel).columns.iter().enumerate();
         columns.position(|(at, c)| c.name == name || self.alias(rel, Some(at)) == Some(name))

@@ -130,7 +130,6 @@ pub(crate) fn begin_list(out: &mut Vec<u8>) {
     out.push(LIST);
 }
 
-/// Ends a list.
 pub(crate) fn end_list(out: &mut Vec<u8>) {
     out.push(LIST_END);
 }
@@ -353,7 +352,6 @@ pub(crate) fn list_items(bytes: &[u8]) -> ListItems<'_> {
     }
 }
 
-/// True if the bytes are a packed list.
 pub(crate) fn is_list(bytes: &[u8]) -> bool {
     bytes.first() == Some(&LIST)
 }

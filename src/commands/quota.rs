@@ -107,7 +107,6 @@ async fn counted(client: &Client) -> anyhow::Result<Option<u64>> {
     Ok(rows(client, query).await?.pop().map(|(files,)| files))
 }
 
-/// Formats a limit.
 fn limit(number: u64, shown: String) -> String {
     if number == 0 {
         "unlimited".to_owned()

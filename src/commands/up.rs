@@ -29,7 +29,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(50);
-/// Timeout of one shutdown step.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bytes that DataNodes leave free. The NameNode's log shares the disk, and even removing a file needs log space.
@@ -172,7 +171,6 @@ async fn start_gateway(
     Ok(format!("\nhdfs: hdfs://{}{hint}", gateway.addr()))
 }
 
-/// The running components.
 #[derive(Default)]
 struct Components {
     namenodes: Vec<Server>,

@@ -12,10 +12,8 @@ use overlog::ir::{
 /// The relation with one row, the current round.
 pub(crate) const TIME: &str = "$time";
 
-/// A checked Dedalus program.
 pub(crate) struct Dedalus {
     pub(crate) program: Program,
-    /// Each fact with its round.
     pub(crate) facts: Vec<(u32, RelId, Vec<Value>)>,
 }
 

@@ -197,7 +197,6 @@ fn supported(program: &Program, rule: &Rule, body: &[Term]) -> Result<()> {
     Ok(())
 }
 
-/// Adds the variables of an expression to a set.
 pub(crate) fn variables(e: &Expr, into: &mut BTreeSet<VarId>) {
     match e {
         Expr::Const(_) => {}

@@ -115,7 +115,6 @@ impl Outcome {
     }
 }
 
-/// The context of one execution, or of one phase.
 pub(crate) struct Execution<'a> {
     pub(crate) model: &'a Model,
     pub(crate) bounds: &'a Bounds,
@@ -170,7 +169,6 @@ impl Execution<'_> {
         self.logic.and(possible, occurs)
     }
 
-    /// Whether a node has not crashed by this round.
     pub(super) fn is_up(&mut self, state: &State, node: usize, round: u32) -> Bit {
         let crashes = state
             .crashes

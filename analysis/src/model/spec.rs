@@ -39,7 +39,6 @@ pub(super) struct Spec {
     generators: Vec<Import>,
 }
 
-/// The names in some files.
 #[derive(Default)]
 struct Names {
     mentioned: BTreeSet<String>,
@@ -96,7 +95,6 @@ pub(super) fn is_spec(file: &Source) -> Result<bool> {
     }
 }
 
-/// The declaration of an imported relation.
 fn declare(kind: &str, name: &str, relation: &Relation, timed: bool) -> String {
     let unique = |name: &str| {
         let mut name = name.to_owned();

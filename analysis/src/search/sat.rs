@@ -23,7 +23,6 @@ pub(super) enum Answer {
     Stopped(Stop),
 }
 
-/// What a counter counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Counted {
     Class(usize),

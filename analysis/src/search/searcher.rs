@@ -14,7 +14,6 @@ pub(super) const PROGRESS: Duration = Duration::from_secs(2);
 /// The interval between readings of the memory in use.
 const MEMORY_CHECK: Duration = Duration::from_millis(50);
 
-/// How a strategy ended.
 pub(super) enum End {
     Found(Schedule),
     /// No schedule is left to try.

@@ -44,7 +44,6 @@ impl NodeError {
         ))
     }
 
-    /// Classifies a socket error.
     fn of_socket(error: &std::io::Error, why: String) -> NodeError {
         match boomfs_io::is_shortage(error) {
             true => NodeError::Local(why),

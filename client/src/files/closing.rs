@@ -32,7 +32,6 @@ struct Progress {
     has_space_until_ns: u64,
 }
 
-/// Whether a background close may start.
 enum CloseStart {
     Yes(u64),
     No,

@@ -66,7 +66,6 @@ fn may_search(caller: &Caller, dir: &Attr) -> bool {
     *caller == Caller::CHECKED || may_change(caller, dir) || dir.mode & 0o111 == 0o111
 }
 
-/// The inode to create.
 struct NewInode<'a> {
     kind: Kind,
     mode: u32,

@@ -18,7 +18,6 @@ fn is_remote<T>(result: &Result<T, Error>) -> bool {
         .is_err_and(|error| error.errno() == errno::EREMOTE)
 }
 
-/// The attributes in an answer.
 fn attributes(answer: &mut Answer) -> Vec<&mut Attr> {
     match answer {
         Answer::Attr(attr)

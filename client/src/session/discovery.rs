@@ -25,7 +25,6 @@ pub struct CurrentLeader {
     pub ballot: u64,
 }
 
-/// A NameNode's last reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum LastReply {
     NotYet,
@@ -51,7 +50,6 @@ struct Attaching {
     task: AbortHandle,
 }
 
-/// The purpose of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     /// Find the leader, as an observer.
@@ -62,7 +60,6 @@ enum Purpose {
     AttachToLeader(u64),
 }
 
-/// A finished attempt.
 struct AttemptResult {
     addr: String,
     purpose: Purpose,

@@ -23,7 +23,6 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::oneshot;
 
-/// Why a connection ended.
 #[derive(Debug)]
 enum End {
     Stopped,
@@ -35,7 +34,6 @@ enum End {
     Moved(Box<Connection>),
 }
 
-/// Aborts a task on drop.
 struct Abort(tokio::task::JoinHandle<()>);
 
 impl Drop for Abort {

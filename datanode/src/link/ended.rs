@@ -4,7 +4,6 @@ use crate::error::Error;
 use boomfs_wire::FrameError;
 use std::io;
 
-/// Why a link ended.
 pub(super) enum LinkEnd {
     /// A retryable error.
     Lost(String),

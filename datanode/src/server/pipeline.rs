@@ -100,7 +100,6 @@ impl Request {
     }
 }
 
-/// The result of opening the downstream members.
 #[derive(Default)]
 struct DownstreamMembers {
     next: Option<Downstream>,

@@ -18,7 +18,6 @@ pub(crate) struct OldJournals {
     pub blocks: BTreeSet<BlockId>,
 }
 
-/// Checkpoint progress.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// The journals to remove.

@@ -55,7 +55,6 @@ struct Writer {
     touched: BTreeSet<BlockId>,
 }
 
-/// The journal, open for writing.
 pub(crate) struct Journal {
     io: Io,
     names: Paths,

@@ -23,12 +23,10 @@ pub(crate) fn chunks_of(length: u64) -> u32 {
     u32::try_from(length.div_ceil(CHUNK64)).unwrap_or(u32::MAX)
 }
 
-/// Where a chunk starts in its block.
 pub(crate) fn chunk_start(chunk: u32) -> u64 {
     u64::from(chunk) * CHUNK64
 }
 
-/// The length of a chunk in a replica of this length.
 pub(crate) fn chunk_len(chunk: u32, length: u64) -> usize {
     usize::try_from(length.saturating_sub(chunk_start(chunk)).min(CHUNK64)).unwrap_or(CHUNK)
 }
@@ -68,7 +66,6 @@ impl Layout {
     }
 }
 
-/// The header of a replica file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub block: BlockId,
@@ -83,7 +80,6 @@ pub(crate) struct Header {
     pub lost_writes: bool,
 }
 
-/// The result of parsing a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Parsed {
     Good(Header),
@@ -161,7 +157,6 @@ impl Header {
     }
 }
 
-/// Checksum slots as bytes.
 pub(crate) fn encode_slots(crcs: &[u32]) -> Vec<u8> {
     crcs.iter().flat_map(|c| c.to_le_bytes()).collect()
 }

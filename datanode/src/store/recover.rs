@@ -36,7 +36,6 @@ use tokio::task::JoinSet;
 /// Maximum replicas processed concurrently.
 const PARALLEL: usize = 16;
 
-/// A replica file found on disk.
 struct ReplicaFile {
     path: PathBuf,
     len: u64,

@@ -141,7 +141,6 @@ pub(crate) struct Chunks {
     pub length: u64,
 }
 
-/// The result of one verification step.
 pub(crate) struct Verified {
     /// The next chunk to verify; `None` at the end.
     pub next: Option<u32>,
@@ -154,7 +153,6 @@ fn is_transient(e: &io::Error) -> bool {
     boomfs_io::is_shortage(e) || e.kind() == io::ErrorKind::Other
 }
 
-/// The block report entry for a bad replica.
 pub(crate) fn bad_replica_info(block: BlockId) -> ReplicaInfo {
     ReplicaInfo {
         block,

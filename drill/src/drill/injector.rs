@@ -10,7 +10,6 @@ use boomfs_client::{Identity, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Timeout for the cluster to recover from a fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Duration of a pause, a partition or a DataNode outage.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -18,7 +17,6 @@ const PAUSE: Duration = Duration::from_secs(2);
 const GATEWAY_PAUSE: Duration = Duration::from_secs(9);
 /// The number of HDFS gateways, for scenarios that need them.
 pub(super) const GATEWAYS: usize = 3;
-/// Duration of a quorum loss.
 const QUORUM_LOSS: Duration = Duration::from_secs(10);
 /// Maximum delay, in ms, from requesting a membership change to killing the leader. The kill can fall before, during or
 /// just after the change.
@@ -28,7 +26,6 @@ const POLL: Duration = Duration::from_millis(50);
 /// A NameNode that lags by at most this many log slots counts as caught up.
 const MAX_LAG: u64 = 200;
 
-/// Injects faults and waits for recovery.
 pub(super) struct FaultInjector {
     pub shared: Arc<Shared>,
     pub target: Target,

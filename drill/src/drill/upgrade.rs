@@ -49,7 +49,6 @@ struct Status {
 /// What clients can see of the rules: the active level and the output of the probe.
 type Behavior = (u32, Option<String>);
 
-/// One pass over the nodes.
 struct Pass<'a> {
     /// "upgraded" or "rolled back".
     verb: &'a str,

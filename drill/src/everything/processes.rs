@@ -114,14 +114,12 @@ impl Processes {
         command
     }
 
-    /// A command for the running cluster.
     fn client_command(&self, args: &[&str]) -> Command {
         let mut command = self.command(args);
         command.args(["--namenodes", &root_addrs(self).join(",")]);
         command
     }
 
-    /// Runs a command to its end.
     async fn finish(&self, mut command: Command) -> Result<(bool, Process)> {
         blocking(move || {
             let mut process = Process::start("boomfs", &mut command)?;

@@ -142,7 +142,6 @@ pub(crate) struct Space {
     pub free: u64,
     /// Total inodes.
     pub files: u64,
-    /// Free inodes.
     pub files_free: u64,
 }
 

@@ -25,7 +25,6 @@ use tokio::sync::OnceCell;
 /// Up to this many bytes, reading and writing is faster than a server-side copy.
 const MAX_LOCAL_COPY: u64 = 1 << 20;
 
-/// Files that an unmount closes concurrently.
 const CONCURRENT_CLOSES: usize = 128;
 
 /// The smallest kernel page size. All others are multiples of it.

@@ -33,7 +33,6 @@ pub(crate) struct Rows {
     pub fetched: Instant,
 }
 
-/// One row of a listing.
 pub(crate) struct Row<'a> {
     pub name: &'a OsStr,
     /// The offset of the next row.

@@ -44,7 +44,6 @@ impl LockRequest {
         Ok(LockRequest { lock, unlocks })
     }
 
-    /// A `flock` request of this kind.
     pub(crate) fn flock(kind: i32) -> Result<LockRequest, Errno> {
         let mut wanted_lock = LockRequest::new(0, END, kind)?;
         (wanted_lock.lock.first, wanted_lock.lock.last) = (FLOCK, FLOCK);

@@ -138,7 +138,6 @@ fn invalid(why: &str) -> Exception {
     Exception::new(class::ACL, format!("Invalid ACL: {why}."))
 }
 
-/// The entries of a request by scope.
 async fn requested(call: &Call<'_>, request: &ChangeAcl) -> Result<[Entries; 2]> {
     let mut scopes = [Entries::new(), Entries::new()];
     for entry in &request.entries {

@@ -12,7 +12,6 @@ use boomfs_client::{Attr, Ino, Kind, Op, ReadOp, errno};
 use boomfs_wire::CHUNK;
 use std::ops::Range;
 
-/// The largest block size of a file.
 const MAX_BLOCK_SIZE: u64 = 1 << 30;
 
 /// The status for a writer. It reports one replica, so that the client never asks to replace a failed gateway in its

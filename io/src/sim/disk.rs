@@ -190,7 +190,6 @@ impl Disk {
         p.parent().is_none() || self.dirs.contains(p)
     }
 
-    /// Checks that the parent exists and is a directory.
     fn check_parent(&self, p: &Path) -> io::Result<()> {
         let dir = parent(p);
         if self.is_dir(dir) {

@@ -300,7 +300,6 @@ impl Drop for SimFile {
     }
 }
 
-/// A lock on a simulated disk.
 #[derive(Debug)]
 pub(crate) struct SimLock {
     node: Node,

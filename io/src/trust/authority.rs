@@ -51,7 +51,6 @@ impl Credentials {
     }
 }
 
-/// A raw Ed25519 public key.
 struct PublicKey<'a>(&'a [u8]);
 
 impl PublicKeyData for PublicKey<'_> {

@@ -30,7 +30,6 @@ enum Source<'a> {
 #[derive(Clone, Copy)]
 struct Decoder<'a>(Source<'a>, Option<InodeMap<'a>>);
 
-/// Splits packed values.
 pub(crate) fn split(mut values: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let first;

@@ -140,7 +140,6 @@ pub(crate) struct Call {
     functions: &'static [Function],
     /// The values of [`PARAMETERS`].
     parameters: [Value; 3],
-    /// Every path in the request.
     pub paths: Vec<Value>,
     out_of_range: bool,
     /// The command that an [`Op::Once`] wraps.

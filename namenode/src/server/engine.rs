@@ -63,7 +63,6 @@ const IDLE: Duration = Duration::from_secs(1);
 /// The time without a slot or block report after which the NameNode compacts and may write an early checkpoint.
 const QUIET_NS: i64 = 2_000_000_000;
 
-/// A timer of the rules.
 struct Timer {
     rel: RelId,
     period_ns: i64,

@@ -8,7 +8,6 @@ use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use overlog::{Row, Value};
 
-/// The relations and events of upgrades.
 #[derive(Clone, Copy, Debug)]
 struct Relations {
     rule_level: RelId,

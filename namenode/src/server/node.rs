@@ -24,7 +24,6 @@ const MAX_COMPONENTS: usize = 16;
 /// Row budget for resolving the paths of one run.
 const MAX_SCANNED_ROWS: u64 = 20_000;
 
-/// The number of the root directory.
 const ROOT: i64 = 1;
 
 /// Keeps repeated errors from flooding the log.

@@ -19,7 +19,6 @@ use tokio::task::JoinHandle;
 
 const CONNECT_DEADLINE: Duration = Duration::from_millis(300);
 const HELLO_DEADLINE: Duration = Duration::from_secs(2);
-/// Timeout for sending one message.
 const SEND_DEADLINE: Duration = Duration::from_secs(5);
 /// After this long without a TCP acknowledgment, reconnecting is faster than waiting for retransmission.
 const ACK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -62,7 +61,6 @@ impl LocalNode {
     }
 }
 
-/// The send queue for one peer.
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<(VecDeque<Rows>, usize)>,

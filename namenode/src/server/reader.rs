@@ -98,7 +98,6 @@ async fn submit_burst(context: &Context, burst: &mut Vec<Queued>) -> Result<(), 
     Ok(())
 }
 
-/// Whether the certificate is restricted.
 fn is_restricted(badge: &Principal) -> bool {
     role::LIMITED.contains(&badge.part.as_str())
 }
@@ -136,7 +135,6 @@ pub struct Reader {
     session: Option<u64>,
     /// The peer accepts stale reads.
     stale: bool,
-    /// The authenticated peer.
     met: PeerAuth,
     /// The peer's address.
     from: String,

@@ -26,7 +26,6 @@ fn known_table(program: &Program, name: &str) -> Result<RelId, ServerError> {
         .ok_or_else(|| apply_error(name, "this release has no such table".to_owned()))
 }
 
-/// A table that a checkpoint lists.
 struct Listed {
     rel: RelId,
     /// Packed defaults (0 or empty) for the trailing columns that format 3 added to rows of format 2.

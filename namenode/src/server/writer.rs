@@ -83,7 +83,6 @@ async fn flush(
 struct Encoder {
     context: Arc<Context>,
     conn: Arc<Conn>,
-    /// The peer's identity.
     met: PeerAuth,
 }
 

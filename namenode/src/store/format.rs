@@ -72,7 +72,6 @@ impl DataDir {
     }
 }
 
-/// The error for a directory that is already formatted.
 async fn formatted_error(io: &Io, layout: &Layout) -> Result<StoreError, StoreError> {
     Ok(StoreError::Made {
         folder: layout.root.display().to_string(),

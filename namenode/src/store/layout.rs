@@ -66,7 +66,6 @@ impl Layout {
         self.checkpoints(part).join(format!("{slot:020}.ckpt"))
     }
 
-    /// Takes the lock.
     pub(super) async fn acquire_lock(&self, io: &Io) -> Result<LockGuard, StoreError> {
         io.lock(&self.lock()).await.map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => StoreError::InUse {

@@ -116,7 +116,6 @@ enum Spare {
     Full,
 }
 
-/// Where the writer starts.
 pub(super) struct Start {
     pub file: File,
     pub path: PathBuf,

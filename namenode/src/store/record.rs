@@ -14,7 +14,6 @@ use std::path::Path;
 /// Each rule level has one, and a directory gets it only when the cluster is about to activate that level.
 pub const FORMAT: u16 = 5;
 
-/// The format of rule level 0.
 const LEVEL_0_FORMAT: u16 = 3;
 
 /// The format of a new directory, and the version of all records but the identity. It does not follow [`FORMAT`],

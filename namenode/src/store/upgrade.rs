@@ -8,7 +8,6 @@ use boomfs_io::Io;
 use boomfs_io::keyring::{AUTHORITY, CERTIFICATE};
 use std::path::{Path, PathBuf};
 
-/// The last format without certificates.
 const WITHOUT_CERTIFICATES: u16 = 2;
 /// An empty file that records that the directory had that format.
 const MARKER: &str = "predates-certificates";

@@ -468,7 +468,6 @@ impl Checker<'_> {
         );
     }
 
-    /// Whether the body has a positive event atom.
     pub(super) fn reads_event(&self, body: &[Term]) -> bool {
         body.iter().any(|term| match term {
             Term::Atom(atom) => {

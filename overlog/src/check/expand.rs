@@ -193,7 +193,6 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         functions.insert(function.name.text.clone(), Arc::new(done));
     }
 
-    /// The value of a constant or enumeration name.
     fn value_of(&mut self, name: &str, span: &Span) -> Option<ExprKind> {
         if self.c.defs.words.contains(name) {
             return Some(ExprKind::Const(Value::str(name)));

@@ -198,7 +198,6 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The arguments of a head, one for each column.
     pub(super) fn head_args(&mut self, rel: RelId, rule: &ast::Rule) -> Option<Vec<RHead>> {
         let open = matches!(rule.modifier, Modifier::Delete | Modifier::Update);
         let columns = self.columns(rel, &rule.head, open)?;

@@ -28,7 +28,6 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// The named type of a column.
     pub(super) fn named_column(&self, rel: RelId, at: usize) -> Option<Named> {
         let info = self.c.infos.get(rel.0 as usize)?;
         info.named.get(at).copied().flatten()

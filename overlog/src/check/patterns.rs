@@ -304,7 +304,6 @@ impl Builder<'_, '_> {
         binary(op, RExpr::new(size, span), RExpr::new(length, span))
     }
 
-    /// A record as a value.
     pub(super) fn record(&mut self, id: usize, items: &[Expr], span: &Span) -> RKind {
         let fields = self.c.defs.fields_of(id).iter().map(|f| f.name.clone());
         let fields: Vec<String> = fields.collect();

@@ -295,7 +295,6 @@ impl<'a> Checker<'a> {
         columns
     }
 
-    /// The source text of an argument.
     fn text_of(&self, value: &ArgValue) -> Option<String> {
         let span = match value {
             ArgValue::Expr(e) | ArgValue::Add(e) => &e.span,

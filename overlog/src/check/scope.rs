@@ -132,7 +132,6 @@ pub(super) struct RVar {
     pub(super) ty: Type,
     /// Its enumeration or record type.
     pub(super) named: Option<Named>,
-    /// The nesting depth of its scope.
     pub(super) depth: usize,
     /// Its first use.
     pub(super) span: Span,

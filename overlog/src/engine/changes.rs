@@ -20,7 +20,6 @@ pub struct Set<'a> {
     pub rule: RuleId,
 }
 
-/// An operation on a row.
 #[derive(Clone, Copy)]
 enum Operation<'a> {
     Delete,
@@ -31,7 +30,6 @@ enum Operation<'a> {
 /// Up to this many entries are searched linearly instead of hashed.
 const FEW: usize = 8;
 
-/// A pending operation and its key.
 #[derive(Clone, Copy)]
 struct Pending<'a> {
     rel: RelId,
@@ -178,7 +176,6 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// The pending operations on one key.
 #[derive(Default)]
 struct KeyChange<'a> {
     deleted: bool,

@@ -312,7 +312,6 @@ pub fn batch_of<'r>(
     build_batch(changes, capacity, time)
 }
 
-/// What to allocate for a batch.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BatchCapacity {
     pub rows: usize,

@@ -231,7 +231,6 @@ pub fn key_of(row: &Row, order: &[usize], key_columns: usize) -> Row {
     gather(&columns_of(bytes), key)
 }
 
-/// Whether the order is the identity permutation.
 fn is_identity(order: &[usize]) -> bool {
     order.iter().enumerate().all(|(i, c)| i == *c)
 }

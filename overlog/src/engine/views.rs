@@ -129,7 +129,6 @@ impl ViewFlow {
     }
 }
 
-/// Views with their rows.
 type Named<'scope> = Vec<(RelId, Rows<'scope, Tick>)>;
 
 /// Computes mutually recursive views as a fixpoint in a nested scope.

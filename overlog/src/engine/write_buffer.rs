@@ -27,7 +27,6 @@ pub struct Recent {
     pub(crate) gaps: Gaps,
 }
 
-/// A change of a row.
 #[derive(Clone, Copy)]
 struct Changed {
     hash: u64,

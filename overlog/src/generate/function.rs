@@ -15,9 +15,7 @@ pub struct Function<'g> {
     types: BTreeMap<usize, Ty>,
     /// The statement that skips to the next binding.
     pub miss: String,
-    /// The counter for unique names.
     names: usize,
-    /// The number of open blocks.
     open: usize,
     event_indexes: BTreeSet<(RelId, usize)>,
     /// Lists that are accessed repeatedly and therefore split once, with the number of elements to split off.

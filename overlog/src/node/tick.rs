@@ -173,7 +173,6 @@ impl Node {
         Some(effects.changes)
     }
 
-    /// Runs the event rules of a tick.
     fn interpret<'a>(
         &mut self,
         events: Pending,

@@ -8,7 +8,6 @@ use crate::semantics::sum;
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A tick's pending changes to one table.
 #[derive(Default)]
 pub(super) struct PendingChanges {
     pub(super) deletes: Vec<Vec<Cell>>,
@@ -93,7 +92,6 @@ pub(super) fn merge_rows<'a>(
     }
 }
 
-/// The pending updates to one column of one row.
 #[derive(Default)]
 struct ColumnUpdate {
     values: BTreeSet<Value>,

@@ -76,7 +76,6 @@ pub(super) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Valu
     }
 }
 
-/// A condition's value.
 pub(super) fn truth(v: &Value) -> Result<bool, String> {
     v.as_bool()
         .ok_or_else(|| format!("expected a bool, found {v}"))

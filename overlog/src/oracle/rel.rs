@@ -53,7 +53,6 @@ impl Rel {
     }
 }
 
-/// The values of some columns.
 pub(super) fn project(row: &[Value], columns: &[usize]) -> Vec<Value> {
     columns
         .iter()

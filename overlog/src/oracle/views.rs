@@ -17,10 +17,8 @@ pub(super) struct Views {
     live: Vec<bool>,
 }
 
-/// The errors and availability of views.
 #[derive(Clone, Default)]
 pub(super) struct ViewStatus {
-    /// Errors of the rules of each component.
     pub(super) errors: BTreeMap<usize, Errors>,
     /// Unavailable views, with the reason: they or their inputs did not converge. They retain their last valid rows.
     pub(super) off: BTreeMap<RelId, String>,
@@ -74,7 +72,6 @@ impl Views {
         }
     }
 
-    /// Computes all live views.
     pub(super) fn refresh_all(
         &self,
         program: &Program,

@@ -10,7 +10,6 @@ use crate::lexer::Tok;
 
 const MS: u64 = 1_000_000;
 
-/// A column's type annotation.
 struct ColumnType {
     ty: Type,
     named: Option<Ident>,

@@ -27,7 +27,6 @@ impl IndexDef {
     }
 }
 
-/// The columns of an atom that are not wildcards.
 pub(crate) fn used_columns(atom: &Atom) -> impl Iterator<Item = usize> {
     (0..atom.args.len()).filter(|c| !matches!(atom.args.get(*c), Some(Arg::Any)))
 }

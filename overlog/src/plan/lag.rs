@@ -151,7 +151,6 @@ fn type_of(rule: &Rule, e: &Expr) -> Option<Type> {
     }
 }
 
-/// Whether a term cannot fail.
 pub(crate) fn is_infallible_term(rule: &Rule, term: &Term) -> bool {
     match term {
         Term::Atom(_) | Term::Not(_) => true,

@@ -65,7 +65,6 @@ impl<'a> Explainer<'a> {
             .await
     }
 
-    /// Proves each term of a solved body.
     pub(super) async fn prove_terms(
         &mut self,
         depth: i64,

@@ -12,7 +12,6 @@ pub(super) type Vars = BTreeSet<VarId>;
 pub(super) struct Clause {
     pub head: Vec<HeadArg>,
     pub body: Vec<Term>,
-    /// The names of the variables.
     pub names: Rc<Vec<String>>,
     /// If set, an expression without a value fails the query in the head and in this many leading terms. Elsewhere it
     /// drops the binding.

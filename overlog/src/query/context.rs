@@ -41,7 +41,6 @@ pub(super) struct Demanded {
     pub(super) steps: u64,
 }
 
-/// A boxed coroutine.
 pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
 
 /// Boxes a coroutine that may be nested in others to a depth that the query decides.

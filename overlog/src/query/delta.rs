@@ -18,7 +18,6 @@ use std::rc::Rc;
 /// The changes of one update, for the relations that have any.
 pub(super) type Changes = BTreeMap<RelId, Rc<Log>>;
 
-/// Which changes of bindings are wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
     /// Changes whose sum is exactly the difference between the versions.

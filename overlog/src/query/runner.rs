@@ -65,7 +65,6 @@ struct Nested {
     results: Map<Vec<u8>>,
 }
 
-/// What entering a step led to.
 enum Entered {
     /// The step has no further rows; whether it holds.
     Decided(bool),

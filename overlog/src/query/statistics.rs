@@ -8,7 +8,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Rows sampled for an estimate.
 const SAMPLES: usize = 32;
 
 /// The number of stored updates that a seek matches.

@@ -107,7 +107,6 @@ fn shown(stats: &Stats, when: &str) -> String {
     )
 }
 
-/// Formats a latency given in microseconds.
 fn format_latency(us: u64) -> String {
     match us {
         0..1024 => format!("{us} \u{b5}s"),

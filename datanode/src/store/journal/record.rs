@@ -180,7 +180,6 @@ pub(crate) struct Contents {
     pub unproven: (usize, usize),
 }
 
-/// The result of parsing a journal file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedJournal {
     Good(Contents),

@@ -30,7 +30,6 @@ pub(crate) fn piece_lengths(offset: u64, len: usize) -> Vec<usize> {
     out
 }
 
-/// Whether a packet's bytes match its checksums.
 pub(crate) fn packet_matches(offset: u64, data: &[u8], crcs: &[u32]) -> bool {
     let lengths = piece_lengths(offset, data.len());
     let mut rest = data;

@@ -17,7 +17,6 @@ use tokio::task::JoinHandle;
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
 
 impl Engine {
-    /// Handles one observed event.
     pub(super) fn handle_observed(&mut self, observation: Observation, row: Row) {
         let values = match observation {
             // Its columns are those of `decided`.

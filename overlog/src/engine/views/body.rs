@@ -51,7 +51,6 @@ impl<'scope, T: Timestamp + Lattice> Bindings<'scope, T> {
 /// One side of a join. The pattern has the arrangement's column order.
 pub(super) type Side<'scope, T> = (RowArranged<'scope, T>, Pattern);
 
-/// Pairs of key and value.
 pub(super) type Pairs<'scope, T> = VecCollection<'scope, T, (Row, Row), Diff>;
 
 /// Computes a pair from a binding.

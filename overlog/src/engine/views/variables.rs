@@ -71,7 +71,6 @@ pub(super) fn has_one_match(program: &Program, body: &[Term], given: &Vars) -> b
     })
 }
 
-/// Whether a rule derives each of its rows only once.
 pub(super) fn derives_once(program: &Program, rule: &Rule) -> bool {
     let args = rule.head.args.iter();
     let exprs = args.clone().filter_map(|arg| match arg {
