@@ -129,6 +129,18 @@ pub enum RunError {
     },
 }
 
+impl RunError {
+    pub(crate) fn input(relation: &Relation, reason: impl Into<String>) -> RunError {
+        let (event, reason) = (relation.name.clone(), reason.into());
+        RunError::Input { event, reason }
+    }
+
+    pub(crate) fn plan(rule: &str, reason: impl Into<String>) -> RunError {
+        let (rule, reason) = (rule.to_owned(), reason.into());
+        RunError::Plan { rule, reason }
+    }
+}
+
 /// Checks a row from the host against a relation.
 pub fn check_input(program: &Program, rel: RelId, row: &Row) -> Result<(), RunError> {
     let relation = program.relation(rel);
@@ -136,12 +148,7 @@ pub fn check_input(program: &Program, rel: RelId, row: &Row) -> Result<(), RunEr
         return Ok(());
     }
     let values = row.values();
-    let fail = |reason: String| {
-        Err(RunError::Input {
-            event: relation.name.clone(),
-            reason,
-        })
-    };
+    let fail = |reason: String| Err(RunError::input(relation, reason));
     if values.len() != relation.columns.len() {
         return fail(format!(
             "the row has {} values, but the relation has {} columns",

@@ -11,6 +11,13 @@ pub struct Ident {
     pub span: Span,
 }
 
+impl Ident {
+    pub(crate) fn new(text: impl Into<String>, span: Span) -> Ident {
+        let text = text.into();
+        Ident { text, span }
+    }
+}
+
 /// Stands for the values that an extended enumeration already has. It is not a valid identifier.
 pub const EXISTING_WORDS: &str = "+=";
 

@@ -91,6 +91,19 @@ struct RelationInfo {
     named: Vec<Option<Named>>,
 }
 
+impl RelationInfo {
+    fn read_only() -> RelationInfo {
+        RelationInfo {
+            read_only: true,
+            ..RelationInfo::default()
+        }
+    }
+
+    fn kept(self) -> RelationInfo {
+        RelationInfo { kept: true, ..self }
+    }
+}
+
 struct Checker<'a> {
     program: Program,
     names: BTreeMap<String, RelId>,
@@ -260,15 +273,12 @@ impl<'a> Checker<'a> {
         let RelationInfo {
             original, named, ..
         } = self.info(of);
-        Some(self.add_relation(
-            relation,
-            RelationInfo {
-                original,
-                named,
-                read_only: true,
-                ..RelationInfo::default()
-            },
-        ))
+        let info = RelationInfo {
+            original,
+            named,
+            ..RelationInfo::read_only()
+        };
+        Some(self.add_relation(relation, info))
     }
 
     /// Resolves a function by name and arity. Host functions take precedence over built-in ones.

@@ -13,7 +13,6 @@ pub struct Definitions {
     pub(crate) functions: BTreeMap<String, Arc<Function>>,
     pub(crate) sets: Vec<WordSet>,
     pub(crate) records: Vec<Record>,
-    /// The values of all enumerations.
     pub(crate) words: BTreeSet<String>,
     /// The named type of each column, by relation.
     pub(crate) columns: Vec<Vec<Option<Named>>>,

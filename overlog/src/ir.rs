@@ -5,7 +5,7 @@ use crate::definitions::Definitions;
 use crate::functions::Function;
 use crate::packed;
 use crate::value::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use crate::ast::{AggOp, BinaryOp, Lattice, Span, UnaryOp};
@@ -333,7 +333,54 @@ impl Program {
     }
 }
 
+/// Whether the operator is a comparison, which is defined for any two values.
+pub fn compares(op: BinaryOp) -> bool {
+    matches!(
+        op,
+        BinaryOp::Eq | BinaryOp::Ne | BinaryOp::Lt | BinaryOp::Le | BinaryOp::Gt | BinaryOp::Ge
+    )
+}
+
+pub fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
+    match e {
+        Expr::Const(_) => {}
+        Expr::Var(v) => {
+            out.insert(*v);
+        }
+        Expr::Unary(_, a) => expr_vars(a, out),
+        Expr::Binary(_, a, b) | Expr::Index(a, b) => {
+            expr_vars(a, out);
+            expr_vars(b, out);
+        }
+        Expr::Cond(a, b, c) => {
+            expr_vars(a, out);
+            expr_vars(b, out);
+            expr_vars(c, out);
+        }
+        Expr::List(items) | Expr::Call(_, items) => items.iter().for_each(|x| expr_vars(x, out)),
+    }
+}
+
+impl Head {
+    pub(crate) fn new(rel: RelId, action: Action, args: Vec<HeadArg>) -> Head {
+        Head { rel, action, args }
+    }
+}
+
 impl Relation {
+    /// A relation without a location, keyed by all of its columns.
+    pub(crate) fn local(name: String, kind: RelKind, columns: Vec<Column>, span: Span) -> Relation {
+        Relation {
+            name,
+            kind,
+            keys: (0..columns.len()).collect(),
+            columns,
+            location: None,
+            eager: false,
+            span,
+        }
+    }
+
     /// Rows last for one tick only.
     pub fn is_event(&self) -> bool {
         matches!(self.kind, RelKind::Event { .. } | RelKind::Edge { .. })

@@ -201,10 +201,7 @@ impl Node {
     pub fn loader(&self, rel: RelId) -> Result<Loader, RunError> {
         let relation = self.program.relation(rel);
         if !relation.is_table() {
-            return Err(RunError::Input {
-                event: relation.name.clone(),
-                reason: "not a table".to_string(),
-            });
+            return Err(RunError::input(relation, "not a table"));
         }
         Ok(self.state.flows().loader(rel))
     }

@@ -127,10 +127,7 @@ impl Node {
     pub fn restore(&mut self, id: RelId, rows: Vec<Row>) -> Result<(), RunError> {
         let relation = self.program.relation(id);
         if !relation.is_table() {
-            return Err(RunError::Input {
-                event: relation.name.clone(),
-                reason: "not a table".to_owned(),
-            });
+            return Err(RunError::input(relation, "not a table"));
         }
         let mut all = rel(&self.state.world, id).rows.clone();
         for row in rows {
@@ -189,10 +186,7 @@ impl Node {
         for (id, row) in inputs {
             let relation = self.program.relation(id);
             if !matches!(relation.kind, RelKind::Event { .. }) {
-                return Err(RunError::Input {
-                    event: relation.name.clone(),
-                    reason: "not an event".to_owned(),
-                });
+                return Err(RunError::input(relation, "not an event"));
             }
             check_input(&self.program, id, &row)?;
             events

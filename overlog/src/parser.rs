@@ -202,10 +202,7 @@ impl Parser {
         let Tok::Ident(text) = self.peek() else {
             return self.expected(what);
         };
-        let ident = Ident {
-            text: text.clone(),
-            span: self.token_span(),
-        };
+        let ident = Ident::new(text.clone(), self.token_span());
         self.advance();
         Ok(ident)
     }

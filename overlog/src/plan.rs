@@ -269,13 +269,8 @@ impl Planner<'_> {
         terms: &[&Term],
         bound: &mut BTreeSet<VarId>,
     ) -> Result<Body, RunError> {
-        let ordered =
-            order::order_terms(self.program, self.indexes, terms, bound).map_err(|reason| {
-                RunError::Plan {
-                    rule: rule.name.clone(),
-                    reason,
-                }
-            })?;
+        let ordered = order::order_terms(self.program, self.indexes, terms, bound)
+            .map_err(|reason| RunError::plan(&rule.name, reason))?;
         let mut steps = Vec::new();
         for term in ordered {
             let step = self.step(rule, term, bound, terms)?;

@@ -82,7 +82,6 @@ fn start(
     })
 }
 
-/// A node of the tree.
 #[derive(Default)]
 struct Line {
     kind: &'static str,

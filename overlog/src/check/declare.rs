@@ -47,24 +47,8 @@ impl Checker<'_> {
             } else {
                 RelKind::Event { timer_ns: None }
             };
-            let keys = (0..columns.len()).collect();
-            let span = Span::default();
-            let relation = Relation {
-                name: (*name).to_owned(),
-                kind,
-                columns,
-                keys,
-                location: None,
-                eager: false,
-                span,
-            };
-            self.add_relation(
-                relation,
-                RelationInfo {
-                    read_only: true,
-                    ..RelationInfo::default()
-                },
-            );
+            let relation = Relation::local((*name).to_owned(), kind, columns, Span::default());
+            self.add_relation(relation, RelationInfo::read_only());
         }
     }
 
@@ -444,28 +428,12 @@ impl Checker<'_> {
                 invariant: true,
             }
         };
-        let keys = (0..columns.len()).collect();
         let span = Span {
             range: name.span.range.clone(),
             ..span.clone()
         };
-        let relation = Relation {
-            name: name.text.clone(),
-            kind,
-            columns,
-            keys,
-            location: None,
-            eager: false,
-            span,
-        };
-        self.add_relation(
-            relation,
-            RelationInfo {
-                read_only: true,
-                kept: true,
-                ..RelationInfo::default()
-            },
-        );
+        let relation = Relation::local(name.text.clone(), kind, columns, span);
+        self.add_relation(relation, RelationInfo::read_only().kept());
     }
 
     pub(super) fn reads_event(&self, body: &[Term]) -> bool {
@@ -580,10 +548,7 @@ impl Checker<'_> {
 
     pub(super) fn watch(&mut self, name: &Ident, flags: Option<&Ident>) {
         let base = name.text.split('#').next().unwrap_or_default().to_owned();
-        let Some(mut rel) = self.resolve_name(&Ident {
-            text: base,
-            span: name.span.clone(),
-        }) else {
+        let Some(mut rel) = self.resolve_name(&Ident::new(base, name.span.clone())) else {
             return;
         };
         if let Some((_, edge)) = name.text.split_once('#') {

@@ -222,10 +222,7 @@ impl Checker<'_> {
             let body = match &function.body {
                 FunctionBody::Terms(terms) => terms.clone(),
                 FunctionBody::Value(e) => {
-                    let name = Ident {
-                        text: "_value".to_owned(),
-                        span: e.span.clone(),
-                    };
+                    let name = Ident::new("_value", e.span.clone());
                     vec![ast::Term::Assign(name, e.clone())]
                 }
             };

@@ -654,10 +654,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
 
 /// Renames a variable that the predicate assigns. If its argument is a constant, adds an equality test.
 fn put_name(name: &Ident, call: &Call<'_>, out: &mut Vec<Term>) -> Ident {
-    let renamed = |text: String| Ident {
-        text,
-        span: name.span.clone(),
-    };
+    let renamed = |text: String| Ident::new(text, name.span.clone());
     match call
         .args
         .get(name.text.as_str())
@@ -683,10 +680,7 @@ fn none_of(mut body: Vec<Term>, number: usize, span: &Span, out: &mut Vec<Term>)
     {
         return out.push(Term::Not(atom));
     }
-    let var = Ident {
-        text: format!("_none.{number}"),
-        span: span.clone(),
-    };
+    let var = Ident::new(format!("_none.{number}"), span.clone());
     let part = |kind| Box::new(Expr::new(kind, span));
     let count = part(ExprKind::Var(var.text.clone()));
     let none = part(ExprKind::Const(Value::Int(0)));

@@ -394,22 +394,14 @@ impl Checker<'_> {
         if !edge {
             return self.push(
                 name,
-                Head {
-                    rel,
-                    action: head.action,
-                    args,
-                },
+                Head::new(rel, head.action, args),
                 body,
                 vars,
                 &rule.span,
             );
         }
         let hidden = self.hidden_view(rel, &rule.span);
-        let view_rule = Head {
-            rel: hidden,
-            action: Action::Derive,
-            args,
-        };
+        let view_rule = Head::new(hidden, Action::Derive, args);
         self.push(name.clone(), view_rule, body, vars, &rule.span);
         let Some(fired) = self.edge(hidden, true, &rule.span) else {
             return;
@@ -419,11 +411,7 @@ impl Checker<'_> {
             Arg::Var(v) => Some(HeadArg::Expr(Expr::Var(*v))),
             _ => None,
         });
-        let head = Head {
-            rel,
-            action: head.action,
-            args: args.collect(),
-        };
+        let head = Head::new(rel, head.action, args.collect());
         self.push(
             format!("{name}#insert"),
             head,
@@ -442,29 +430,13 @@ impl Checker<'_> {
             .count()
             + 1;
         let columns: Vec<Column> = self.relation(rel).columns.clone();
-        let keys = (0..columns.len()).collect();
         let kind = RelKind::View {
             kept: true,
             invariant: false,
         };
         let name = format!("$edge_{number}");
-        let relation = Relation {
-            name,
-            kind,
-            columns,
-            keys,
-            location: None,
-            eager: false,
-            span: span.clone(),
-        };
-        self.add_relation(
-            relation,
-            RelationInfo {
-                kept: true,
-                read_only: true,
-                ..RelationInfo::default()
-            },
-        )
+        let relation = Relation::local(name, kind, columns, span.clone());
+        self.add_relation(relation, RelationInfo::read_only().kept())
     }
 
     /// Creates the event that carries a legacy table's rows to other nodes, and the rule that inserts them there.
@@ -483,23 +455,13 @@ impl Checker<'_> {
             span: span.clone(),
             ..relation
         };
-        let id = self.add_relation(
-            event,
-            RelationInfo {
-                read_only: true,
-                ..RelationInfo::default()
-            },
-        );
+        let id = self.add_relation(event, RelationInfo::read_only());
         let (vars, atom): (Vec<Var>, Atom) = self.whole_row(id, span);
         let ids = (0..vars.len()).filter_map(|v| u32::try_from(v).ok());
         let args = ids.map(|v| HeadArg::Expr(Expr::Var(VarId(v)))).collect();
         self.push(
             name,
-            Head {
-                rel: table,
-                action: Action::Insert,
-                args,
-            },
+            Head::new(table, Action::Insert, args),
             vec![Term::Atom(atom)],
             vars,
             span,

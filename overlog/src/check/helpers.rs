@@ -108,23 +108,17 @@ impl Checker<'_> {
                 lattice: None,
             }
         };
-        let relation = Relation {
-            name: head.rel.text.clone(),
-            kind: RelKind::View {
-                kept: false,
-                invariant: false,
-            },
-            columns: names
-                .into_iter()
-                .zip(&head.args)
-                .enumerate()
-                .map(column)
-                .collect(),
-            keys: (0..head.args.len()).collect(),
-            location: None,
-            eager: false,
-            span: head.rel.span.clone(),
+        let columns = names
+            .into_iter()
+            .zip(&head.args)
+            .enumerate()
+            .map(column)
+            .collect();
+        let kind = RelKind::View {
+            kept: false,
+            invariant: false,
         };
+        let relation = Relation::local(head.rel.text.clone(), kind, columns, head.rel.span.clone());
         self.add_relation(
             relation,
             RelationInfo {

@@ -142,25 +142,9 @@ impl Checker<'_> {
             ..c.clone()
         });
         let columns: Vec<_> = relation.columns.iter().cloned().chain(twice).collect();
-        let keys = (0..columns.len()).collect();
         let span = relation.span.clone();
-        let invariant = Relation {
-            name: name.clone(),
-            kind,
-            columns,
-            keys,
-            location: None,
-            eager: false,
-            span: span.clone(),
-        };
-        let rel = self.add_relation(
-            invariant,
-            RelationInfo {
-                kept: true,
-                read_only: true,
-                ..RelationInfo::default()
-            },
-        );
+        let invariant = Relation::local(name.clone(), kind, columns, span.clone());
+        let rel = self.add_relation(invariant, RelationInfo::read_only().kept());
         let args = first
             .iter()
             .chain(&second)
@@ -168,11 +152,7 @@ impl Checker<'_> {
             .collect();
         self.push(
             name,
-            Head {
-                rel,
-                action: Action::Derive,
-                args,
-            },
+            Head::new(rel, Action::Derive, args),
             body,
             vars,
             &span,

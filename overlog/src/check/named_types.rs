@@ -12,7 +12,7 @@ use super::{join, nearest};
 use crate::ast::Ident;
 use crate::definitions::{Field, Named};
 use crate::diag::{Diagnostic, code};
-use crate::ir::{AggOp, BinaryOp, RelId, Span, Type, VarId};
+use crate::ir::{AggOp, BinaryOp, RelId, Span, Type, VarId, compares};
 use crate::value::Value;
 
 impl Builder<'_, '_> {
@@ -120,7 +120,7 @@ impl Builder<'_, '_> {
     /// Reports invalid uses of enumerations and records in an expression.
     pub(super) fn check_named(&mut self, e: &RExpr) {
         match &e.kind {
-            RKind::Binary(op, x, y) if is_comparison(*op) => {
+            RKind::Binary(op, x, y) if compares(*op) => {
                 let equality = matches!(op, BinaryOp::Eq | BinaryOp::Ne);
                 // A record can be ordered against any list, including `[]`.
                 let compared = |n: &Named| equality || matches!(n, Named::Words(_));
@@ -364,10 +364,7 @@ impl Builder<'_, '_> {
                 }
                 continue;
             }
-            let put = Ident {
-                text: "put".to_owned(),
-                span: name.clone(),
-            };
+            let put = Ident::new("put", name.clone());
             let Some(put) = self.c.function(&put, 3, span) else {
                 return RKind::Bad;
             };
@@ -456,13 +453,6 @@ fn is_cheap(e: &RExpr) -> bool {
         RKind::Cond(_, a, b) => is_cheap(a) && is_cheap(b),
         _ => false,
     }
-}
-
-fn is_comparison(op: BinaryOp) -> bool {
-    matches!(
-        op,
-        BinaryOp::Eq | BinaryOp::Ne | BinaryOp::Lt | BinaryOp::Le | BinaryOp::Gt | BinaryOp::Ge
-    )
 }
 
 /// Runtime types of expressions that are not lowered yet.

@@ -291,10 +291,7 @@ impl Builder<'_, '_> {
 
     fn has_size(&mut self, list: &RExpr, length: i64, open: bool) -> RExpr {
         let span = &list.span;
-        let name = Ident {
-            text: "size".to_owned(),
-            span: span.clone(),
-        };
+        let name = Ident::new("size", span.clone());
         let size = match self.c.function(&name, 1, span) {
             Some(id) => RKind::Call(id, vec![list.clone()]),
             None => RKind::Bad,

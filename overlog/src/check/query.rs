@@ -168,11 +168,7 @@ impl<'a> Checker<'a> {
                 hint,
             );
         }
-        let head = Head {
-            rel: ANSWER,
-            action: Action::Derive,
-            args,
-        };
+        let head = Head::new(ANSWER, Action::Derive, args);
         Some((
             columns,
             ir::Rule {
@@ -243,10 +239,7 @@ impl<'a> Checker<'a> {
             // The column names of an undeclared helper are guesses, so the query's variables take precedence.
             let own_name = self.info(rel).inferred
                 && matches!(&given.value, ArgValue::Expr(e) if matches!(&e.kind, ExprKind::Var(v) if !v.starts_with('$')));
-            let name = Ident {
-                text,
-                span: span.clone(),
-            };
+            let name = Ident::new(text, span.clone());
             head.push(ast::Arg {
                 name: (!own_name).then_some(name),
                 ..given.clone()
@@ -345,10 +338,7 @@ fn named_variables(body: Vec<Term>, span: &Span) -> ast::Rule {
         value: ArgValue::Expr(ast::Expr::new(ExprKind::Var(name), &span)),
         span,
     });
-    let rel = Ident {
-        text: "answer".to_owned(),
-        span: span.clone(),
-    };
+    let rel = Ident::new("answer", span.clone());
     let head = ast::Atom {
         rel,
         edge: None,

@@ -8,7 +8,7 @@ use crate::ast::{self, ArgValue, Ident, Item};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{
     Action, Aggregate, Arg, Atom, Expr, Fact, Head, HeadArg, Lattice, RelId, RelKind, Rule, Span,
-    Term, Type, Var, VarId,
+    Term, Type, Var, VarId, expr_vars,
 };
 use crate::value::Value;
 use std::collections::BTreeSet;
@@ -266,11 +266,7 @@ impl Checker<'_> {
                 HeadArg::Expr(Expr::List(row)),
             ];
             let rule_name = self.generated_name(&name.text);
-            let head = Head {
-                rel: VIOLATION,
-                action: Action::Next,
-                args,
-            };
+            let head = Head::new(VIOLATION, Action::Next, args);
             self.push(rule_name, head, vec![Term::Atom(atom)], vars, span);
         }
     }
@@ -504,26 +500,6 @@ fn lower_arg(arg: &RArg) -> Arg {
         RArg::Var(v) => Arg::Var(*v),
         RArg::Const(value) => Arg::Const(value.clone()),
         RArg::Any => Arg::Any,
-    }
-}
-
-pub(super) fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
-    match e {
-        Expr::Const(_) => {}
-        Expr::Var(v) => {
-            out.insert(*v);
-        }
-        Expr::Unary(_, x) => expr_vars(x, out),
-        Expr::Binary(_, x, y) | Expr::Index(x, y) => {
-            expr_vars(x, out);
-            expr_vars(y, out);
-        }
-        Expr::Cond(c, x, y) => {
-            expr_vars(c, out);
-            expr_vars(x, out);
-            expr_vars(y, out);
-        }
-        Expr::List(items) | Expr::Call(_, items) => items.iter().for_each(|x| expr_vars(x, out)),
     }
 }
 

@@ -126,7 +126,6 @@ pub(super) enum RTerm {
     },
 }
 
-/// A variable under construction.
 pub(super) struct RVar {
     pub(super) name: String,
     pub(super) ty: Type,
@@ -145,7 +144,6 @@ struct Scope {
     vars: BTreeMap<String, VarId>,
 }
 
-/// A rule under construction.
 pub(super) struct Builder<'c, 'a> {
     pub(super) c: &'c mut Checker<'a>,
     pub(super) vars: Vec<RVar>,

@@ -4,11 +4,12 @@
 //! cannot close a cycle.
 
 use super::Checker;
-use super::rules::{expr_vars, term_vars};
+use super::rules::term_vars;
 use crate::diag::{Diagnostic, code};
 use crate::functions::Function;
 use crate::ir::{
     Action, Arg, BinaryOp, Expr, HeadArg, Lattice, RelId, RelKind, Rule, Term, UnaryOp, VarId,
+    expr_vars,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -351,27 +352,20 @@ fn computes(rule: &Rule, lattice: bool, recursive: &dyn Fn(RelId) -> bool) -> bo
             }
         }
     }
-    let bounds = |term: &Term| match term {
-        Term::Test(e) => {
-            let mut used = BTreeSet::new();
-            expr_vars(e, &mut used);
-            used.iter()
-                .any(|v| tainted.contains(v) || computed.contains(v))
-        }
-        _ => false,
+    let uses_recursion = |e: &Expr| {
+        let mut used = BTreeSet::new();
+        expr_vars(e, &mut used);
+        used.iter()
+            .any(|v| tainted.contains(v) || computed.contains(v))
     };
+    let bounds = |term: &Term| matches!(term, Term::Test(e) if uses_recursion(e));
     // Assume that any test on such a value bounds it.
     if rule.body.iter().any(bounds) {
         return false;
     }
     rule.head.args.iter().any(|arg| match arg {
         HeadArg::Expr(Expr::Var(v)) => computed.contains(v),
-        HeadArg::Expr(e) => {
-            let mut used = BTreeSet::new();
-            expr_vars(e, &mut used);
-            used.iter()
-                .any(|v| tainted.contains(v) || computed.contains(v))
-        }
+        HeadArg::Expr(e) => uses_recursion(e),
         _ => false,
     })
 }

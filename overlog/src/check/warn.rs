@@ -2,9 +2,8 @@
 
 use super::Checker;
 use super::kept::reads;
-use super::rules::expr_vars;
 use crate::diag::{Diagnostic, code};
-use crate::ir::{Action, Arg, HeadArg, RelId, RelKind, Rule, TableClass, Term};
+use crate::ir::{Action, Arg, HeadArg, RelId, RelKind, Rule, TableClass, Term, expr_vars};
 use std::collections::BTreeSet;
 
 impl Checker<'_> {

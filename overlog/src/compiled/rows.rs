@@ -110,7 +110,6 @@ const NONE: u32 = u32::MAX;
 pub struct Index<'t, K>(Option<&'t mut HashChains<'t, K>>);
 
 struct HashChains<'t, K> {
-    /// The key of each row.
     keys: Vec<'t, K>,
     /// The next row with the same key.
     next: Vec<'t, u32>,

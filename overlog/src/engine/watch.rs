@@ -51,18 +51,12 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
             lattice: None,
         })
         .collect::<Vec<_>>();
-    let answer = Relation {
-        name: format!("$watch_{}", extended.relations.len()),
-        kind: RelKind::View {
-            kept: true,
-            invariant: false,
-        },
-        keys: (0..columns.len()).collect(),
-        columns,
-        location: None,
-        eager: false,
-        span: rule.span.clone(),
+    let name = format!("$watch_{}", extended.relations.len());
+    let kind = RelKind::View {
+        kept: true,
+        invariant: false,
     };
+    let answer = Relation::local(name, kind, columns, rule.span.clone());
     let id = push(&mut extended, answer);
     let mut own = rename(rule, &renamed);
     own.head.rel = id;

@@ -9,7 +9,6 @@ use std::fmt::Write;
 /// A view and its bound columns.
 pub type DemandPattern = (RelId, Vec<bool>);
 
-/// The inputs of code generation.
 pub(super) struct Plans<'p> {
     pub(super) program: &'p Program,
     pub(super) schedule: &'p Schedule,

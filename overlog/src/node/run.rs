@@ -59,10 +59,7 @@ impl Node {
         for (rel, row) in inputs {
             let relation = self.program.relation(rel);
             if !matches!(relation.kind, RelKind::Event { .. }) {
-                return Err(RunError::Input {
-                    event: relation.name.clone(),
-                    reason: "not an event".to_string(),
-                });
+                return Err(RunError::input(relation, "not an event"));
             }
             check_input(&self.program, rel, &row)?;
             first.entry(rel).or_default().insert(row);

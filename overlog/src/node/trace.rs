@@ -80,10 +80,8 @@ impl Tracer {
                     Some(event) if relation.is_event() => inputs.extend([(event, rel)]),
                     Some(same) if same == rel => {}
                     _ => {
-                        return Err(RunError::Plan {
-                            rule: rule.name.clone(),
-                            reason: format!("{} is not part of the traced program", relation.name),
-                        });
+                        let why = format!("{} is not part of the traced program", relation.name);
+                        return Err(RunError::plan(&rule.name, why));
                     }
                 }
             }

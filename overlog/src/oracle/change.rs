@@ -3,8 +3,7 @@
 use super::head::{Cell, Errors};
 use super::rel::{Tuple, project};
 use crate::ir::{RelId, Relation};
-use crate::semantics::merge;
-use crate::semantics::sum;
+use crate::semantics::{merge, sum};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

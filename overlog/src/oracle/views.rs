@@ -170,10 +170,7 @@ pub(super) fn ids(program: &Program) -> impl Iterator<Item = RelId> {
 
 pub(super) fn cycle(program: &Program, rule: RuleId) -> RunError {
     let name = rule_of(program, rule).map_or_else(String::new, |r| r.name.clone());
-    RunError::Plan {
-        rule: name,
-        reason: "it is recursive through negation or aggregation".to_owned(),
-    }
+    RunError::plan(&name, "it is recursive through negation or aggregation")
 }
 
 pub(super) fn rule_of(program: &Program, id: RuleId) -> Option<&Rule> {

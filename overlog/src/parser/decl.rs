@@ -353,10 +353,7 @@ impl Parser {
 
     fn original_column(&mut self, position: usize) -> Parse<ColumnDecl> {
         let location = self.eat(&Tok::At);
-        let mut name = Ident {
-            text: format!("c{position}"),
-            span: self.token_span(),
-        };
+        let mut name = Ident::new(format!("c{position}"), self.token_span());
         if self.is_ident(0) && *self.peek_at(1) == Tok::Colon {
             name = self.ident("a column")?;
             self.advance();
@@ -447,10 +444,7 @@ impl Parser {
                 ));
             }
         };
-        let now = Ident {
-            text: "Now".to_owned(),
-            span: name.span.clone(),
-        };
+        let now = Ident::new("Now", name.span.clone());
         Ok(Decl {
             kind: DeclKind::Timer(ns),
             name,
@@ -476,10 +470,8 @@ impl Parser {
         let rel = if self.eat(&Tok::Hash) {
             let edge = self.ident("insert or delete")?;
             let text = format!("{}#{}", rel.text, edge.text);
-            Ident {
-                text,
-                span: self.span_of(rel.span.range.start..edge.span.range.end),
-            }
+            let span = self.span_of(rel.span.range.start..edge.span.range.end);
+            Ident::new(text, span)
         } else {
             rel
         };

@@ -11,6 +11,8 @@ use crate::ir::{
 use crate::plan::graph::{Strata, reads, reads_through, view_strata};
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use crate::ir::compares;
+
 /// The views that may lag, given the current subscriptions. The result can include on-demand views.
 pub fn may_lag(
     program: &Program,
@@ -185,14 +187,6 @@ fn is_infallible(e: &Expr) -> bool {
         Expr::Binary(op, a, b) => compares(*op) && is_infallible(a) && is_infallible(b),
         _ => false,
     }
-}
-
-/// Whether the operator is a comparison, which is defined for any two values.
-pub fn compares(op: BinaryOp) -> bool {
-    matches!(
-        op,
-        BinaryOp::Eq | BinaryOp::Ne | BinaryOp::Lt | BinaryOp::Le | BinaryOp::Gt | BinaryOp::Ge
-    )
 }
 
 /// Whether a condition cannot fail once its variables are bound.

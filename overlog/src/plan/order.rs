@@ -5,6 +5,8 @@ use crate::plan::Indexes;
 use crate::plan::operands::{Operand, Range, bound_columns, operand};
 use std::collections::BTreeSet;
 
+pub use crate::ir::expr_vars;
+
 /// A body's positive event atoms and their positions. `sys_tick` is not an event.
 pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &'a Atom)> {
     body.iter()
@@ -14,26 +16,6 @@ pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &
             _ => None,
         })
         .collect()
-}
-
-pub fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
-    match e {
-        Expr::Const(_) => {}
-        Expr::Var(v) => {
-            out.insert(*v);
-        }
-        Expr::Unary(_, a) => expr_vars(a, out),
-        Expr::Binary(_, a, b) | Expr::Index(a, b) => {
-            expr_vars(a, out);
-            expr_vars(b, out);
-        }
-        Expr::Cond(a, b, c) => {
-            expr_vars(a, out);
-            expr_vars(b, out);
-            expr_vars(c, out);
-        }
-        Expr::List(items) | Expr::Call(_, items) => items.iter().for_each(|x| expr_vars(x, out)),
-    }
 }
 
 fn ready(e: &Expr, bound: &BTreeSet<VarId>) -> bool {

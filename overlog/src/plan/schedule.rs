@@ -55,11 +55,7 @@ impl Schedule {
         for (id, rule) in event_rules(program) {
             let plan = planner.event_rule(id, rule)?;
             if plan.events.is_empty() {
-                let reason = "no event triggers it".to_string();
-                return Err(RunError::Plan {
-                    rule: rule.name.clone(),
-                    reason,
-                });
+                return Err(RunError::plan(&rule.name, "no event triggers it"));
             }
             let at = plans.len();
             for rel in plan.events.iter().collect::<BTreeSet<_>>() {
@@ -222,12 +218,8 @@ fn note(
     bound: &mut BTreeSet<VarId>,
     needs: &mut Needs,
 ) -> Result<(), RunError> {
-    let ordered = order_terms(program, &Indexes::default(), terms, bound).map_err(|reason| {
-        RunError::Plan {
-            rule: rule.name.clone(),
-            reason,
-        }
-    })?;
+    let ordered = order_terms(program, &Indexes::default(), terms, bound)
+        .map_err(|reason| RunError::plan(&rule.name, reason))?;
     for term in ordered {
         match term {
             Term::Atom(a) | Term::Not(a) => note_atom(program, a, bound, terms, needs),

@@ -148,11 +148,7 @@ impl<'a> Body<'a> {
         });
         Rule {
             name: self.rule.name.clone(),
-            head: Head {
-                rel: RelId(u32::MAX),
-                action: Action::Derive,
-                args: args.collect(),
-            },
+            head: Head::new(RelId(u32::MAX), Action::Derive, args.collect()),
             body: [
                 self.substitute(&self.terms),
                 self.substitute(&self.constraints),

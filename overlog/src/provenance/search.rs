@@ -142,9 +142,7 @@ impl<'a> Explainer<'a> {
         }
         Ok(vec![body])
     }
-}
 
-impl<'a> Explainer<'a> {
     /// Up to `limit` ways to bind the remaining variables so that all terms hold.
     pub(super) async fn solve(&self, body: &Body<'a>, limit: u64) -> Result<Vec<Body<'a>>, String> {
         let mut free = BTreeSet::new();

@@ -35,7 +35,6 @@ const TOLERATED: usize = 8;
 /// The most results of a nested aggregate that are remembered.
 const REMEMBERED: usize = 1 << 16;
 
-/// The state of one step.
 #[derive(Default)]
 struct Frame {
     /// The size of the slots when the step was entered.
