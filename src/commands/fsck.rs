@@ -25,7 +25,6 @@ pub struct Args {
     cluster: ClusterOptions,
 }
 
-/// A row of a check.
 #[derive(Deserialize)]
 struct Finding {
     paths: Vec<String>,

@@ -20,7 +20,7 @@ use boomfs_fuse_mount::Mount;
 use boomfs_gateway::{Auth, Gateway};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
-use boomfs_namenode::store::DataDir as NameNodeFolder;
+use boomfs_namenode::store::DataDir as NameNodeDir;
 use boomfs_namenode::{BootstrapSettings, Server};
 use boomfs_wire::role;
 use group::{Group, Role, Starter};
@@ -95,9 +95,9 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
         mountpoint::prepare(&args.mount)?;
     }
     let dir = DataDir::open(&io, &args.data).await?;
-    if NameNodeFolder::predates_certificates(&io, &dir.namenode(1)).await? {
+    if NameNodeDir::predates_certificates(&io, &dir.namenode(1)).await? {
         let namenodes: Vec<_> = (1..=dir.namenodes).map(|n| dir.namenode(n)).collect();
-        NameNodeFolder::align_checkpoints(&io, &namenodes).await?;
+        NameNodeDir::align_checkpoints(&io, &namenodes).await?;
         if !args.insecure {
             tracing::warn!(
                 "{} was created by a release without certificates: the cluster runs without authentication or encryption, as before; pass --insecure to silence this warning",
@@ -203,7 +203,7 @@ async fn start(
         );
     }
     let max_replication = u32::try_from(asked).unwrap_or(u32::MAX);
-    let is_made = NameNodeFolder::is_made(io, &dir.namenode(1)).await;
+    let is_made = NameNodeDir::is_made(io, &dir.namenode(1)).await;
     if !is_made {
         dir.check_new()?;
     }

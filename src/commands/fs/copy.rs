@@ -1,9 +1,55 @@
 //! Helpers shared by `put` and `get`.
 
+use super::progress;
+use super::tree::{Tree, own_umask};
+use boomfs_io::Io;
+use indicatif::ProgressBar;
 use std::path::Path;
 
 /// Bytes that are read and written at once.
 pub const CHUNK: usize = 1 << 20;
+
+#[derive(clap::Args, Debug)]
+pub struct CopyFlags {
+    /// Copy directories recursively
+    #[arg(short, long, visible_short_alias = 'R')]
+    recursive: bool,
+    /// Overwrite existing files
+    #[arg(short, long)]
+    force: bool,
+    /// Preserve permissions, timestamps and, when run as root, ownership
+    #[arg(short, long)]
+    preserve: bool,
+    /// Hide the progress bar
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// How files are copied.
+#[derive(Clone)]
+pub struct CopyCtx {
+    pub tree: Tree,
+    pub io: Io,
+    pub bar: ProgressBar,
+    pub recursive: bool,
+    pub force: bool,
+    pub preserve: bool,
+    pub umask: u32,
+}
+
+impl CopyCtx {
+    pub fn new(tree: &Tree, flags: &CopyFlags) -> CopyCtx {
+        CopyCtx {
+            tree: tree.clone(),
+            io: Io::real(),
+            bar: progress::bar(flags.quiet),
+            recursive: flags.recursive,
+            force: flags.force,
+            preserve: flags.preserve,
+            umask: own_umask(),
+        }
+    }
+}
 
 /// The temporary name of an incomplete copy in its destination directory.
 pub fn temp_name(random: u64) -> String {

@@ -1,16 +1,15 @@
 //! `boomfs fs get`.
 
 use super::cat::{self, Stdout};
-use super::copy::{CHUNK, temp_name};
+use super::copy::{CHUNK, CopyCtx, CopyFlags, temp_name};
+use super::display;
 use super::job_pool::JobPool;
-use super::tree::{Tree, own_umask};
-use super::{display, progress};
+use super::tree::Tree;
 use crate::errors::usage;
 use crate::options::RemotePath;
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{Attr, Kind};
-use boomfs_io::{Io, Open};
-use indicatif::ProgressBar;
+use boomfs_io::Open;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, Permissions};
@@ -24,30 +23,8 @@ pub struct Args {
     /// Sources in the cluster, then the local destination: an existing directory, a new name, or - for stdout
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<PathBuf>,
-    /// Copy directories recursively
-    #[arg(short, long, visible_short_alias = 'R')]
-    recursive: bool,
-    /// Overwrite existing files
-    #[arg(short, long)]
-    force: bool,
-    /// Preserve permissions, timestamps and, when run as root, ownership
-    #[arg(short, long)]
-    preserve: bool,
-    /// Hide the progress bar
-    #[arg(short, long)]
-    quiet: bool,
-}
-
-/// How files are copied.
-#[derive(Clone)]
-struct CopyCtx {
-    tree: Tree,
-    io: Io,
-    bar: ProgressBar,
-    recursive: bool,
-    force: bool,
-    preserve: bool,
-    umask: u32,
+    #[command(flatten)]
+    flags: CopyFlags,
 }
 
 /// Copies from the cluster to the local filesystem.
@@ -62,15 +39,7 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     if to.as_os_str() == "-" {
         return print(tree, &from).await;
     }
-    let ctx = CopyCtx {
-        tree: tree.clone(),
-        io: Io::real(),
-        bar: progress::bar(args.quiet),
-        recursive: args.recursive,
-        force: args.force,
-        preserve: args.preserve,
-        umask: own_umask(),
-    };
+    let ctx = CopyCtx::new(tree, &args.flags);
     let into = to.is_dir();
     if !into && from.len() > 1 {
         bail!(
@@ -152,7 +121,6 @@ fn make_directory(to: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Copies a file or symbolic link.
 async fn get_leaf(ctx: &CopyCtx, attr: &Attr, to: &Path) -> anyhow::Result<()> {
     if !ctx.force && to.symlink_metadata().is_ok() {
         bail!("the destination exists; use -f to overwrite it");

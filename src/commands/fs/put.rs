@@ -1,16 +1,14 @@
 //! `boomfs fs put`.
 
-use super::copy::{CHUNK, local_name, temp_name};
+use super::copy::{CHUNK, CopyCtx, CopyFlags, local_name, temp_name};
 use super::job_pool::JobPool;
-use super::progress;
-use super::tree::{Tree, at, below, own_umask};
+use super::tree::{Tree, at, below};
 use crate::errors::usage;
 use crate::options::RemotePath;
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{Attr, CreateFile, Ino, Kind, SetAttr, SetTime, errno};
-use boomfs_io::{Io, Open};
+use boomfs_io::Open;
 use bytes::Bytes;
-use indicatif::ProgressBar;
 use std::fs::{FileType, Metadata};
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -22,33 +20,10 @@ pub struct Args {
     /// Local sources (- for stdin), then the destination in the cluster: an existing directory or a new name
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<PathBuf>,
-    /// Copy directories recursively
-    #[arg(short, long, visible_short_alias = 'R')]
-    recursive: bool,
-    /// Overwrite existing files
-    #[arg(short, long)]
-    force: bool,
-    /// Preserve permissions, timestamps and, when run as root, ownership
-    #[arg(short, long)]
-    preserve: bool,
-    /// Hide the progress bar
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    flags: CopyFlags,
 }
 
-/// How files are copied.
-#[derive(Clone)]
-struct CopyCtx {
-    tree: Tree,
-    io: Io,
-    bar: ProgressBar,
-    recursive: bool,
-    force: bool,
-    preserve: bool,
-    umask: u32,
-}
-
-/// A destination directory entry.
 #[derive(Clone)]
 struct Target {
     directory: Ino,
@@ -69,15 +44,7 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
         return Err(usage("put requires a source and a destination"));
     };
     let to = RemotePath::from(to.as_os_str());
-    let ctx = CopyCtx {
-        tree: tree.clone(),
-        io: Io::real(),
-        bar: progress::bar(args.quiet),
-        recursive: args.recursive,
-        force: args.force,
-        preserve: args.preserve,
-        umask: own_umask(),
-    };
+    let ctx = CopyCtx::new(tree, &args.flags);
     let there = tree.find(&to, true).await?;
     let into = there.filter(|attr| attr.kind == Kind::Dir);
     if into.is_none() && from.len() > 1 {
@@ -97,7 +64,6 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     outcome
 }
 
-/// The destination of one source.
 async fn place(
     ctx: &CopyCtx,
     from: &Path,
@@ -232,7 +198,6 @@ async fn make_directory(ctx: &CopyCtx, meta: &Metadata, place: &Target) -> anyho
     }
 }
 
-/// Copies a file or symbolic link.
 async fn put_leaf(
     ctx: &CopyCtx,
     from: PathBuf,
@@ -271,7 +236,6 @@ async fn put_link(
     made.await.with_context(|| place.shown.to_string())
 }
 
-/// Where the bytes come from.
 enum Source {
     Stdin,
     File(PathBuf),

@@ -13,8 +13,7 @@ use boomfs_client::{Client, NodeId};
 use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::server::partition::{bootstrap, set_root_addresses};
-use boomfs_namenode::store;
-use boomfs_namenode::{BootstrapSettings, Config, Server, ServerError};
+use boomfs_namenode::{BootstrapSettings, Config, Server, ServerError, store};
 use boomfs_wire::role;
 use std::path::{Path, PathBuf};
 
