@@ -1,5 +1,6 @@
 //! A file that all clients append to. It must contain each synced record exactly once, and only appended records.
 
+use crate::work_dir::entry_at;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, FileWriter, Ino};
 use boomfs_io::Io;
@@ -20,10 +21,7 @@ type Record = (u64, u64);
 pub struct Log(Mutex<BTreeMap<Record, bool>>);
 
 fn place(ground: Ino) -> At {
-    At {
-        base: ground,
-        path: vec![b"log".to_vec()],
-    }
+    entry_at(ground, b"log")
 }
 
 fn bytes((client, number): Record) -> Bytes {

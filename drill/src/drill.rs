@@ -14,14 +14,13 @@ pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
 use crate::cluster::Cluster;
-use crate::hdfs;
-use crate::leaders;
 use crate::mounted::Mount;
 use crate::preload::PreloadedFiles;
 use crate::report::{Loss, Report};
 use crate::target::Target;
 use crate::work_dir::WorkDir;
 use crate::workload::{OpMix, Shared, work};
+use crate::{hdfs, leaders};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::Io;
@@ -41,12 +40,8 @@ pub fn run<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_script(
-        settings,
-        Script::FaultPlan,
-        Box::new(progress),
-        Box::pin(stop),
-    )
+    let script = Script::FaultPlan;
+    run_script(settings, script, Box::new(progress), Box::pin(stop))
 }
 
 /// Like [`run`], but instead of following `settings.course`, aims each of `rounds` faults at an acknowledged write.
@@ -59,12 +54,8 @@ pub fn run_lineage<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_script(
-        settings,
-        Script::Lineage(rounds),
-        Box::new(progress),
-        Box::pin(stop),
-    )
+    let script = Script::Lineage(rounds);
+    run_script(settings, script, Box::new(progress), Box::pin(stop))
 }
 
 /// Like [`run`], but instead of following `settings.course`, upgrades the cluster.
@@ -77,12 +68,8 @@ pub fn run_upgrade<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_script(
-        settings,
-        Script::Upgrade(upgrade),
-        Box::new(progress),
-        Box::pin(stop),
-    )
+    let script = Script::Upgrade(upgrade);
+    run_script(settings, script, Box::new(progress), Box::pin(stop))
 }
 
 /// Like [`run`], but instead of following `settings.course`, takes a partition down `rounds` times.
@@ -95,12 +82,8 @@ pub fn run_kill_partition<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_script(
-        settings,
-        Script::KillPartition(rounds),
-        Box::new(progress),
-        Box::pin(stop),
-    )
+    let script = Script::KillPartition(rounds);
+    run_script(settings, script, Box::new(progress), Box::pin(stop))
 }
 
 /// What decides a drill's faults.
@@ -253,10 +236,7 @@ async fn drive(
             .await
             .context("the mount workload terminated unexpectedly")?
     {
-        losses.push(Loss {
-            what: "mount workload".to_owned(),
-            why: format!("{why:#}"),
-        });
+        losses.push(Loss::of_error("mount workload", &why));
     }
     let gathered = gather(&shared, &addrs, clients);
     let (directories, unread) = unless_stopped(stop.as_mut(), gathered).await?;

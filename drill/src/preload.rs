@@ -1,8 +1,9 @@
 //! Preloaded files (`--files`), which give NameNodes a large state to restore and transfer.
 
 use crate::report::Loss;
+use crate::work_dir::entry_at;
 use anyhow::{Context, Result};
-use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, Ino};
+use boomfs_client::{Caller, Client, Config, CreateFile, Error, Ino};
 use boomfs_io::Io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,10 +40,7 @@ impl PreloadedFiles {
         let client = Client::connect(io, Config::new(namenodes, "drill files")).await?;
         let caller = Caller::default();
         for directory in 0..files.div_ceil(PER_DIRECTORY) {
-            let place = At {
-                base: work_dir,
-                path: vec![format!("many.{directory}").into_bytes()],
-            };
+            let place = entry_at(work_dir, format!("many.{directory}").as_bytes());
             let made = client.mkdir(&caller, &place, 0o755).await;
             many.directories.push(
                 made.context("cannot create the directories for --files")?
@@ -111,10 +109,7 @@ async fn fill(
         else {
             return Ok(());
         };
-        let place = At {
-            base: *directory,
-            path: vec![format!("file.{number}").into_bytes()],
-        };
+        let place = entry_at(*directory, format!("file.{number}").as_bytes());
         let file = CreateFile::file(0o644);
         client.create(&Caller::default(), &place, file).await?;
     }

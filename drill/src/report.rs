@@ -50,6 +50,13 @@ pub struct Loss {
     pub why: String,
 }
 
+impl Loss {
+    pub(crate) fn of_error(what: impl Into<String>, error: &anyhow::Error) -> Loss {
+        let (what, why) = (what.into(), format!("{error:#}"));
+        Loss { what, why }
+    }
+}
+
 /// A latency distribution in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Distribution {

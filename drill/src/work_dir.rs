@@ -13,7 +13,7 @@ pub struct WorkDir {
     pub ino: Ino,
 }
 
-fn at(base: Ino, name: &[u8]) -> At {
+pub fn entry_at(base: Ino, name: &[u8]) -> At {
     At {
         base,
         path: vec![name.to_vec()],
@@ -25,7 +25,7 @@ impl WorkDir {
     pub async fn make(io: Io, namenodes: Vec<String>) -> Result<WorkDir> {
         let name = format!("boomfs-drill.{:016x}", io.random_u64());
         let client = Client::connect(io, Config::new(namenodes, "drill")).await?;
-        let place = at(Ino::ROOT, name.as_bytes());
+        let place = entry_at(Ino::ROOT, name.as_bytes());
         let made = client.mkdir(&Caller::default(), &place, 0o755).await;
         client.close().await?;
         let ino = made.with_context(|| format!("cannot create /{name}"))?.ino;
@@ -50,7 +50,7 @@ impl WorkDir {
         while let Some((parent, name, ino)) = open.last().cloned() {
             let (_, entries, _) = client.readdir(&caller, ino, 0, PAGE).await?;
             if entries.is_empty() {
-                client.rmdir(&caller, &at(parent, &name)).await?;
+                client.rmdir(&caller, &entry_at(parent, &name)).await?;
                 open.pop();
             }
             for Entry { name, attr, .. } in entries {
@@ -58,7 +58,7 @@ impl WorkDir {
                     open.push((ino, name, attr.ino));
                     break;
                 }
-                client.unlink(&caller, &at(ino, &name)).await?;
+                client.unlink(&caller, &entry_at(ino, &name)).await?;
             }
         }
         Ok(())

@@ -118,16 +118,7 @@ pub async fn work(
     if borrows {
         client.borrow_directories();
     }
-    let mut worker = Worker {
-        shared: shared.clone(),
-        client,
-        number,
-        caller: Caller::default(),
-        known: BTreeMap::new(),
-        written: Vec::new(),
-        appender: Appender::default(),
-        borrows,
-    };
+    let mut worker = Worker::new(shared.clone(), client, number, borrows);
     let mut turn = 0_u64;
     while !shared.stop.load(Ordering::Relaxed) {
         worker.operation(mix).await;
@@ -153,16 +144,7 @@ pub async fn work(
 /// The cluster cannot be reached.
 pub async fn list_all(shared: &Arc<Shared>, namenodes: Vec<String>, all: &[String]) -> Result<()> {
     let client = Client::connect(shared.io.clone(), Config::new(namenodes, "drill end")).await?;
-    let mut worker = Worker {
-        shared: shared.clone(),
-        client,
-        number: u64::MAX,
-        caller: Caller::default(),
-        known: BTreeMap::new(),
-        written: Vec::new(),
-        appender: Appender::default(),
-        borrows: false,
-    };
+    let mut worker = Worker::new(shared.clone(), client, u64::MAX, false);
     for directory in all {
         worker
             .record(OpMix::Reads, directory.clone(), Op::List)
@@ -185,6 +167,19 @@ pub fn pattern(seed: u64, len: usize) -> Bytes {
 }
 
 impl Worker {
+    fn new(shared: Arc<Shared>, client: Client, number: u64, borrows: bool) -> Worker {
+        Worker {
+            shared,
+            client,
+            number,
+            caller: Caller::default(),
+            known: BTreeMap::new(),
+            written: Vec::new(),
+            appender: Appender::default(),
+            borrows,
+        }
+    }
+
     fn at(&self, path: &[&str]) -> At {
         At {
             base: self.shared.ground,
@@ -326,7 +321,6 @@ impl Worker {
         }
     }
 
-    /// Appends a record to the shared file.
     async fn append(&mut self) {
         let Shared { log, ground, .. } = &*self.shared;
         let appended = self

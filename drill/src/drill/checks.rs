@@ -22,20 +22,14 @@ pub(super) async fn gather(
     let mut losses = Vec::new();
     for client in clients {
         if let Err(why) = client.await.context("a client terminated unexpectedly")? {
-            losses.push(Loss {
-                what: "file contents".to_owned(),
-                why: format!("{why:#}"),
-            });
+            losses.push(Loss::of_error("file contents", &why));
         }
     }
     let log = shared
         .log
         .check(shared.io.clone(), addrs.to_vec(), shared.ground);
     if let Err(why) = log.await {
-        losses.push(Loss {
-            what: "shared append log".to_owned(),
-            why: format!("{why:#}"),
-        });
+        losses.push(Loss::of_error("shared append log", &why));
     }
     let mut directories = by_directory(shared.recorder.take());
     let names: Vec<String> = directories.keys().cloned().collect();

@@ -8,6 +8,7 @@ use super::injector::FaultInjector;
 use crate::report::{Fault, Loss};
 use crate::scenario::Scenario;
 use crate::target::{Action, Target};
+use crate::work_dir::entry_at;
 use crate::workload::{OPERATION_TIMEOUT, pattern};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{At, Caller, Client, Config, CreateFile, Error, Ino};
@@ -121,16 +122,14 @@ impl FaultInjector {
             write.name,
             numbers(&restarted)
         );
-        Ok((
-            Fault {
-                scenario: Scenario::KillAll,
-                what,
-                from_ns,
-                done_ns,
-                to_ns: self.shared.now(),
-            },
-            lost,
-        ))
+        let fault = Fault {
+            scenario: Scenario::KillAll,
+            what,
+            from_ns,
+            done_ns,
+            to_ns: self.shared.now(),
+        };
+        Ok((fault, lost))
     }
 
     /// Kills the holders of the block with the fewest replicas, and restarts only one of them.
@@ -192,16 +191,14 @@ impl FaultInjector {
             write.name,
             survivor + 1
         );
-        Ok((
-            Fault {
-                scenario: Scenario::KillDatanode,
-                what,
-                from_ns,
-                done_ns,
-                to_ns: self.shared.now(),
-            },
-            lost,
-        ))
+        let fault = Fault {
+            scenario: Scenario::KillDatanode,
+            what,
+            from_ns,
+            done_ns,
+            to_ns: self.shared.now(),
+        };
+        Ok((fault, lost))
     }
 
     fn config(&self, addrs: Vec<String>) -> Config {
@@ -221,10 +218,7 @@ impl FaultInjector {
     }
 
     fn place(&self, name: &str) -> At {
-        At {
-            base: self.shared.ground,
-            path: vec![name.as_bytes().to_vec()],
-        }
+        entry_at(self.shared.ground, name.as_bytes())
     }
 
     /// Creates, fills and syncs a file.

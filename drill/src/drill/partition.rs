@@ -6,6 +6,7 @@ use super::injector::FaultInjector;
 use crate::report::{Fault, Loss};
 use crate::scenario::Scenario;
 use crate::settings::Settings;
+use crate::work_dir::entry_at;
 use crate::workload::{OpMix, Shared, work};
 use anyhow::{Context, Result};
 use boomfs_client::{At, Caller, Client, Config, Ino};
@@ -32,10 +33,7 @@ impl Drop for Clients {
 }
 
 fn in_root(name: &str) -> At {
-    At {
-        base: Ino::ROOT,
-        path: vec![name.into()],
-    }
+    entry_at(Ino::ROOT, name.as_bytes())
 }
 
 /// With the partition down, a client that has used it lists its parent and changes the root partition.
@@ -99,10 +97,7 @@ impl FaultInjector {
             let done_ns = self.shared.now();
             if let Err(why) = probe(&both, round).await {
                 let what = "the root partition during an outage".to_owned();
-                losses.push(Loss {
-                    what,
-                    why: format!("{why:#}"),
-                });
+                losses.push(Loss::of_error(what, &why));
             }
             io.sleep(OUTAGE).await;
             self.cluster()?.restart_partition()?;

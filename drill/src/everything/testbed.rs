@@ -2,11 +2,10 @@
 
 use anyhow::Result;
 use boomfs_io::Io;
-use std::fmt;
-use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// The most NameNodes of a partition.
 pub const NAMENODES: usize = 3;
