@@ -119,12 +119,12 @@ impl State {
     ///
     /// overlayfs uses its work directory, which has mode 0, under the caller's ids but with its mounter's capabilities.
     /// `/proc` does not show those, but the kernel lets no call into such a directory without them.
-    pub(crate) fn caller_in(&self, who: &Requester, dirs: &[Ino]) -> Caller {
-        who.caller(dirs.iter().any(|dir| self.inodes.has_no_permissions(*dir)))
+    pub(crate) fn caller_in(&self, requester: &Requester, dirs: &[Ino]) -> Caller {
+        requester.caller(dirs.iter().any(|dir| self.inodes.has_no_permissions(*dir)))
     }
 
     /// The identity for creating a file. Linux keeps a set-gid bit without group execute permission for any creator.
-    pub(crate) fn creator(&self, who: &Requester, dir: Ino, mode: u32) -> Caller {
-        who.caller(mode & 0o2010 == 0o2000 || self.inodes.has_no_permissions(dir))
+    pub(crate) fn creator(&self, requester: &Requester, dir: Ino, mode: u32) -> Caller {
+        requester.caller(mode & 0o2010 == 0o2000 || self.inodes.has_no_permissions(dir))
     }
 }

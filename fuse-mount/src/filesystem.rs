@@ -69,7 +69,6 @@ fn reply_entry(reply: ReplyEntry, ttl: Duration, attr: &FileAttr) {
     reply.entry_with_ttls(&ttl, &convert::entry_ttl(attr, ttl), attr, GENERATION);
 }
 
-/// The filesystem that fuser serves.
 pub(crate) struct FuseHandler {
     pub state: Arc<State>,
 }
@@ -227,7 +226,7 @@ impl Filesystem for FuseHandler {
         kill_set_id: bool,
         reply: ReplyAttr,
     ) {
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let change = SetAttr {
             mode: mode.map(|mode| mode & 0o7777),
             uid,
@@ -243,7 +242,7 @@ impl Filesystem for FuseHandler {
             if !by_handle {
                 state.check_change(&ticket, ino(number), size.is_some()).await?;
             }
-            state.setattr(&who, ino(number), change, by_handle, kill_set_id).await
+            state.setattr(&requester, ino(number), change, by_handle, kill_set_id).await
         }, attr => reply.attr(&state.ttl, &attr));
     }
 
@@ -265,8 +264,8 @@ impl Filesystem for FuseHandler {
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let kind = or_reply!(convert::mknod_kind(mode).ok_or(Errno::EINVAL), reply);
-        let who = Requester::of(request);
-        let caller = self.state.creator(&who, ino(parent), mode);
+        let requester = Requester::of(request);
+        let caller = self.state.creator(&requester, ino(parent), mode);
         let ticket = self.begin(Call::Mknod, request, parent);
         answer!(self, ticket, reply, |state| state.mknod(caller, at, kind, new_mode(mode, umask), rdev),
             attr => reply_entry(reply, state.ttl, &attr),
@@ -339,8 +338,8 @@ impl Filesystem for FuseHandler {
         let how = or_reply!(convert::rename_flags(flags).ok_or(Errno::EINVAL), reply);
         let from = or_reply!(name_at(ino(parent), name), reply);
         let to = or_reply!(name_at(ino(new_parent), new_name), reply);
-        let who = Requester::of(request);
-        let caller = self.state.caller_in(&who, &[from.base, to.base]);
+        let requester = Requester::of(request);
+        let caller = self.state.caller_in(&requester, &[from.base, to.base]);
         let ticket = self.begin(Call::Rename, request, parent).and(new_parent);
         answer!(self, ticket, reply, |state| state.rename(caller, from, to, how, whiteout), () => reply.ok());
     }
@@ -369,11 +368,11 @@ impl Filesystem for FuseHandler {
         kill_set_id: bool,
         reply: ReplyOpen,
     ) {
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let ticket = self
             .begin(Call::Open, request, number)
             .truncating(OpenMode::new(flags).truncate);
-        answer!(self, ticket, reply, |state| state.open(&ticket, &who, ino(number), OpenMode::new(flags), kill_set_id),
+        answer!(self, ticket, reply, |state| state.open(&ticket, &requester, ino(number), OpenMode::new(flags), kill_set_id),
             (handle, flags) => reply.opened(FileHandle(handle), flags),
             else (handle, _) => state.release(handle).await);
     }
@@ -391,10 +390,10 @@ impl Filesystem for FuseHandler {
         reply: ReplyCreate,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Create, request, parent);
-        answer!(self, ticket, reply, |state| state.create(&who, at, new_mode(mode, umask), opened),
+        answer!(self, ticket, reply, |state| state.create(&requester, at, new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
             else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }
@@ -410,8 +409,8 @@ impl Filesystem for FuseHandler {
         _owner: Owner,
         reply: ReplyCreate,
     ) {
-        let who = Requester::of(request);
-        let caller = self.state.creator(&who, ino(parent), mode);
+        let requester = Requester::of(request);
+        let caller = self.state.creator(&requester, ino(parent), mode);
         let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Tmpfile, request, parent);
         answer!(self, ticket, reply, |state| state.tmpfile(caller, ino(parent), new_mode(mode, umask), opened),
@@ -451,15 +450,15 @@ impl Filesystem for FuseHandler {
     ) {
         let file = or_reply!(self.file(handle), reply);
         let data = Bytes::copy_from_slice(data);
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let from_pages = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let set_id = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let ticket = self
             .begin(Call::Write, request, number)
             .direct(is_direct(flags));
         answer!(self, ticket, reply, |state| async {
-            state.written_by(&who, file.ino, Some(set_id)).await?;
-            state.write(&file, offset, data, OpenMode::new(flags), who.thread, from_pages).await
+            state.written_by(&requester, file.ino, Some(set_id)).await?;
+            state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await
         },
             written => reply.written(written));
     }
@@ -600,10 +599,10 @@ impl Filesystem for FuseHandler {
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let ticket = self.begin(Call::Fallocate, request, number);
         answer!(self, ticket, reply, |state| async {
-            state.written_by(&who, file.ino, None).await?;
+            state.written_by(&requester, file.ino, None).await?;
             state.fallocate(&file, offset, length, mode).await
         }, () => reply.ok());
     }
@@ -702,12 +701,12 @@ impl Filesystem for FuseHandler {
             XattrFlags::REPLACE => Some(true),
             _ => None,
         };
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let (name, value) = (name.as_bytes().to_vec(), value.to_vec());
         let ticket = self.begin(Call::Setxattr, request, number);
         answer!(self, ticket, reply, |state| async {
             state.check_change(&ticket, ino(number), false).await?;
-            state.setxattr(&who, ino(number), &name, &value, there).await
+            state.setxattr(&requester, ino(number), &name, &value, there).await
         }, () => reply.ok());
     }
 
@@ -730,18 +729,18 @@ impl Filesystem for FuseHandler {
     }
 
     fn listxattr(&self, request: &Request, number: INodeNo, size: u32, reply: ReplyXattr) {
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let ticket = self.begin(Call::Listxattr, request, number);
-        answer!(self, ticket, reply, |state| state.listxattr(&who, ino(number)), names => reply_xattr(reply, &names, size));
+        answer!(self, ticket, reply, |state| state.listxattr(&requester, ino(number)), names => reply_xattr(reply, &names, size));
     }
 
     fn removexattr(&self, request: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let name = name.as_bytes().to_vec();
         let ticket = self.begin(Call::Removexattr, request, number);
         answer!(self, ticket, reply, |state| async {
             state.check_change(&ticket, ino(number), false).await?;
-            state.removexattr(&who, ino(number), &name).await
+            state.removexattr(&requester, ino(number), &name).await
         }, () => reply.ok());
     }
 
@@ -760,10 +759,10 @@ impl Filesystem for FuseHandler {
     ) {
         let from = or_reply!(self.file(from_handle), reply);
         let to = or_reply!(self.file(to_handle), reply);
-        let who = Requester::of(request);
+        let requester = Requester::of(request);
         let ticket = self.begin(Call::CopyFileRange, request, number).and(source);
         answer!(self, ticket, reply, |state| async {
-            state.written_by(&who, to.ino, None).await?;
+            state.written_by(&requester, to.ino, None).await?;
             state.copy_range(&from, from_offset, &to, to_offset, length).await
         }, copied => reply.written(copied));
     }

@@ -13,25 +13,25 @@ impl State {
     /// `by_handle` means that the request uses an open file, whose permissions were checked at open.
     pub(crate) async fn setattr(
         &self,
-        who: &Requester,
+        requester: &Requester,
         ino: Ino,
         mut change: SetAttr,
         by_handle: bool,
         kill_set_id: bool,
     ) -> Result<FileAttr, Errno> {
-        let caller = who.caller(false);
+        let caller = requester.caller(false);
         let (resizes, chowns) = (change.size.is_some(), change.uid.or(change.gid).is_some());
         let mut restore = None;
         if change == SetAttr::default() {
-            self.empty_setattr(who, ino).await?;
+            self.empty_setattr(requester, ino).await?;
         } else if (resizes || chowns) && self.inodes.is_copy_up(ino) {
             restore = self.prepare_copy_up(ino, &mut change).await?;
         } else {
             if resizes {
-                self.written_by(who, ino, Some(kill_set_id)).await?;
+                self.written_by(requester, ino, Some(kill_set_id)).await?;
             }
             if chowns && change.mode.is_none() {
-                self.prepare_chown(who, ino, &mut change).await?;
+                self.prepare_chown(requester, ino, &mut change).await?;
             }
         }
         let result = self
@@ -140,7 +140,6 @@ pub(crate) struct Space {
     pub blocks: u64,
     /// In units of [`Space::UNIT`].
     pub free: u64,
-    /// Total inodes.
     pub files: u64,
     pub files_free: u64,
 }

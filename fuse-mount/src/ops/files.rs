@@ -44,13 +44,16 @@ impl State {
     pub(crate) async fn open(
         &self,
         ticket: &Ticket,
-        who: &Requester,
+        requester: &Requester,
         ino: Ino,
         opened: OpenMode,
         kill_set_id: bool,
     ) -> Result<(u64, FopenFlags), Errno> {
         let file = self.begin_open(ino, opened).await?;
-        match self.finish_open(ticket, who, &file, kill_set_id).await {
+        match self
+            .finish_open(ticket, requester, &file, kill_set_id)
+            .await
+        {
             Ok(flags) => Ok((self.files.add(file), flags)),
             Err(errno) => {
                 self.end_open(&file).await;
@@ -83,14 +86,14 @@ impl State {
     async fn finish_open(
         &self,
         ticket: &Ticket,
-        who: &Requester,
+        requester: &Requester,
         file: &OpenFile,
         kill_set_id: bool,
     ) -> Result<FopenFlags, Errno> {
         let truncate = file.opened.truncate;
         let mut attr = match truncate {
             true => {
-                self.truncate_at_open(ticket, who, file, kill_set_id)
+                self.truncate_at_open(ticket, requester, file, kill_set_id)
                     .await?
             }
             false => self.check_open(ticket, file.ino).await?,
@@ -125,7 +128,7 @@ impl State {
     async fn truncate_at_open(
         &self,
         ticket: &Ticket,
-        who: &Requester,
+        requester: &Requester,
         file: &OpenFile,
         kill_set_id: bool,
     ) -> Result<Attr, Errno> {
@@ -141,7 +144,8 @@ impl State {
         let (checked, leased) = tokio::join!(biased; check, lease);
         checked?;
         leased.map_err(fail)?;
-        self.written_by(who, file.ino, Some(kill_set_id)).await?;
+        self.written_by(requester, file.ino, Some(kill_set_id))
+            .await?;
         let attr = self.set_size(&Caller::CHECKED, file.ino, 0).await;
         self.changed();
         attr.map_err(fail)
@@ -170,7 +174,7 @@ impl State {
     /// Creates and opens a file. A writer acquires its lease in the same command.
     pub(crate) async fn create(
         &self,
-        who: &Requester,
+        requester: &Requester,
         at: At,
         mode: Mode,
         opened: OpenMode,
@@ -181,7 +185,7 @@ impl State {
             ..CreateFile::file(mode)
         };
         // The kernel has authorized a new file, not the opening of one that another mount has just created.
-        let mut caller = self.creator(who, at.base, mode.bits);
+        let mut caller = self.creator(requester, at.base, mode.bits);
         let only_new = caller.is_authorized() && !opened.exclusive;
         let mut made = self
             .client
@@ -191,7 +195,7 @@ impl State {
             made.as_ref().is_err_and(|error| error.errno() == number)
         };
         if only_new && is(&made, errno::EEXIST) {
-            caller = who.plain();
+            caller = requester.plain();
             made = self.client.create(&caller, &at, what(false)).await;
             if is(&made, errno::EACCES) {
                 // The kernel repeats the lookup and checks the existing file.

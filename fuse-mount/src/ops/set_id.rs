@@ -17,9 +17,9 @@ fn without_set_id(mode: u32) -> u32 {
 }
 
 /// The mode after an unprivileged write or any `chown`.
-fn cleared_mode(who: &Requester, file: &Attr) -> u32 {
+fn cleared_mode(requester: &Requester, file: &Attr) -> u32 {
     let mode = without_set_id(file.mode);
-    match mode & SET_GID == 0 || who.may_keep_set_gid(file, file.gid) {
+    match mode & SET_GID == 0 || requester.may_keep_set_gid(file, file.gid) {
         true => mode,
         false => mode & !SET_GID,
     }
@@ -40,17 +40,17 @@ impl State {
     /// `kill_set_id` is the kernel's verdict, for the requests that carry one.
     pub(crate) async fn written_by(
         &self,
-        who: &Requester,
+        requester: &Requester,
         ino: Ino,
         kill_set_id: Option<bool>,
     ) -> Result<(), Errno> {
         let Some(attr) = self.privileged(ino).await? else {
             return Ok(());
         };
-        let clears =
-            kill_set_id.unwrap_or_else(|| !who.has(CAP_FSETID)) || who.is_known_unprivileged();
+        let clears = kill_set_id.unwrap_or_else(|| !requester.has(CAP_FSETID))
+            || requester.is_known_unprivileged();
         let mode = if clears {
-            cleared_mode(who, &attr)
+            cleared_mode(requester, &attr)
         } else {
             attr.mode
         };
@@ -78,22 +78,22 @@ impl State {
     /// Adds to a `chown` the change of mode that it implies.
     pub(super) async fn prepare_chown(
         &self,
-        who: &Requester,
+        requester: &Requester,
         ino: Ino,
         change: &mut SetAttr,
     ) -> Result<(), Errno> {
         let Some(attr) = self.privileged(ino).await? else {
             return Ok(());
         };
-        let mut mode = cleared_mode(who, &attr);
+        let mut mode = cleared_mode(requester, &attr);
         if attr.kind == Kind::Dir || mode == attr.mode {
             return Ok(());
         }
         // Linux applies the rules of chmod to this change.
-        if who.may_chmod(&attr) == Some(false) {
+        if requester.may_chmod(&attr) == Some(false) {
             return Err(Errno::EPERM);
         }
-        if !who.may_keep_set_gid(&attr, change.gid.unwrap_or(attr.gid)) {
+        if !requester.may_keep_set_gid(&attr, change.gid.unwrap_or(attr.gid)) {
             mode &= !SET_GID;
         }
         change.mode = Some(mode);
@@ -117,28 +117,30 @@ impl State {
 
     /// Handles a SETATTR that names no attribute. The kernel sends one for `chown(-1, -1)`, and before a write to a
     /// file with set-id bits or capabilities. It must not fail, since it may be part of a permitted write.
-    pub(super) async fn empty_setattr(&self, who: &Requester, ino: Ino) -> Result<(), Errno> {
+    pub(super) async fn empty_setattr(&self, requester: &Requester, ino: Ino) -> Result<(), Errno> {
         // A privileged writer gets here only through the removal of capabilities, and keeps the bits.
-        if self.inodes.replace_capability_remover(ino, None) == Some(who.thread)
-            && who.has(CAP_FSETID)
+        if self.inodes.replace_capability_remover(ino, None) == Some(requester.thread)
+            && requester.has(CAP_FSETID)
         {
             return Ok(());
         }
         let Some(attr) = self.privileged(ino).await? else {
             return Ok(());
         };
-        let mode = cleared_mode(who, &attr);
-        if attr.kind == Kind::Dir || mode == attr.mode || who.may_chmod(&attr) != Some(true) {
+        let mode = cleared_mode(requester, &attr);
+        if attr.kind == Kind::Dir || mode == attr.mode || requester.may_chmod(&attr) != Some(true) {
             return Ok(());
         }
         ignore_restricted(self.set_mode(&Caller::CHECKED, ino, mode).await)
     }
 
     /// Clears the set-gid bit before a new access ACL is set, where `chmod` would clear it.
-    pub(super) async fn prepare_acl(&self, who: &Requester, ino: Ino) -> Result<(), Errno> {
+    pub(super) async fn prepare_acl(&self, requester: &Requester, ino: Ino) -> Result<(), Errno> {
         match self.privileged(ino).await? {
-            Some(attr) if attr.mode & SET_GID != 0 && !who.may_keep_set_gid(&attr, attr.gid) => {
-                self.set_mode(&who.caller(false), ino, attr.mode & !SET_GID)
+            Some(attr)
+                if attr.mode & SET_GID != 0 && !requester.may_keep_set_gid(&attr, attr.gid) =>
+            {
+                self.set_mode(&requester.caller(false), ino, attr.mode & !SET_GID)
                     .await
             }
             _ => Ok(()),

@@ -12,8 +12,8 @@ const TRUSTED: &[u8] = b"trusted.";
 
 /// The kernel guards `trusted.` and `security.` names by capabilities alone. It also changes them on its own, under the
 /// ids of an unprivileged writer or overlayfs user.
-fn caller_for(who: &Requester, name: &[u8]) -> Caller {
-    who.caller(name.starts_with(TRUSTED) || name.starts_with(b"security."))
+fn caller_for(requester: &Requester, name: &[u8]) -> Caller {
+    requester.caller(name.starts_with(TRUSTED) || name.starts_with(b"security."))
 }
 
 fn is_acl(name: &[u8]) -> bool {
@@ -51,10 +51,14 @@ impl State {
     }
 
     /// Returns NUL-terminated names.
-    pub(crate) async fn listxattr(&self, who: &Requester, ino: Ino) -> Result<Vec<u8>, Errno> {
+    pub(crate) async fn listxattr(
+        &self,
+        requester: &Requester,
+        ino: Ino,
+    ) -> Result<Vec<u8>, Errno> {
         let mut names = Vec::new();
         for (name, _) in self.xattrs(ino).await? {
-            if !name.starts_with(TRUSTED) || who.has(CAP_SYS_ADMIN) {
+            if !name.starts_with(TRUSTED) || requester.has(CAP_SYS_ADMIN) {
                 names.extend(name);
                 names.push(0);
             }
@@ -65,23 +69,23 @@ impl State {
     /// `there` is `Some(true)` for `XATTR_REPLACE` and `Some(false)` for `XATTR_CREATE`.
     pub(crate) async fn setxattr(
         &self,
-        who: &Requester,
+        requester: &Requester,
         ino: Ino,
         name: &[u8],
         value: &[u8],
         there: Option<bool>,
     ) -> Result<(), Errno> {
-        let caller = &caller_for(who, name);
+        let caller = &caller_for(requester, name);
         if !is_acl(name) {
             let value = Xattr::Bytes(value.to_vec());
             return self.put_xattr(caller, ino, name, Some(value), there).await;
         }
         let list = acl::decode(value).ok_or(Errno::EINVAL)?;
         if name == Xattr::ACCESS && list.is_some() {
-            self.prepare_acl(who, ino).await?;
+            self.prepare_acl(requester, ino).await?;
         }
         match list {
-            None => self.removexattr(who, ino, name).await,
+            None => self.removexattr(requester, ino, name).await,
             Some(list) if name == Xattr::ACCESS && !list.masked => {
                 self.acl_as_mode(caller, ino, list).await
             }
@@ -94,14 +98,14 @@ impl State {
 
     pub(crate) async fn removexattr(
         &self,
-        who: &Requester,
+        requester: &Requester,
         ino: Ino,
         name: &[u8],
     ) -> Result<(), Errno> {
-        let caller = &caller_for(who, name);
+        let caller = &caller_for(requester, name);
         if name == CAPABILITY {
             self.inodes
-                .replace_capability_remover(ino, Some(who.thread));
+                .replace_capability_remover(ino, Some(requester.thread));
         }
         if !is_acl(name) {
             return self.put_xattr(caller, ino, name, None, Some(true)).await;
