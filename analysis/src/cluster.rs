@@ -32,7 +32,6 @@ pub(crate) enum Effect {
     /// A message went to a node. It arrives in the given round, or is lost.
     Sent(usize, Option<u32>, RelId, Row),
     Watch(String),
-    /// A rule failed.
     Error(String),
     Violation(String, Row),
 }

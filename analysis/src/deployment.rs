@@ -1,9 +1,8 @@
 //! A program placed on simulated nodes.
 
-use crate::csv_facts;
 use crate::error::{Result, invalid};
-use crate::files;
 use crate::script::fact;
+use crate::{csv_facts, files};
 use overlog::Value;
 use overlog::ir::{Fact, Program, RelId, RelKind, Source, Type};
 use std::collections::BTreeSet;
@@ -62,7 +61,6 @@ impl Setup {
     }
 }
 
-/// Where a message goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     Node(usize),

@@ -51,7 +51,7 @@ pub(crate) struct RequestContext<'a> {
 
 impl RequestContext<'_> {
     fn is(&self, part: &str) -> bool {
-        self.met.badge().is_some_and(|badge| badge.part == part)
+        self.met.badge().is_some_and(|peer| peer.part == part)
     }
 }
 
@@ -61,13 +61,13 @@ fn refused(block: BlockId, why: &str) -> Failure {
 
 /// The IDs to check for revocation: the peer's certificate and, if different, the token holder's.
 fn numbers_of(met: &PeerAuth, holder: Option<u64>) -> [Option<u64>; 2] {
-    let badge = met.badge();
-    let own = badge.map(|badge| match badge.part == role::DATANODE {
+    let principal = met.badge();
+    let own = principal.map(|principal| match principal.part == role::DATANODE {
         // A DataNode is revoked by its nonce, which is its certificate ID without the lowest bit.
-        true => badge.number >> 1,
-        false => badge.number,
+        true => principal.number >> 1,
+        false => principal.number,
     });
-    let other = holder.filter(|holder| badge.is_none_or(|badge| badge.number != *holder));
+    let other = holder.filter(|holder| principal.is_none_or(|peer| peer.number != *holder));
     [own, other]
 }
 
@@ -214,8 +214,8 @@ impl Authorizer {
         let grant =
             grant.ok_or_else(|| refused(block, "the request must carry a block access token"))?;
         // DataNodes forward their clients' tokens, and a plaintext peer has no identity to compare.
-        let badge = visit.met.badge();
-        let is_holder = badge.is_none_or(|badge| badge.number == grant.holder);
+        let principal = visit.met.badge();
+        let is_holder = principal.is_none_or(|peer| peer.number == grant.holder);
         if !is_holder && !visit.is(role::DATANODE) {
             return Err(refused(
                 block,

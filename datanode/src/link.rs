@@ -11,9 +11,8 @@ use crate::reporter::{Batch, Change, Queue};
 use crate::store::detached;
 use boomfs_io::{ReadHalf, WriteHalf, watch};
 use boomfs_wire::frame::{FrameError, read_known_message, write_message};
-use boomfs_wire::role;
 use boomfs_wire::{
-    BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode,
+    BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode, role,
 };
 use copy::Copier;
 use ended::LinkEnd;

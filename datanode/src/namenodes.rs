@@ -91,7 +91,7 @@ impl NameNodes {
     /// connection of a DataNode, so two links would keep displacing each other.
     pub fn claim(&self, stream: &Stream) -> Option<Claim<'_>> {
         let remote = match stream.met().badge() {
-            Some(badge) => Remote::Certificate(badge.number),
+            Some(principal) => Remote::Certificate(principal.number),
             None => Remote::Socket(stream.peer_addr()),
         };
         let is_free = self.connected().insert(remote.clone());

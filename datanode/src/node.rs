@@ -2,16 +2,13 @@
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::link;
 use crate::metrics::Metrics;
 use crate::partition_links::PartitionLinks;
-use crate::quarantine;
 use crate::reporter::Reporter;
-use crate::revocations;
 use crate::root_links::RootLinks;
 use crate::scrub::{self, Scrub, Scrubber};
-use crate::server;
 use crate::store::{Options, Store};
+use crate::{link, quarantine, revocations, server};
 use boomfs_io::{Boxed, Io, watch};
 use boomfs_wire::{ClusterId, NodeId, ReplicaInfo, Site};
 use std::path::PathBuf;

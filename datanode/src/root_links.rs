@@ -19,7 +19,6 @@ const VERSION: u16 = 1;
 /// Pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The contents of the file.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Stored {
     configured: Vec<String>,

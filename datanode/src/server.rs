@@ -83,8 +83,8 @@ pub(crate) async fn serve(
                     return;
                 }
             };
-            let badge = stream.met().badge();
-            let share = badge.map(|badge| known.take(badge.number));
+            let principal = stream.met().badge();
+            let share = principal.map(|principal| known.take(principal.number));
             if matches!(share, Some(None)) {
                 count(&context.metrics.connections_refused);
                 let failure = too_many("this certificate", MAX_PER_CERTIFICATE);
@@ -145,7 +145,7 @@ struct Connection {
 impl Connection {
     fn new(context: Arc<Context>, stream: Stream, budgets: &Budgets) -> Connection {
         let met = stream.met().clone();
-        let budget = budgets.of(met.badge().map(|badge| badge.number));
+        let budget = budgets.of(met.badge().map(|peer| peer.number));
         let (reader, writer) = stream.into_split();
         Connection {
             context,
@@ -165,7 +165,7 @@ impl Connection {
         slots: Arc<Semaphore>,
     ) -> Result<(), FrameError> {
         let mut first = None;
-        let certificate = self.met.badge().map(|badge| badge.number);
+        let certificate = self.met.badge().map(|peer| peer.number);
         if certificate.is_none() {
             first = stranger.during(self.introduction()).await??;
             if first.is_none() {
@@ -313,7 +313,6 @@ impl Connection {
         }
     }
 
-    /// Authorizes a request.
     async fn may(&self, message: &ToDataNode) -> Res<()> {
         self.context.authorizer.check(&self.visit().await, message)
     }

@@ -23,7 +23,7 @@ mod undelete;
 pub(crate) use identity::Identity;
 pub use identity::{FORMAT, cluster_of};
 pub(crate) use new_blocks::BlockWithData;
-use replica::bad_replica_info;
+use replica::{Place, bad_replica_info};
 pub(crate) use replica::{Replica, packet_matches};
 pub(crate) use shared::Shared;
 
@@ -34,7 +34,6 @@ use crate::mutex::lock;
 use boomfs_wire::{BlockId, ClusterId, Generation, NodeId, ReplicaInfo, ToNameNode};
 use journal::Record;
 use layout::{CHUNK64, Header, Layout};
-use replica::Place;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -20,7 +20,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 /// How long a client may stall a transfer, as in HDFS.
 const STALL_TIMEOUT: Duration = Duration::from_secs(480);
 
-/// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     /// The connection is unusable.

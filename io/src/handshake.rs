@@ -3,9 +3,8 @@
 use crate::net::{PeerAuth, Stream, StreamInner};
 use crate::trust::{Fingerprint, Keys, Principal, server_name};
 use rustls::{AlertDescription, CertificateError};
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 

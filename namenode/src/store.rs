@@ -120,9 +120,7 @@ impl DataDir {
         options: Options,
         damaged: &[Damaged],
     ) -> Result<DataDir, StoreError> {
-        let layout = Layout {
-            root: root.to_owned(),
-        };
+        let layout = Layout::new(root);
         if !io.exists(&layout.identity()).await {
             return Err(layout::unformatted_error(io, &layout).await);
         }

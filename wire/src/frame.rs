@@ -140,6 +140,10 @@ pub enum FrameError {
     Io(#[from] io::Error),
 }
 
+fn truncated(part: &'static str, got: usize, want: usize) -> FrameError {
+    FrameError::Truncated { part, got, want }
+}
+
 impl From<FrameError> for io::Error {
     fn from(e: FrameError) -> io::Error {
         match e {
@@ -430,13 +434,7 @@ pub async fn read_prefix<R: AsyncRead + Unpin>(
     while let Some(room) = bytes.get_mut(got..).filter(|room| !room.is_empty()) {
         match reader.read(room).await? {
             0 if got == 0 => return Ok(None),
-            0 => {
-                return Err(FrameError::Truncated {
-                    part: "prefix",
-                    got,
-                    want: PREFIX,
-                });
-            }
+            0 => return Err(truncated("prefix", got, PREFIX)),
             n => got += n,
         }
     }
@@ -474,11 +472,7 @@ async fn read_part<R: AsyncRead + Unpin>(
             bytes.reserve((want - bytes.len()).min(bytes.len()));
         }
         if rest.read_buf(&mut bytes).await? == 0 {
-            return Err(FrameError::Truncated {
-                part,
-                got: bytes.len(),
-                want,
-            });
+            return Err(truncated(part, bytes.len(), want));
         }
     }
     Ok(bytes.freeze())
@@ -507,19 +501,11 @@ pub fn decode_record<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, FrameError> {
     let Some((prefix, rest)) = bytes.split_first_chunk::<PREFIX>() else {
-        return Err(FrameError::Truncated {
-            part: "prefix",
-            got: bytes.len(),
-            want: PREFIX,
-        });
+        return Err(truncated("prefix", bytes.len(), PREFIX));
     };
     let prefix = Prefix::parse(prefix, u16::MAX)?;
     let Some((header, behind)) = rest.split_at_checked(prefix.header_len) else {
-        return Err(FrameError::Truncated {
-            part: "header",
-            got: rest.len(),
-            want: prefix.header_len,
-        });
+        return Err(truncated("header", rest.len(), prefix.header_len));
     };
     prefix.check(header)?;
     check_version(prefix.kind, prefix.version, max_version)?;
@@ -538,11 +524,7 @@ pub fn decode_record<T: DeserializeOwned>(
 /// [`FrameError::Truncated`] for an incomplete prefix, `BadMagic`, `UnknownVersion` or `TooLong`.
 pub fn record_len(max_version: u16, bytes: &[u8]) -> Result<usize, FrameError> {
     let Some(prefix) = bytes.first_chunk::<PREFIX>() else {
-        return Err(FrameError::Truncated {
-            part: "prefix",
-            got: bytes.len(),
-            want: PREFIX,
-        });
+        return Err(truncated("prefix", bytes.len(), PREFIX));
     };
     let prefix = Prefix::parse(prefix, max_version)?;
     Ok(PREFIX + prefix.header_len + prefix.body_len)

@@ -208,7 +208,6 @@ pub(crate) fn variables(e: &Expr, into: &mut BTreeSet<VarId>) {
     }
 }
 
-/// The variables among an atom's arguments.
 pub(crate) fn arguments(args: &[Arg]) -> impl Iterator<Item = VarId> {
     args.iter().filter_map(|arg| match arg {
         Arg::Var(var) => Some(*var),

@@ -8,7 +8,6 @@ use overlog::ir::{AggOp, HeadArg, Relation};
 use overlog::semantics::{aggregate, merge};
 use std::collections::BTreeMap;
 
-/// A tick's pending changes to one table.
 #[derive(Default)]
 pub(super) struct Changes<'a> {
     pub(super) deletes: Vec<(Cells, Bit)>,

@@ -18,7 +18,6 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(crate) struct Replayed {
     pub(crate) violations: BTreeSet<Violation>,
-    /// The failures of rules.
     pub(crate) errors: BTreeSet<String>,
 }
 

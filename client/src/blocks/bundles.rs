@@ -26,7 +26,6 @@ struct Lane {
     in_flight: usize,
 }
 
-/// A queued block.
 struct Waiting {
     new: NewBlock,
     bytes: Bytes,

@@ -9,7 +9,6 @@ use boomfs_wire::{FromDataNode, LocatedBlock, Seek, ToDataNode};
 /// Bytes located per request to the NameNode.
 const WINDOW: u64 = 64 << 30;
 
-/// An allocated range of a file.
 struct Extent {
     start: u64,
     end: u64,

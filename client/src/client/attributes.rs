@@ -186,12 +186,8 @@ impl Client {
     /// Applies this client's uncommitted size and mtime to `attr`. Returns the same as [`Client::turn`].
     #[doc(hidden)]
     pub fn lay_over(&self, attr: &mut Attr) -> Option<LeasePeriod> {
-        let writer = self
-            .router
-            .known(attr.ino)
-            .files
-            .table
-            .lease_holder(attr.ino)?;
+        let layers = self.router.known(attr.ino);
+        let writer = layers.files.table.lease_holder(attr.ino)?;
         writer.state().lay_over(attr);
         Some(writer.turn())
     }

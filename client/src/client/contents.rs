@@ -120,13 +120,8 @@ impl Client {
 
     /// Records an open of an inode, which keeps it alive after its last link is removed.
     pub fn note_open(&self, ino: Ino) {
-        self.router
-            .known(ino)
-            .meta
-            .session
-            .state()
-            .renewals
-            .note_open(ino);
+        let layers = self.router.known(ino);
+        layers.meta.session.state().renewals.note_open(ino);
     }
 
     /// Reverses one [`Client::note_open`].

@@ -33,12 +33,8 @@ impl Client {
 
     /// Returns all delegations as if `dir` had been recalled. Has no effect unless `dir` is delegated.
     pub async fn return_delegations(&self, dir: Ino) {
-        self.router
-            .known(dir)
-            .files
-            .closings
-            .return_delegations(dir)
-            .await;
+        let layers = self.router.known(dir);
+        layers.files.closings.return_delegations(dir).await;
     }
 
     /// Waits until all locally completed operations are committed, in every partition.

@@ -28,14 +28,8 @@ impl Client {
         waits: Option<&(dyn Fn() -> bool + Send + Sync)>,
     ) -> Result<LockOutcome, Error> {
         let Some(is_wanted) = waits else {
-            return self
-                .router
-                .of(ino)
-                .await?
-                .files
-                .locks
-                .acquire(ino, None, by, lock, None)
-                .await;
+            let locks = &self.router.of(ino).await?.files.locks;
+            return locks.acquire(ino, None, by, lock, None).await;
         };
         let cancel = pin!(async {
             loop {
@@ -45,13 +39,8 @@ impl Client {
                 }
             }
         });
-        self.router
-            .of(ino)
-            .await?
-            .files
-            .locks
-            .acquire(ino, None, by, lock, Some(cancel))
-            .await
+        let locks = &self.router.of(ino).await?.files.locks;
+        locks.acquire(ino, None, by, lock, Some(cancel)).await
     }
 
     /// Like [`Client::lock`], on behalf of an open file that the caller identifies by `handle`; see
@@ -66,11 +55,8 @@ impl Client {
         cancel: impl Future<Output = ()> + Send,
     ) -> Result<LockOutcome, Error> {
         let cancel = pin!(cancel);
-        self.router
-            .of(ino)
-            .await?
-            .files
-            .locks
+        let locks = &self.router.of(ino).await?.files.locks;
+        locks
             .acquire(ino, Some(handle), by, lock, Some(cancel))
             .await
     }
@@ -84,45 +70,29 @@ impl Client {
         by: LockOwner,
         lock: FileLock,
     ) -> Result<LockOutcome, Error> {
-        self.router
-            .of(ino)
-            .await?
-            .files
-            .locks
-            .acquire(ino, Some(handle), by, lock, None)
-            .await
+        let locks = &self.router.of(ino).await?.files.locks;
+        locks.acquire(ino, Some(handle), by, lock, None).await
     }
 
     /// Releases an owner's locks on bytes `first..=last`. This client's writes are flushed before another client can
     /// take the lock.
     pub async fn unlock(&self, ino: Ino, owner: u64, first: u64, last: u64) {
-        self.router
-            .known(ino)
-            .files
-            .locks
-            .unlock(ino, owner, first, last)
-            .await;
+        let locks = &self.router.known(ino).files.locks;
+        locks.unlock(ino, owner, first, last).await;
     }
 
     /// Releases the locks taken through a handle, except ranges that their owner has since locked through another one.
     #[doc(hidden)]
     pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
-        self.router
-            .known(ino)
-            .files
-            .locks
-            .unlock_handle(ino, handle)
-            .await;
+        let locks = &self.router.known(ino).files.locks;
+        locks.unlock_handle(ino, handle).await;
     }
 
     /// Whether [`Client::unlock_handle`] has anything to release.
     #[doc(hidden)]
     pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
-        self.router
-            .known(ino)
-            .files
-            .locks
-            .handle_has_locks(ino, handle)
+        let locks = &self.router.known(ino).files.locks;
+        locks.handle_has_locks(ino, handle)
     }
 
     /// Finds a conflicting lock, like `F_GETLK`. Locks of other clients have owner and PID 0. Fails like
@@ -133,13 +103,8 @@ impl Client {
         owner: u64,
         lock: FileLock,
     ) -> Result<Option<HeldLock>, Error> {
-        self.router
-            .of(ino)
-            .await?
-            .files
-            .locks
-            .conflicting_lock(ino, owner, lock)
-            .await
+        let locks = &self.router.of(ino).await?.files.locks;
+        locks.conflicting_lock(ino, owner, lock).await
     }
 
     #[doc(hidden)]

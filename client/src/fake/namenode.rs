@@ -44,7 +44,6 @@ impl Fake {
     }
 }
 
-/// A connection to a NameNode.
 struct Conn {
     fake: Fake,
     host: String,

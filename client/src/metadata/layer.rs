@@ -283,7 +283,7 @@ impl Metadata {
     /// certificate is restricted.
     pub fn enable_delegations(&self, existing: bool) -> bool {
         let roles = [role::ADMIN, role::MOUNT];
-        let is_unrestricted = |badge: &Principal| roles.contains(&badge.part.as_str());
+        let is_unrestricted = |principal: &Principal| roles.contains(&principal.part.as_str());
         if !self.io.badges().iter().all(is_unrestricted) {
             return false;
         }

@@ -171,7 +171,6 @@ pub(crate) fn decode_slots(bytes: &[u8], count: u32) -> Vec<u32> {
     out
 }
 
-/// Paths within a data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Paths {
     root: PathBuf,

@@ -397,7 +397,6 @@ where
     failed.map_or(Ok(out), Err)
 }
 
-/// The result of replaying one block's records.
 enum Replayed {
     /// The replica does not exist.
     Gone,

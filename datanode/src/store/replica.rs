@@ -46,10 +46,8 @@ struct Pending {
     crc: u32,
 }
 
-/// Where a replica's file is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// In the blocks directory.
     Home,
     /// An incoming copy, visible only to its pipeline.
     Copy(PathBuf),

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use std::io;
 use std::ops::Range;
 
-/// The contents of one chunk.
 pub(super) struct Piece {
     pub chunk: u32,
     pub data: Bytes,

@@ -174,7 +174,6 @@ impl Node {
     }
 }
 
-/// An open file on a simulated disk.
 #[derive(Debug)]
 pub(crate) struct SimFile {
     node: Node,

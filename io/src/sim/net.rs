@@ -9,7 +9,6 @@ use std::task::Waker;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// All sockets of a world.
 pub(super) struct Net {
     /// Minimum and maximum, in ms.
     pub(super) latency_ms: (u64, u64),

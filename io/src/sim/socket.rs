@@ -6,13 +6,12 @@ use crate::shortage::RETRY_PAUSE;
 use bytes::{Buf, Bytes};
 use rand::Rng;
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::poll_fn;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
@@ -335,14 +334,12 @@ fn reset() -> io::Error {
     broken(io::ErrorKind::ConnectionReset, "connection reset by peer")
 }
 
-/// The reading half of a simulated stream.
 #[derive(Debug)]
 pub(crate) struct SimRead {
     link: Link,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// The outcome of a read attempt.
 enum Found {
     Done(io::Result<()>),
     Arrives(Instant),
@@ -445,7 +442,6 @@ impl Drop for SimRead {
     }
 }
 
-/// The writing half of a simulated stream.
 #[derive(Debug)]
 pub(crate) struct SimWrite {
     link: Link,

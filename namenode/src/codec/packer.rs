@@ -15,7 +15,6 @@ const MAX_DISK: u64 = 1 << 50;
 pub(super) const LIST: u8 = 0x40;
 pub(super) const LIST_END: u8 = 0x00;
 
-/// Builds a row.
 pub(crate) struct Packer {
     bytes: Vec<u8>,
     columns: usize,

@@ -76,9 +76,9 @@ async fn serve(
         reject(&context, stream, stranger, errno::EACCES, why).await;
         return;
     }
-    let is_other = |badge: &&Principal| badge.part != role::NAMENODE;
-    let badge = stream.met().badge().filter(is_other);
-    let share = badge.map(|badge| known.take(badge.number));
+    let is_other = |principal: &&Principal| principal.part != role::NAMENODE;
+    let principal = stream.met().badge().filter(is_other);
+    let share = principal.map(|principal| known.take(principal.number));
     if matches!(share, Some(None)) {
         let why = "too many connections for this certificate: it may use at most a quarter of the NameNode's \
                    connection limit";
@@ -98,13 +98,13 @@ async fn serve(
     let mut stranger = (met == PeerAuth::Stranger).then_some(stranger);
     // Certificate IDs have 63 bits. Unauthenticated peers can only request certificates, and share one queue.
     let lane = match &met {
-        PeerAuth::Known(badge) => badge.number,
+        PeerAuth::Known(principal) => principal.number,
         PeerAuth::Anybody => id.0 | 1 << 63,
         PeerAuth::Stranger | PeerAuth::InClear => 0,
     };
     let lane = context.queue.lane(lane);
     // NameNodes transfer whole checkpoints, so each of their connections has its own budget for unread output.
-    let of_all = match badge {
+    let of_all = match principal {
         Some(_) => lane.unread.clone(),
         None => Arc::default(),
     };

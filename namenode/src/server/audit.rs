@@ -163,7 +163,7 @@ impl Audit {
         &self,
         conn: ConnId,
         from: &str,
-        badge: Option<&Principal>,
+        principal: Option<&Principal>,
         row: &Row,
         call: Option<&Call>,
         now_ns: i64,
@@ -182,7 +182,7 @@ impl Audit {
         let mut line = Map::new();
         for (name, value) in [
             ("from", json!(from)),
-            ("certificate", json!(badge.map(|badge| badge.number))),
+            ("certificate", json!(principal.map(|peer| peer.number))),
             ("session", json!(session.as_int())),
             ("uid", json!(uid.as_int())),
             ("gid", json!(gid.as_int())),
@@ -287,7 +287,7 @@ impl Audit {
         let mut line = Map::new();
         for (name, value) in [
             ("from", json!(new.from)),
-            ("certificate", json!(shown.map(|badge| badge.number))),
+            ("certificate", json!(shown.map(|peer| peer.number))),
             ("op", json!("admit")),
             ("part", json!(new.badge.part)),
             ("number", json!(new.badge.number)),
@@ -311,14 +311,14 @@ impl Audit {
     pub fn log_backup(
         &self,
         from: &str,
-        badge: Option<&Principal>,
+        principal: Option<&Principal>,
         key: bool,
         allowed: &Result<(), Failure>,
         now_ns: i64,
     ) {
         let fields = [
             ("from", json!(from)),
-            ("certificate", json!(badge.map(|badge| badge.number))),
+            ("certificate", json!(principal.map(|peer| peer.number))),
             ("op", json!("backup")),
             ("key", json!(key)),
         ];

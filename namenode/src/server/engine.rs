@@ -43,10 +43,8 @@ struct Feed {
     steps: usize,
 }
 
-/// The requested shutdown mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// Keep running.
     Run,
     /// With a checkpoint.
     Clean,

@@ -79,7 +79,6 @@ async fn flush(
     done
 }
 
-/// Turns items into frames.
 struct Encoder {
     context: Arc<Context>,
     conn: Arc<Conn>,
@@ -106,7 +105,7 @@ impl Encoder {
                 let keys = block_tokens.keys(*node, now_ns);
                 self.frame(&FromNameNode::GrantKeys(keys), buffer);
             }
-            let number = self.met.badge().map_or(0, |badge| badge.number);
+            let number = self.met.badge().map_or(0, |peer| peer.number);
             block_tokens.add_to(Recipient { number, now_ns }, &mut message);
         }
         if let Some(restriction) = self.conn.restriction() {
@@ -194,7 +193,7 @@ impl Encoder {
 
     /// Whether the certificate is restricted and the rules have not supplied its restrictions.
     fn is_unbound(&self) -> bool {
-        let part = self.met.badge().map(|badge| badge.part.as_str());
+        let part = self.met.badge().map(|peer| peer.part.as_str());
         self.conn.restriction().is_none() && part.is_some_and(|part| role::LIMITED.contains(&part))
     }
 
@@ -204,8 +203,8 @@ impl Encoder {
         match limits.map(|limits| self.context.authority.as_ref().zip(Some(limits))) {
             Ok(Some((authority, limits))) => {
                 // A key per certificate makes one client's inode numbers useless to another.
-                let badge = self.met.badge().map_or(0, |badge| badge.number);
-                let key = authority.secret_for(&format!("inodes {badge}"));
+                let number = self.met.badge().map_or(0, |peer| peer.number);
+                let key = authority.secret_for(&format!("inodes {number}"));
                 self.conn.set_restriction(Restriction::new(limits, key));
             }
             Ok(None) => {}

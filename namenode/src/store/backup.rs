@@ -197,9 +197,7 @@ impl Seed {
         let identity = DataDir::make(io, root, FormatPurpose::Join(cluster), &options).await?;
         let shared = SharedDir {
             io: io.clone(),
-            layout: Layout {
-                root: root.to_owned(),
-            },
+            layout: Layout::new(root),
             options,
             cluster,
             metrics: Arc::default(),
@@ -218,9 +216,7 @@ impl DataDir {
     /// # Errors
     /// Its identity cannot be read.
     pub async fn cluster_of(io: &Io, root: &Path) -> Result<ClusterId, StoreError> {
-        let layout = Layout {
-            root: root.to_owned(),
-        };
+        let layout = Layout::new(root);
         Ok(layout.read_identity(io).await?.cluster)
     }
 }

@@ -30,9 +30,7 @@ impl DataDir {
         purpose: FormatPurpose,
         options: &Options,
     ) -> Result<Identity, StoreError> {
-        let layout = Layout {
-            root: root.to_owned(),
-        };
+        let layout = Layout::new(root);
         io.create_dir_all(root)
             .await
             .map_err(StoreError::io("create", root))?;
@@ -51,9 +49,7 @@ impl DataDir {
     /// # Errors
     /// The directory is already formatted or not empty.
     pub async fn check_new(io: &Io, root: &Path) -> Result<(), StoreError> {
-        let layout = Layout {
-            root: root.to_owned(),
-        };
+        let layout = Layout::new(root);
         if io.exists(&layout.identity()).await {
             return Err(formatted_error(io, &layout).await?);
         }
@@ -65,9 +61,7 @@ impl DataDir {
 
     /// Whether the directory is formatted.
     pub async fn is_made(io: &Io, root: &Path) -> bool {
-        let layout = Layout {
-            root: root.to_owned(),
-        };
+        let layout = Layout::new(root);
         io.exists(&layout.identity()).await
     }
 }

@@ -37,6 +37,10 @@ pub struct Layout {
 }
 
 impl Layout {
+    pub(super) fn new(root: &Path) -> Layout {
+        let root = root.to_owned();
+        Layout { root }
+    }
     pub(super) fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }

@@ -340,9 +340,7 @@ impl Log {
             None => Ok(()),
         }
     }
-}
 
-impl Log {
     /// Stops the writer and discards pending entries.
     pub async fn abandon(&self) {
         self.inner.kill();
@@ -365,7 +363,6 @@ fn ended() -> Arc<StoreError> {
     })
 }
 
-/// The writing side.
 struct Writer {
     inner: Arc<Inner>,
     file: File,
@@ -382,7 +379,6 @@ struct Writer {
     marked: bool,
 }
 
-/// What the writer does next.
 enum Work {
     Kill,
     Group(Group),

@@ -99,9 +99,7 @@ impl DataDir {
         if !DataDir::is_made(io, root).await || has(AUTHORITY).await || has(CERTIFICATE).await {
             return Ok(false);
         }
-        let layout = Layout {
-            root: root.to_owned(),
-        };
+        let layout = Layout::new(root);
         Ok(has(MARKER).await || layout.format(io).await? == Some(WITHOUT_CERTIFICATES))
     }
 }

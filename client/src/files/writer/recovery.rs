@@ -19,7 +19,6 @@ use boomfs_wire::{Answer, Generation, LocatedBlock, NodeAddr, NodeId, Op, errno}
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 
-/// The outcome of an attempt to open a pipeline.
 enum Opened {
     Pipeline(Box<Pipeline>),
     /// The block was stored whole and needs no pipeline.

@@ -167,7 +167,6 @@ pub(crate) fn file_header(number: u64, first_lsn: u64, last: u64) -> Vec<u8> {
     out
 }
 
-/// The records of a journal file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Contents {
     /// The last LSN of the previous file, which was fully synced before this one was created.

@@ -265,9 +265,7 @@ impl Replica {
         let mut m = lock(&self.meta);
         m.named = m.has_file;
     }
-}
 
-impl Replica {
     /// Updates the dirty state after a flush.
     pub fn settled(&self) {
         let durable = self.shared.journal.durable();
