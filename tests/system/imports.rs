@@ -9,7 +9,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Top-level modules from bottom to top. All other modules of the crate are below the first.
 const LAYERS: &[(&str, &[&str])] = &[
-    (".", &["commands"]),
+    (".", &["commands", "cli"]),
     ("overlog", &["oracle"]),
     (
         "client",
@@ -83,7 +83,10 @@ impl Module {
                     }
                     let is_call = matches!(tokens.get(at), Some(TokenTree::Group(group)) if group.delimiter() == Delimiter::Parenthesis);
                     let is_type = word.to_string().starts_with(char::is_uppercase);
-                    if !is(before, ".") && (path.len() > 1 || is_call || is_type) {
+                    if !is(before, ".")
+                        && !is(before, "fn")
+                        && (path.len() > 1 || is_call || is_type)
+                    {
                         self.paths.push(path);
                     }
                     is_public = false;
