@@ -322,8 +322,12 @@ impl Program {
         columns.position(|(at, c)| c.name == name || self.alias(rel, Some(at)) == Some(name))
     }
 
-    /// The alias of a relation, or of one of its columns.
+    /// The alias of a relation, or of one of its columns. `t#insert` and `t#delete` have the aliases of `t`.
     pub fn alias(&self, rel: RelId, column: Option<usize>) -> Option<&str> {
+        let rel = match self.relation(rel).kind {
+            RelKind::Edge { of, .. } => of,
+            _ => rel,
+        };
         self.aliases.get(&(rel, column)).map(String::as_str)
     }
 

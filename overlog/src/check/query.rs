@@ -211,7 +211,8 @@ impl<'a> Checker<'a> {
         let mut body = Vec::new();
         let mut patterns = Vec::new();
         // A query that an earlier release accepted keeps the column names of its result.
-        let is_released = atom.rel.text == self.program.stored_name(rel);
+        let alias = self.program.alias(rel, None);
+        let is_released = alias.is_none_or(|alias| alias == atom.rel.text);
         for (at, (arg, column)) in written.into_iter().zip(&relation.columns).enumerate() {
             let label = arg
                 .as_ref()

@@ -107,6 +107,13 @@ fn a_query_by_released_names_keeps_its_result_columns() {
     ] {
         assert_eq!(answer(text), expected, "{text}");
     }
+    for (text, expected) in [
+        ("? edge#insert(Tail: A);", ["Tail", "To"]),
+        ("? link#insert(A);", ["From", "To"]),
+        ("? place#delete(N);", ["Name", "Where"]),
+    ] {
+        assert_eq!(prepare(text).unwrap().columns, expected, "{text}");
+    }
     let program = program(PROGRAM);
     let link = program.find("link").unwrap();
     assert_eq!(program.find("edge"), Some(link));
