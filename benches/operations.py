@@ -77,7 +77,7 @@ def main() -> None:
             while value(f"? r(N) :- {remaining};") != 0:
                 time.sleep(1)
 
-        leader = value("? r(A) :- active_leader([_, N]), namenode(N, Host: A);")
+        leader = value("? r(A) :- governing([_, N]), namenode(N, Host: A);")
         run(BINARY.parent / "examples/populate", str(leader), "tree", str(args.files))
         names = boomfs("fs", "ls", "/").split()
         boomfs("fs", "mkdir", "/tree")

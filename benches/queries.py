@@ -159,7 +159,7 @@ class Cluster:
     def populate(self, task: str, amount: int) -> str:
         (self.home / "boomfs").mkdir(exist_ok=True)
         shutil.copy(self.data / "client.pem", self.home / "boomfs")
-        [[leader]] = self.query("? r(A) :- active_leader([_, N]), namenode(N, Host: A);")
+        [[leader]] = self.query("? r(A) :- governing([_, N]), namenode(N, Host: A);")
         command = [str(self.build / "examples/populate"), leader, task, str(amount)]
         return subprocess.check_output(
             command, text=True, env=os.environ | {"XDG_CONFIG_HOME": str(self.home)}
@@ -293,12 +293,12 @@ def main() -> None:
             with cluster.up(args.namenodes):
                 cluster.populate("tree", args.files)
         with cluster.up(args.namenodes):
-            ballot = cluster.query("? active_leader(B);")
+            ballot = cluster.query("? governing(B);")
             compare(cluster, args.rounds)
             if args.live:
                 latency(cluster)
                 overhead(cluster, args.rounds)
-            print("election:", cluster.query("? active_leader(B);") != ballot)
+            print("election:", cluster.query("? governing(B);") != ballot)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long a partition may take to start serving.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The top directory of an attached group, and the group's rule level.
-const TOP: &str = "? own(Top, Level) :- mount_point(Parent, 0), dentry(Parent, _, Top, _), notin mount_point(Top, _), \
+const TOP: &str = "? own(Top, Level) :- junction(Parent, 0), dentry(Parent, _, Top, _), notin junction(Top, _), \
                    rule_level(Level);";
 /// The rule level from which a partition can adopt other ancestors.
 const REATTACH_LEVEL: u32 = 2;

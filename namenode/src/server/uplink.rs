@@ -9,13 +9,13 @@ use overlog::ir::{Program, RelId};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// The latest row of `asks_root`: the root partition's ID and addresses, and the request that has not been sent yet.
+/// The latest row of `root_sync_request`: the root partition's ID and addresses, and the unsent request.
 pub(super) type RootRequest = (ClusterId, Vec<String>, Option<ReadOp>);
 
 /// The link to the root partition. It is idle in the root partition itself.
 #[derive(Debug)]
 pub(super) struct Uplink {
-    /// `asks_root` and `root_replied`, unless the server runs other rules than the filesystem's.
+    /// `root_sync_request` and `root_replied`, unless the server runs other rules than the filesystem's.
     pub(super) events: Option<(RelId, RelId)>,
     asked: Mutex<RootRequest>,
     pub(super) wake: Notify,
@@ -45,7 +45,9 @@ impl Uplink {
     pub fn ask(&self, row: &Row) {
         match from_fields(row.as_bytes(), None) {
             Ok(asked) => *self.asked() = asked,
-            Err(why) => tracing::error!("the rules produced a malformed asks_root event: {why}"),
+            Err(why) => {
+                tracing::error!("the rules produced a malformed root_sync_request event: {why}")
+            }
         }
         self.wake.notify_one();
     }

@@ -279,6 +279,36 @@ fn released_relations_keep_their_stored_names_columns_and_keys() {
     }
 }
 
+/// During an upgrade, the command line and the console query NameNodes of the previous release.
+#[test]
+fn built_in_queries_use_released_names() {
+    let today = boomfs_namenode::rules::program().unwrap();
+    let renamed = today.aliases.keys().filter(|(_, column)| column.is_none());
+    let names = Vec::from_iter(renamed.map(|(rel, _)| &*today.relation(*rel).name));
+    let pattern = format!(
+        r"(:-|\? |^ +)(.*[ {{])?({})[(#]([A-Z_[]|insert|delete)",
+        names.join("|")
+    );
+    let mut grep = std::process::Command::new("grep");
+    grep.current_dir(env!("CARGO_MANIFEST_DIR"))
+        .args(["-rnE", &pattern]);
+    let found = grep
+        .args([
+            "src/queries/fsck.olg",
+            "src/policy",
+            "../console/assets",
+            "../src",
+        ])
+        .output()
+        .unwrap();
+    assert_eq!(
+        found.status.code(),
+        Some(1),
+        "{}",
+        String::from_utf8_lossy(&found.stdout)
+    );
+}
+
 /// A new constant or capitalized word would capture a variable of that name in an existing query.
 #[test]
 fn queries_see_the_same_constants() {
