@@ -164,7 +164,10 @@ fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
         r#"leading([Round, _]), trace_election(_, _, Event, Round, Rule, _), Event != "leads""#;
     assert_eq!(
         query(cause, ["Event", "Rule"])?,
-        ["campaign election_timeout_starts_election", "elected wins"]
+        [
+            "campaign election_timeout_starts_election",
+            "elected candidate_wins_election"
+        ]
     );
 
     let other = query("namenode(Node), Node != 1, notin me(Node)", ["Node", ""])?.concat();

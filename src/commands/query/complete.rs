@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub struct Schema {
     columns: BTreeMap<String, Vec<String>>,
+    events: Vec<String>,
     functions: Vec<String>,
 }
 
@@ -21,6 +22,8 @@ impl Schema {
                 schema.columns.entry(relation).or_default().push(column);
             }
         }
+        let events = "? r(R) :- sys_relation(R, 'event');";
+        schema.events = fetch(client, events).await?.concat();
         schema.functions = fetch(client, "? r(F) :- sys_function(F);").await?.concat();
         Ok(schema)
     }
@@ -58,6 +61,11 @@ impl Schema {
             (_, None) => (relations.chain(functions).collect(), "("),
         };
         names.retain(|name| name.starts_with(word));
+        // Events are many and rarely queried, so they complete only what nothing else does.
+        let is_stored = |name: &&str| !self.events.iter().any(|event| event == name);
+        if before.trim() != "\\de" && names.iter().any(is_stored) {
+            names.retain(is_stored);
+        }
         names.dedup();
         (
             before.len(),
