@@ -42,9 +42,8 @@ fn ci_runs_the_readme_commands() {
     let (run, _mount_point) = run.rsplit_once(' ').unwrap();
     // CI reuses the binary of the tests instead of making a release build.
     let run = run.replace("cargo run --release --", "target/debug/boomfs");
-    let ci = CI.replace(" -o delegate=all", "");
-    assert!(ci.lines().any(|line| line.starts_with(&run)), "{run}");
-    assert!(ci.lines().any(|line| line == *test), "{test}");
+    assert!(CI.lines().any(|line| line.starts_with(&run)), "{run}");
+    assert!(CI.lines().any(|line| line == *test), "{test}");
 }
 
 #[test]
