@@ -14,8 +14,8 @@ fn every_rule_that_changes_the_leader_has_a_reason() {
     ] {
         let rel = program.find(event).unwrap();
         for rule in program.rules.iter().filter(|rule| rule.head.rel == rel) {
-            // The rules that derive the event of the same name give the reason.
-            let is_relay = rule.name == "transfer_started";
+            // The rules that derive `transfer_started` give the reason.
+            let is_relay = rule.name == "leader_resigns_for_transfer";
             assert!(
                 is_relay || PROBES.contains(&format!("{:?}", rule.name)),
                 "add {} to probes.olg",
