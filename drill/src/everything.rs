@@ -121,7 +121,7 @@ pub fn fault_names() -> Vec<&'static str> {
 /// and the directories. If `stop` completes, it ends early.
 ///
 /// # Errors
-/// As for [`run`], or the drill is stopped.
+/// As for `run`, or the drill is stopped.
 pub async fn run_processes(
     plan: &Plan,
     settings: &Settings,

@@ -46,7 +46,7 @@ fn permissions_match_a_local_directory() -> Result<()> {
 
 /// S21.
 #[test]
-fn the_namenode_refuses_what_stale_attributes_would_allow() -> Result<()> {
+fn namenode_checks_permissions_despite_stale_attributes() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
     let mut mounts = Mounts::start(&env, 1, 1)?;
