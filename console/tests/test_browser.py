@@ -71,7 +71,9 @@ class BrowserTest(unittest.TestCase):
         at_risk.get_by_role("button", name="Why?").click()
         expect(self.proof).to_contain_text("detect_under_replicated_block")
         self.screenshot("proof")
-        step = self.proof.locator("summary", has_text="count_valid_replicas_per_block").first
+        step = self.proof.locator(
+            "summary", has_text="count_valid_replicas_per_block"
+        ).first
         step.get_by_role("button").click()
         expect(self.proof).not_to_contain_text("detect_under_replicated_block")
         expect(self.proof).to_contain_text("up_to_date_replica_is_valid")
