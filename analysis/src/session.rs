@@ -7,9 +7,9 @@ use crate::deployment::{Deployment, Setup};
 use crate::error::{Error, Result, invalid};
 use crate::fault::{Fault, Schedule};
 use crate::script::{self, Command, Input, Place, fact};
-use overlog::Value;
 use overlog::ir::{Program, RelId, RelKind, Source};
-use overlog::node::{Budget, Progress};
+use overlog::node::Budget;
+use overlog::{Prepared, Value};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -393,6 +393,7 @@ impl Session {
                     .for_each(|last| last.name.clone_from(&source.name));
                 errors
             })?;
+        let query = Prepared::of(&deployment.program, query);
         let name = match overlog::parser::parse_query(0, text).0 {
             Some(overlog::parser::Query::Rule(rule)) => rule.head.rel.text,
             Some(overlog::parser::Query::Atom(atom)) => atom.rel.text,
@@ -401,16 +402,9 @@ impl Session {
         self.drain(out)?;
         let (round, cluster) = (self.round, self.cluster(out)?);
         for (at, node) in cluster.nodes().enumerate() {
-            let mut running = node
-                .query(&query.rule, &query.functions, Budget::default())
+            let found = node
+                .select_all(&query, Budget::default())
                 .map_err(Error::Invalid)?;
-            let found = loop {
-                match running.step(u64::MAX) {
-                    Progress::Pending => {}
-                    Progress::Done(found) => break found,
-                    Progress::Failed(why) => return invalid(why),
-                }
-            };
             found
                 .iter()
                 .for_each(|row| out(line(&deployment, (round, at), None, &name, row.values())));

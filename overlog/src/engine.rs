@@ -12,13 +12,18 @@ pub mod lazy;
 pub(crate) mod listeners;
 pub mod load;
 mod offsets;
-pub mod query;
 pub mod slots;
+pub(crate) mod snapshot;
 pub mod spine;
 pub mod state;
 pub mod tables;
 pub mod views;
-pub mod watch;
 pub mod write_buffer;
 
 pub use {dataflows as flows, interpreter as machine, write_buffer as recent};
+
+/// Released paths of items that are defined elsewhere.
+pub mod query {
+    pub use crate::engine::snapshot::Snapshot;
+    pub use crate::query::{Budget, Progress, Query};
+}

@@ -8,11 +8,10 @@ use crate::engine::index;
 use crate::engine::interpreter::{Machine, World};
 use crate::engine::load::Loader;
 use crate::engine::state::State;
-use crate::functions::Function;
-use crate::ir::{Program, RelId, Rule, RuleId};
+use crate::ir::{Program, RelId, RuleId};
 use crate::packed::Row;
 use crate::plan::{Indexes, Schedule, fingerprint};
-use crate::query::{Feeds, Garbage, Tree};
+use crate::query::{Feeds, Garbage, Subscriptions, Tree};
 use bumpalo::Bump;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +23,8 @@ mod streams;
 mod tick;
 pub mod trace;
 
-pub use crate::engine::query::{Budget, Progress, Query, Snapshot};
+pub use crate::engine::snapshot::Snapshot;
+pub use crate::query::{Budget, Progress, Query, Subscription};
 
 /// A node that runs a program on differential dataflow. Not `Send`: it lives on one thread.
 pub struct Node {
@@ -54,8 +54,7 @@ pub struct Node {
     violated: BTreeMap<RelId, BTreeSet<Row>>,
     /// Non-converging views that were already reported.
     diverged: BTreeSet<RelId>,
-    /// Undelivered changes of subscriptions.
-    watched: BTreeMap<RelId, BTreeMap<Row, bool>>,
+    subscriptions: Subscriptions,
 }
 
 /// A program and its plans, shared by all nodes that run it.
@@ -102,10 +101,6 @@ impl Planned {
         &self.program
     }
 }
-
-/// A query whose answer is kept up to date.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Subscription(RelId);
 
 impl Node {
     /// A node with empty tables, not started.
@@ -177,7 +172,7 @@ impl Node {
             ticks: 0,
             violated: BTreeMap::new(),
             diverged: BTreeSet::new(),
-            watched: BTreeMap::new(),
+            subscriptions: Subscriptions::default(),
         })
     }
 
@@ -217,82 +212,6 @@ impl Node {
     /// nothing was left to do.
     pub fn compact(&mut self) -> bool {
         self.state.flows_mut().compact_step()
-    }
-
-    /// Plans a query on a snapshot of the current state. Calls of [`Query::step`] can be interleaved with runs.
-    ///
-    /// # Errors
-    /// The query reads an event or an unavailable view, or cannot be planned.
-    pub fn query(
-        &mut self,
-        rule: &Rule,
-        functions: &[Function],
-        budget: Budget,
-    ) -> Result<Query, String> {
-        self.state.catch_up();
-        Query::new(&self.state, rule, functions, budget)
-    }
-
-    /// Maintains a query's result. [`Node::changes`] returns the initial rows, and then the net changes.
-    ///
-    /// # Errors
-    /// The query reads an event or an unavailable view, or cannot be planned.
-    pub fn subscribe(
-        &mut self,
-        rule: &Rule,
-        functions: &[Function],
-    ) -> Result<Subscription, String> {
-        Query::new(&self.state, rule, functions, Budget::default())?;
-        self.take_watched();
-        let rel = self.state.watch(rule, functions)?;
-        self.watched.insert(rel, BTreeMap::new());
-        self.take_watched();
-        Ok(Subscription(rel))
-    }
-
-    /// Ends a subscription.
-    pub fn unsubscribe(&mut self, subscription: Subscription) {
-        self.watched.remove(&subscription.0);
-        self.state.unwatch(subscription.0);
-    }
-
-    /// The rows added and the rows removed since the last call, both sorted.
-    ///
-    /// # Errors
-    /// The query reads an unavailable view. Changes are retained until the view is available again.
-    pub fn changes(&mut self, subscription: Subscription) -> Result<(Vec<Row>, Vec<Row>), String> {
-        if let Some(why) = self.state.flows().off().get(&subscription.0) {
-            return Err(why.clone());
-        }
-        let Some(changed) = self.watched.get_mut(&subscription.0) else {
-            return Ok(Default::default());
-        };
-        let (added, removed): (Vec<_>, Vec<_>) = std::mem::take(changed)
-            .into_iter()
-            .partition(|(_, inserted)| *inserted);
-        let rows = |list: Vec<(Row, bool)>| list.into_iter().map(|(row, _)| row).collect();
-        Ok((rows(added), rows(removed)))
-    }
-
-    fn take_watched(&mut self) {
-        let (deltas, _) = self.state.flows_mut().take_view_changes();
-        self.note_watched(&deltas);
-    }
-
-    /// Queues changes for [`Node::changes`]. An insertion and a deletion of one row cancel out.
-    fn note_watched(&mut self, deltas: &[(RelId, Row, bool)]) {
-        if self.watched.is_empty() {
-            return;
-        }
-        for (rel, row, inserted) in deltas {
-            if let Some(waiting) = self.watched.get_mut(rel)
-                && waiting
-                    .insert(row.clone(), *inserted)
-                    .is_some_and(|before| before != *inserted)
-            {
-                waiting.remove(row);
-            }
-        }
     }
 
     /// Starts tracing. `program` includes the node's program first, and then declares more events. The rules that

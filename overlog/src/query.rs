@@ -6,6 +6,7 @@
 //! arrangements with delta joins (`delta`, `maintain`).
 
 mod access;
+mod adapters;
 mod api;
 mod catalog;
 mod clause;
@@ -33,6 +34,8 @@ mod stream;
 mod subscription;
 mod table;
 
+pub(crate) use adapters::Subscriptions;
+pub use adapters::{Budget, Progress, Query, Subscription};
 pub use api::{Limits, Page, Selection, Status};
 pub(crate) use executor::Executor;
 pub(crate) use feed::Feeds;

@@ -10,6 +10,7 @@
 mod suite {
     #[macro_use]
     mod harness;
+    mod adapters;
     mod compare;
     mod declarations;
     mod definitions;

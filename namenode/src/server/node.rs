@@ -6,10 +6,9 @@ use crate::codec::{Inputs, Observed, PeerEvents};
 use crate::metrics::Metrics;
 use crate::trace::Trace;
 use overlog::api::{Output, RunError, Time};
-use overlog::check::compile_query;
 use overlog::ir::{Program, RelId, Relation};
-use overlog::node::{Budget, Node, Progress};
-use overlog::{Row, Value, packed};
+use overlog::node::{Budget, Node};
+use overlog::{Host, Row, Value, packed, prepare_query};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -21,8 +20,12 @@ const SECOND_NS: i64 = 1_000_000_000;
 /// Trailing components shown of a very deep path.
 const MAX_COMPONENTS: usize = 16;
 
-/// Row budget for resolving the paths of one run.
-const MAX_SCANNED_ROWS: u64 = 20_000;
+/// The budget for resolving the paths of one run.
+const PATHS_BUDGET: Budget = Budget {
+    rows: 20_000,
+    steps: 60_000,
+    bytes: 4 << 20,
+};
 
 const ROOT: i64 = 1;
 
@@ -143,17 +146,8 @@ impl Rules {
     fn ask(&mut self, head: &str, inodes: &BTreeSet<i64>, what: &str) -> Option<Vec<Row>> {
         let numbers: Vec<String> = inodes.iter().map(i64::to_string).collect();
         let text = format!("? {head} :- Ino in [{}], {what};", numbers.join(", "));
-        let query = compile_query(&self.program, &text).ok()?;
-        let budget = Budget {
-            rows: MAX_SCANNED_ROWS,
-            steps: MAX_SCANNED_ROWS,
-            bytes: 4 << 20,
-        };
-        let asked = self.node.query(&query.rule, &query.functions, budget);
-        match asked.ok()?.step(u64::MAX) {
-            Progress::Done(rows) => Some(rows),
-            _ => None,
-        }
+        let query = prepare_query(&self.program, &text, &Host::default()).ok()?;
+        self.node.select_all(&query, PATHS_BUDGET).ok()
     }
 
     /// Counts and logs what a run reports.

@@ -9,9 +9,6 @@ use crate::value::Value;
 use hashbrown::HashSet;
 use std::collections::BTreeSet;
 
-/// The approximate overhead of a stored value, in bytes.
-pub const ITEM: usize = 48;
-
 /// The state of one aggregate of one group.
 pub enum Acc {
     CountAll(i64),
@@ -138,25 +135,10 @@ impl Acc {
         }
     }
 
-    /// Adds packed arguments, the second of which starts at `split`. Returns the approximate number of bytes retained.
-    pub fn add(&mut self, args: &[u8], split: usize) -> usize {
-        let before = self.items();
+    /// Adds packed arguments, the second of which starts at `split`.
+    pub fn add(&mut self, args: &[u8], split: usize) {
         if let Err(error) = self.contribute(args, split) {
             *self = Acc::Failed(error);
-        }
-        match self.items() > before {
-            true => args.len() + ITEM,
-            false => 0,
-        }
-    }
-
-    /// The number of stored values.
-    fn items(&self) -> usize {
-        match self {
-            Acc::Count(items) => items.len(),
-            Acc::List(items) => items.len(),
-            Acc::Set(items) | Acc::Extreme { items, .. } => items.len(),
-            _ => 0,
         }
     }
 

@@ -9,10 +9,8 @@ use crate::engine::load::Loader;
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::tables::{TableWriter, permute, restore_order};
 use crate::engine::views::{Sink, ViewFlow};
-use crate::engine::watch;
 use crate::engine::write_buffer::Recent;
-use crate::functions::Function;
-use crate::ir::{Program, RelId, RelKind, Rule, TableClass, Term};
+use crate::ir::{Program, RelId, RelKind, TableClass, Term};
 use crate::packed::Row;
 use crate::plan::{self, IndexDef, IndexId, Indexes};
 use differential_dataflow::trace::TraceReader;
@@ -68,8 +66,6 @@ pub struct Flows {
     /// The withheld changes of unavailable views.
     held: BTreeMap<(RelId, Row), isize>,
     touched: BTreeSet<RelId>,
-    /// The views of each subscription.
-    watched: BTreeMap<RelId, Vec<RelId>>,
     pub(crate) listeners: Listeners<dyn Listener>,
 }
 
@@ -100,11 +96,7 @@ impl Flows {
             &mut traces,
             (&sink, options.max_rounds),
         )?;
-        let lagging = plan::lag::may_lag(
-            &program,
-            &plan::graph::view_strata(&program),
-            &BTreeSet::new(),
-        );
+        let lagging = plan::lag::may_lag(&program, &plan::graph::view_strata(&program));
         let ids_of = || tables.keys().copied();
         let at_once = downstream(&program, &views, |v| !lags(v, &lagging), ids_of());
         let downstream = downstream(&program, &views, |_| true, ids_of());
@@ -132,7 +124,6 @@ impl Flows {
             touched: ids(&program)
                 .filter(|r| program.relation(*r).is_view())
                 .collect(),
-            watched: BTreeMap::new(),
             listeners: Listeners::new(),
             program,
         };
@@ -274,11 +265,6 @@ impl Flows {
             batches: batches.unwrap_or_default(),
             recent: self.recent.get(id.0).cloned().unwrap_or_default(),
         }
-    }
-
-    /// The program and arrangements, including those of subscriptions.
-    pub fn shared(&self) -> (Arc<Program>, Arc<Indexes>) {
-        (Arc::clone(&self.program), Arc::clone(&self.indexes))
     }
 
     /// Whether any view is unavailable.
@@ -456,83 +442,6 @@ impl Flows {
     /// True if the relation may have changed since the last call.
     pub fn take_touched(&mut self, rel: RelId) -> bool {
         self.touched.remove(&rel)
-    }
-
-    /// Installs a subscription and returns its relation. Its initial rows and later changes appear as view changes.
-    ///
-    /// # Errors
-    /// A rule cannot be planned.
-    pub fn watch(&mut self, rule: &Rule, functions: &[Function]) -> Result<RelId, String> {
-        self.catch_up();
-        let (program, made) = watch::extend(&self.program, rule, functions);
-        let mut indexes = (*self.indexes).clone();
-        for rel in &made {
-            indexes.add_primary(*rel, program.relation(*rel));
-        }
-        self.batches.resize(indexes.len(), None);
-        self.recent.resize_with(indexes.len(), Rc::default);
-        let before = self.views.len();
-        for (members, recursive) in watch::components(&program, &made) {
-            let flow = ViewFlow::install(
-                &mut self.worker,
-                &program,
-                &members,
-                recursive.then_some(self.max_rounds),
-                &indexes,
-                &mut self.traces,
-                &self.sink,
-            )
-            .map_err(|(rule, reason)| format!("{rule}: {reason}"))?;
-            self.views.push(flow);
-        }
-        self.indexes = Arc::new(indexes);
-        self.program = Arc::new(program);
-        let rel = made.last().copied().unwrap_or(RelId(u32::MAX));
-        let all = self.views.iter().skip(before);
-        let all: Vec<RelId> = all.flat_map(|v| v.members.clone()).collect();
-        self.watched.insert(rel, all);
-        self.note_downstream();
-        self.advance_all();
-        Ok(rel)
-    }
-
-    pub fn unwatch(&mut self, rel: RelId) {
-        let Some(members) = self.watched.remove(&rel) else {
-            return;
-        };
-        let (gone, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut self.views)
-            .into_iter()
-            .partition(|v| v.members.iter().any(|m| members.contains(m)));
-        self.views = kept;
-        for flow in gone {
-            for id in flow.members.iter().flat_map(|m| self.indexes.of(*m)) {
-                self.traces.remove(id);
-                if let Some(batches) = self.batches.get_mut(id.0) {
-                    *batches = None;
-                }
-            }
-            self.worker.drop_dataflow(flow.dataflow);
-        }
-        let gone = |rel: &RelId| members.contains(rel);
-        self.sink.restless.borrow_mut().retain(|rel, _| !gone(rel));
-        self.off.retain(|rel, _| !gone(rel));
-        self.held.retain(|(rel, _), _| !gone(rel));
-        let mut program = (*self.program).clone();
-        program.rules.retain(|r| !members.contains(&r.head.rel));
-        program.facts.retain(|f| !members.contains(&f.rel));
-        self.program = Arc::new(program);
-        self.note_downstream();
-    }
-
-    /// Recomputes dependencies after a subscription is added or removed. A subscribed view cannot lag.
-    fn note_downstream(&mut self) {
-        let subscribed = self.watched.keys().copied().collect();
-        let strata = plan::graph::view_strata(&self.program);
-        self.lagging = plan::lag::may_lag(&self.program, &strata, &subscribed);
-        let at_once = |v: &ViewFlow| !lags(v, &self.lagging);
-        let ids = || self.tables.keys().copied();
-        self.at_once = downstream(&self.program, &self.views, at_once, ids());
-        self.downstream = downstream(&self.program, &self.views, |_| true, ids());
     }
 
     /// The unavailable views, with the reason: they or their inputs did not converge.

@@ -1,12 +1,10 @@
 //! Interprets planned bodies against arrangements, events and on-demand views.
-//!
-//! The nested loops of a body use an explicit stack of frames, so that a query can be suspended between rows.
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::{Columns, EventRows};
 use crate::engine::index::{Scan, Snapshot};
 use crate::engine::slots::Values;
-use crate::eval::{Slots, eval_into, take_handled, test, undefined};
+use crate::eval::{Slots, eval_into, test, undefined};
 use crate::functions::Function;
 use crate::ir::{Aggregate, RelId};
 use crate::packed;
@@ -14,12 +12,6 @@ use crate::packed::Row;
 use crate::plan::{Body, Col, IndexId, Indexes, Operand, Source, Step};
 use std::cell::Cell;
 use std::rc::Rc;
-
-/// Processing this many bytes of long values costs as much as reading one row.
-const BYTES_OF_ROW: usize = 16;
-
-/// The memory limit for a query's variables, in bytes.
-const MAX_VARIABLE_BYTES: usize = 64 << 20;
 
 /// Why a body stopped before its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,18 +37,6 @@ pub trait World {
     fn steps(&self) -> &Cell<u64>;
     /// The maximum number of rows to read.
     fn limit(&self) -> u64;
-    /// The row limit for work that cannot be suspended, such as a nested aggregate. If it is set, list elements also
-    /// count as rows. `None` means that evaluation is never suspended.
-    fn piece(&self) -> Option<u64> {
-        None
-    }
-    /// Charges bytes to the memory budget.
-    ///
-    /// # Errors
-    /// The budget is exhausted.
-    fn keep(&self, _bytes: usize) -> Result<(), Stop> {
-        Ok(())
-    }
 }
 
 enum Iter {
@@ -103,8 +83,6 @@ pub struct Machine {
     spare: Vec<Box<Scan>>,
     poison: Option<Poison>,
     scratch: Vec<u8>,
-    /// The total bytes of the lists being iterated.
-    listed: usize,
     /// Errors of bindings for which the rest of the body held.
     pub errors: Vec<String>,
 }
@@ -138,90 +116,40 @@ impl Machine {
         body: &Body,
         emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
     ) -> Result<(), Stop> {
-        self.run_within(world, body, u64::MAX, emit).map(|_| ())
-    }
-
-    /// Runs a body. Returns false if it was abandoned after about `budget` rows.
-    fn run_within<W: World>(
-        &mut self,
-        world: &W,
-        body: &Body,
-        budget: u64,
-        emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
-    ) -> Result<bool, Stop> {
         let (base, mark) = (self.frames.len(), self.slots.mark());
-        let outcome = self.go(world, body, base, Some(0), budget, emit);
+        let outcome = self.go(world, body, base, emit);
         self.release(base);
         self.slots.release(mark);
         outcome
     }
 
-    /// Starts or resumes a body for about `budget` rows. Returns true when it has finished.
-    pub fn slice<W: World>(
-        &mut self,
-        world: &W,
-        body: &Body,
-        first: bool,
-        budget: u64,
-        emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
-    ) -> Result<bool, Stop> {
-        self.go(world, body, 0, first.then_some(0), budget, emit)
-    }
-
+    /// The nested loops of a body, whose frames are those above `base`.
     fn go<W: World>(
         &mut self,
         world: &W,
         body: &Body,
         base: usize,
-        start: Option<usize>,
-        budget: u64,
         emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
-    ) -> Result<bool, Stop> {
-        let until = world.steps().get().saturating_add(budget);
-        let mut next = match start {
-            Some(at) => Some(at),
-            None => self.backtrack(world, body, base)?,
-        };
+    ) -> Result<(), Stop> {
+        let mut next = Some(0);
         while let Some(at) = next {
             let forward = match body.steps.get(at) {
-                Some(step) => {
-                    let entered = self.enter(world, step, at)?;
-                    if world.piece().is_some() {
-                        count(world, take_handled() / BYTES_OF_ROW)?;
-                        self.check_size()?;
-                    }
-                    entered
-                }
+                Some(step) => self.enter(world, step, at)?,
                 None => {
                     if let Some(p) = &self.poison {
                         self.errors.push(p.message.clone());
                     } else if !emit(self)? {
-                        return Ok(true);
+                        return Ok(());
                     }
                     false
                 }
             };
-            if forward {
-                next = Some(at + 1);
-                continue;
-            }
-            if world.steps().get() >= until {
-                return Ok(false);
-            }
-            next = self.backtrack(world, body, base)?;
+            next = match forward {
+                true => Some(at + 1),
+                false => self.backtrack(world, body, base)?,
+            };
         }
-        Ok(true)
-    }
-
-    /// Enforces the memory limit on a query's variables.
-    fn check_size(&self) -> Result<(), Stop> {
-        match self.slots.mark() + self.listed > MAX_VARIABLE_BYTES {
-            true => Err(Stop::View(format!(
-                "the query's variables use more than {} MiB; narrow the query",
-                MAX_VARIABLE_BYTES >> 20
-            ))),
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     /// Starts a step. Returns false if it has no match.
@@ -262,7 +190,6 @@ impl Machine {
                         self.poisoned(false, "the right side of `in` must be a list".to_string())
                     );
                 }
-                self.listed += bytes.len();
                 self.frames.push(Frame {
                     step: at,
                     iter: Iter::List {
@@ -354,8 +281,7 @@ impl Machine {
         let outer = self.poison.take();
         let mut last: Option<Vec<u8>> = None;
         let sorted = crate::plan::is_fully_sorted(agg, body);
-        let piece = world.piece().unwrap_or(u64::MAX);
-        let is_whole = self.run_within(world, body, piece, &mut |m| {
+        self.run(world, body, &mut |m| {
             if let Some(slot) = in_order {
                 let here = m.slots.slot(slot);
                 if sorted || last.as_deref() != Some(here) {
@@ -367,19 +293,11 @@ impl Machine {
             }
             // Only the binding of the nested body is dropped.
             match args.fill(std::iter::once(agg), &m.slots, world.functions()) {
-                Ok(()) => {
-                    let kept = args.iter().map(|(args, split)| acc.add(args, split));
-                    world.keep(kept.sum())?;
-                }
+                Ok(()) => args.iter().for_each(|(args, split)| acc.add(args, split)),
                 Err(error) => m.errors.push(error.0),
             }
             Ok(true)
         })?;
-        if !is_whole {
-            return Err(Stop::View(format!(
-                "an aggregate in the body reads more than {piece} rows at once; narrow it, or move it to the head"
-            )));
-        }
         self.poison = outer;
         match acc.finish().map_err(|e| e.0) {
             Ok(Some(bytes)) => Ok(self.slots.store(result, &bytes)),
@@ -474,13 +392,9 @@ impl Machine {
     }
 
     fn close(&mut self, frame: Frame) {
-        match frame.iter {
-            Iter::Scan(mut scan) => {
-                scan.finish();
-                self.spare.push(scan);
-            }
-            Iter::List { bytes, .. } => self.listed = self.listed.saturating_sub(bytes.len()),
-            Iter::Event { .. } | Iter::Rows { .. } => {}
+        if let Iter::Scan(mut scan) = frame.iter {
+            scan.finish();
+            self.spare.push(scan);
         }
     }
 
@@ -521,13 +435,7 @@ impl Machine {
                 cols,
                 &mut self.slots,
             )?,
-            Step::Unnest { pos, item, .. } => {
-                let (more, passed) = step_list(frame, pos, item, &mut self.slots);
-                if world.piece().is_some() {
-                    count(world, passed)?;
-                }
-                more
-            }
+            Step::Unnest { pos, item, .. } => step_list(frame, pos, item, &mut self.slots),
             _ => false,
         };
         if !more && let Some(frame) = self.frames.pop() {
@@ -573,10 +481,10 @@ fn source_all(source: &Source, loose: Option<usize>) -> Option<(&[Col], usize)> 
     }
 }
 
-/// Charges rows to the work limit.
-fn count<W: World>(world: &W, rows: usize) -> Result<(), Stop> {
+/// Charges a row to the work limit.
+fn count<W: World>(world: &W) -> Result<(), Stop> {
     let steps = world.steps();
-    steps.set(steps.get() + rows as u64);
+    steps.set(steps.get() + 1);
     match steps.get() > world.limit() {
         true => Err(Stop::Limit),
         false => Ok(()),
@@ -592,7 +500,7 @@ fn step_frame<W: World>(
     slots: &mut Values,
 ) -> Result<bool, Stop> {
     loop {
-        count(world, 1)?;
+        count(world)?;
         slots.release(frame.mark);
         let matched = match &mut frame.iter {
             Iter::Scan(scan) => {
@@ -638,29 +546,27 @@ fn step_frame<W: World>(
     }
 }
 
-/// Binds the next matching element. Returns whether there was one, and the number of elements examined.
-fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> (bool, usize) {
+/// Binds the next matching element. Returns whether there was one.
+fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> bool {
     let mark = frame.mark;
     let Iter::List { bytes, at, count } = &mut frame.iter else {
-        return (false, 0);
+        return false;
     };
-    let mut passed = 0;
     loop {
         let rest = bytes.get(*at..).unwrap_or_default();
         let (element, _) = packed::split_first(rest);
         slots.release(mark);
         // The list terminator decodes as an empty value.
         if element.is_empty() {
-            return (false, passed);
+            return false;
         }
-        passed += 1;
         let here = *count;
         *at += element.len();
         *count += 1;
         let mut number = Vec::with_capacity(9);
         packed::pack_int(here, &mut number);
         if slots.store(pos, &number) && slots.store(item, element) {
-            return (true, passed);
+            return true;
         }
     }
 }

@@ -3,16 +3,17 @@
 //! A goal is a view with values for some columns. A recursive call of an active goal gets its answers so far. The
 //! outermost goal of a cycle repeats until it reaches a fixpoint.
 
-use crate::engine::agg::{Acc, Arguments, ITEM};
+use crate::engine::agg::{Acc, Arguments};
 use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::tables::{check_row, columns_of};
 use crate::engine::views::merge_rows;
 use crate::eval::eval_into;
+use crate::functions::{EvalError, Function};
 use crate::ir::{Action, Aggregate, HeadArg, Program, RelId, Rule, VarId};
 use crate::packed::Row;
-use crate::plan::{self, Body, Operand, Source, Step};
+use crate::plan::{self, Body};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 /// The maximum nesting of goals.
@@ -73,13 +74,13 @@ struct RulePlan {
 }
 
 /// The projection and aggregates of a head.
-pub struct HeadPlan {
+struct HeadPlan {
     columns: Vec<HeadArg>,
     aggs: Vec<Aggregate>,
 }
 
 impl HeadPlan {
-    pub fn new(rule: &Rule) -> HeadPlan {
+    fn new(rule: &Rule) -> HeadPlan {
         let aggs = rule.head.args.iter().filter_map(|a| match a {
             HeadArg::Agg(agg) => Some(agg.clone()),
             _ => None,
@@ -93,49 +94,43 @@ impl HeadPlan {
 
 /// Accumulates the rows of a head.
 #[derive(Default)]
-pub struct HeadRows {
+struct HeadRows {
     /// Complete rows.
-    pub rows: BTreeSet<Row>,
+    rows: BTreeSet<Row>,
     groups: BTreeMap<Vec<u8>, Vec<Acc>>,
     args: Arguments,
 }
 
 impl HeadRows {
-    /// Adds a binding. Returns the approximate number of bytes retained.
-    pub fn add(
+    /// Adds a binding.
+    fn add(
         &mut self,
         head: &HeadPlan,
         machine: &Machine,
-        functions: &[crate::functions::Function],
-    ) -> Result<usize, String> {
+        functions: &[Function],
+    ) -> Result<(), EvalError> {
         let mut group = Vec::new();
         for arg in &head.columns {
             if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-                eval_into(e, machine.slots(), functions, &mut group).map_err(|e| e.0)?;
+                eval_into(e, machine.slots(), functions, &mut group)?;
             }
         }
         if head.aggs.is_empty() {
-            let length = group.len() + ITEM;
-            let is_new = self.rows.insert(Row::from_bytes(group));
-            return Ok(if is_new { length } else { 0 });
+            self.rows.insert(Row::from_bytes(group));
+            return Ok(());
         }
         let args = &mut self.args;
-        args.fill(head.aggs.iter(), machine.slots(), functions)
-            .map_err(|e| e.0)?;
-        let mut kept = 0;
-        let accs = self.groups.entry(group).or_insert_with_key(|group| {
-            kept = group.len() + ITEM * (1 + head.aggs.len());
-            head.aggs.iter().map(Acc::new).collect()
-        });
-        let added = accs.iter_mut().zip(args.iter());
-        kept += added
-            .map(|(acc, (args, split))| acc.add(args, split))
-            .sum::<usize>();
-        Ok(kept)
+        args.fill(head.aggs.iter(), machine.slots(), functions)?;
+        let new = || head.aggs.iter().map(Acc::new).collect();
+        let accs = self.groups.entry(group).or_insert_with(new);
+        for (acc, (args, split)) in accs.iter_mut().zip(args.iter()) {
+            acc.add(args, split);
+        }
+        Ok(())
     }
 
     /// Turns each group into a row.
-    pub fn finish(&mut self, head: &HeadPlan) {
+    fn finish(&mut self, head: &HeadPlan) {
         for (group, accs) in std::mem::take(&mut self.groups) {
             let results: Result<Option<Vec<Vec<u8>>>, _> =
                 accs.into_iter().map(Acc::finish).collect();
@@ -279,198 +274,54 @@ fn round<W: World>(
     views: &LazyViews,
     key: &Key,
 ) -> Result<Vec<Row>, Stop> {
-    let mut round = Round::new(world, program, views, key.clone())?;
-    let piece = world.piece().unwrap_or(u64::MAX);
-    let outcome = round.step(world, program, piece);
-    let rows = round.end(program, views);
-    match outcome? {
-        true => Ok(rows),
-        false => Err(Stop::View(format!(
-            "one lookup in view {} reads more than {piece} rows; narrow the query, or query the view by itself",
-            program.relation(key.0).name
-        ))),
-    }
-}
-
-/// A resumable pass over the rules of a goal.
-struct Round {
-    key: Key,
-    plans: Rc<Vec<RulePlan>>,
-    /// The current rule and whether it has started.
-    at: usize,
-    begun: bool,
-    /// The current rule's output.
-    found: HeadRows,
-    all: BTreeSet<Row>,
-    machine: Machine,
-}
-
-impl Round {
-    fn new<W: World>(
-        world: &W,
-        program: &Program,
-        views: &LazyViews,
-        key: Key,
-    ) -> Result<Round, Stop> {
-        let plans = plans_for(world, program, views, &key)?;
-        let facts = program.facts.iter().filter(|f| f.rel == key.0);
-        Ok(Round {
-            plans,
-            at: 0,
-            begun: false,
-            found: HeadRows::default(),
-            all: facts.map(|fact| Row::new(&fact.row)).collect(),
-            machine: views.inner.borrow_mut().machines.pop().unwrap_or_default(),
-            key,
-        })
-    }
-
-    /// Processes about `steps` rows. Returns true when all rules have finished.
-    fn step<W: World>(&mut self, world: &W, program: &Program, steps: u64) -> Result<bool, Stop> {
-        let relation = program.relation(self.key.0);
-        let until = world.steps().get().saturating_add(steps);
-        while let Some(plan) = self.plans.get(self.at) {
-            let first = !std::mem::replace(&mut self.begun, true);
-            if first {
-                self.machine.prepare(plan.slots);
-                for (var, column) in &plan.given {
-                    if let Some(Some(value)) = self.key.1.get(*column) {
-                        self.machine.set(var.0 as usize, value);
-                    }
-                }
-            }
-            let found = &mut self.found;
-            let left = until.saturating_sub(world.steps().get());
-            let emit = &mut |m: &mut Machine| {
-                // An error drops the binding. On-demand views do not report errors.
-                if let Ok(kept) = found.add(&plan.head, m, world.functions()) {
-                    world.keep(kept)?;
-                }
-                Ok(true)
-            };
-            if !self.machine.slice(world, &plan.body, first, left, emit)? {
-                return Ok(false);
-            }
-            let mut found = std::mem::take(&mut self.found);
-            found.finish(&plan.head);
-            let fits = |row: &Row| check_row(relation, row.as_bytes()).is_ok();
-            self.all.extend(found.rows.into_iter().filter(fits));
-            (self.at, self.begun) = (self.at + 1, false);
-        }
-        Ok(true)
-    }
-
-    /// Returns the rows that match the goal.
-    fn end(mut self, program: &Program, views: &LazyViews) -> Vec<Row> {
-        self.machine.prepare(0);
-        self.machine.errors.clear();
-        views.inner.borrow_mut().machines.push(self.machine);
-        let relation = program.relation(self.key.0);
-        let all = match relation.has_lattice() {
-            true => merged(self.all, relation),
-            false => self.all,
-        };
-        let matches = |row: &Row| {
-            columns_of(row.as_bytes())
-                .iter()
-                .zip(&self.key.1)
-                .all(|(v, b)| b.as_ref().is_none_or(|b| b == v))
-        };
-        all.into_iter().filter(matches).collect()
-    }
-}
-
-/// The goals of a body that depend on no variable. They are evaluated first, in slices, so that scanning a large view
-/// does not block the node.
-#[derive(Default)]
-pub struct Ahead {
-    /// In dependency order.
-    goals: VecDeque<Key>,
-    round: Option<Round>,
-}
-
-impl Ahead {
-    /// Collects the constant goals of a body and of the rules that it uses.
-    ///
-    /// # Errors
-    /// A rule cannot be planned.
-    pub fn of<W: World>(
-        world: &W,
-        program: &Program,
-        views: &LazyViews,
-        body: &Body,
-    ) -> Result<Ahead, Stop> {
-        let mut ahead = Ahead::default();
-        ahead.add(world, program, views, body, &mut BTreeSet::new())?;
-        Ok(ahead)
-    }
-
-    fn add<W: World>(
-        &mut self,
-        world: &W,
-        program: &Program,
-        views: &LazyViews,
-        body: &Body,
-        seen: &mut BTreeSet<Key>,
-    ) -> Result<(), Stop> {
-        for step in &body.steps {
-            let (Step::Each { source, .. } | Step::None { source, .. }) = step else {
-                if let Step::Agg { body, .. } = step {
-                    self.add(world, program, views, body, seen)?;
-                }
-                continue;
-            };
-            let Source::Lazy { rel, bound } = source else {
-                continue;
-            };
-            let value = |bound: &Option<Operand>| match bound {
-                None => Some(None),
-                Some(Operand::Const(value)) => Some(Some(value.to_vec())),
-                Some(Operand::Slot(_)) => None,
-            };
-            let Some(values) = bound.iter().map(value).collect() else {
-                continue;
-            };
-            let key = (*rel, values);
-            if !seen.insert(key.clone()) {
-                continue;
-            }
-            for plan in plans_for(world, program, views, &key)?.iter() {
-                self.add(world, program, views, &plan.body, seen)?;
-            }
-            self.goals.push_back(key);
-        }
+    let (rel, bound) = key;
+    let relation = program.relation(*rel);
+    let plans = plans_for(world, program, views, key)?;
+    let facts = program.facts.iter().filter(|f| f.rel == *rel);
+    let mut all: BTreeSet<Row> = facts.map(|fact| Row::new(&fact.row)).collect();
+    let mut machine = views.inner.borrow_mut().machines.pop().unwrap_or_default();
+    let outcome = plans.iter().try_for_each(|plan| {
+        let rows = derive(world, &mut machine, plan, bound)?;
+        let fits = |row: &Row| check_row(relation, row.as_bytes()).is_ok();
+        all.extend(rows.into_iter().filter(fits));
         Ok(())
+    });
+    machine.errors.clear();
+    views.inner.borrow_mut().machines.push(machine);
+    outcome?;
+    if relation.has_lattice() {
+        all = merged(all, relation);
     }
+    let matches = |row: &Row| {
+        columns_of(row.as_bytes())
+            .iter()
+            .zip(bound)
+            .all(|(v, b)| b.as_ref().is_none_or(|b| b == v))
+    };
+    Ok(all.into_iter().filter(matches).collect())
+}
 
-    /// Processes about `steps` rows. Returns true when all goals are complete.
-    ///
-    /// # Errors
-    /// The budget is exhausted.
-    pub fn step<W: World>(
-        &mut self,
-        world: &W,
-        program: &Program,
-        views: &LazyViews,
-        steps: u64,
-    ) -> Result<bool, Stop> {
-        let mut round = match self.round.take() {
-            Some(round) => round,
-            None => match self.goals.pop_front() {
-                Some(key) => Round::new(world, program, views, key)?,
-                None => return Ok(true),
-            },
-        };
-        if !round.step(world, program, steps)? {
-            self.round = Some(round);
-            return Ok(false);
+/// The rows of one rule of a goal.
+fn derive<W: World>(
+    world: &W,
+    machine: &mut Machine,
+    plan: &RulePlan,
+    bound: &[Option<Vec<u8>>],
+) -> Result<BTreeSet<Row>, Stop> {
+    machine.prepare(plan.slots);
+    for (var, column) in &plan.given {
+        if let Some(Some(value)) = bound.get(*column) {
+            machine.set(var.0 as usize, value);
         }
-        let key = round.key.clone();
-        let rows = Rc::new(round.end(program, views));
-        let goals = &mut views.inner.borrow_mut().goals;
-        goals.insert(key, Goal::Complete(rows));
-        Ok(false)
     }
+    let mut found = HeadRows::default();
+    machine.run(world, &plan.body, &mut |m| {
+        // An error drops the binding. On-demand views do not report errors.
+        _ = found.add(&plan.head, m, world.functions());
+        Ok(true)
+    })?;
+    found.finish(&plan.head);
+    Ok(found.rows)
 }
 
 /// The plans of a goal's rules.

@@ -9,7 +9,7 @@ use crate::engine::lazy::{self, LazyViews};
 use crate::engine::tables::{end_of, restore_order};
 use crate::engine::write_buffer::Point;
 use crate::functions::Function;
-use crate::ir::{Program, RelId, Rule};
+use crate::ir::{Program, RelId};
 use crate::packed::Row;
 use crate::plan::{self, IndexDef, IndexId, Indexes, Schedule};
 use std::cell::{Cell, Ref, RefCell};
@@ -22,7 +22,6 @@ pub use crate::engine::dataflows::Delta;
 
 /// Tables, kept views and events.
 pub struct State {
-    /// The program, including the views of subscriptions.
     pub program: Arc<Program>,
     indexes: Arc<Indexes>,
     /// Reading a lagging view updates it, which needs interior mutability.
@@ -75,10 +74,6 @@ impl State {
         self.indexes.get(id)
     }
 
-    pub fn indexes_shared(&self) -> Arc<Indexes> {
-        Arc::clone(&self.indexes)
-    }
-
     /// Tables and views.
     pub fn flows(&self) -> Ref<'_, Flows> {
         self.flows.borrow()
@@ -99,21 +94,6 @@ impl State {
         if !tables.is_empty() {
             self.flows.borrow_mut().catch_up_with(tables);
         }
-    }
-
-    /// Installs a subscription; see [`Flows::watch`].
-    ///
-    /// # Errors
-    /// A rule cannot be planned.
-    pub fn watch(&mut self, rule: &Rule, functions: &[Function]) -> Result<RelId, String> {
-        let rel = self.flows_mut().watch(rule, functions)?;
-        (self.program, self.indexes) = self.flows.get_mut().shared();
-        Ok(rel)
-    }
-
-    pub fn unwatch(&mut self, rel: RelId) {
-        self.flows_mut().unwatch(rel);
-        (self.program, self.indexes) = self.flows.get_mut().shared();
     }
 
     /// The rows of the events of this tick.
@@ -209,14 +189,6 @@ impl State {
         };
         rows.sort_unstable();
         Ok(rows)
-    }
-
-    /// Snapshots of all arrangements.
-    pub fn all_snapshots(&self) -> Vec<Snapshot> {
-        self.indexes
-            .iter()
-            .map(|(id, _)| self.snapshot(id))
-            .collect()
     }
 }
 

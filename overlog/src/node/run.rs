@@ -93,7 +93,7 @@ impl Node {
                 .collect();
             self.state.flows_mut().change(&back);
             self.feeds.roll_back(&self.state, output.run);
-            self.take_watched();
+            self.state.flows_mut().take_view_changes();
             self.ticks = ticks;
             self.diverged = diverged;
             return Err(error);

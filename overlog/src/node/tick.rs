@@ -631,7 +631,6 @@ impl Node {
         self.state.flows_mut().change(&applied.deltas);
         let (views, errors) = self.state.flows_mut().take_view_changes();
         done.errors.extend(errors);
-        self.note_watched(&views);
         for (rel, row, inserted) in applied.deltas.iter().chain(&views) {
             self.watch(
                 *rel,

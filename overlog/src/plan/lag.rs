@@ -1,7 +1,7 @@
 //! Decides which kept views may lag behind their tables until they are read.
 //!
 //! A dataflow's cost depends mostly on how often it is stepped, so batching many ticks is cheaper. A view may lag if no
-//! change event, invariant, subscription or `watch` observes it. It must also be nonrecursive and infallible, because
+//! change event, invariant or `watch` observes it. It must also be nonrecursive and infallible, because
 //! errors must be reported in the tick that causes them.
 
 use crate::ir::{
@@ -13,14 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::ir::compares;
 
-/// The views that may lag, given the current subscriptions. The result can include on-demand views.
-pub fn may_lag(
-    program: &Program,
-    strata: &Strata,
-    subscribed: &BTreeSet<RelId>,
-) -> BTreeSet<RelId> {
-    let mut observed_relations = observed_relations(program);
-    observed_relations.extend(subscribed);
+/// The views that may lag. The result can include on-demand views.
+pub fn may_lag(program: &Program, strata: &Strata) -> BTreeSet<RelId> {
+    let observed_relations = observed_relations(program);
     let mut lagging = BTreeSet::new();
     // Reverse dependency order visits a view's readers first.
     for (at, members) in strata.components.iter().enumerate().rev() {
@@ -43,7 +38,7 @@ pub type Late = BTreeMap<RelId, BTreeSet<RelId>>;
 
 /// All kept views of a program that may lag.
 pub fn late_views(program: &Program) -> Late {
-    let lagging = may_lag(program, &view_strata(program), &BTreeSet::new());
+    let lagging = may_lag(program, &view_strata(program));
     let tables_of = |view: RelId| {
         let read = rules_of(program, view).flat_map(|r| reads_through(program, &r.body));
         (

@@ -1,6 +1,6 @@
 //! Starts and advances queries and subscriptions.
 
-use super::api::{Limits, Page, Selection, Status};
+use super::api::{Limits, Page, Selection};
 use super::catalog::{check_size, relations};
 use super::context::{Context, boxed, with_stack};
 use super::feed::{Feed, Feeds};
@@ -14,7 +14,6 @@ use crate::engine::state::State;
 use crate::packed::Row;
 use crate::plan::graph::reads_through;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
 
 /// The parts of a node that its queries use. `Node` has the same methods, and documents them.
 pub(crate) struct Executor<'a> {
@@ -118,49 +117,21 @@ impl Executor<'_> {
     }
 
     pub fn advance(&self, stream: &mut Stream, steps: u64) -> Result<Page, String> {
-        if let Poll::Ready(outcome) = self.poll(stream, steps) {
-            (stream.task, stream.feed) = (Err(outcome), None);
-        }
-        let status = match (&stream.task, &stream.feed) {
-            (Err(outcome), _) => outcome.clone().map(|()| Status::Finished)?,
-            (_, Some(feed)) if feed.waiting.get() && !feed.has_moments() => Status::UpToDate,
-            _ => Status::Working,
-        };
-        let run = stream
-            .feed
-            .as_ref()
-            .map_or(stream.run, |feed| feed.run.get());
-        Ok(Page {
-            run,
-            status,
-            ..stream.context.page.take().0
-        })
-    }
-
-    fn poll(&self, stream: &mut Stream, steps: u64) -> Poll<Result<(), String>> {
-        let (Ok(task), meter) = (&mut stream.task, &stream.context.meter) else {
-            return Poll::Pending;
-        };
         if let Some(feed) = stream.feed.as_ref().filter(|feed| feed.waiting.get()) {
             if feed.is_behind() {
                 feed.capture(self.state, self.runs);
             }
-            feed.sources.check(self.state)?;
+            if let Err(why) = feed.sources.check(self.state) {
+                stream.end(Err(why));
+            }
         }
-        meter.check()?;
-        // Work that rules did on this thread is not the query's.
-        crate::eval::take_handled();
-        meter.begin_slice(steps);
-        let outcome = task
-            .as_mut()
-            .poll(&mut std::task::Context::from_waker(Waker::noop()));
-        meter.check()?;
+        let page = stream.resume(steps)?;
         // Memory is freed at least as fast as a query can allocate it.
         self.garbage.reclaim(steps as usize / 4);
-        outcome
+        Ok(page)
     }
 
-    fn sources(&self, query: &Prepared) -> Sources {
+    pub(super) fn sources(&self, query: &Prepared) -> Sources {
         Sources::of(&query.program, relations(&query.rule.body), self.tree)
     }
 
@@ -204,7 +175,7 @@ impl Executor<'_> {
 }
 
 /// Fails if a source exists only during a tick.
-fn require_stored(query: &Prepared, sources: Sources) -> Result<Sources, String> {
+pub(super) fn require_stored(query: &Prepared, sources: Sources) -> Result<Sources, String> {
     match sources.events.first().or(sources.tick.as_ref()) {
         Some(rel) => Err(format!(
             "{} is an event and has no stored rows; watch the query to see events as they occur",

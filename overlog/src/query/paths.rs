@@ -182,6 +182,8 @@ impl AncestorWalk {
         }
         let (mut node, mut climbed) = (branch.to_vec(), Vec::new());
         while node != paths.root.as_bytes() && !self.known.contains_key(&node) {
+            // A climb cannot yield, so it ends once the query is bound to fail.
+            paths.meter.check().ok()?;
             seek(&mut self.reader, paths, paths.by_child, &node, version);
             let found =
                 std::iter::repeat_with(|| self.reader.advance()).find(|next| *next != Next::Skip);

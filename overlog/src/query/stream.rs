@@ -1,12 +1,13 @@
 //! The handles of running queries.
 
-use super::api::{Limits, Selection};
+use super::api::{Limits, Page, Selection, Status};
 use super::collections;
 use super::context::{Context, Task, boxed};
 use super::feed::Feed;
 use crate::ir::Rule;
 use crate::packed::Row;
 use std::rc::Rc;
+use std::task::{Poll, Waker};
 
 /// A running query or subscription. Dropping it cancels it.
 pub struct Stream {
@@ -22,6 +23,42 @@ impl Stream {
         let is_idle =
             |feed: &Rc<Feed>| feed.waiting.get() && !feed.is_behind() && !feed.has_moments();
         !self.feed.as_ref().is_some_and(is_idle) || self.context.meter.has_overflowed()
+    }
+
+    /// Runs the coroutine for one slice.
+    pub(super) fn resume(&mut self, steps: u64) -> Result<Page, String> {
+        if let Poll::Ready(outcome) = self.poll(steps) {
+            self.end(outcome);
+        }
+        let status = match (&self.task, &self.feed) {
+            (Err(outcome), _) => outcome.clone().map(|()| Status::Finished)?,
+            (_, Some(feed)) if feed.waiting.get() && !feed.has_moments() => Status::UpToDate,
+            _ => Status::Working,
+        };
+        Ok(Page {
+            run: self.feed.as_ref().map_or(self.run, |feed| feed.run.get()),
+            status,
+            ..self.context.page.take().0
+        })
+    }
+
+    pub(super) fn end(&mut self, outcome: Result<(), String>) {
+        (self.task, self.feed) = (Err(outcome), None);
+    }
+
+    fn poll(&mut self, steps: u64) -> Poll<Result<(), String>> {
+        let (Ok(task), meter) = (&mut self.task, &self.context.meter) else {
+            return Poll::Pending;
+        };
+        meter.check()?;
+        // Work that rules did on this thread is not the query's.
+        crate::eval::take_handled();
+        meter.begin_slice(steps);
+        let outcome = task
+            .as_mut()
+            .poll(&mut std::task::Context::from_waker(Waker::noop()));
+        meter.check()?;
+        outcome
     }
 
     /// The memory that it holds.

@@ -2,9 +2,7 @@
 
 use super::harness::Host;
 use super::subject::Subject;
-use overlog::Value;
-use overlog::check::compile_query;
-use overlog::node::{Budget, Node, Progress};
+use overlog::{Limits, Node, Row, Selection, Status, Value, prepare_query};
 
 on_both!(
     columns_at_the_end_may_be_left_out,
@@ -245,6 +243,25 @@ fn a_query_can_use_the_programs_definitions<S: Subject>() {
     assert_eq!(ask("inode(At: [3, _])"), ["2, \"file\", [3, 4]"]);
 }
 
+/// The rows of a query, and the number of slices of 100 steps that it took.
+fn in_slices(node: &mut Node, text: &str) -> Result<(Vec<Row>, i64), String> {
+    let query = prepare_query(node.program(), text, &Default::default()).map_err(|d| d.render())?;
+    let limits = Limits {
+        steps: 1_000_000_000,
+        bytes: 128 << 20,
+    };
+    let mut stream = node.select(&query, &Selection::default(), limits)?;
+    let (mut rows, mut slices) = (Vec::new(), 0);
+    loop {
+        let page = node.advance(&mut stream, 100)?;
+        rows.extend(page.added);
+        slices += 1;
+        if page.status == Status::Finished {
+            return Ok((rows, slices));
+        }
+    }
+}
+
 #[test]
 fn a_large_on_demand_view_is_evaluated_in_slices() {
     const NAMES: i64 = 3_000;
@@ -261,18 +278,7 @@ fn a_large_on_demand_view_is_evaluated_in_slices() {
         )
     });
     n.run(&made.collect::<Vec<_>>());
-    let query = compile_query(n.node.program(), "long(P, I)").unwrap();
-    let budget = Budget::default();
-    let mut query = n.node.query(&query.rule, &query.functions, budget).unwrap();
-    let mut slices = 0;
-    let rows = loop {
-        slices += 1;
-        match query.step(100) {
-            Progress::Pending => {}
-            Progress::Done(rows) => break rows,
-            Progress::Failed(why) => panic!("{why}"),
-        }
-    };
+    let (rows, slices) = in_slices(&mut n.node, "long(P, I)").unwrap();
     assert_eq!(rows.len(), 2_992);
     // Each name is looked at in both views and in the answer.
     assert!(slices > 3 * NAMES / 100, "{slices}");
@@ -291,51 +297,21 @@ fn a_query_without_tables_runs_in_slices() {
             "? x(A) :- A in range(0, 50), size(sort(range(A, 10000))) < A;",
             50,
         ),
+        (
+            "? x(N) :- N := count<*> { A in range(0, 300), B in range(0, 300) }, N < 0;",
+            900,
+        ),
     ] {
-        let compiled = compile_query(n.node.program(), text).unwrap();
-        let budget = Budget::default();
-        let mut query = n.node.query(&compiled.rule, &compiled.functions, budget);
-        let query = query.as_mut().unwrap();
-        let mut slices = 1;
-        let end = loop {
-            match query.step(100) {
-                Progress::Pending => slices += 1,
-                end => break end,
-            }
-        };
-        assert_eq!(end, Progress::Done(Vec::new()));
+        let (rows, slices) = in_slices(&mut n.node, text).unwrap();
+        assert_eq!(rows, []);
         assert!(slices >= least, "{text}: {slices}");
     }
 }
 
 #[test]
-fn unsliced_query_work_is_bounded() {
-    let mut n = Host::<Node>::new("table t(A: int) keys(A);");
-    let query = "? x(N) :- N := count<*> { A in range(0, 2000), B in range(0, 2000) };";
-    let compiled = compile_query(n.node.program(), query).unwrap();
-    let budget = Budget::default();
-    let mut query = n.node.query(&compiled.rule, &compiled.functions, budget);
-    let Progress::Failed(why) = query.as_mut().unwrap().step(100) else {
-        panic!("it went on")
-    };
-    assert!(why.contains("at once"), "{why}");
-}
-
-#[test]
 fn a_query_stays_within_its_memory_budget() {
     let mut n = Host::<Node>::new("table t(A: any) keys(A);");
-    let mut failure = |text: &str| {
-        let compiled = compile_query(n.node.program(), text).unwrap();
-        let budget = Budget::default();
-        let mut query = n.node.query(&compiled.rule, &compiled.functions, budget);
-        loop {
-            match query.as_mut().unwrap().step(100) {
-                Progress::Pending => {}
-                Progress::Done(rows) => return format!("{} rows", rows.len()),
-                Progress::Failed(why) => return why,
-            }
-        }
-    };
+    let mut failure = |text: &str| in_slices(&mut n.node, text).unwrap_err();
     // Each is twice as long as the one before.
     let mut doubling = "? x(size(A40)) :- A0 := \"aaaaaaaa\"".to_owned();
     for n in 1..=40 {
@@ -343,7 +319,7 @@ fn a_query_stays_within_its_memory_budget() {
     }
     let why = failure(&(doubling + ";"));
     assert!(why.contains("bytes") || why.contains("MiB"), "{why}");
-    let many = "t(range(0, 1000000)), ".repeat(500);
+    let many = "notin t(range(0, 1000000)), ".repeat(100);
     let why = failure(&format!("? x(1) :- {many} 1 == 1;"));
     assert!(why.contains("MiB"), "{why}");
     let mut lists = "? x(1) :- A0 in range(0, 1000000)".to_owned();

@@ -5,7 +5,7 @@ use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Arg, Expr, Program, RelId, RelKind, Term};
 use overlog::node::Node;
 use overlog::query::{Limits, Selection, Status, Stream};
-use overlog::{Prepared, Row, compile_query};
+use overlog::{Host, Prepared, Row, prepare_query};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ pub struct Queried {
 
 fn whole(program: &Program, rel: RelId) -> Prepared {
     let text = format!("? {}();", program.relation(rel).name);
-    Prepared::of(program, compile_query(program, &text).unwrap())
+    prepare_query(program, &text, &Host::default()).unwrap()
 }
 
 impl Subject for Queried {
@@ -172,11 +172,7 @@ impl Subject for Queried {
     }
 
     fn query(&mut self, query: &str) -> Result<Vec<Row>, String> {
-        let compiled = compile_query(&self.lazy, query).map_err(|d| d.render())?;
-        select(
-            &mut self.node,
-            &Prepared::of(&self.lazy, compiled),
-            &Selection::default(),
-        )
+        let query = prepare_query(&self.lazy, query, &Host::default()).map_err(|d| d.render())?;
+        select(&mut self.node, &query, &Selection::default())
     }
 }

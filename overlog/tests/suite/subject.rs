@@ -1,9 +1,8 @@
 //! One interface to the engine and the oracle.
 
-use overlog::Row;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId};
-use overlog::node::{Budget, Progress};
+use overlog::{Host, Limits, Row, Selection, Status, prepare_query};
 use std::sync::Arc;
 
 /// A node that runs programs.
@@ -73,19 +72,20 @@ impl Subject for overlog::node::Node {
     }
 
     fn query(&mut self, query: &str) -> Result<Vec<Row>, String> {
-        let compiled =
-            overlog::check::compile_query(self.program(), query).map_err(|d| d.render())?;
-        let mut query = overlog::node::Node::query(
-            self,
-            &compiled.rule,
-            &compiled.functions,
-            Budget::default(),
-        )?;
+        let query = prepare_query(self.program(), query, &Host::default());
+        let query = query.map_err(|d| d.render())?;
+        let limits = Limits {
+            steps: 1_000_000_000,
+            bytes: 512 << 20,
+        };
+        let mut stream = self.select(&query, &Selection::default(), limits)?;
+        let mut rows = Vec::new();
         loop {
-            match query.step(100) {
-                Progress::Pending => {}
-                Progress::Done(rows) => return Ok(rows),
-                Progress::Failed(why) => return Err(why),
+            let page = self.advance(&mut stream, 100)?;
+            rows.extend(page.added);
+            if page.status == Status::Finished {
+                rows.sort();
+                return Ok(rows);
             }
         }
     }

@@ -189,7 +189,7 @@ fn contribute(accs: &mut [Acc], aggs: &[Aggregate], vals: &[(&[u8], Diff)]) {
                     end + packed::skip(rest.get(end..).unwrap_or_default())
                 });
                 let (args, behind) = rest.split_at(both.min(rest.len()));
-                let _kept = acc.add(args, first);
+                acc.add(args, first);
                 rest = behind;
             }
         }
