@@ -4,6 +4,7 @@
 use crate::Digest;
 use crate::api::{Options, RunError};
 use crate::compiled::Rules;
+use crate::engine::dataflows::describe_views;
 use crate::engine::index;
 use crate::engine::interpreter::{Machine, World};
 use crate::engine::load::Loader;
@@ -23,7 +24,9 @@ mod streams;
 mod tick;
 pub mod trace;
 
+pub use crate::engine::graph::Graph;
 pub use crate::engine::snapshot::Snapshot;
+pub use crate::engine::statistics::{Clock, DataflowStatistics};
 pub use crate::query::{Budget, Progress, Query, Subscription};
 
 /// A node that runs a program on differential dataflow. Not `Send`: it lives on one thread.
@@ -94,6 +97,15 @@ impl Planned {
     /// Whether its event rules are compiled.
     pub fn is_compiled(&self) -> bool {
         self.rules.is_some()
+    }
+
+    /// The operators of the program's dataflows.
+    ///
+    /// # Errors
+    /// A dataflow cannot be built.
+    pub fn graph(&self) -> Result<Graph, RunError> {
+        let dataflows = describe_views(&self.program, &self.indexes)?;
+        Ok(Graph { dataflows })
     }
 
     /// The program.
@@ -182,6 +194,16 @@ impl Node {
         let all = self.fallbacks.iter();
         all.filter_map(|(rule, n)| Some((name(rule)?, *n)))
             .collect()
+    }
+
+    /// Times the steps of dataflows from now on. The clock affects only [`Node::dataflow_statistics`].
+    pub fn set_clock(&mut self, clock: Clock) {
+        self.state.flows().set_clock(&clock);
+    }
+
+    /// The cost of each installed dataflow.
+    pub fn dataflow_statistics(&self) -> Vec<DataflowStatistics> {
+        self.state.flows().statistics()
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.

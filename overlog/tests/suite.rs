@@ -12,6 +12,7 @@ mod suite {
     mod harness;
     mod adapters;
     mod compare;
+    mod dataflows;
     mod declarations;
     mod definitions;
     mod divergence;

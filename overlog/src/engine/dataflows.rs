@@ -3,10 +3,12 @@
 use crate::api::{Options, RunError};
 use crate::digest::{self, Digest};
 use crate::engine::compaction::{FEW_ROWS, ViewBacklog};
+use crate::engine::graph::{Dataflow, Recorder};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
 use crate::engine::listeners::{Listener, Listeners};
 use crate::engine::load::Loader;
 use crate::engine::spine::{RowTrace, Tick};
+use crate::engine::statistics::{Clock, DataflowStatistics};
 use crate::engine::tables::{TableWriter, permute, restore_order};
 use crate::engine::views::{Sink, ViewFlow};
 use crate::engine::write_buffer::Recent;
@@ -14,9 +16,11 @@ use crate::ir::{Program, RelId, RelKind, TableClass, Term};
 use crate::packed::Row;
 use crate::plan::{self, IndexDef, IndexId, Indexes};
 use differential_dataflow::trace::TraceReader;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use timely::WorkerConfig;
 use timely::communication::allocator::{Allocator, thread::Thread};
 use timely::progress::frontier::AntichainRef;
 use timely::worker::Worker;
@@ -29,6 +33,9 @@ const FEW_TICKS: usize = 3;
 
 /// The cap on buffered changes, which use several times the memory of a batch.
 const MANY: usize = 16_384;
+
+/// The kind of these dataflows in graphs and statistics.
+const KIND: &str = "view";
 
 /// For each table: the tables that must advance with it, and the views that must follow.
 type Downstream = BTreeMap<RelId, (BTreeSet<RelId>, BTreeSet<usize>)>;
@@ -43,6 +50,8 @@ pub struct Flows {
     /// The hash seed of each replicated table.
     seeds: BTreeMap<RelId, u32>,
     views: Vec<ViewFlow>,
+    /// The name and the number of operators of each of `views`, once statistics have been read.
+    descriptions: OnceCell<Vec<(String, usize)>>,
     backlog: ViewBacklog,
     downstream: Downstream,
     /// Like `downstream`, without the views that may lag.
@@ -109,6 +118,7 @@ impl Flows {
             digest: Digest::default(),
             seeds: seeds(&program),
             views,
+            descriptions: OnceCell::new(),
             backlog,
             downstream,
             at_once,
@@ -252,6 +262,23 @@ impl Flows {
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.
     pub fn digest(&self) -> Digest {
         self.digest
+    }
+
+    pub(crate) fn set_clock(&self, clock: &Clock) {
+        self.views.iter().for_each(|v| v.meter.set_clock(clock));
+    }
+
+    /// The cost of each view's dataflow. Lagging views are not brought up to date for it.
+    pub(crate) fn statistics(&self) -> Vec<DataflowStatistics> {
+        let descriptions = self.descriptions.get_or_init(|| {
+            // The same views have been built before, so this cannot fail.
+            let all = describe_views(&self.program, &self.indexes).unwrap_or_default();
+            let summary = |d: &Dataflow| (d.name.clone(), d.operator_count());
+            all.iter().map(summary).collect()
+        });
+        let both = self.views.iter().zip(descriptions);
+        both.map(|(view, (name, operators))| view.meter.read(name.clone(), KIND, *operators))
+            .collect()
     }
 
     /// A snapshot of an arrangement.
@@ -497,6 +524,27 @@ fn seeds(program: &Program) -> BTreeMap<RelId, u32> {
         .filter(|(_, r)| matches!(r.kind, RelKind::Table(TableClass::Replicated { .. })))
         .map(|(rel, _)| (rel, digest::seed(program.stored_name(rel))))
         .collect()
+}
+
+/// Builds the dataflows of the kept views on a worker of their own, and returns their operators.
+pub(crate) fn describe_views(
+    program: &Program,
+    indexes: &Indexes,
+) -> Result<Vec<Dataflow>, RunError> {
+    let allocator = Allocator::Thread(Thread::default());
+    let (recorder, mut worker) = Recorder::new(WorkerConfig::default(), allocator);
+    let tables = ids(program).filter(|rel| program.relation(*rel).is_table());
+    let mut traces = tables
+        .flat_map(|rel| TableWriter::new(rel, indexes).1)
+        .collect();
+    install_views(
+        &mut worker,
+        program,
+        indexes,
+        &mut traces,
+        (&Sink::default(), 0),
+    )?;
+    Ok(recorder.dataflows(KIND))
 }
 
 fn install_views(

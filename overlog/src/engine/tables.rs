@@ -6,6 +6,7 @@ use crate::engine::spine::{
     Batch, BatchCapacity, Diff, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update,
     build_batch,
 };
+use crate::engine::statistics::count_trace;
 use crate::engine::write_buffer::Recent;
 use crate::ir::{RelId, Relation, Type};
 use crate::packed::{self, Row};
@@ -200,12 +201,14 @@ pub fn arrange_by<'scope, T: Timestamp + Lattice>(
 pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
     pairs: VecCollection<'scope, T, (Row, Row), R>,
 ) -> RowArranged<'scope, T, R> {
-    arrange_core::<_, Vec<Update<T, R>>, RowBatcher<T, R>, RowSpine<T, R>>(
+    let arranged = arrange_core::<_, Vec<Update<T, R>>, RowBatcher<T, R>, RowSpine<T, R>>(
         pairs.inner,
         Pipeline,
         "Arrange",
         MergeBatcher::new,
-    )
+    );
+    count_trace(&arranged.trace);
+    arranged
 }
 
 /// Splits a row into the key and value of a column order.

@@ -13,6 +13,7 @@ mod totals;
 mod variables;
 
 use crate::engine::spine::{RowTrace, Tick};
+use crate::engine::statistics::DataflowMeter;
 use crate::engine::tables::{Rows, arrange_by, restore_order};
 use crate::ir::{Program, RelId};
 use crate::plan::graph::reads;
@@ -39,8 +40,7 @@ pub struct ViewFlow {
     /// The input relations, excluding `members`.
     pub reads: BTreeSet<RelId>,
     probe: ProbeHandle<Tick>,
-    /// The dataflow's number in the worker.
-    pub dataflow: usize,
+    pub(crate) meter: Rc<DataflowMeter>,
 }
 
 impl ViewFlow {
@@ -66,11 +66,14 @@ impl ViewFlow {
             reads(&rule.body, &mut outside);
         }
         outside.retain(|r| !members.contains(r));
-        let dataflow = worker.next_dataflow_index();
-        let made = worker.dataflow(|scope| {
+        let meter = Rc::<DataflowMeter>::default();
+        let name = |rel: &RelId| program.relation(*rel).name.as_str();
+        let names = Vec::from_iter(members.iter().map(name)).join(", ");
+        let made = meter.install::<Tick, _>(worker, &names, |scope| {
             let mut import = |id: IndexId| {
                 let trace = traces.get_mut(&id)?;
-                Some(trace.import_named(scope, "Import"))
+                let label = format!("Import {}", name(&indexes.get(id).rel));
+                Some(trace.import_named(scope, &label))
             };
             let results = if let Some(rounds) = rounds {
                 let wholes = outside
@@ -124,7 +127,7 @@ impl ViewFlow {
             members: members.to_vec(),
             reads: outside,
             probe,
-            dataflow,
+            meter,
         })
     }
 }

@@ -5,6 +5,7 @@
 
 use super::binding::owned;
 use crate::engine::spine::{Diff, RowArranged, RowBuilder, RowSpine};
+use crate::engine::statistics::count_trace;
 use crate::engine::tables::{Rows, arrange_pairs};
 use crate::packed::Row;
 use differential_dataflow::difference::Semigroup;
@@ -30,11 +31,13 @@ pub(super) fn reduce<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'stati
     input: RowArranged<'scope, T, R>,
     logic: Reducer<R>,
 ) -> RowArranged<'scope, T> {
-    input.reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
+    let output = input.reduce_abelian::<_, RowBuilder<T>, RowSpine<T>, _, _>(
         name,
         move |_, vals, out| out.extend(logic(vals).map(|row| (row, 1))),
         push_updates,
-    )
+    );
+    count_trace(&output.trace);
+    output
 }
 
 /// Arranges rows as keys without values.

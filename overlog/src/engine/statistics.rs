@@ -1,0 +1,213 @@
+//! Measures dataflows: how often they are stepped, for how long, and the size of their arrangements.
+
+use crate::engine::spine::{Batch, RowTrace};
+use crate::value::Value;
+use differential_dataflow::difference::Semigroup;
+use differential_dataflow::lattice::Lattice;
+use differential_dataflow::trace::TraceReader;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use timely::dataflow::Scope;
+use timely::progress::operate::{Connectivity, FrontierInterest, SharedProgress};
+use timely::progress::timestamp::Refines;
+use timely::progress::{Operate, Timestamp};
+use timely::scheduling::Schedule;
+use timely::worker::Worker;
+
+/// A monotonic clock in nanoseconds, which the host supplies. Rules never see it.
+pub type Clock = Rc<dyn Fn() -> u64>;
+
+/// The cost of one dataflow since it was installed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataflowStatistics {
+    /// What it computes. Mutually recursive views are separated by commas.
+    pub name: String,
+    /// `view` or `rule`.
+    pub kind: &'static str,
+    /// Its operators, including those in nested scopes.
+    pub operators: usize,
+    /// How often the worker has scheduled it.
+    pub steps: u64,
+    /// The total time of those steps. Zero without a [`Clock`].
+    pub time_ns: u64,
+    /// The updates in its own arrangements. Old versions count until batches are merged.
+    pub rows: u64,
+    /// The approximate memory of those arrangements.
+    pub bytes: u64,
+}
+
+impl DataflowStatistics {
+    /// The name of the catalog relation.
+    pub const RELATION: &str = "sys_dataflow";
+
+    /// Its declaration, for [`Host::sources`](crate::Host::sources).
+    pub const DECLARATION: &str = "view sys_dataflow(Name: string, Kind: string, Operators: int, Steps: int, \
+                                   TimeNs: int, Rows: int, Bytes: int);";
+
+    /// Its row in that relation.
+    pub fn row(&self) -> Vec<Value> {
+        let operators = self.operators as u64;
+        let numbers = [operators, self.steps, self.time_ns, self.rows, self.bytes];
+        let numbers = numbers.map(|n| Value::Int(i64::try_from(n).unwrap_or(i64::MAX)));
+        let texts = [Value::str(&self.name), Value::str(self.kind)];
+        texts.into_iter().chain(numbers).collect()
+    }
+}
+
+/// Returns the rows and bytes that an operator stores.
+type Gauge = Box<dyn Fn() -> (usize, usize)>;
+
+thread_local! {
+    /// The gauges of the dataflow that is being built. Its operators are made by functions that see only their inputs.
+    static GAUGES: RefCell<Option<Vec<Gauge>>> = const { RefCell::new(None) };
+}
+
+/// Counts an operator's state, as rows and bytes, toward the measured dataflow that is being built.
+pub(crate) fn count_state(gauge: impl Fn() -> (usize, usize) + 'static) {
+    GAUGES.with_borrow_mut(|gauges| {
+        if let Some(gauges) = gauges {
+            gauges.push(Box::new(gauge));
+        }
+    });
+}
+
+/// Counts an arrangement toward the measured dataflow that is being built.
+pub(crate) fn count_trace<T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
+    trace: &RowTrace<T, R>,
+) {
+    // Another reader would hold back compaction, and keep a trace that no operator reads.
+    let trace = Rc::downgrade(&trace.trace_box_unstable());
+    count_state(move || {
+        let (mut rows, mut bytes) = (0, 0);
+        if let Some(trace) = trace.upgrade() {
+            trace.borrow().trace().map_spans(|span| {
+                if let Some(batch) = &span.inner {
+                    rows += batch.updates;
+                    bytes += batch_bytes::<T, R>(batch);
+                }
+            });
+        }
+        (rows, bytes)
+    });
+}
+
+fn batch_bytes<T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(batch: &Batch<T, R>) -> usize {
+    let (storage, updates) = (&batch.storage, &batch.storage.upds);
+    storage.keys.size()
+        + storage.vals.vals.size()
+        + size_of_val(updates.times.as_slice())
+        + size_of_val(updates.diffs.as_slice())
+}
+
+/// The counters of one dataflow.
+#[derive(Default)]
+pub(crate) struct DataflowMeter {
+    clock: RefCell<Option<Clock>>,
+    steps: Cell<u64>,
+    time_ns: Cell<u64>,
+    gauges: RefCell<Vec<Gauge>>,
+}
+
+impl DataflowMeter {
+    /// Installs a measured dataflow.
+    ///
+    /// One step of a worker runs all its active dataflows, and timely's own log has no place for the host's clock. The
+    /// operators are therefore in a scope whose calls are measured. It has no inputs or outputs, so it reports no progress.
+    pub fn install<T: Timestamp + Refines<()>, R>(
+        self: &Rc<Self>,
+        worker: &mut Worker,
+        name: &str,
+        build: impl FnOnce(Scope<'_, T>) -> R,
+    ) -> R {
+        let enclosing = GAUGES.replace(Some(Vec::new()));
+        let result = worker.dataflow_named::<(), _, _>(name, |outer| {
+            let (result, scope, slot) = outer.scoped_raw::<T, _, _>(name, build);
+            slot.install(Box::new(Measured::<dyn Operate<()>> {
+                scope: Box::new(scope),
+                meter: Rc::clone(self),
+            }));
+            result
+        });
+        *self.gauges.borrow_mut() = GAUGES.replace(enclosing).unwrap_or_default();
+        result
+    }
+
+    pub fn set_clock(&self, clock: &Clock) {
+        *self.clock.borrow_mut() = Some(Rc::clone(clock));
+    }
+
+    /// Counts and times one step.
+    pub fn measure<R>(&self, step: impl FnOnce() -> R) -> R {
+        let now = || self.clock.borrow().as_ref().map_or(0, |clock| clock());
+        let start = now();
+        let result = step();
+        self.time_ns
+            .set(self.time_ns.get() + now().saturating_sub(start));
+        self.steps.set(self.steps.get() + 1);
+        result
+    }
+
+    /// The present values. Must not be called during a step.
+    pub fn read(&self, name: String, kind: &'static str, operators: usize) -> DataflowStatistics {
+        let sizes: Vec<_> = self.gauges.borrow().iter().map(|gauge| gauge()).collect();
+        DataflowStatistics {
+            name,
+            kind,
+            operators,
+            steps: self.steps.get(),
+            time_ns: self.time_ns.get(),
+            rows: sizes.iter().map(|(rows, _)| *rows as u64).sum(),
+            bytes: sizes.iter().map(|(_, bytes)| *bytes as u64).sum(),
+        }
+    }
+}
+
+/// A scope whose steps are measured.
+struct Measured<S: ?Sized> {
+    scope: Box<S>,
+    meter: Rc<DataflowMeter>,
+}
+
+impl Operate<()> for Measured<dyn Operate<()>> {
+    fn local(&self) -> bool {
+        self.scope.local()
+    }
+
+    fn inputs(&self) -> usize {
+        self.scope.inputs()
+    }
+
+    fn outputs(&self) -> usize {
+        self.scope.outputs()
+    }
+
+    fn notify_me(&self) -> &[FrontierInterest] {
+        self.scope.notify_me()
+    }
+
+    fn initialize(
+        self: Box<Self>,
+    ) -> (
+        Connectivity<()>,
+        Rc<RefCell<SharedProgress<()>>>,
+        Box<dyn Schedule>,
+    ) {
+        let Measured { scope, meter } = *self;
+        let (connectivity, progress, scope) = scope.initialize();
+        (connectivity, progress, Box::new(Measured { scope, meter }))
+    }
+}
+
+impl Schedule for Measured<dyn Schedule> {
+    fn name(&self) -> &str {
+        self.scope.name()
+    }
+
+    fn path(&self) -> &[usize] {
+        self.scope.path()
+    }
+
+    fn schedule(&mut self) -> bool {
+        self.meter.measure(|| self.scope.schedule())
+    }
+}

@@ -1,0 +1,86 @@
+//! The statistics and the operator graphs of the dataflows of kept views.
+
+use super::harness::{Host, program};
+use overlog::engine::graph::Operator;
+use overlog::node::{DataflowStatistics, Node, Planned};
+use std::cell::Cell;
+use std::rc::Rc;
+
+const VIEWS: &str = "table a(X: int, Y: int); event put_a(X: int, Y: int); a(X, Y) :- put_a(X, Y);
+    event clear(N: int); delete a(_, _) :- clear(_);
+    table b(X: int, Y: int); event put_b(X: int, Y: int); b(X, Y) :- put_b(X, Y);
+    view most(Y: int) kept; most(max<Y>) :- a(_, Y);
+    view even(X: int) kept; view odd(X: int) kept;
+    even(0); odd(Y) :- even(X), b(X, Y); even(Y) :- odd(X), b(X, Y);";
+
+fn statistics(n: &mut Host<Node>, name: &str) -> DataflowStatistics {
+    // Reading a view brings it up to date.
+    n.rows("most");
+    let mut all = n.node.dataflow_statistics().into_iter();
+    all.find(|d| d.kind == "view" && d.name == name).unwrap()
+}
+
+#[test]
+fn steps_and_time_count_toward_the_dataflow_that_ran() {
+    let mut n = Host::<Node>::new(VIEWS);
+    n.run(&[("put_a", row![1, 1])]);
+    let [most, idle] = ["most", "even, odd"].map(|name| statistics(&mut n, name));
+    assert!(most.steps > 0);
+    assert_eq!(most.time_ns, 0);
+    // Each reading of this clock takes 7 ns.
+    let now = Cell::new(0);
+    n.node
+        .set_clock(Rc::new(move || now.replace(now.get() + 7)));
+    n.run(&[("put_a", row![2, 2])]);
+    let later = statistics(&mut n, "most");
+    assert!(later.steps > most.steps);
+    assert_eq!(later.time_ns, 7 * (later.steps - most.steps));
+    assert_eq!(statistics(&mut n, "even, odd"), idle);
+}
+
+#[test]
+fn sizes_include_internal_arrangements_and_shrink_with_them() {
+    let mut n = Host::<Node>::new(VIEWS);
+    assert_eq!(statistics(&mut n, "most").rows, 0);
+    n.run(&Vec::from_iter((0..1_000).map(|x| ("put_a", row![x, x]))));
+    // The view has one row, but its reduction keeps every input. The table's arrangement is not counted.
+    let full = statistics(&mut n, "most");
+    assert!((1_001..1_010).contains(&full.rows), "{full:?}");
+    assert!((2_000..100_000).contains(&full.bytes), "{full:?}");
+    n.run(&[("clear", row![0])]);
+    n.rows("most");
+    while n.node.compact() {}
+    let empty = statistics(&mut n, "most");
+    assert!(
+        empty.rows < 10 && empty.bytes < full.bytes / 10,
+        "{empty:?}"
+    );
+}
+
+#[test]
+fn the_graph_connects_the_operators_of_each_view() {
+    fn leaves(operators: &[Operator]) -> Vec<&Operator> {
+        let nested = operators.iter().flat_map(|o| leaves(&o.children));
+        let own = operators.iter().filter(|o| o.children.is_empty());
+        own.chain(nested).collect()
+    }
+    let graph = Planned::new(program(VIEWS)).unwrap().graph().unwrap();
+    let mut n = Host::<Node>::new(VIEWS);
+    for (name, import, scopes) in [("most", "Import a", 0), ("even, odd", "Import b", 1)] {
+        let dataflow = graph.dataflows.iter().find(|d| d.name == name).unwrap();
+        let operators = leaves(&dataflow.operators);
+        assert_eq!(statistics(&mut n, name).operators, operators.len());
+        let nested = dataflow.operators.iter().filter(|o| !o.children.is_empty());
+        assert_eq!(nested.count(), scopes);
+        // The table's changes reach the probe, also through the nested scope.
+        let address = |name: &str| &operators.iter().find(|o| o.name == name).unwrap().address;
+        let mut reached = vec![address(import)];
+        let edges = || dataflow.edges.iter();
+        while let Some(edge) =
+            edges().find(|e| reached.contains(&&e.source) && !reached.contains(&&e.target))
+        {
+            reached.push(&edge.target);
+        }
+        assert!(reached.contains(&address("Probe")), "{}", graph.text());
+    }
+}
