@@ -6,13 +6,23 @@ use crate::fault::{Fault, Link, Schedule};
 use crate::script::Input;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
-use overlog::node::{Node, Planned};
+use overlog::node::{Clock, Node, Planned};
 use overlog::{Row, Value};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 type Rows = Vec<(RelId, Row)>;
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only sys_dataflow shows this time, and no rule can read it"
+)]
+fn real_clock() -> Clock {
+    let start = Instant::now();
+    Rc::new(move || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
+}
 
 struct Peer {
     planned: Planned,
@@ -68,6 +78,7 @@ impl Cluster {
             let start = || {
                 let planned = Planned::new(Arc::new(program))?;
                 let mut node = Node::of(&planned, options.clone())?;
+                node.set_clock(real_clock());
                 let started = Some(node.start(true, time(&deployment, 1))?);
                 Ok(Peer {
                     planned,
@@ -152,6 +163,7 @@ impl Cluster {
         let mut successor = None;
         if self.faults.contains(&Fault::Restart(at, round)) {
             let mut node = Node::of(&peer.planned, peer.options.clone())?;
+            node.set_clock(real_clock());
             for (id, relation) in (0..).map(RelId).zip(&program.relations) {
                 if matches!(relation.kind, RelKind::Table(class) if class != TableClass::Volatile) {
                     node.restore(id, peer.node.rows(id).unwrap_or_default())?;

@@ -7,11 +7,13 @@ use crate::deployment::{Deployment, Setup};
 use crate::error::{Error, Result, invalid};
 use crate::fault::{Fault, Schedule};
 use crate::script::{self, Command, Input, Place, fact};
-use overlog::ir::{Program, RelId, RelKind, Source};
-use overlog::node::Budget;
-use overlog::{Prepared, Value};
+use overlog::ir::{Fact, Program, RelId, RelKind, Source};
+use overlog::node::{Budget, DataflowStatistics, Node};
+use overlog::plan::graph::reads_through;
+use overlog::{Host, Prepared, Value};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Without a last round, the number of rounds to wait for messages to cease.
 const MAX_DRAIN_ROUNDS: u32 = 100;
@@ -384,16 +386,20 @@ impl Session {
         self.printed = true;
         let deployment = Rc::clone(&self.cluster(out)?.deployment);
         let source = place.source(text);
-        let query =
-            overlog::compile_query(&deployment.program, &source.text).map_err(|mut errors| {
+        let host = Host {
+            sources: &[("dataflows", DataflowStatistics::DECLARATION)],
+            functions: &[],
+        };
+        let query = overlog::prepare_query(&deployment.program, &source.text, &host).map_err(
+            |mut errors| {
                 errors
                     .sources
                     .last_mut()
                     .into_iter()
                     .for_each(|last| last.name.clone_from(&source.name));
                 errors
-            })?;
-        let query = Prepared::of(&deployment.program, query);
+            },
+        )?;
         let name = match overlog::parser::parse_query(0, text).0 {
             Some(overlog::parser::Query::Rule(rule)) => rule.head.rel.text,
             Some(overlog::parser::Query::Atom(atom)) => atom.rel.text,
@@ -402,6 +408,7 @@ impl Session {
         self.drain(out)?;
         let (round, cluster) = (self.round, self.cluster(out)?);
         for (at, node) in cluster.nodes().enumerate() {
+            let query = with_statistics(query.clone(), node);
             let found = node
                 .select_all(&query, Budget::default())
                 .map_err(Error::Invalid)?;
@@ -411,6 +418,18 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Fills `sys_dataflow` with the statistics of a node, if the query reads it.
+fn with_statistics(mut query: Prepared, node: &Node) -> Prepared {
+    let read = reads_through(&query.program, &query.rule.body);
+    let rel = query.program.find(DataflowStatistics::RELATION);
+    if let Some(rel) = rel.filter(|rel| read.contains(rel)) {
+        let rows = node.dataflow_statistics().into_iter().map(|d| d.row());
+        let facts = &mut Arc::make_mut(&mut query.program).facts;
+        facts.extend(rows.map(|row| Fact { rel, row }));
+    }
+    query
 }
 
 /// A row of the relation `id`, or else of the result `name`.

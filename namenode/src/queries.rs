@@ -6,7 +6,7 @@ mod glob;
 
 use overlog::catalog::{self, Catalog};
 use overlog::ir::{Fact, RelId, RelKind, Relation};
-use overlog::node::Node;
+use overlog::node::{DataflowStatistics, Node};
 use overlog::plan::graph::reads_through;
 use overlog::{Host, Prepared, Value, prepare_query};
 use std::sync::Arc;
@@ -31,6 +31,7 @@ pub fn prepare(
     let running = Arc::clone(node.program());
     let mut sources = vec![
         ("catalog", catalog::DECLARATIONS),
+        ("dataflows", DataflowStatistics::DECLARATION),
         ("queries/host.olg", include_str!("queries/host.olg")),
     ];
     // A server can run other rules than the filesystem's.
@@ -58,6 +59,9 @@ pub fn prepare(
         if catalog.is_host(span) && program.rules.iter().all(|rule| rule.head.rel != rel) {
             let rows = match name.as_str() {
                 "sys_memory" => Some(memory(node)),
+                DataflowStatistics::RELATION => {
+                    Some(node.dataflow_statistics().iter().map(|d| d.row()).collect())
+                }
                 _ => catalog.rows(name).or_else(|| extra(name)),
             };
             let rows = rows.ok_or_else(|| unavailable(name))?;

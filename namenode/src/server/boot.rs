@@ -35,6 +35,7 @@ use overlog::api::{self, Output, Time};
 use overlog::node::{Node, Planned};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -256,6 +257,8 @@ async fn load_from(
     data_dir: &mut DataDir,
 ) -> Result<(Rules, Output, u64), ServerError> {
     let mut rules = Rules::new(&rule_set.planned, data_dir.identity.nonce, metrics.clone())?;
+    let clock = io.clone();
+    rules.node.set_clock(Rc::new(move || clock.mono_ns()));
     if let Some(entries) = rule_set.queries.trace {
         rules.trace = Some(Trace::start(&mut rules.node, entries).map_err(ServerError::Rules)?);
     }

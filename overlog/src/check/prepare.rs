@@ -38,7 +38,8 @@ pub fn prepare_query(
     text: &str,
     host: &Host<'_>,
 ) -> Result<Prepared, Diagnostics> {
-    if text.len() > MAX_TEXT {
+    // Leading line breaks only place the query on its line of a file.
+    if text.trim_start_matches('\n').len() > MAX_TEXT {
         let message = format!(
             "the query has {} bytes; the limit is {MAX_TEXT}",
             text.len()
