@@ -16,16 +16,17 @@ use boomfs_datanode::DataNode;
 use boomfs_io::Io;
 use boomfs_io::sim::World;
 use boomfs_namenode::codec::{ConnId, input};
-use boomfs_namenode::{Server, rules};
+use boomfs_namenode::{Server, queries, rules};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
 use boomfs_wire::*;
-use overlog::api::{Options, Time, check_input};
-use overlog::ir::Program;
-use overlog::node::{Budget, Node, Progress};
-use overlog::{CompileOptions, Sources, Value, compile, compile_query};
+use overlog::api::{Options, check_input};
+use overlog::node::Node;
+use overlog::query::{Limits, Selection, Status, Stream, Tree};
+use overlog::{CompileOptions, Row, Sources, Value, compile};
 use proptest::collection::vec;
 use proptest::prelude::any;
 use proptest::test_runner::{Config as Cases, TestRunner};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -256,7 +257,7 @@ fn mutated_rules_are_compiled_or_rejected() {
     });
 }
 
-const QUERIES: [&str; 9] = [
+const QUERIES: [&str; 13] = [
     "? named(D, N) :- dentry(D, N, _, _);",
     "? largest(top<10, [Size, Path]>) :- file(Path, _, Size);",
     "? per_directory(Path, count<N>) :- dentry(Dir, N), fqpath(Path, Dir);",
@@ -266,49 +267,114 @@ const QUERIES: [&str; 9] = [
     "? deep(P) :- fqpath(P, _), size(split(P, \"/\")) > 2, starts_with(P, \"/\");",
     "? few(K) :- inode(_, K), C := count<I> { inode(I, K) }, C < 5;",
     "? text(join(sort([str(7), \"a\", lower(\"B\")]), \",\")) :- inode(1);",
+    "? under(P, S) :- fqpath(P, I), starts_with(P, \"/n2/\"), inode(I, Size: S), S >= 2;",
+    "below(D, I) :- dentry(D, _, I); below(D, J) :- below(D, I), dentry(I, _, J); ? r(D, count<I>) :- below(D, I);",
+    "leaf(I) :- inode(I, K), notin dentry(I); ? r(D, argmax<S, N>) :- dentry(D, N, I), leaf(I), inode(I, Size: S);",
+    "? r(D, L, T) :- dirstat(D), L := least<2, N> { dentry(D, N) }, T := sum<S> { dentry(D, _, I), inode(I, Size: S) };",
 ];
+
+/// A query with mutated bytes, or with some words replaced by other words of the same kind, which more often compiles.
+fn mutated_query(draw: &mut dyn FnMut() -> u64) -> String {
+    let text = *pick(&QUERIES, draw);
+    if draw().is_multiple_of(4) {
+        let mut bytes = text.as_bytes().to_vec();
+        change(&mut bytes, &mut *draw);
+        return String::from_utf8_lossy(&bytes).into_owned();
+    }
+    let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    let split = text.as_bytes().chunk_by(|a, b| is_word(a) && is_word(b));
+    let mut tokens: Vec<&[u8]> = split.collect();
+    let is_term = |token: &[u8]| is_word(&token[0]) && !token[0].is_ascii_lowercase();
+    let places = Vec::from_iter((0..tokens.len()).filter(|at| is_term(tokens[*at])));
+    let mut terms = Vec::from_iter(places.iter().map(|at| tokens[*at]));
+    terms.extend(["_", "0", "1", "3"].map(str::as_bytes));
+    for _ in 0..draw() % 3 {
+        let at = *pick(&places, draw);
+        tokens[at] = *pick(&terms, draw);
+    }
+    String::from_utf8_lossy(&tokens.concat()).into_owned()
+}
+
+/// Restores part of a tree in which the inodes below 8 are directories, and the parent of inode N is N / 2.
+fn restore_tree(node: &mut Node, inodes: std::ops::Range<i64>) {
+    let mut restore = |table: &str, mut values: Vec<Value>| {
+        let rel = node.program().find(table).unwrap();
+        values.resize(node.program().relation(rel).columns.len(), 0.into());
+        node.restore(rel, vec![Row::new(&values)]).unwrap();
+    };
+    for ino in inodes {
+        let kind = Value::str(if ino < 8 { "dir" } else { "file" });
+        let attributes = [0o755, ino % 2, 0, ino % 5].map(Value::Int);
+        restore("inode", [&[ino.into(), kind], &attributes[..]].concat());
+        if ino < 8 {
+            restore("dirstat", vec![ino.into(), (ino / 2).max(1).into()]);
+        }
+        if ino > 1 {
+            let name = Value::str(format!("n{ino}"));
+            restore("dentry", vec![(ino / 2).into(), name, ino.into()]);
+        }
+    }
+}
+
+/// Applies the pages of a stream to `rows` until it has no work.
+fn apply_pages(
+    node: &mut Node,
+    stream: &mut Stream,
+    rows: &mut BTreeSet<Row>,
+) -> Result<(), String> {
+    while node.has_work(stream) {
+        let page = node.advance(stream, 100)?;
+        assert!(page.removed.iter().all(|row| rows.remove(row)));
+        assert!(page.added.into_iter().all(|row| rows.insert(row)));
+        if page.status == Status::Finished {
+            break;
+        }
+    }
+    Ok(())
+}
 
 #[test]
 fn queries_are_answered_or_refused() {
-    let program: Program = rules::program().unwrap();
-    let planned = rules::planned(program.clone()).unwrap();
-    let node = std::cell::RefCell::new({
+    let planned = rules::planned(rules::program().unwrap()).unwrap();
+    let node_with = |inodes| {
         let mut node = Node::of(&planned, Options::new(Value::addr("me"))).unwrap();
-        let time = Time::default();
-        node.start(true, time).unwrap();
+        let [paths, entries, branches] =
+            ["fqpath", "dentry", "dirstat"].map(|name| planned.program().find(name).unwrap());
+        node.set_tree(Tree {
+            paths,
+            entries,
+            branches,
+            root: Value::Int(1),
+        });
+        restore_tree(&mut node, inodes);
         node
-    });
+    };
+    let whole = std::cell::RefCell::new(node_with(1..16));
+    let limits = Limits {
+        steps: 200_000,
+        bytes: 4 << 20,
+    };
+    let compare = |text: &str| -> Result<(), String> {
+        let node = &mut *whole.borrow_mut();
+        let query = queries::prepare(node, text, 0, &|_| None)?;
+        let (mut selected, mut followed) = (BTreeSet::new(), BTreeSet::new());
+        let mut stream = node.select(&query, &Selection::default(), limits)?;
+        apply_pages(node, &mut stream, &mut selected)?;
+        // A subscription that starts on a part of the tree arrives at the same rows.
+        let node = &mut node_with(1..6);
+        let mut stream = node.follow(&query, true, limits)?;
+        apply_pages(node, &mut stream, &mut followed)?;
+        restore_tree(node, 6..16);
+        apply_pages(node, &mut stream, &mut followed)?;
+        assert_eq!(followed, selected, "{text}");
+        Ok(())
+    };
+    for text in QUERIES {
+        compare(text).unwrap_or_else(|why| panic!("{text}: {why}"));
+    }
     fuzz_with(|draw| {
-        let mut text = pick(&QUERIES, draw).as_bytes().to_vec();
-        if draw() % 16 > 0 {
-            change(&mut text, &mut *draw);
-        }
-        let text = String::from_utf8_lossy(&text).into_owned();
-        let Ok(query) = compile_query(&program, &text) else {
-            return;
-        };
-        let budget = Budget {
-            rows: 1_000,
-            steps: 50_000,
-            bytes: 1 << 20,
-        };
-        let mut node = node.borrow_mut();
-        let Ok(mut running) = node.query(&query.rule, &query.functions, budget) else {
-            return;
-        };
-        let answer = loop {
-            match running.step(1_000) {
-                Progress::Pending => {}
-                Progress::Done(rows) => break rows,
-                Progress::Failed(_) => return,
-            }
-        };
-        // A subscription returns the same rows.
-        if let Ok(kept) = node.subscribe(&query.rule, &query.functions) {
-            if let Ok((rows, _)) = node.changes(kept) {
-                assert_eq!(rows, answer, "{text}");
-            }
-            node.unsubscribe(kept);
+        if let Err(why) = compare(&mutated_query(draw)) {
+            assert!(!why.is_empty());
         }
     });
 }
