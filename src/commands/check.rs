@@ -5,10 +5,12 @@ use crate::log::note;
 use crate::output;
 use anyhow::{Context, anyhow};
 use overlog::ir::{Program, Source};
+use overlog::node::Planned;
 use overlog::{CompileOptions, Dialect, Sources, compile};
 use overlog_analysis::order::{Assumptions, analyze};
 use overlog_analysis::{files, script};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -18,6 +20,10 @@ pub struct Args {
     /// Use the dialect of JOL (Java Overlog), in which `define` without keys declares an event
     #[arg(long)]
     jol: bool,
+    /// Print the operators of the program's dataflows
+    #[arg(long, value_name = "FORMAT", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "text", conflicts_with = "order")]
+    dataflow: Option<DataflowFormat>,
     /// Report the points of order: rules whose results depend on the order of messages
     #[arg(long)]
     order: bool,
@@ -36,6 +42,14 @@ pub struct Args {
     /// Print the dataflow and its points of order as a Graphviz graph
     #[arg(long, requires = "order", conflicts_with = "json")]
     graph: bool,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum DataflowFormat {
+    /// A line for each operator (the default)
+    Text,
+    /// A Graphviz graph
+    Dot,
 }
 
 fn seal(text: &str) -> Result<(String, String), String> {
@@ -70,6 +84,15 @@ fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
         true => (files::compile_dedalus(&[source]).map_err(from_analysis)?, 0),
         false => compiled(&source, args.jol)?,
     };
+    if let Some(format) = args.dataflow {
+        let graph = Planned::new(Arc::new(program)).and_then(|planned| planned.graph());
+        let graph = graph.with_context(|| format!("cannot check {name}"))?;
+        return output::line(&match format {
+            DataflowFormat::Text if args.files.len() > 1 => format!("{name}:\n{}", graph.text()),
+            DataflowFormat::Text => graph.text(),
+            DataflowFormat::Dot => graph.dot(),
+        });
+    }
     if !args.order {
         return output::line(&format!("{name}: {}", summary(&program, warnings)));
     }

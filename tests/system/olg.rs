@@ -60,6 +60,35 @@ fn tutorial_output_matches_its_commands() -> Result<()> {
 }
 
 #[test]
+fn check_prints_the_operators_that_run_reports() -> Result<()> {
+    let env = test_env()?;
+    let rules = "table link(A: int, B: int); link(1, 2); link(2, 3); view path(A: int, B: int) kept;
+        path(A, B) :- link(A, B); path(A, C) :- path(A, B), link(B, C);
+? r(Name, N) :- sys_dataflow(Name, Kind, N, Steps, TimeNs, Rows), Kind == 'view', Steps > 0, TimeNs > 0, Rows > 3;";
+    std::fs::write(env.path("p.olg"), rules)?;
+    let boomfs = |args: &str| env.script(&format!("'{BOOMFS}' {args} p.olg"));
+    let text = boomfs("check --dataflow")?.ok()?;
+    assert_eq!(boomfs("olg check --dataflow=text")?.ok()?, text);
+    let header = text.lines().find_map(|l| l.strip_prefix("view path: "));
+    let operators = header.and_then(|l| l.strip_suffix(" operators"));
+    let operators = operators.with_context(|| text.clone())?;
+    assert_eq!(
+        boomfs("olg run")?.ok()?.trim_end(),
+        format!("r(\"path\", {operators});")
+    );
+    let dot = boomfs("check --dataflow=dot")?.ok()?;
+    ensure!(dot.starts_with("digraph "), "{dot}");
+    assert_eq!(dot.matches(" [label=").count().to_string(), operators);
+    for name in ["Import link", "Iterative", "Join", "Distinct"] {
+        ensure!(text.contains(name) && dot.contains(name), "{name}: {text}");
+    }
+    for refused in ["check --dataflow=svg", "check --dataflow --order"] {
+        assert_eq!(boomfs(refused)?.code, Some(2), "{refused}");
+    }
+    Ok(())
+}
+
+#[test]
 fn the_prompt_reads_a_pipe_and_reports_errors() -> Result<()> {
     let env = test_env()?;
     let entries = "table t(A: int);\nevent e(A: int);\nt(A) :-\n  e(A);\ne(1);\n> f(2)\n\\dump t\n? s(sum<A>) :- t(A)\n";

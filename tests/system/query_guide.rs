@@ -187,6 +187,7 @@ fn the_guide_matches_the_catalog() -> Result<()> {
         "sys_relation('loan', Stable: true, Description: 'Alias of delegation.'), sys_column('realm', 1, 'Of')",
         "governing(Ballot), active_leader(Ballot), session(Badge: Id), session(CertId: Id)",
         "sys_memory('inode', Rows, Bytes), Rows > 0, Bytes > 0",
+        "sys_dataflow('under_replicated', 'view', Operators, Steps, TimeNs), Operators > 0, Steps > 0, TimeNs > 0",
     ] {
         assert_eq!(ask(query)?.lines().count(), 1, "{query}");
     }

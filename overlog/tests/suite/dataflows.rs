@@ -1,7 +1,7 @@
 //! The statistics and the operator graphs of the dataflows of kept views.
 
 use super::harness::{Host, program};
-use overlog::engine::graph::Operator;
+use overlog::engine::graph::{Dataflow, Edge, Graph, Operator};
 use overlog::node::{DataflowStatistics, Node, Planned};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -83,4 +83,63 @@ fn the_graph_connects_the_operators_of_each_view() {
         }
         assert!(reached.contains(&address("Probe")), "{}", graph.text());
     }
+}
+
+#[test]
+fn text_and_dot_show_scopes_and_escape_names() {
+    let operator = |address: &[usize], name: &str, children| Operator {
+        address: address.to_vec(),
+        name: name.to_owned(),
+        children,
+    };
+    let edge = |source: &[usize], target: &[usize]| Edge {
+        source: source.to_vec(),
+        target: target.to_vec(),
+    };
+    let dataflows = vec![Dataflow {
+        name: "a \"b\"\n&c\\".to_owned(),
+        kind: "rule",
+        operators: vec![
+            operator(&[1], "Empty", vec![]),
+            operator(&[2], "Empty", vec![]),
+            operator(
+                &[3],
+                "Inner",
+                vec![operator(&[3, 1], "Concatenate", vec![])],
+            ),
+            operator(&[4], "Drop", vec![]),
+        ],
+        edges: vec![
+            edge(&[2], &[3, 1]),
+            edge(&[1], &[3, 1]),
+            edge(&[3, 1], &[4]),
+        ],
+    }];
+    let graph = Graph { dataflows };
+    let text = r#"rule a "b"\n&c\: 4 operators
+  1 Empty
+  2 Empty
+  3 Inner
+    3.1 Concatenate <- 2, 1
+  4 Drop <- 3.1
+
+1 dataflow, 4 operators"#;
+    assert_eq!(graph.text(), text);
+    let dot = r#"digraph dataflows {
+  node [shape=box];
+  subgraph "cluster 0:" {
+    label="rule a \"b\"\\n&amp;c\\";
+    "0:1" [label="Empty"];
+    "0:2" [label="Empty"];
+    subgraph "cluster 0:3" {
+      label="Inner";
+      "0:3.1" [label="Concatenate"];
+    }
+    "0:4" [label="Drop"];
+  }
+  "0:2" -> "0:3.1";
+  "0:1" -> "0:3.1";
+  "0:3.1" -> "0:4";
+}"#;
+    assert_eq!(graph.dot(), dot);
 }
