@@ -1,7 +1,7 @@
 //! Evaluates expressions on packed values. Values that are only copied or compared are never decoded.
 
 use crate::functions::{EvalError, Function, MAX_BYTES, fast};
-use crate::ir::{BinaryOp, Expr, UnaryOp};
+use crate::ir::{BinaryOp, Constant, Expr, UnaryOp, compares};
 use crate::value::Value;
 use crate::{expr, packed};
 use std::cell::Cell;
@@ -21,6 +21,7 @@ pub fn take_handled() -> usize {
     HANDLED.take()
 }
 
+#[inline]
 fn handle(bytes: &[u8]) {
     if bytes.len() >= LONG {
         HANDLED.set(HANDLED.get() + bytes.len());
@@ -93,13 +94,44 @@ pub fn undefined(e: &Expr, slots: &impl Slots) -> bool {
 }
 
 pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool, EvalError> {
-    eval(e, slots, functions)?
-        .truth()
-        .ok_or_else(|| EvalError("a condition must have type bool".to_string()))
+    match e {
+        Expr::Binary(BinaryOp::And, a, b) => {
+            Ok(test(a, slots, functions)? && test(b, slots, functions)?)
+        }
+        Expr::Binary(BinaryOp::Or, a, b) => {
+            Ok(test(a, slots, functions)? || test(b, slots, functions)?)
+        }
+        Expr::Binary(op, a, b) if compares(*op) => {
+            let (a, b) = (eval(a, slots, functions)?, eval(b, slots, functions)?);
+            Ok(compare(*op, &a, &b))
+        }
+        _ => eval(e, slots, functions)?
+            .truth()
+            .ok_or_else(|| EvalError("a condition must have type bool".to_string())),
+    }
 }
 
 /// Evaluates an expression and appends its packed value. On failure, the caller must discard the partial output.
+#[inline]
 pub fn eval_into(
+    e: &Expr,
+    slots: &impl Slots,
+    functions: &[Function],
+    out: &mut Vec<u8>,
+) -> Result<(), EvalError> {
+    let value = match e {
+        Expr::Const(c) => c.packed(),
+        Expr::Var(v) => slots.slot(v.0 as usize),
+        _ => &[],
+    };
+    if value.is_empty() {
+        return compute_into(e, slots, functions, out);
+    }
+    out.extend_from_slice(value);
+    Ok(())
+}
+
+fn compute_into(
     e: &Expr,
     slots: &impl Slots,
     functions: &[Function],
@@ -128,32 +160,46 @@ pub fn eval_into(
     Ok(())
 }
 
+/// Most operands are constants and variables, which need no call.
+#[inline(always)]
 pub fn eval<'a>(
     e: &'a Expr,
     slots: &'a impl Slots,
     functions: &[Function],
 ) -> Result<Ev<'a>, EvalError> {
     match e {
-        Expr::Const(c) => Ok(match c.value() {
-            Value::Int(i) => Ev::Int(*i),
-            Value::Bool(b) => Ev::Bool(*b),
-            _ => Ev::Ref(c.packed()),
-        }),
-        Expr::Var(v) => {
-            let bytes = slots.slot(v.0 as usize);
-            if bytes.is_empty() {
-                return Err(EvalError("a variable is not bound".to_string()));
-            }
-            Ok(Ev::Ref(bytes))
-        }
+        Expr::Const(c) => Ok(constant(c)),
+        Expr::Var(v) => match slots.slot(v.0 as usize) {
+            [] => compute(e, slots, functions),
+            bytes => Ok(Ev::Ref(bytes)),
+        },
+        _ => compute(e, slots, functions),
+    }
+}
+
+#[inline]
+fn constant(c: &Constant) -> Ev<'_> {
+    match c.value() {
+        Value::Int(i) => Ev::Int(*i),
+        Value::Bool(b) => Ev::Bool(*b),
+        _ => Ev::Ref(c.packed()),
+    }
+}
+
+/// Evaluates what [`eval`] does not.
+fn compute<'a>(
+    e: &'a Expr,
+    slots: &'a impl Slots,
+    functions: &[Function],
+) -> Result<Ev<'a>, EvalError> {
+    match e {
+        Expr::Const(c) => Ok(constant(c)),
+        Expr::Var(_) => Err(EvalError("a variable is not bound".to_string())),
         Expr::Unary(op, a) => unary(*op, &eval(a, slots, functions)?),
-        Expr::Binary(BinaryOp::And, a, b) => Ok(Ev::Bool(
-            test(a, slots, functions)? && test(b, slots, functions)?,
-        )),
-        Expr::Binary(BinaryOp::Or, a, b) => Ok(Ev::Bool(
-            test(a, slots, functions)? || test(b, slots, functions)?,
-        )),
-        Expr::Binary(op, a, b) => binary(
+        Expr::Binary(op, ..) if compares(*op) || matches!(op, BinaryOp::And | BinaryOp::Or) => {
+            test(e, slots, functions).map(Ev::Bool)
+        }
+        Expr::Binary(op, a, b) => arithmetic(
             *op,
             &eval(a, slots, functions)?,
             &eval(b, slots, functions)?,
@@ -195,11 +241,16 @@ pub fn eval<'a>(
 ///
 /// # Errors
 /// Returns the function's error.
+#[inline]
 pub fn apply<'a>(function: &Function, args: &[Ev<'a>]) -> Result<Ev<'a>, EvalError> {
     args.iter().filter_map(Ev::packed).for_each(handle);
     if let Some(result) = function.fast.and_then(|fast| fast(args)) {
         return Ok(result);
     }
+    apply_to_values(function, args)
+}
+
+fn apply_to_values(function: &Function, args: &[Ev<'_>]) -> Result<Ev<'static>, EvalError> {
     let values: Result<Vec<Value>, EvalError> = args.iter().map(Ev::value).collect();
     let result = own(&(function.body)(&values?)?);
     result.packed().into_iter().for_each(handle);
@@ -232,21 +283,26 @@ fn unary(op: UnaryOp, a: &Ev<'_>) -> Result<Ev<'static>, EvalError> {
     expr::unary(op, &a.value()?).map(|v| own(&v))
 }
 
-fn binary(op: BinaryOp, a: &Ev<'_>, b: &Ev<'_>) -> Result<Ev<'static>, EvalError> {
+#[inline]
+fn compare(op: BinaryOp, a: &Ev<'_>, b: &Ev<'_>) -> bool {
     [a, b].into_iter().filter_map(Ev::packed).for_each(handle);
-    let order = || fast::compare(a, b).unwrap_or_else(|| a.with(|a| b.with(|b| a.cmp(b))));
-    let fast = match op {
-        BinaryOp::Eq => Some(Ev::Bool(order().is_eq())),
-        BinaryOp::Ne => Some(Ev::Bool(order().is_ne())),
-        BinaryOp::Lt => Some(Ev::Bool(order().is_lt())),
-        BinaryOp::Le => Some(Ev::Bool(order().is_le())),
-        BinaryOp::Gt => Some(Ev::Bool(order().is_gt())),
-        BinaryOp::Ge => Some(Ev::Bool(order().is_ge())),
-        _ => match (a.int(), b.int()) {
-            (Some(x), Some(y)) => int_arithmetic(op, x, y).map(Ev::Int),
-            _ if op == BinaryOp::Add => fast::concat(a, b),
-            _ => None,
-        },
+    let order = fast::compare(a, b).unwrap_or_else(|| a.with(|a| b.with(|b| a.cmp(b))));
+    match op {
+        BinaryOp::Eq => order.is_eq(),
+        BinaryOp::Lt => order.is_lt(),
+        BinaryOp::Le => order.is_le(),
+        BinaryOp::Gt => order.is_gt(),
+        BinaryOp::Ge => order.is_ge(),
+        _ => order.is_ne(),
+    }
+}
+
+fn arithmetic(op: BinaryOp, a: &Ev<'_>, b: &Ev<'_>) -> Result<Ev<'static>, EvalError> {
+    [a, b].into_iter().filter_map(Ev::packed).for_each(handle);
+    let fast = match (a.int(), b.int()) {
+        (Some(x), Some(y)) => int_arithmetic(op, x, y).map(Ev::Int),
+        _ if op == BinaryOp::Add => fast::concat(a, b),
+        _ => None,
     };
     match fast {
         Some(result) => Ok(result),

@@ -345,6 +345,7 @@ pub fn unpack_all(bytes: &[u8]) -> Vec<Value> {
 }
 
 /// The packed elements of a list. Other types yield nothing.
+#[inline]
 pub(crate) fn list_items(bytes: &[u8]) -> ListItems<'_> {
     match bytes.split_first() {
         Some((&LIST, rest)) => ListItems(rest),
@@ -352,6 +353,7 @@ pub(crate) fn list_items(bytes: &[u8]) -> ListItems<'_> {
     }
 }
 
+#[inline]
 pub(crate) fn is_list(bytes: &[u8]) -> bool {
     bytes.first() == Some(&LIST)
 }
@@ -362,6 +364,7 @@ pub(crate) struct ListItems<'a>(pub(crate) &'a [u8]);
 impl<'a> Iterator for ListItems<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         if self.0.is_empty() || self.0.first() == Some(&LIST_END) {
             return None;
@@ -373,6 +376,7 @@ impl<'a> Iterator for ListItems<'a> {
 }
 
 /// The type of a packed value.
+#[inline]
 pub fn type_of(bytes: &[u8]) -> Option<Type> {
     Some(match bytes.first()? {
         &FALSE | &TRUE => Type::Bool,

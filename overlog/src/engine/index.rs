@@ -418,7 +418,7 @@ impl Cursor {
 /// A cursor with the snapshot that it goes over.
 #[derive(Default)]
 pub struct Scan {
-    snapshot: Snapshot,
+    snapshot: Option<Snapshot>,
     cursor: Cursor,
 }
 
@@ -435,26 +435,31 @@ impl Scan {
 
     /// As [`Cursor::start`].
     pub fn start(&mut self, snapshot: Snapshot, key_columns: usize) {
-        self.snapshot = snapshot;
-        self.cursor.start(&self.snapshot, key_columns);
+        self.cursor
+            .start(self.snapshot.insert(snapshot), key_columns);
     }
 
     /// Releases the batches.
     pub fn finish(&mut self) {
         self.cursor.parts.clear();
-        self.snapshot = Snapshot::default();
+        self.snapshot = None;
     }
 
     /// Steps to the next row; false at the end.
     #[inline]
     pub fn advance(&mut self) -> bool {
-        self.cursor.advance(&self.snapshot)
+        self.snapshot
+            .as_ref()
+            .is_some_and(|s| self.cursor.advance(s))
     }
 
     /// The row last stepped to: its key's and its value's bytes.
     #[inline]
     pub fn row(&self) -> (&[u8], &[u8]) {
-        self.cursor.row(&self.snapshot)
+        self.snapshot
+            .as_ref()
+            .map(|s| self.cursor.row(s))
+            .unwrap_or_default()
     }
 }
 

@@ -306,6 +306,7 @@ pub fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
 ///
 /// # Errors
 /// The value has the wrong type.
+#[inline]
 pub fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<(), String> {
     let Some(declared) = relation.columns.get(column) else {
         return Ok(());
@@ -313,15 +314,19 @@ pub fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<
     if declared.ty == Type::Any || packed::type_of(value) == Some(declared.ty) {
         return Ok(());
     }
+    Err(type_mismatch(relation, declared, value))
+}
+
+#[cold]
+fn type_mismatch(relation: &Relation, declared: &crate::ir::Column, value: &[u8]) -> String {
     let value = packed::unpack(value, 0)
         .map(|(v, _)| v.to_string())
         .unwrap_or_default();
-    Err(format!(
-        "{}: column {} expects {}, found {value}",
-        relation.name,
-        declared.name,
-        declared.ty.name()
-    ))
+    let (name, ty) = (&declared.name, declared.ty.name());
+    format!(
+        "{}: column {name} expects {ty}, found {value}",
+        relation.name
+    )
 }
 
 /// Applies [`check_column`] to a whole row.

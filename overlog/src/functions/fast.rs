@@ -2,7 +2,7 @@
 //! implementation, or `None` to defer to it for errors and unusual inputs.
 
 use crate::packed;
-use crate::value::{MAX_BYTES, MAX_ITEMS, Value};
+use crate::value::{MAX_BYTES, MAX_ITEMS};
 use std::cmp::Ordering;
 
 /// An intermediate result.
@@ -202,6 +202,7 @@ pub fn concat(a: &Ev<'_>, b: &Ev<'_>) -> Option<Ev<'static>> {
 }
 
 /// Compares two values. Returns `None` if one must be packed first.
+#[inline]
 pub fn compare(a: &Ev<'_>, b: &Ev<'_>) -> Option<Ordering> {
     match (a, b) {
         (Ev::Int(a), Ev::Int(b)) => Some(a.cmp(b)),
@@ -214,28 +215,26 @@ pub fn compare(a: &Ev<'_>, b: &Ev<'_>) -> Option<Ordering> {
 
 impl Ev<'_> {
     /// Appends the packed value.
+    #[inline]
     pub fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Ev::Ref(b) => out.extend_from_slice(b),
-            Ev::Own(b) => out.extend_from_slice(b),
-            Ev::Int(i) => packed::pack_int(*i, out),
-            Ev::Bool(b) => packed::pack(&Value::Bool(*b), out),
-        }
+        self.with(|bytes| out.extend_from_slice(bytes));
     }
 
     /// Calls a closure with the packed bytes.
     pub(crate) fn with<R>(&self, f: impl FnOnce(&[u8]) -> R) -> R {
-        match self.packed() {
-            Some(b) => f(b),
-            None => {
-                let mut bytes = Vec::with_capacity(9);
-                self.write(&mut bytes);
-                f(&bytes)
+        match self {
+            Ev::Ref(b) => f(b),
+            Ev::Own(b) => f(b),
+            Ev::Bool(b) => f(&[if *b { packed::TRUE } else { packed::FALSE }]),
+            Ev::Int(i) => {
+                let (bytes, length) = packed::int_bytes(*i);
+                f(bytes.get(..length).unwrap_or_default())
             }
         }
     }
 
     /// The packed bytes, if it has them.
+    #[inline]
     pub(crate) fn packed(&self) -> Option<&[u8]> {
         match self {
             Ev::Ref(b) => Some(b),
@@ -244,6 +243,7 @@ impl Ev<'_> {
         }
     }
 
+    #[inline]
     pub(crate) fn int(&self) -> Option<i64> {
         match self {
             Ev::Int(i) => Some(*i),
