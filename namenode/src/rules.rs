@@ -122,6 +122,15 @@ mod tests {
         assert!(super::planned(program().unwrap()).unwrap().is_compiled());
     }
 
+    /// Otherwise NameNodes with different engines could disagree on whether a slot exceeds the row limit.
+    #[test]
+    fn recursion_among_events_is_linear() {
+        let program = program().unwrap();
+        assert!(overlog::plan::graph::has_only_linear_event_recursion(
+            &program
+        ));
+    }
+
     /// Only such a view may come to no rest, and what rules read of it would not be known: deletions could not be
     /// ordered, nor dead nodes be found.
     #[test]

@@ -5,21 +5,26 @@ use crate::Digest;
 use crate::api::{Options, RunError};
 use crate::compiled::Rules;
 use crate::engine::dataflows::describe_views;
+use crate::engine::heads;
 use crate::engine::index;
 use crate::engine::interpreter::{Machine, World};
 use crate::engine::load::Loader;
+use crate::engine::rules::RuleFlows;
 use crate::engine::state::State;
 use crate::ir::{Program, RelId, RuleId};
 use crate::packed::Row;
 use crate::plan::{Indexes, Schedule, fingerprint};
 use crate::query::{Feeds, Garbage, Subscriptions, Tree};
+use crate::value::Value;
 use bumpalo::Bump;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
-mod heads;
+mod output;
 mod run;
+mod strata;
 mod streams;
 mod tick;
 pub mod trace;
@@ -38,7 +43,9 @@ pub struct Node {
     rules: Option<&'static dyn Rules>,
     /// Fallbacks to the interpreter, counted by the rule that caused them.
     fallbacks: BTreeMap<RuleId, u64>,
-    state: State,
+    /// The dataflows of event rules, if the node runs on the dataflow engine.
+    rule_flows: Option<RuleFlows>,
+    state: Rc<State>,
     /// The view of paths that the host has declared.
     tree: Option<Tree>,
     garbage: Garbage,
@@ -67,6 +74,7 @@ pub struct Planned {
     schedule: Arc<Schedule>,
     indexes: Arc<Indexes>,
     rules: Option<&'static dyn Rules>,
+    is_dataflow: bool,
 }
 
 impl Planned {
@@ -81,6 +89,7 @@ impl Planned {
             schedule: Arc::new(schedule),
             indexes: Arc::new(indexes),
             rules: None,
+            is_dataflow: false,
         })
     }
 
@@ -94,17 +103,36 @@ impl Planned {
         }
     }
 
-    /// Whether its event rules are compiled.
-    pub fn is_compiled(&self) -> bool {
-        self.rules.is_some()
+    /// Runs event rules as dataflows.
+    ///
+    /// Compiled rules count rows differently, so attach them too if other nodes run them. They then get a second attempt
+    /// at a tick that exceeds a limit, and all nodes roll back the same runs.
+    #[must_use]
+    pub fn dataflow(self) -> Planned {
+        Planned {
+            is_dataflow: true,
+            ..self
+        }
     }
 
-    /// The operators of the program's dataflows.
+    /// Whether its event rules run as compiled code.
+    pub fn is_compiled(&self) -> bool {
+        self.rules.is_some() && !self.is_dataflow
+    }
+
+    /// Whether its event rules run as dataflows.
+    pub fn is_dataflow(&self) -> bool {
+        self.is_dataflow
+    }
+
+    /// The operators of the program's dataflows: those of kept views and, on the dataflow engine, those of event rules.
     ///
     /// # Errors
     /// A dataflow cannot be built.
     pub fn graph(&self) -> Result<Graph, RunError> {
-        let dataflows = describe_views(&self.program, &self.indexes)?;
+        let mut dataflows = describe_views(&self.program, &self.indexes)?;
+        let node = Node::of(self, Options::new(Value::addr("")))?;
+        dataflows.extend(node.rule_flows.iter().flat_map(RuleFlows::describe));
         Ok(Graph { dataflows })
     }
 
@@ -165,7 +193,10 @@ impl Node {
             &schedule,
             &options,
         )?;
+        let state = Rc::new(state);
+        let rule_flows = || RuleFlows::new(Rc::clone(&state), Arc::clone(&schedule));
         Ok(Node {
+            rule_flows: planned.is_dataflow.then(rule_flows),
             program: Arc::clone(&planned.program),
             options,
             schedule,
@@ -199,11 +230,16 @@ impl Node {
     /// Times the steps of dataflows from now on. The clock affects only [`Node::dataflow_statistics`].
     pub fn set_clock(&mut self, clock: Clock) {
         self.state.flows().set_clock(&clock);
+        if let Some(flows) = &mut self.rule_flows {
+            flows.set_clock(clock);
+        }
     }
 
     /// The cost of each installed dataflow.
     pub fn dataflow_statistics(&self) -> Vec<DataflowStatistics> {
-        self.state.flows().statistics()
+        let mut all = self.state.flows().statistics();
+        all.extend(self.rule_flows.iter().flat_map(RuleFlows::statistics));
+        all
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.

@@ -8,6 +8,7 @@ use crate::ir::{
 use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
+mod fold;
 pub mod graph;
 pub mod guards;
 pub mod indexes;
@@ -16,6 +17,8 @@ pub mod lag;
 mod operands;
 pub mod order;
 pub mod schedule;
+#[cfg(feature = "engine")]
+pub(crate) mod stages;
 
 pub use graph::Strata;
 pub use guards::Guard;
@@ -55,6 +58,8 @@ pub enum Source {
         range: Range,
         /// All columns in the arrangement's order, for when an operand is undefined.
         all: Vec<Col>,
+        /// The prefix identifies at most one row of a table.
+        is_point: bool,
     },
     /// Events of this tick: those with `key` in the columns of the hash index, or all.
     Event {
@@ -295,17 +300,17 @@ impl Planner<'_> {
                     other => other,
                 }
             }
-            Term::Test(e) => Step::Test(e.clone()),
+            Term::Test(e) => Step::Test(fold::folded(e)),
             Term::Assign(v, e) => {
                 let check = !bound.insert(*v);
                 Step::Assign {
                     slot: v.0 as usize,
-                    expr: e.clone(),
+                    expr: fold::folded(e),
                     check,
                 }
             }
             Term::Unnest { pos, item, list } => {
-                let list = list.clone();
+                let list = fold::folded(list);
                 let pos = pos.map_or(Col::Skip, |p| bind(p, bound));
                 Step::Unnest {
                     list,
@@ -399,6 +404,8 @@ impl Planner<'_> {
                 prefix,
                 range,
                 all: everything,
+                is_point: self.program.relation(atom.rel).is_table()
+                    && width >= def.key_columns.max(def.unique_width),
             },
             cols,
         }

@@ -2,7 +2,7 @@
 
 use crate::compiled::{B, Key, Pack, Writer, values};
 use crate::engine::index::{Cursor, Snapshot};
-use crate::engine::interpreter::World;
+use crate::engine::interpreter::{UNBOUND, World};
 use crate::engine::state::State;
 use crate::eval::{Ev, apply};
 use crate::ir::{RelId, RuleId};
@@ -135,8 +135,8 @@ impl<'s> Tables<'s> {
 
     /// The rows of an on-demand view that match the bound columns.
     pub fn on_demand(&self, view: u32, bound: &[Option<B<'_>>]) -> Option<Vec<B<'_>>> {
-        let bound: Vec<Option<Vec<u8>>> = bound.iter().map(|b| b.map(<[u8]>::to_vec)).collect();
-        let rows = self.state.lazy(RelId(view), &bound).ok()?;
+        let pattern: Vec<B<'_>> = bound.iter().map(|b| b.unwrap_or(&[UNBOUND])).collect();
+        let rows = self.state.lazy(RelId(view), &pattern.concat()).ok()?;
         self.count(rows.len())?;
         let kept = |row: &crate::Row| -> B<'_> { self.arena.alloc_slice_copy(row.as_bytes()) };
         Some(rows.iter().map(kept).collect())

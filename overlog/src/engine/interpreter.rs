@@ -4,14 +4,18 @@ use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::{Columns, EventRows};
 use crate::engine::index::{Scan, Snapshot};
 use crate::engine::slots::Values;
+use crate::engine::write_buffer::Point;
 use crate::eval::{Slots, eval_into, test, undefined};
 use crate::functions::Function;
 use crate::ir::{Aggregate, RelId};
 use crate::packed;
 use crate::packed::Row;
 use crate::plan::{Body, Col, IndexId, Indexes, Operand, Source, Step};
-use std::cell::Cell;
+use std::cell::{Cell, Ref};
 use std::rc::Rc;
+
+/// Stands for any value in the pattern of an on-demand view. No packed value starts with this byte.
+pub const UNBOUND: u8 = packed::LIST_END;
 
 /// Why a body stopped before its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +31,12 @@ pub trait World {
     /// The batches of an arrangement.
     fn snapshot(&self, index: IndexId) -> Snapshot;
     fn indexes(&self) -> &Indexes;
-    fn events(&self, rel: RelId) -> Option<&EventRows>;
+    fn events(&self, rel: RelId) -> Option<Ref<'_, EventRows>>;
     /// The packed row of `sys_tick`.
-    fn tick(&self) -> &[u8];
+    fn tick(&self) -> Ref<'_, [u8]>;
     fn functions(&self) -> &[Function];
-    /// The rows of an on-demand view that match the bound columns.
-    fn lazy(&self, rel: RelId, bound: &[Option<Vec<u8>>]) -> Result<Rc<Vec<Row>>, Stop>;
+    /// The rows of an on-demand view that match a pattern: for each column, a packed value or [`UNBOUND`].
+    fn lazy(&self, rel: RelId, pattern: &[u8]) -> Result<Rc<Vec<Row>>, Stop>;
     /// The number of rows read so far.
     fn steps(&self) -> &Cell<u64>;
     /// The maximum number of rows to read.
@@ -99,6 +103,15 @@ impl Machine {
         &self.slots
     }
 
+    pub(crate) fn slots_mut(&mut self) -> &mut Values {
+        &mut self.slots
+    }
+
+    /// The error of a failed expression in the current binding.
+    pub(crate) fn pending_error(&self) -> Option<&str> {
+        self.poison.as_ref().map(|poison| poison.message.as_str())
+    }
+
     pub fn set(&mut self, slot: usize, bytes: &[u8]) {
         self.slots.set(slot, bytes);
     }
@@ -116,27 +129,55 @@ impl Machine {
         body: &Body,
         emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
     ) -> Result<(), Stop> {
+        self.run_steps(world, &body.steps, false, emit)
+    }
+
+    /// Runs a part of a body for a binding that may already have an error. Unlike [`Machine::run`], it also emits the
+    /// bindings that have a [`Machine::pending_error`].
+    pub(crate) fn run_part<W: World>(
+        &mut self,
+        world: &W,
+        steps: &[Step],
+        error: Option<&str>,
+        emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
+    ) -> Result<(), Stop> {
+        self.poison = error.map(|message| Poison {
+            frames: 0,
+            message: message.to_owned(),
+        });
+        self.run_steps(world, steps, true, emit)
+    }
+
+    fn run_steps<W: World>(
+        &mut self,
+        world: &W,
+        steps: &[Step],
+        emits_errors: bool,
+        emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
+    ) -> Result<(), Stop> {
         let (base, mark) = (self.frames.len(), self.slots.mark());
-        let outcome = self.go(world, body, base, emit);
+        let outcome = self.go(world, steps, base, emits_errors, emit);
         self.release(base);
         self.slots.release(mark);
         outcome
     }
 
-    /// The nested loops of a body, whose frames are those above `base`.
+    /// The nested loops of some steps, whose frames are those above `base`.
+    #[inline]
     fn go<W: World>(
         &mut self,
         world: &W,
-        body: &Body,
+        steps: &[Step],
         base: usize,
+        emits_errors: bool,
         emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
     ) -> Result<(), Stop> {
         let mut next = Some(0);
         while let Some(at) = next {
-            let forward = match body.steps.get(at) {
+            let forward = match steps.get(at) {
                 Some(step) => self.enter(world, step, at)?,
                 None => {
-                    if let Some(p) = &self.poison {
+                    if let Some(p) = self.poison.as_ref().filter(|_| !emits_errors) {
                         self.errors.push(p.message.clone());
                     } else if !emit(self)? {
                         return Ok(());
@@ -146,7 +187,7 @@ impl Machine {
             };
             next = match forward {
                 true => Some(at + 1),
-                false => self.backtrack(world, body, base)?,
+                false => self.backtrack(world, steps, base)?,
             };
         }
         Ok(())
@@ -162,13 +203,22 @@ impl Machine {
             Step::Assign { slot, expr, check } => Ok(self.assign(world, *slot, expr, *check)),
             Step::Each { source, cols } => {
                 if matches!(source, Source::Tick) {
-                    return Ok(apply(cols, world.tick(), &[], &mut self.slots));
+                    return Ok(apply(cols, &world.tick(), &[], &mut self.slots));
+                }
+                if let Some(found) = self.point(world, source, cols) {
+                    // As much as a scan, which also steps past the row.
+                    count(world, 1 + u64::from(found.is_some()))?;
+                    return Ok(found == Some(true));
                 }
                 let frame = self.open(world, source, at)?;
                 self.frames.push(frame);
                 self.advance_or_pop(world, step)
             }
             Step::None { source, cols } => {
+                if let Some(found) = self.point(world, source, cols) {
+                    count(world, 1 + u64::from(found == Some(false)))?;
+                    return Ok(found != Some(true));
+                }
                 let mut frame = self.open(world, source, at)?;
                 let found = self.exists(world, &mut frame, source, cols)?;
                 self.close(frame);
@@ -246,9 +296,7 @@ impl Machine {
         check: bool,
     ) -> bool {
         self.scratch.clear();
-        let mut out = std::mem::take(&mut self.scratch);
-        let outcome = eval_into(expr, &self.slots, world.functions(), &mut out);
-        let holds = match outcome {
+        match eval_into(expr, &self.slots, world.functions(), &mut self.scratch) {
             Err(error) => {
                 if !check {
                     self.slots.set(slot, &[]);
@@ -258,15 +306,13 @@ impl Machine {
             }
             Ok(()) if check => {
                 let known = self.slots.slot(slot);
-                known.is_empty() || known == out
+                known.is_empty() || known == self.scratch
             }
             Ok(()) => {
-                self.slots.set(slot, &out);
+                self.slots.set(slot, &self.scratch);
                 true
             }
-        };
-        self.scratch = out;
-        holds
+        }
     }
 
     fn aggregate<W: World>(
@@ -309,6 +355,48 @@ impl Machine {
         }
     }
 
+    /// Looks up a row by a unique key and binds it. The inner value is `None` without a row, and otherwise tells whether
+    /// the other columns match. The result is `None` if the atom needs a scan.
+    #[inline]
+    fn point<W: World>(
+        &mut self,
+        world: &W,
+        source: &Source,
+        cols: &[Col],
+    ) -> Option<Option<bool>> {
+        let Source::Index {
+            index,
+            prefix,
+            is_point: true,
+            ..
+        } = source
+        else {
+            return None;
+        };
+        let def = world.indexes().get(*index);
+        let (mut identity, mut key) = (0, 0);
+        self.scratch.clear();
+        for (columns, operand) in (1..).zip(prefix) {
+            let value = Some(self.slots.operand(operand)).filter(|value| !value.is_empty())?;
+            self.scratch.extend_from_slice(value);
+            if columns == def.unique_width {
+                identity = self.scratch.len();
+            }
+            if columns == def.key_columns {
+                key = self.scratch.len();
+            }
+        }
+        let snapshot = world.snapshot(*index);
+        let row = snapshot.point(&Point {
+            prefix: &self.scratch,
+            identity,
+            key: Some(key),
+        });
+        let rest = row.and_then(|(_, val)| val.get(self.scratch.len() - key..));
+        Some(rest.map(|rest| apply(cols, rest, &[], &mut self.slots)))
+    }
+
+    #[inline]
     fn open<W: World>(&mut self, world: &W, source: &Source, step: usize) -> Result<Frame, Stop> {
         let mut loose = None;
         let iter = match source {
@@ -345,7 +433,10 @@ impl Machine {
             Source::Event { rel, by } => {
                 let rows = world.events(*rel);
                 let mut hash = None;
-                let mut next = rows.is_some_and(|r| !r.rows().is_empty()).then_some(0);
+                let mut next = rows
+                    .as_ref()
+                    .is_some_and(|r| !r.rows().is_empty())
+                    .then_some(0);
                 if let (Some((index, key)), Some(rows)) = (by, rows) {
                     self.scratch.clear();
                     let mut known = true;
@@ -366,15 +457,15 @@ impl Machine {
                 }
             }
             Source::Lazy { rel, bound } => {
-                let values: Vec<Option<Vec<u8>>> = bound
-                    .iter()
-                    .map(|o| {
-                        let bytes = self.slots.operand(o.as_ref()?);
-                        (!bytes.is_empty()).then(|| bytes.to_vec())
-                    })
-                    .collect();
+                self.scratch.clear();
+                for operand in bound {
+                    match operand.as_ref().map(|o| self.slots.operand(o)) {
+                        None | Some([]) => self.scratch.push(UNBOUND),
+                        Some(value) => self.scratch.extend_from_slice(value),
+                    }
+                }
                 Iter::Rows {
-                    rows: world.lazy(*rel, &values)?,
+                    rows: world.lazy(*rel, &self.scratch)?,
                     at: 0,
                 }
             }
@@ -448,7 +539,7 @@ impl Machine {
     fn backtrack<W: World>(
         &mut self,
         world: &W,
-        body: &Body,
+        steps: &[Step],
         base: usize,
     ) -> Result<Option<usize>, Stop> {
         while self.frames.len() > base {
@@ -462,7 +553,7 @@ impl Machine {
             let Some(at) = self.frames.last().map(|f| f.step) else {
                 return Ok(None);
             };
-            let Some(step) = body.steps.get(at) else {
+            let Some(step) = steps.get(at) else {
                 return Ok(None);
             };
             if self.advance_or_pop(world, step)? {
@@ -481,10 +572,11 @@ fn source_all(source: &Source, loose: Option<usize>) -> Option<(&[Col], usize)> 
     }
 }
 
-/// Charges a row to the work limit.
-fn count<W: World>(world: &W) -> Result<(), Stop> {
+/// Charges rows to the work limit.
+#[inline]
+fn count<W: World>(world: &W, rows: u64) -> Result<(), Stop> {
     let steps = world.steps();
-    steps.set(steps.get() + 1);
+    steps.set(steps.get() + rows);
     match steps.get() > world.limit() {
         true => Err(Stop::Limit),
         false => Ok(()),
@@ -500,7 +592,7 @@ fn step_frame<W: World>(
     slots: &mut Values,
 ) -> Result<bool, Stop> {
     loop {
-        count(world)?;
+        count(world, 1)?;
         slots.release(frame.mark);
         let matched = match &mut frame.iter {
             Iter::Scan(scan) => {
@@ -563,9 +655,9 @@ fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> bo
         let here = *count;
         *at += element.len();
         *count += 1;
-        let mut number = Vec::with_capacity(9);
-        packed::pack_int(here, &mut number);
-        if slots.store(pos, &number) && slots.store(item, element) {
+        let (number, length) = packed::int_bytes(here);
+        if slots.store(pos, number.get(..length).unwrap_or_default()) && slots.store(item, element)
+        {
             return true;
         }
     }

@@ -4,16 +4,17 @@
 //! outermost goal of a cycle repeats until it reaches a fixpoint.
 
 use crate::engine::agg::{Acc, Arguments};
-use crate::engine::interpreter::{Machine, Stop, World};
+use crate::engine::interpreter::{Machine, Stop, UNBOUND, World};
 use crate::engine::tables::{check_row, columns_of};
 use crate::engine::views::merge_rows;
 use crate::eval::eval_into;
 use crate::functions::{EvalError, Function};
 use crate::ir::{Action, Aggregate, HeadArg, Program, RelId, Rule, VarId};
-use crate::packed::Row;
+use crate::packed::{self, Row};
 use crate::plan::{self, Body};
+use hashbrown::HashMap;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The maximum nesting of goals.
@@ -22,7 +23,8 @@ const MAX_DEPTH: usize = 100_000;
 const RED_ZONE: usize = 128 * 1024;
 const MORE_STACK: usize = 4 * 1024 * 1024;
 
-type Key = (RelId, Vec<Option<Vec<u8>>>);
+/// A view and a pattern.
+type Key<'p> = (RelId, &'p [u8]);
 
 enum Goal {
     Complete(Rc<Vec<Row>>),
@@ -40,13 +42,27 @@ enum Goal {
 
 #[derive(Default)]
 struct Inner {
-    goals: HashMap<Key, Goal>,
-    plans: BTreeMap<(RelId, Vec<bool>), Rc<Vec<RulePlan>>>,
-    machines: Vec<Machine>,
+    /// The goals of each view that has any, by pattern.
+    goals: HashMap<RelId, HashMap<Vec<u8>, Goal>>,
+    /// The plans of each view, for different sets of bound columns.
+    plans: HashMap<RelId, Vec<Rc<ViewPlan>>>,
+    #[expect(
+        clippy::vec_box,
+        reason = "a machine is large, and is moved for each goal"
+    )]
+    machines: Vec<Box<Machine>>,
+    no_rows: Rc<Vec<Row>>,
     depth: usize,
     round: u64,
     /// The smallest depth of any active goal that was called since the last reset.
     low: usize,
+}
+
+impl Inner {
+    fn set(&mut self, (rel, pattern): Key<'_>, goal: Goal) {
+        let goals = self.goals.entry(rel).or_default();
+        goals.entry_ref(pattern).insert(goal);
+    }
 }
 
 /// Cached plans and answers of on-demand views.
@@ -57,11 +73,18 @@ pub struct LazyViews {
 
 impl LazyViews {
     /// Discards the memoized answers of on-demand views.
-    pub fn clear(&mut self) {
-        let inner = self.inner.get_mut();
+    pub fn clear(&self) {
+        let mut inner = self.inner.borrow_mut();
         inner.goals.clear();
         inner.depth = 0;
     }
+}
+
+/// A view planned for some bound columns.
+struct ViewPlan {
+    bound: Vec<bool>,
+    rules: Vec<RulePlan>,
+    facts: Vec<Row>,
 }
 
 /// A rule planned for some bound columns.
@@ -95,8 +118,12 @@ impl HeadPlan {
 /// Accumulates the rows of a head.
 #[derive(Default)]
 struct HeadRows {
-    /// Complete rows.
-    rows: BTreeSet<Row>,
+    /// Complete rows, with duplicates.
+    rows: Vec<Row>,
+    /// The number of rows after duplicates were last removed.
+    distinct: usize,
+    /// A buffer for the columns that are not aggregates.
+    group: Vec<u8>,
     groups: BTreeMap<Vec<u8>, Vec<Acc>>,
     args: Arguments,
 }
@@ -109,24 +136,33 @@ impl HeadRows {
         machine: &Machine,
         functions: &[Function],
     ) -> Result<(), EvalError> {
-        let mut group = Vec::new();
+        self.group.clear();
         for arg in &head.columns {
             if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-                eval_into(e, machine.slots(), functions, &mut group)?;
+                eval_into(e, machine.slots(), functions, &mut self.group)?;
             }
         }
         if head.aggs.is_empty() {
-            self.rows.insert(Row::from_bytes(group));
+            self.rows.push(Row::from_bytes(self.group.clone()));
+            if self.rows.len() > 2 * self.distinct + 64 {
+                self.remove_duplicates();
+            }
             return Ok(());
         }
         let args = &mut self.args;
         args.fill(head.aggs.iter(), machine.slots(), functions)?;
         let new = || head.aggs.iter().map(Acc::new).collect();
-        let accs = self.groups.entry(group).or_insert_with(new);
+        let accs = self.groups.entry(self.group.clone()).or_insert_with(new);
         for (acc, (args, split)) in accs.iter_mut().zip(args.iter()) {
             acc.add(args, split);
         }
         Ok(())
+    }
+
+    fn remove_duplicates(&mut self) {
+        self.rows.sort_unstable();
+        self.rows.dedup();
+        self.distinct = self.rows.len();
     }
 
     /// Turns each group into a row.
@@ -146,13 +182,13 @@ impl HeadRows {
                     };
                     out.extend_from_slice(value.unwrap_or_default());
                 }
-                self.rows.insert(Row::from_bytes(out));
+                self.rows.push(Row::from_bytes(out));
             }
         }
     }
 }
 
-/// The rows of a view with these columns bound.
+/// The rows of a view that match a pattern.
 ///
 /// # Errors
 /// The budget is used up, or a rule cannot be planned.
@@ -161,10 +197,10 @@ pub fn evaluate<W: World>(
     program: &Program,
     views: &LazyViews,
     rel: RelId,
-    bound: &[Option<Vec<u8>>],
+    pattern: &[u8],
 ) -> Result<Rc<Vec<Row>>, Stop> {
     stacker::maybe_grow(RED_ZONE, MORE_STACK, || {
-        goal(world, program, views, rel, bound)
+        goal(world, program, views, rel, pattern)
     })
 }
 
@@ -173,15 +209,15 @@ fn goal<W: World>(
     program: &Program,
     views: &LazyViews,
     rel: RelId,
-    bound: &[Option<Vec<u8>>],
+    pattern: &[u8],
 ) -> Result<Rc<Vec<Row>>, Stop> {
-    let key = (rel, bound.to_vec());
-    let mut start = Rc::default();
+    let key = (rel, pattern);
+    let mut start = None;
     let depth = {
         let mut inner = views.inner.borrow_mut();
         let round = inner.round;
         let mut seen = None;
-        match inner.goals.get(&key) {
+        match inner.goals.get(&rel).and_then(|goals| goals.get(pattern)) {
             Some(Goal::Complete(rows)) => return Ok(Rc::clone(rows)),
             Some(Goal::Active { depth, rows }) => seen = Some((*depth, Rc::clone(rows))),
             Some(Goal::Partial {
@@ -189,7 +225,7 @@ fn goal<W: World>(
                 low,
                 rows,
             }) if *then == round => seen = Some((*low, Rc::clone(rows))),
-            Some(Goal::Partial { rows, .. }) => start = Rc::clone(rows),
+            Some(Goal::Partial { rows, .. }) => start = Some(Rc::clone(rows)),
             None => {}
         }
         if let Some((low, rows)) = seen {
@@ -205,11 +241,11 @@ fn goal<W: World>(
             program.relation(rel).name
         )));
     }
-    let outcome = fixpoint(world, program, views, &key, depth, start);
+    let outcome = fixpoint(world, program, views, key, depth, start);
     let mut inner = views.inner.borrow_mut();
     inner.depth -= 1;
-    if outcome.is_err() {
-        inner.goals.remove(&key);
+    if let (Err(_), Some(goals)) = (&outcome, inner.goals.get_mut(&rel)) {
+        goals.remove(pattern);
     }
     outcome
 }
@@ -218,18 +254,18 @@ fn fixpoint<W: World>(
     world: &W,
     program: &Program,
     views: &LazyViews,
-    key: &Key,
+    key: Key<'_>,
     depth: usize,
-    start: Rc<Vec<Row>>,
+    start: Option<Rc<Vec<Row>>>,
 ) -> Result<Rc<Vec<Row>>, Stop> {
     let outer_low = std::mem::replace(&mut views.inner.borrow_mut().low, usize::MAX);
-    let mut rows = start;
+    let mut rows = start.unwrap_or_else(|| Rc::clone(&views.inner.borrow().no_rows));
     loop {
         {
             let mut inner = views.inner.borrow_mut();
             inner.low = usize::MAX;
-            inner.goals.insert(
-                key.clone(),
+            inner.set(
+                key,
                 Goal::Active {
                     depth,
                     rows: Rc::clone(&rows),
@@ -240,12 +276,14 @@ fn fixpoint<W: World>(
         let mut inner = views.inner.borrow_mut();
         let low = inner.low;
         let grown = found != *rows;
-        rows = Rc::new(found);
+        if grown {
+            rows = Rc::new(found);
+        }
         if low < depth {
             // Part of a cycle that an outer goal closes.
             let round = inner.round;
-            inner.goals.insert(
-                key.clone(),
+            inner.set(
+                key,
                 Goal::Partial {
                     round,
                     low,
@@ -256,9 +294,7 @@ fn fixpoint<W: World>(
             return Ok(rows);
         }
         if low == usize::MAX || !grown {
-            inner
-                .goals
-                .insert(key.clone(), Goal::Complete(Rc::clone(&rows)));
+            inner.set(key, Goal::Complete(Rc::clone(&rows)));
             inner.low = outer_low;
             inner.round += 1;
             return Ok(rows);
@@ -272,75 +308,72 @@ fn round<W: World>(
     world: &W,
     program: &Program,
     views: &LazyViews,
-    key: &Key,
+    key: Key<'_>,
 ) -> Result<Vec<Row>, Stop> {
-    let (rel, bound) = key;
-    let relation = program.relation(*rel);
-    let plans = plans_for(world, program, views, key)?;
-    let facts = program.facts.iter().filter(|f| f.rel == *rel);
-    let mut all: BTreeSet<Row> = facts.map(|fact| Row::new(&fact.row)).collect();
+    let (rel, pattern) = key;
+    let relation = program.relation(rel);
+    let plan = plan_for(world, program, views, key)?;
+    let mut found = HeadRows {
+        rows: plan.facts.clone(),
+        ..HeadRows::default()
+    };
     let mut machine = views.inner.borrow_mut().machines.pop().unwrap_or_default();
-    let outcome = plans.iter().try_for_each(|plan| {
-        let rows = derive(world, &mut machine, plan, bound)?;
-        let fits = |row: &Row| check_row(relation, row.as_bytes()).is_ok();
-        all.extend(rows.into_iter().filter(fits));
-        Ok(())
-    });
+    let mut rules = plan.rules.iter();
+    let outcome = rules.try_for_each(|rule| derive(world, &mut machine, rule, pattern, &mut found));
     machine.errors.clear();
     views.inner.borrow_mut().machines.push(machine);
     outcome?;
+    found
+        .rows
+        .retain(|row| check_row(relation, row.as_bytes()).is_ok());
     if relation.has_lattice() {
-        all = merged(all, relation);
+        found.rows = merged(found.rows, relation);
     }
-    let matches = |row: &Row| {
-        columns_of(row.as_bytes())
-            .iter()
-            .zip(bound)
-            .all(|(v, b)| b.as_ref().is_none_or(|b| b == v))
-    };
-    Ok(all.into_iter().filter(matches).collect())
+    found.rows.retain(|row| {
+        let mut pairs = values(row.as_bytes()).zip(values(pattern));
+        pairs.all(|(value, wanted)| wanted.is_empty() || wanted == value)
+    });
+    found.remove_duplicates();
+    Ok(found.rows)
 }
 
-/// The rows of one rule of a goal.
+/// The columns of a row or pattern. An unbound one is empty.
+fn values(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let value;
+        (value, bytes) = match bytes.split_first()? {
+            (&UNBOUND, rest) => (&[][..], rest),
+            _ => Some(packed::split_first(bytes)).filter(|(value, _)| !value.is_empty())?,
+        };
+        Some(value)
+    })
+}
+
+/// Adds the rows of one rule of a goal.
 fn derive<W: World>(
     world: &W,
     machine: &mut Machine,
     plan: &RulePlan,
-    bound: &[Option<Vec<u8>>],
-) -> Result<BTreeSet<Row>, Stop> {
+    pattern: &[u8],
+    found: &mut HeadRows,
+) -> Result<(), Stop> {
     machine.prepare(plan.slots);
-    for (var, column) in &plan.given {
-        if let Some(Some(value)) = bound.get(*column) {
+    let mut given = plan.given.iter().peekable();
+    for (column, value) in values(pattern).enumerate() {
+        if let Some((var, _)) = given.next_if(|(_, at)| *at == column) {
             machine.set(var.0 as usize, value);
         }
     }
-    let mut found = HeadRows::default();
     machine.run(world, &plan.body, &mut |m| {
         // An error drops the binding. On-demand views do not report errors.
         _ = found.add(&plan.head, m, world.functions());
         Ok(true)
     })?;
     found.finish(&plan.head);
-    Ok(found.rows)
+    Ok(())
 }
 
-/// The plans of a goal's rules.
-fn plans_for<W: World>(
-    world: &W,
-    program: &Program,
-    views: &LazyViews,
-    (rel, bound): &Key,
-) -> Result<Rc<Vec<RulePlan>>, Stop> {
-    // A lattice column can be filtered only after all its values are merged.
-    let usable: Vec<bool> = bound
-        .iter()
-        .zip(&program.relation(*rel).columns)
-        .map(|(b, c)| b.is_some() && c.lattice.is_none())
-        .collect();
-    plans(world, program, views, *rel, &usable)
-}
-
-fn merged(rows: BTreeSet<Row>, relation: &crate::ir::Relation) -> BTreeSet<Row> {
+fn merged(rows: Vec<Row>, relation: &crate::ir::Relation) -> Vec<Row> {
     let merges: Vec<_> = relation.columns.iter().map(|c| c.lattice).collect();
     let mut groups: BTreeMap<Vec<Vec<u8>>, Vec<Row>> = BTreeMap::new();
     for row in rows {
@@ -359,33 +392,43 @@ fn merged(rows: BTreeSet<Row>, relation: &crate::ir::Relation) -> BTreeSet<Row> 
         .collect()
 }
 
-fn plans<W: World>(
+/// The plan of a goal's view for the columns that the goal binds.
+fn plan_for<W: World>(
     world: &W,
     program: &Program,
     views: &LazyViews,
-    rel: RelId,
-    usable: &[bool],
-) -> Result<Rc<Vec<RulePlan>>, Stop> {
-    let key = (rel, usable.to_vec());
-    if let Some(plans) = views.inner.borrow().plans.get(&key) {
-        return Ok(Rc::clone(plans));
+    (rel, pattern): Key<'_>,
+) -> Result<Rc<ViewPlan>, Stop> {
+    // A lattice column can be filtered only after all its values are merged.
+    let bound = || {
+        let columns = values(pattern).zip(&program.relation(rel).columns);
+        columns.map(|(value, column)| !value.is_empty() && column.lattice.is_none())
+    };
+    let inner = &mut *views.inner.borrow_mut();
+    let plans = inner.plans.entry(rel).or_default();
+    if let Some(plan) = plans.iter().find(|p| bound().eq(p.bound.iter().copied())) {
+        return Ok(Rc::clone(plan));
     }
-    let mut made = Vec::new();
-    for rule in program
-        .rules
-        .iter()
-        .filter(|r| r.head.action == Action::Derive && r.head.rel == rel)
-    {
-        let (body, given) = plan::known_body(program, world.indexes(), rule, usable)
+    let bound: Vec<bool> = bound().collect();
+    let mut rules = Vec::new();
+    let derives = |rule: &&Rule| rule.head.action == Action::Derive && rule.head.rel == rel;
+    for rule in program.rules.iter().filter(derives) {
+        let (body, given) = plan::known_body(program, world.indexes(), rule, &bound)
             .map_err(|e| Stop::View(e.to_string()))?;
-        made.push(RulePlan {
+        rules.push(RulePlan {
             body,
             slots: plan::slots(rule),
             head: HeadPlan::new(rule),
             given,
         });
     }
-    let made = Rc::new(made);
-    views.inner.borrow_mut().plans.insert(key, Rc::clone(&made));
-    Ok(made)
+    let facts = program.facts.iter().filter(|fact| fact.rel == rel);
+    let facts = facts.map(|fact| Row::new(&fact.row)).collect();
+    let plan = Rc::new(ViewPlan {
+        bound,
+        rules,
+        facts,
+    });
+    plans.push(Rc::clone(&plan));
+    Ok(plan)
 }

@@ -7,19 +7,21 @@ use crate::plan::{Col, Operand};
 /// The longest range of columns that is copied as one block, in bytes.
 const MAX_BLOCK_COPY: usize = 1024;
 
+/// The start and end of a value in a buffer.
+pub(crate) type Place = (usize, usize);
+
 /// Packed values in a buffer that is used as a stack.
 #[derive(Default)]
 pub struct Values {
     bytes: Vec<u8>,
     /// Each variable's byte range. An empty range means undefined.
-    places: Vec<(usize, usize)>,
+    places: Vec<Place>,
 }
 
 impl Slots for Values {
     #[inline]
     fn slot(&self, at: usize) -> &[u8] {
-        let (start, end) = self.places.get(at).copied().unwrap_or_default();
-        self.bytes.get(start..end).unwrap_or_default()
+        self.at(self.place_of(at))
     }
 }
 
@@ -49,8 +51,24 @@ impl Values {
         self.place(slot, (start, self.bytes.len()));
     }
 
+    /// Exchanges the buffer, so that variables can be placed in a batch of bindings without copying it.
+    pub(crate) fn swap_bytes(&mut self, bytes: &mut Vec<u8>) {
+        std::mem::swap(&mut self.bytes, bytes);
+    }
+
     #[inline]
-    fn place(&mut self, slot: usize, place: (usize, usize)) {
+    pub(crate) fn at(&self, (start, end): Place) -> &[u8] {
+        self.bytes.get(start..end).unwrap_or_default()
+    }
+
+    #[inline]
+    pub(crate) fn place_of(&self, slot: usize) -> Place {
+        self.places.get(slot).copied().unwrap_or_default()
+    }
+
+    /// Sets a variable to a value that is already in the buffer.
+    #[inline]
+    pub(crate) fn place(&mut self, slot: usize, place: Place) {
         if let Some(p) = self.places.get_mut(slot) {
             *p = place;
         }

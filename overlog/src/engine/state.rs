@@ -4,7 +4,7 @@ use crate::api::{Options, RunError};
 use crate::engine::dataflows::{Flows, all_rows, ids};
 use crate::engine::events::EventRows;
 use crate::engine::index::Snapshot;
-use crate::engine::interpreter::{Stop, World};
+use crate::engine::interpreter::{Stop, UNBOUND, World};
 use crate::engine::lazy::{self, LazyViews};
 use crate::engine::tables::{end_of, restore_order};
 use crate::engine::write_buffer::Point;
@@ -12,7 +12,7 @@ use crate::functions::Function;
 use crate::ir::{Program, RelId};
 use crate::packed::Row;
 use crate::plan::{self, IndexDef, IndexId, Indexes, Schedule};
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -20,15 +20,14 @@ use std::sync::Arc;
 
 pub use crate::engine::dataflows::Delta;
 
-/// Tables, kept views and events.
+/// Tables, kept views and events. The operators of event rules share it, so it has interior mutability.
 pub struct State {
     pub program: Arc<Program>,
     indexes: Arc<Indexes>,
-    /// Reading a lagging view updates it, which needs interior mutability.
     flows: RefCell<Flows>,
-    events: Vec<EventRows>,
-    filled: Vec<RelId>,
-    tick_row: Vec<u8>,
+    events: Vec<RefCell<EventRows>>,
+    filled: RefCell<Vec<RelId>>,
+    tick_row: RefCell<Vec<u8>>,
     steps: Cell<u64>,
     limit: Cell<u64>,
     lazy: LazyViews,
@@ -54,14 +53,15 @@ impl State {
                     schedule.noted.get(&r).map_or(&[], Vec::as_slice),
                 )
             })
+            .map(RefCell::new)
             .collect();
         Ok(State {
             program,
             indexes,
             flows: RefCell::new(flows),
             events,
-            filled: Vec::new(),
-            tick_row: Vec::new(),
+            filled: RefCell::default(),
+            tick_row: RefCell::default(),
             steps: Cell::new(0),
             limit: Cell::new(u64::MAX),
             lazy: LazyViews::default(),
@@ -80,8 +80,8 @@ impl State {
     }
 
     /// Mutable access to tables and views.
-    pub fn flows_mut(&mut self) -> &mut Flows {
-        self.flows.get_mut()
+    pub fn flows_mut(&self) -> RefMut<'_, Flows> {
+        self.flows.borrow_mut()
     }
 
     /// Brings traces, and the views that lag, up to date with all tables.
@@ -97,40 +97,55 @@ impl State {
     }
 
     /// The rows of the events of this tick.
-    pub fn event(&self, rel: RelId) -> Option<&EventRows> {
-        self.events.get(rel.0 as usize)
+    #[inline]
+    pub fn event(&self, rel: RelId) -> Option<Ref<'_, EventRows>> {
+        self.events.get(rel.0 as usize).map(RefCell::borrow)
+    }
+
+    /// The number of rows that an event has in this tick.
+    #[inline]
+    pub(crate) fn event_count(&self, rel: RelId) -> usize {
+        self.event(rel).map_or(0, |events| events.rows().len())
     }
 
     /// Adds a row. Returns false for a duplicate.
-    pub fn add_event(&mut self, rel: RelId, row: &[u8]) -> bool {
-        let Some(rows) = self.events.get_mut(rel.0 as usize) else {
-            return false;
+    pub fn add_event(&self, rel: RelId, row: &[u8]) -> bool {
+        let before = self.event_count(rel);
+        self.add_events(rel, [row]);
+        self.event_count(rel) > before
+    }
+
+    /// Adds rows, except duplicates.
+    pub(crate) fn add_events<'r>(&self, rel: RelId, rows: impl IntoIterator<Item = &'r [u8]>) {
+        let Some(mut events) = self.events.get(rel.0 as usize).map(RefCell::borrow_mut) else {
+            return;
         };
-        if rows.rows().is_empty() {
-            self.filled.push(rel);
+        for row in rows {
+            if events.rows().is_empty() {
+                self.filled.borrow_mut().push(rel);
+            }
+            events.insert(row);
         }
-        rows.insert(row)
     }
 
     /// Discards the tick's events and the memoized answers of on-demand views.
-    pub fn clear_events(&mut self) {
-        for rel in self.filled.drain(..) {
-            if let Some(rows) = self.events.get_mut(rel.0 as usize) {
-                rows.clear();
+    pub fn clear_events(&self) {
+        for rel in self.filled.borrow_mut().drain(..) {
+            if let Some(rows) = self.events.get(rel.0 as usize) {
+                rows.borrow_mut().clear();
             }
         }
         self.lazy.clear();
     }
 
     /// Discards the memoized answers of on-demand views.
-    pub fn clear_lazy(&mut self) {
+    pub fn clear_lazy(&self) {
         self.lazy.clear();
     }
 
     /// Sets the row of `sys_tick`.
-    pub fn set_tick(&mut self, row: &Row) {
-        self.tick_row.clear();
-        self.tick_row.extend_from_slice(row.as_bytes());
+    pub fn set_tick(&self, row: &Row) {
+        row.as_bytes().clone_into(&mut self.tick_row.borrow_mut());
     }
 
     /// Resets the count of rows read and sets its limit.
@@ -174,7 +189,7 @@ impl State {
                 if let Some(why) = read.iter().find_map(|r| self.flows().off().get(r).cloned()) {
                     return Err(why);
                 }
-                match self.lazy(rel, &vec![None; relation.columns.len()]) {
+                match self.lazy(rel, &vec![UNBOUND; relation.columns.len()]) {
                     Ok(rows) => rows.to_vec(),
                     Err(Stop::View(why)) => return Err(why),
                     Err(Stop::Limit) => {
@@ -201,20 +216,20 @@ impl World for State {
         &self.indexes
     }
 
-    fn events(&self, rel: RelId) -> Option<&EventRows> {
+    fn events(&self, rel: RelId) -> Option<Ref<'_, EventRows>> {
         self.event(rel)
     }
 
-    fn tick(&self) -> &[u8] {
-        &self.tick_row
+    fn tick(&self) -> Ref<'_, [u8]> {
+        Ref::map(self.tick_row.borrow(), Vec::as_slice)
     }
 
     fn functions(&self) -> &[Function] {
         &self.program.functions
     }
 
-    fn lazy(&self, rel: RelId, bound: &[Option<Vec<u8>>]) -> Result<Rc<Vec<Row>>, Stop> {
-        lazy::evaluate(self, &self.program, &self.lazy, rel, bound)
+    fn lazy(&self, rel: RelId, pattern: &[u8]) -> Result<Rc<Vec<Row>>, Stop> {
+        lazy::evaluate(self, &self.program, &self.lazy, rel, pattern)
     }
 
     fn steps(&self) -> &Cell<u64> {

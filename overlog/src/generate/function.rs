@@ -315,8 +315,9 @@ impl<'g> Function<'g> {
                 index,
                 prefix,
                 range,
+                is_point,
                 ..
-            } => self.table(*index, prefix, range, cols),
+            } => self.table(*index, prefix, range, *is_point, cols),
             Source::Lazy { rel, bound } => {
                 self.catch_up();
                 if self.plans.functions.contains(rel) {
@@ -413,7 +414,14 @@ impl<'g> Function<'g> {
         format!("k{n}")
     }
 
-    fn table(&mut self, index: IndexId, prefix: &[Operand], range: &Range, cols: &[Col]) {
+    fn table(
+        &mut self,
+        index: IndexId,
+        prefix: &[Operand],
+        range: &Range,
+        one: bool,
+        cols: &[Col],
+    ) {
         let plans = self.plans;
         let def = plans.indexes.get(index);
         let relation = plans.program.relation(def.rel);
@@ -422,7 +430,6 @@ impl<'g> Function<'g> {
         }
         let (n, keys) = (self.name(), def.key_columns);
         let width = prefix.len();
-        let one = relation.is_table() && width >= keys && width >= def.unique_width;
         let mut key = "Key::default()".to_string();
         for at in 0..=width {
             if one && at == keys {

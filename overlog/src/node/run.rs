@@ -1,7 +1,7 @@
 //! A run: the ticks that an input causes, which are committed or rolled back together.
 
 use super::Node;
-use super::tick::{Pending, TickOutput, rule_names};
+use super::output::{Pending, TickOutput, rule_names};
 use crate::api::{Change, Output, RunError, Time, check_input};
 use crate::engine::changes::Changes;
 use crate::engine::tables::key_of;

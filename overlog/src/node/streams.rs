@@ -186,7 +186,7 @@ impl Node {
 
     fn executor(&mut self) -> Executor<'_> {
         Executor {
-            state: &mut self.state,
+            state: &self.state,
             feeds: &mut self.feeds,
             tree: self.tree.as_ref(),
             garbage: &self.garbage,

@@ -3,9 +3,9 @@
 //! A probe is an event rule that reads the tick's events and the tables as they were before the tick. Its rows go only
 //! to the host. Probes have their own work limit, so they cannot change the outcome of a run.
 
-use super::heads::{RuleOutput, drive, finish_groups};
 use crate::api::RunError;
 use crate::engine::events::EventRows;
+use crate::engine::heads::{RuleOutput, drive, finish_groups};
 use crate::engine::index::Snapshot;
 use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::state::State;
@@ -14,7 +14,7 @@ use crate::ir::{Action, Program, RelId, RuleId};
 use crate::packed::Row;
 use crate::plan::{EventRule, IndexId, Indexes, Planner, graph, lag};
 use crate::value::Value;
-use std::cell::Cell;
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(super) struct Tracer {
     fired: Option<RelId>,
     /// The row of `fired` for each of the node's rules.
     names: Vec<Row>,
-    events: BTreeMap<RelId, EventRows>,
+    events: BTreeMap<RelId, RefCell<EventRows>>,
     machine: Machine,
     pub(super) ticks: Vec<TracedTick>,
 }
@@ -90,7 +90,7 @@ impl Tracer {
         let events = inputs.values().chain(&fired).map(|rel| {
             let indexes = event_indexes.remove(rel).unwrap_or_default();
             let columns = program.relation(*rel).columns.len();
-            (*rel, EventRows::new(columns, &indexes, &[]))
+            (*rel, RefCell::new(EventRows::new(columns, &indexes, &[])))
         });
         let rules = traced.rules.iter();
         Ok(Tracer {
@@ -119,7 +119,7 @@ impl Tracer {
     /// Records a tick whose event rules have finished and whose changes are not yet applied.
     pub(super) fn tick(
         &mut self,
-        state: &mut State,
+        state: &State,
         number: u64,
         events: &[(RelId, Row)],
         firings: Vec<(RuleId, u64)>,
@@ -133,7 +133,7 @@ impl Tracer {
             .filter_map(|(rule, _)| self.fired.zip(self.names.get(rule.0 as usize)));
         for (rel, row) in events.chain(fired) {
             if let Some(rows) = self.events.get_mut(&rel) {
-                rows.insert(row.as_bytes());
+                rows.get_mut().insert(row.as_bytes());
             }
         }
         let mut tick = TracedTick {
@@ -147,7 +147,9 @@ impl Tracer {
         state.clear_lazy();
         state.set_limit(limit);
         state.steps().set(steps);
-        self.events.values_mut().for_each(EventRows::clear);
+        self.events
+            .values_mut()
+            .for_each(|rows| rows.get_mut().clear());
         self.ticks.push(tick);
     }
 
@@ -196,7 +198,7 @@ impl Tracer {
 struct ProbeWorld<'a> {
     state: &'a State,
     functions: &'a [Function],
-    events: &'a BTreeMap<RelId, EventRows>,
+    events: &'a BTreeMap<RelId, RefCell<EventRows>>,
     steps: Cell<u64>,
 }
 
@@ -209,11 +211,11 @@ impl World for ProbeWorld<'_> {
         self.state.indexes()
     }
 
-    fn events(&self, rel: RelId) -> Option<&EventRows> {
-        self.events.get(&rel)
+    fn events(&self, rel: RelId) -> Option<Ref<'_, EventRows>> {
+        self.events.get(&rel).map(RefCell::borrow)
     }
 
-    fn tick(&self) -> &[u8] {
+    fn tick(&self) -> Ref<'_, [u8]> {
         self.state.tick()
     }
 
@@ -221,8 +223,8 @@ impl World for ProbeWorld<'_> {
         self.functions
     }
 
-    fn lazy(&self, rel: RelId, bound: &[Option<Vec<u8>>]) -> Result<Rc<Vec<Row>>, Stop> {
-        Ok(self.state.lazy(rel, bound).unwrap_or_default())
+    fn lazy(&self, rel: RelId, pattern: &[u8]) -> Result<Rc<Vec<Row>>, Stop> {
+        Ok(self.state.lazy(rel, pattern).unwrap_or_default())
     }
 
     fn steps(&self) -> &Cell<u64> {

@@ -61,6 +61,19 @@ pub fn event_strata(program: &Program) -> Strata {
     )
 }
 
+/// Whether no event rule joins two events of its own stratum. The rows that such a rule reads depend on the order of
+/// evaluation, so the interpreter and the dataflow engine count them differently.
+pub fn has_only_linear_event_recursion(program: &Program) -> bool {
+    let strata = event_strata(program);
+    let mut rules = program.rules.iter();
+    rules.all(|rule| {
+        let own = strata.of.get(&rule.head.rel);
+        let is_recursive =
+            |term: &&Term| matches!(term, Term::Atom(a) if strata.of.get(&a.rel) == own);
+        rule.head.action != Action::Emit || rule.body.iter().filter(is_recursive).count() <= 1
+    })
+}
+
 pub fn view_strata(program: &Program) -> Strata {
     strata(
         program,

@@ -5,6 +5,7 @@ use crate::eval::{self, Slots};
 use crate::functions::Function;
 use crate::ir::{Arg, Atom, Expr, RelId, Rule, Term, VarId};
 use crate::packed;
+use crate::plan::fold::folded;
 use crate::plan::order::expr_vars;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,7 +87,7 @@ fn wanted(rule: &Rule, arg: &Arg) -> Option<Wanted> {
                 .body
                 .iter()
                 .filter_map(|term| match term {
-                    Term::Test(test) if tests_only(test, *var) => Some(test.clone()),
+                    Term::Test(test) if tests_only(test, *var) => Some(folded(test)),
                     _ => None,
                 })
                 .collect();

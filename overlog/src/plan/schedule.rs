@@ -95,6 +95,19 @@ impl Schedule {
         };
         Ok((schedule, indexes))
     }
+
+    /// The events of a stratum.
+    pub fn members(&self, component: usize) -> &[RelId] {
+        self.strata
+            .components
+            .get(component)
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// The plans that derive the events of a stratum.
+    pub fn plans_of(&self, component: usize) -> &[usize] {
+        self.of_component.get(component).map_or(&[], Vec::as_slice)
+    }
 }
 
 fn event_rules(program: &Program) -> impl Iterator<Item = (RuleId, &Rule)> {

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 /// The parts of a node that its queries use. `Node` has the same methods, and documents them.
 pub(crate) struct Executor<'a> {
-    pub state: &'a mut State,
+    pub state: &'a State,
     pub feeds: &'a mut Feeds,
     pub tree: Option<&'a Tree>,
     pub garbage: &'a Garbage,

@@ -187,7 +187,7 @@ impl Feeds {
                 feed.sources
                     .tick
                     .iter()
-                    .for_each(|rel| feed.note_event(*rel, state.tick(), 1));
+                    .for_each(|rel| feed.note_event(*rel, &state.tick(), 1));
                 feed.sources.compact(state);
                 feed.capture(state, run);
             }

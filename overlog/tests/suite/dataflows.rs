@@ -1,6 +1,7 @@
-//! The statistics and the operator graphs of the dataflows of kept views.
+//! The statistics and the operator graphs of dataflows.
 
 use super::harness::{Host, program};
+use super::subject::{self, Variant};
 use overlog::engine::graph::{Dataflow, Edge, Graph, Operator};
 use overlog::node::{DataflowStatistics, Node, Planned};
 use std::cell::Cell;
@@ -83,6 +84,62 @@ fn the_graph_connects_the_operators_of_each_view() {
         }
         assert!(reached.contains(&address("Probe")), "{}", graph.text());
     }
+}
+
+const RULES: &str = "table edge(From: int, To: int); table blocked(Node: int); edge(1, 2); edge(2, 3); edge(3, 4);
+    blocked(4); event start(Node: int); event reached(Node: int); event total(Nodes: int); event unused(Node: int);
+    begins: reached(N) :- start(N);
+    follows: reached(To) :- reached(From), edge(From, To), notin blocked(To);
+    counts: total(count<N>) :- reached(N);
+    blocks: blocked(N) :- unused(N);";
+
+#[test]
+fn event_rules_have_an_operator_for_each_atom() {
+    let graph = Planned::new(program(RULES)).unwrap().dataflow().graph();
+    let expected = "rule begins on start: 2 operators
+  1 Input
+  2 FlatMap, emit reached <- 1
+
+rule counts on reached: 3 operators
+  1 Input
+  2 FlatMap, emit total <- 1
+  3 Reduce <- 2
+
+rule blocks on unused: 2 operators
+  1 Input
+  2 FlatMap, insert blocked <- 1
+
+rule recursion of reached: 5 operators
+  1 Input
+  2 Iterative
+    2.1 Feedback <- 2.4
+    2.2 Concatenate <- 1, 2.1
+    2.3 HalfJoin edge <- 2.2
+    2.4 AntiJoin blocked, emit reached <- 2.3
+
+4 dataflows, 12 operators";
+    assert_eq!(graph.unwrap().text(), expected);
+}
+
+#[test]
+fn only_rules_with_input_have_dataflows() {
+    let mut n = Host::<Variant<subject::Dataflow>>::new(RULES);
+    assert_eq!(n.node.0.dataflow_statistics(), []);
+    n.run(&[("start", row![1])]);
+    assert!(
+        n.last
+            .observed
+            .contains(&(n.rel("total"), overlog::Row::new(&[3.into()])))
+    );
+    let all = n.node.0.dataflow_statistics();
+    let found = Vec::from_iter(all.iter().map(|d| (d.name.as_str(), d.kind, d.operators)));
+    let expected = [
+        ("begins on start", "rule", 2),
+        ("counts on reached", "rule", 3),
+        ("recursion of reached", "rule", 5),
+    ];
+    assert_eq!(found, expected);
+    assert!(all.iter().all(|d| d.steps > 0));
 }
 
 #[test]

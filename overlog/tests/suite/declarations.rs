@@ -3,7 +3,7 @@
 use super::harness::Host;
 use super::subject::Subject;
 
-on_both!(
+on_all_engines!(
     a_table_without_keys_is_a_set,
     a_max_column_merges,
     min_or_and_and_set_columns_merge,

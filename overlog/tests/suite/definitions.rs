@@ -4,7 +4,7 @@ use super::harness::Host;
 use super::subject::Subject;
 use overlog::{Limits, Node, Row, Selection, Status, Value, prepare_query};
 
-on_both!(
+on_all_engines!(
     columns_at_the_end_may_be_left_out,
     a_constant_is_its_value_everywhere,
     a_function_is_inlined_at_its_call_site,

@@ -5,7 +5,7 @@ use super::subject::Subject;
 use overlog::api::{Options, RunError};
 use overlog::node::Node;
 
-on_both!(
+on_all_engines!(
     no_rule_reads_an_unavailable_view,
     a_view_is_available_again_once_it_converges,
     a_diverging_view_is_reported_once_for_its_rules,

@@ -107,4 +107,4 @@ fn documented_sessions_give_the_documented_output<S: Subject>() {
     }
 }
 
-on_both!(documented_sessions_give_the_documented_output);
+on_all_engines!(documented_sessions_give_the_documented_output);

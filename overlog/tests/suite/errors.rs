@@ -3,7 +3,7 @@
 use super::harness::Host;
 use super::subject::Subject;
 
-on_both!(
+on_all_engines!(
     a_group_of_failed_bindings_alone_has_no_row,
     a_binding_fails_as_a_whole_for_all_aggregates_of_a_head,
     a_sum_of_non_numbers_drops_its_group,

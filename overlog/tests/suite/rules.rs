@@ -3,7 +3,7 @@
 use super::harness::{Host, check};
 use super::subject::Subject;
 
-on_both!(
+on_all_engines!(
     the_order_of_the_terms_does_not_matter,
     an_existential_variable_under_notin_is_a_wildcard,
     a_variable_twice_in_a_term_must_be_equal,

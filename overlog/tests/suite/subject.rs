@@ -2,7 +2,9 @@
 
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId};
+use overlog::node::{Node, Planned};
 use overlog::{Host, Limits, Row, Selection, Status, prepare_query};
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// A node that runs programs.
@@ -88,5 +90,77 @@ impl Subject for overlog::node::Node {
                 return Ok(rows);
             }
         }
+    }
+}
+
+/// A way to configure the engine.
+pub trait Setup {
+    const NAME: &str;
+    fn apply(planned: Planned, options: &mut Options) -> Planned;
+}
+
+/// Event rules are interpreted.
+pub struct Interpreter;
+
+impl Setup for Interpreter {
+    const NAME: &str = "interpreter";
+
+    fn apply(planned: Planned, _: &mut Options) -> Planned {
+        planned
+    }
+}
+
+/// Event rules run as dataflows.
+pub struct Dataflow;
+
+impl Setup for Dataflow {
+    const NAME: &str = "dataflow";
+
+    fn apply(planned: Planned, _: &mut Options) -> Planned {
+        planned.dataflow()
+    }
+}
+
+/// Adds a row limit that ordinary ticks of generated programs reach. It varies with the program.
+pub struct LowRowLimit<S>(PhantomData<S>);
+
+impl<S: Setup> Setup for LowRowLimit<S> {
+    const NAME: &str = S::NAME;
+
+    fn apply(planned: Planned, options: &mut Options) -> Planned {
+        options.max_rows = 2 + overlog::plan::fingerprint(planned.program()) % 60;
+        S::apply(planned, options)
+    }
+}
+
+/// The engine with a setup.
+pub struct Variant<S>(pub Node, PhantomData<S>);
+
+impl<S: Setup> Subject for Variant<S> {
+    const NAME: &str = S::NAME;
+
+    fn new(program: Arc<Program>, mut options: Options) -> Result<Self, RunError> {
+        let planned = S::apply(Planned::new(program)?, &mut options);
+        Ok(Variant(Node::of(&planned, options)?, PhantomData))
+    }
+
+    fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
+        self.0.restore(rel, rows)
+    }
+
+    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
+        self.0.start(new, time)
+    }
+
+    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
+        self.0.run(inputs, time)
+    }
+
+    fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
+        self.0.rows(rel)
+    }
+
+    fn query(&mut self, query: &str) -> Result<Vec<Row>, String> {
+        Subject::query(&mut self.0, query)
     }
 }

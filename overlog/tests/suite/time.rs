@@ -4,7 +4,7 @@ use super::harness::{Host, check};
 use super::subject::Subject;
 use overlog::api::RunError;
 
-on_both!(
+on_all_engines!(
     rules_see_tables_as_of_the_start_of_the_tick,
     a_tick_is_a_stratified_fixpoint_over_its_events,
     a_derived_row_holds_exactly_while_its_body_holds,

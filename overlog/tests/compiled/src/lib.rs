@@ -27,8 +27,8 @@ mod programs {
     include!(concat!(env!("OUT_DIR"), "/programs.rs"));
 }
 
-use overlog::api::{Options, Output, RunError, Time};
-use overlog::ir::{Program, RelId};
+use overlog::api::{Options, Time};
+use overlog::ir::Program;
 use overlog::node::{Node, Planned};
 use overlog::{Row, Value};
 use rand::rngs::StdRng;
@@ -37,45 +37,35 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use suite::compare::{Seen, Step, Stored, agree, steps};
 use suite::harness::check;
-use suite::subject::Subject;
+use suite::subject::{LowRowLimit, Setup, Variant};
 
-/// A node that runs compiled rules.
-struct Compiled(Node);
+/// Attaches the program's compiled rules.
+struct CompiledRules;
 
-impl Subject for Compiled {
+impl Setup for CompiledRules {
     const NAME: &str = "compiled";
 
-    fn new(program: Arc<Program>, options: Options) -> Result<Self, RunError> {
-        let planned = Planned::new(program)?;
+    fn apply(planned: Planned, _: &mut Options) -> Planned {
         let mut all = programs::PROGRAMS.iter();
-        let planned = all
-            .find_map(|(_, rules)| {
-                Some(planned.clone().compiled(*rules)).filter(Planned::is_compiled)
-            })
-            .expect("a program that was compiled");
-        Ok(Compiled(Node::of(&planned, options)?))
-    }
-
-    fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
-        self.0.restore(rel, rows)
-    }
-
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-        self.0.start(new, time)
-    }
-
-    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-        self.0.run(inputs, time)
-    }
-
-    fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
-        self.0.rows(rel)
-    }
-
-    fn query(&mut self, query: &str) -> Result<Vec<Row>, String> {
-        Subject::query(&mut self.0, query)
+        all.find_map(|(_, rules)| {
+            Some(planned.clone().compiled(*rules)).filter(Planned::is_compiled)
+        })
+        .expect("a program that was compiled")
     }
 }
+
+/// The dataflow engine as a NameNode uses it.
+struct DataflowWithCompiledRules;
+
+impl Setup for DataflowWithCompiledRules {
+    const NAME: &str = "dataflow";
+
+    fn apply(planned: Planned, options: &mut Options) -> Planned {
+        CompiledRules::apply(planned, options).dataflow()
+    }
+}
+
+type Compiled = Variant<CompiledRules>;
 
 /// Inputs by chance.
 fn inputs(seed: u64) -> Vec<Vec<u8>> {
@@ -180,6 +170,21 @@ fn compiled_rules_match_the_oracle() {
     for_all(|program, seed| {
         agree::<overlog::oracle::Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
+}
+
+#[test]
+fn both_engines_roll_back_the_same_runs() {
+    type Limited<S> = Variant<LowRowLimit<S>>;
+    let seen = for_all(|program, seed| {
+        if !overlog::plan::graph::has_only_linear_event_recursion(program) {
+            return Ok(Seen::new());
+        }
+        let steps = steps(program, &inputs(seed));
+        agree::<Limited<CompiledRules>, Limited<DataflowWithCompiledRules>>(
+            program, program, &steps,
+        )
+    });
+    assert!(seen["runs over a limit"] > 0 && seen["changes"] > 0);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Interprets event rules and collects the rows of their heads.
+//! Evaluates the heads of event rules and collects their rows.
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::RowBuf;
@@ -12,34 +12,34 @@ use hashbrown::HashMap;
 use std::collections::BTreeSet;
 
 /// A column of an `update`: its value, or an amount to add to it.
-pub(super) struct NewValue {
-    pub(super) column: usize,
-    pub(super) add: bool,
-    pub(super) value: Vec<u8>,
+pub(crate) struct NewValue {
+    pub(crate) column: usize,
+    pub(crate) add: bool,
+    pub(crate) value: Vec<u8>,
 }
 
 /// The rows and errors that one rule produced.
 #[derive(Default)]
-pub(super) struct RuleOutput {
-    pub(super) rows: RowBuf,
+pub(crate) struct RuleOutput {
+    pub(crate) rows: RowBuf,
     /// Updates by key. Key columns are in declaration order.
-    pub(super) sets: Vec<(Row, Vec<NewValue>)>,
+    pub(crate) sets: Vec<(Row, Vec<NewValue>)>,
     groups: HashMap<Vec<u8>, Vec<Acc>>,
     /// Reusable buffers for the group key and the aggregates' arguments.
     key: Vec<u8>,
     args: Arguments,
     /// Keys to delete. Key columns are in declaration order.
-    pub(super) keys: Vec<Row>,
-    pub(super) errors: BTreeSet<String>,
-    pub(super) count: u64,
+    pub(crate) keys: Vec<Row>,
+    pub(crate) errors: BTreeSet<String>,
+    pub(crate) count: u64,
 }
 
 /// A buffer of more than this many bytes is freed instead of reused.
-const MAX_REUSED_BYTES: usize = 1 << 20;
+pub(crate) const MAX_REUSED_BYTES: usize = 1 << 20;
 
 impl RuleOutput {
     /// Removes the contents and retains the allocations.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if self.rows.writer().capacity() > MAX_REUSED_BYTES {
             self.rows = RowBuf::default();
         }
@@ -50,10 +50,15 @@ impl RuleOutput {
         self.errors.clear();
         self.count = 0;
     }
+
+    pub(crate) fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
+    }
 }
 
+/// Interprets a rule for some rows of its driving event.
 #[allow(clippy::too_many_arguments)] // the parts of a node, borrowed one by one
-pub(super) fn drive(
+pub(crate) fn drive(
     state: &impl World,
     machine: &mut Machine,
     program: &Program,
@@ -72,21 +77,34 @@ pub(super) fn drive(
             continue;
         }
         let outcome = machine.run(state, &driven.body, &mut |m| {
-            let outcome = match &driven.target {
-                Some(target) => delete(state, program, rule, m, target, found)?,
-                None if plan.by_key => key(program, rule, m, found),
-                None => head(program, plan, rule, m, found),
-            };
-            if let Err(message) = outcome {
-                found.rows.abandon();
-                found.errors.insert(message);
-            } else {
-                found.count += 1;
-            }
-            Ok(true)
+            add(state, program, plan, rule, driven, m, found).map(|()| true)
         });
         found.errors.extend(machine.errors.drain(..));
         outcome?;
+    }
+    Ok(())
+}
+
+/// Evaluates the head for one binding of the body.
+pub(crate) fn add(
+    state: &impl World,
+    program: &Program,
+    plan: &EventRule,
+    rule: &Rule,
+    driven: &Driven,
+    m: &mut Machine,
+    found: &mut RuleOutput,
+) -> Result<(), Stop> {
+    let outcome = match &driven.target {
+        Some(target) => delete(state, program, rule, m, target, found)?,
+        None if plan.by_key => key(program, rule, m, found),
+        None => head(program, plan, rule, m, found),
+    };
+    if let Err(message) = outcome {
+        found.rows.abandon();
+        found.errors.insert(message);
+    } else {
+        found.count += 1;
     }
     Ok(())
 }
@@ -200,7 +218,7 @@ fn update(program: &Program, rule: &Rule, m: &Machine) -> Result<(Row, Vec<NewVa
 }
 
 /// Reorders key columns from declaration order to the primary arrangement's order.
-pub(super) fn in_order(key: Row, keys: &[usize], order: &[usize]) -> Row {
+pub(crate) fn in_order(key: Row, keys: &[usize], order: &[usize]) -> Row {
     if keys.iter().eq(order.iter().take(keys.len())) {
         return key;
     }
@@ -275,7 +293,7 @@ fn group(
 }
 
 /// Ends the groups of a head with aggregates: each becomes a row or an update.
-pub(super) fn finish_groups(program: &Program, rule: &Rule, found: &mut RuleOutput) {
+pub(crate) fn finish_groups(program: &Program, rule: &Rule, found: &mut RuleOutput) {
     let mut groups = std::mem::take(&mut found.groups);
     for (key, accs) in groups.drain() {
         let results: Result<Option<Vec<Vec<u8>>>, _> = accs.into_iter().map(Acc::finish).collect();

@@ -1,0 +1,357 @@
+//! Runs a tick's event rules stratum by stratum, as dataflows or in the interpreter.
+
+use super::Node;
+use super::output::{Pending, TickOutput, rule_names};
+use crate::api::RunError;
+use crate::engine::changes::{Changes, Set};
+use crate::engine::firing::{self, Firing};
+use crate::engine::heads::{drive, finish_groups, in_order};
+use crate::engine::interpreter::Stop;
+use crate::engine::rules::DeltaRule;
+use crate::engine::tables::key_of;
+use crate::ir::{Action, RelId};
+use crate::packed::Row;
+use bumpalo::Bump;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The pending strata, and the pending rules whose effects apply after the tick.
+#[derive(Default)]
+struct Agenda {
+    components: BTreeSet<usize>,
+    last: BTreeSet<usize>,
+}
+
+impl Node {
+    /// Runs the event rules of a tick and returns the changes of tables.
+    pub(super) fn run_strata<'a>(
+        &mut self,
+        events: &Pending,
+        arena: &'a Bump,
+        done: &mut TickOutput,
+    ) -> Result<Changes<'a>, RunError> {
+        self.state.set_limit(self.options.max_rows);
+        let mut agenda = Agenda::default();
+        for (rel, rows) in events {
+            let rows = rows.iter().map(Row::as_bytes);
+            rows.clone()
+                .for_each(|row| self.watch(*rel, 'r', row, done));
+            self.add_events(*rel, rows, &mut agenda);
+        }
+        let outcome = self.run_agenda(agenda, arena, done);
+        if outcome.is_ok() {
+            self.observe(done);
+            self.watch_derived(done);
+        }
+        self.state.clear_events();
+        outcome
+    }
+
+    fn run_agenda<'a>(
+        &mut self,
+        mut agenda: Agenda,
+        arena: &'a Bump,
+        done: &mut TickOutput,
+    ) -> Result<Changes<'a>, RunError> {
+        let schedule = Arc::clone(&self.schedule);
+        while let Some(component) = agenda.components.pop_first() {
+            if schedule.strata.recursive.contains(&component) {
+                self.recursive(component, &mut agenda, done)?;
+                agenda.components.remove(&component);
+                continue;
+            }
+            for at in schedule.plans_of(component) {
+                self.emit(*at, None, &mut agenda, done)?;
+            }
+        }
+        let mut changes = Changes::default();
+        for at in agenda.last {
+            self.effect(at, arena, &mut changes, done)?;
+        }
+        Ok(changes)
+    }
+
+    fn add_events<'r>(
+        &self,
+        rel: RelId,
+        rows: impl Iterator<Item = &'r [u8]>,
+        agenda: &mut Agenda,
+    ) {
+        let was_empty = self.state.event_count(rel) == 0;
+        self.state.add_events(rel, rows);
+        if was_empty && self.state.event_count(rel) > 0 {
+            self.wake(rel, agenda);
+        }
+    }
+
+    /// Schedules the rules whose events are all present, now that one of them has its first rows.
+    fn wake(&self, rel: RelId, agenda: &mut Agenda) {
+        let triggered = self.schedule.triggers.get(rel.0 as usize);
+        for at in triggered.into_iter().flatten() {
+            let Some(plan) = self.schedule.plans.get(*at) else {
+                continue;
+            };
+            if plan.events.iter().any(|e| self.state.event_count(*e) == 0) {
+                continue;
+            }
+            let rule = self.program.rules.get(plan.rule.0 as usize);
+            match rule.filter(|r| r.head.action == Action::Emit) {
+                Some(rule) => agenda
+                    .components
+                    .extend(self.schedule.strata.of.get(&rule.head.rel)),
+                None => {
+                    agenda.last.insert(*at);
+                }
+            }
+        }
+    }
+
+    /// Runs a recursive stratum: first its rules that read only lower strata, then the others to a fixpoint.
+    fn recursive(
+        &mut self,
+        component: usize,
+        agenda: &mut Agenda,
+        done: &mut TickOutput,
+    ) -> Result<(), RunError> {
+        let schedule = Arc::clone(&self.schedule);
+        let members = schedule.members(component);
+        for at in schedule.plans_of(component) {
+            let mut events = schedule.plans.get(*at).into_iter().flat_map(|p| &p.events);
+            if !events.any(|rel| members.contains(rel)) {
+                self.emit(*at, None, agenda, done)?;
+            }
+        }
+        let is_empty = |rel: &&RelId| self.state.event_count(**rel) == 0;
+        let empty: Vec<&RelId> = members.iter().filter(is_empty).collect();
+        if empty.len() == members.len() {
+            return Ok(());
+        }
+        let Some(flows) = &mut self.rule_flows else {
+            return self.iterate(component, agenda, done);
+        };
+        let fixpoint = flows.run_stratum(component, self.options.max_rows - done.rows);
+        for (at, firing) in fixpoint.firings {
+            self.account(at, firing, Ok(()), done)?;
+        }
+        if let Some((at, stop)) = fixpoint.stop {
+            self.account(at, Firing::default(), Err(stop), done)?;
+        }
+        let filled = empty
+            .into_iter()
+            .filter(|rel| self.state.event_count(**rel) > 0);
+        filled.for_each(|rel| self.wake(*rel, agenda));
+        Ok(())
+    }
+
+    /// Interprets recursive rules semi-naively: each iteration joins only the previous iteration's new rows, once per
+    /// recursive atom.
+    fn iterate(
+        &mut self,
+        component: usize,
+        agenda: &mut Agenda,
+        done: &mut TickOutput,
+    ) -> Result<(), RunError> {
+        let schedule = Arc::clone(&self.schedule);
+        let members = schedule.members(component);
+        let mut new = vec![0..0; members.len()];
+        loop {
+            for (rows, rel) in new.iter_mut().zip(members) {
+                *rows = rows.end..self.state.event_count(*rel);
+            }
+            if new.iter().all(Range::is_empty) {
+                return Ok(());
+            }
+            for at in schedule.plans_of(component) {
+                let drivers = schedule.plans.get(*at).into_iter().flat_map(|p| &p.drivers);
+                for (driver, driven) in drivers.enumerate() {
+                    let rows = members
+                        .iter()
+                        .zip(&new)
+                        .find(|(rel, _)| **rel == driven.rel);
+                    if let Some((_, rows)) = rows.filter(|(_, rows)| !rows.is_empty()) {
+                        self.emit(*at, Some((driver, rows.clone())), agenda, done)?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Runs a rule that derives an event of this tick.
+    fn emit(
+        &mut self,
+        at: usize,
+        part: Option<(usize, Range<usize>)>,
+        agenda: &mut Agenda,
+        done: &mut TickOutput,
+    ) -> Result<(), RunError> {
+        if let Some(rel) = self.fire(at, part, done)? {
+            self.add_events(rel, self.found.rows.iter(), agenda);
+        }
+        Ok(())
+    }
+
+    /// Runs a rule on the given rows of a driver, or on its event with the fewest rows. If the rule has produced
+    /// anything, returns the head's relation and leaves its rows in `self.found`.
+    fn fire(
+        &mut self,
+        at: usize,
+        part: Option<(usize, Range<usize>)>,
+        done: &mut TickOutput,
+    ) -> Result<Option<RelId>, RunError> {
+        let Some(plan) = self.schedule.plans.get(at) else {
+            return Ok(None);
+        };
+        let Some(rule) = self.program.rules.get(plan.rule.0 as usize) else {
+            return Ok(None);
+        };
+        let (state, found) = (&*self.state, &mut self.found);
+        match firing::prepare(state, plan, rule) {
+            Ok(true) => {}
+            Ok(false) => return Ok(None),
+            Err(stop) => return Err(self.failure(at, stop, done)),
+        }
+        let smallest = || firing::smallest_driver(state, plan).map(|(at, rows)| (at, 0..rows));
+        let Some((driver, rows)) = part.or_else(smallest) else {
+            return Ok(None);
+        };
+        found.clear();
+        let outcome = match (&mut self.rule_flows, plan.drivers.get(driver)) {
+            (Some(flows), _) => flows.run_rule(DeltaRule { plan: at, driver }, rows, found),
+            (None, Some(driven)) => {
+                let (machine, rows) = (&mut self.machine, (rows.start, rows.end));
+                let outcome = drive(
+                    state,
+                    machine,
+                    &self.program,
+                    plan,
+                    rule,
+                    driven,
+                    rows,
+                    found,
+                );
+                finish_groups(&self.program, rule, found);
+                outcome
+            }
+            (None, None) => Ok(()),
+        };
+        if found.count == 0 && found.errors.is_empty() && outcome.is_ok() {
+            return Ok(None);
+        }
+        let mut firing = Firing::default();
+        firing.add(found);
+        self.account(at, firing, outcome, done)?;
+        Ok(Some(rule.head.rel))
+    }
+
+    /// Records a rule's errors and rows, and enforces the row limit.
+    fn account(
+        &self,
+        at: usize,
+        firing: Firing,
+        outcome: Result<(), Stop>,
+        done: &mut TickOutput,
+    ) -> Result<(), RunError> {
+        let Some(id) = self.schedule.plans.get(at).map(|plan| plan.rule) else {
+            return Ok(());
+        };
+        if let Some(rule) = self.program.rules.get(id.0 as usize) {
+            let errors = firing.errors.into_iter();
+            done.errors.extend(errors.map(|e| (rule.name.clone(), e)));
+        }
+        if firing.count > 0 {
+            done.fired.insert(id);
+        }
+        if let Some(firings) = &mut done.capture.firings {
+            firings.extend((firing.rows > 0).then_some((id, firing.rows)));
+        }
+        done.rows += firing.count;
+        match done.rows > self.options.max_rows {
+            true => Err(Stop::Limit),
+            false => outcome,
+        }
+        .map_err(|stop| self.failure(at, stop, done))
+    }
+
+    /// The error for a rule that could not finish.
+    fn failure(&self, at: usize, stop: Stop, done: &mut TickOutput) -> RunError {
+        let rule = self.schedule.plans.get(at).map(|plan| plan.rule);
+        match stop {
+            Stop::Limit => {
+                done.fired.extend(rule);
+                RunError::Limit {
+                    limit: format!("{} rows in a tick", self.options.max_rows),
+                    rules: rule_names(&self.program, &done.fired),
+                }
+            }
+            Stop::View(reason) => RunError::View {
+                rule: rule_names(&self.program, &rule.into_iter().collect()),
+                reason,
+            },
+        }
+    }
+
+    /// Runs a rule that changes a table, sends a message or derives a `next` event.
+    fn effect<'a>(
+        &mut self,
+        at: usize,
+        arena: &'a Bump,
+        changes: &mut Changes<'a>,
+        done: &mut TickOutput,
+    ) -> Result<(), RunError> {
+        let Some(rel) = self.fire(at, None, done)? else {
+            return Ok(());
+        };
+        let Some(plan) = self.schedule.plans.get(at) else {
+            return Ok(());
+        };
+        let Some(rule) = self.program.rules.get(plan.rule.0 as usize) else {
+            return Ok(());
+        };
+        let kept = |bytes: &[u8]| -> &'a [u8] { arena.alloc_slice_copy(bytes) };
+        let keys = &self.program.relation(rel).keys;
+        match rule.head.action {
+            Action::Insert | Action::Delete => {
+                let order = &self.state.primary(rel).order;
+                for key in self.found.keys.drain(..) {
+                    changes.delete(rel, kept(in_order(key, keys, order).as_bytes()));
+                }
+                for bytes in self.found.rows.iter() {
+                    let row = Row::from_bytes(bytes.to_vec());
+                    let key = kept(key_of(&row, order, keys.len()).as_bytes());
+                    match rule.head.action {
+                        Action::Insert => changes.insert(rel, key, kept(bytes)),
+                        _ => changes.delete(rel, key),
+                    }
+                }
+            }
+            Action::Update => {
+                let order = &self.state.primary(rel).order;
+                for (key, values) in self.found.sets.drain(..) {
+                    let key = kept(in_order(key, keys, order).as_bytes());
+                    for new in values {
+                        let (column, add, value) = (new.column, new.add, kept(&new.value));
+                        let rule = plan.rule;
+                        changes.set(
+                            rel,
+                            key,
+                            Set {
+                                column,
+                                add,
+                                value,
+                                rule,
+                            },
+                        );
+                    }
+                }
+            }
+            Action::Next | Action::Send => {
+                for row in self.found.rows.iter() {
+                    self.pass_on(rel, rule.head.action, row, done);
+                }
+            }
+            Action::Derive | Action::Emit => {}
+        }
+        Ok(())
+    }
+}
