@@ -8,6 +8,7 @@ mod message_batches;
 mod mutants;
 mod paxos_checks;
 mod paxos_mutants;
+mod quorums;
 mod timed_faults;
 
 use overlog::api::{Change, Message, Options, Output, Time};
@@ -26,6 +27,20 @@ fn program(count: usize) -> Planned {
 
 /// The rules for `count` nodes, optionally with a mutation.
 fn mutated_program(count: usize, mutant: Option<&Mutant>) -> Planned {
+    let members: Vec<String> = (1..=count).map(|n| n.to_string()).collect();
+    let nodes: String = (1..=count)
+        .map(|n| format!("namenode({n}, {n}, \"\", @\"n{n}\");\n"))
+        .collect();
+    let facts = format!(
+        "membership(0, [{}]);\nnext_namenode({});\n{nodes}",
+        members.join(", "),
+        count + 1
+    );
+    program_with(&facts, mutant)
+}
+
+/// The rules with these facts about the members.
+fn program_with(facts: &str, mutant: Option<&Mutant>) -> Planned {
     let mut sources = Sources::new();
     let mut found = 0;
     for (name, text) in boomfs_namenode::rules::FILES {
@@ -40,20 +55,11 @@ fn mutated_program(count: usize, mutant: Option<&Mutant>) -> Planned {
     if let Some(m) = mutant {
         assert_eq!(found, 1, "{}: its text is in {found} files", m.name);
     }
-    let members: Vec<String> = (1..=count).map(|n| n.to_string()).collect();
-    let nodes: String = (1..=count)
-        .map(|n| format!("namenode({n}, {n}, \"\", @\"n{n}\");\n"))
-        .collect();
-    let text = format!(
-        "{}\nmembership(0, [{}]);\nnext_namenode({});\n{nodes}",
-        concat!(
-            include_str!("paxos_glue.olg"),
-            include_str!("paxos_invariants.olg")
-        ),
-        members.join(", "),
-        count + 1
+    let glue = concat!(
+        include_str!("paxos_glue.olg"),
+        include_str!("paxos_invariants.olg")
     );
-    sources.add("glue.olg", text);
+    sources.add("glue.olg", format!("{glue}\n{facts}"));
     match compile("glue.olg", &sources, &[], CompileOptions::default()) {
         Ok((program, _)) => Planned::new(Arc::new(program)).unwrap(),
         Err(errors) => panic!("{}", errors.render()),

@@ -54,8 +54,8 @@ pub const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a majority of promises is one short",
         4,
-        "2 * Promises <= size(Members);",
-        "2 * Promises <= size(Members) - 2;",
+        "2 * Promises > size(Members);",
+        "2 * Promises > size(Members) - 2;",
     ),
     mutant(
         "votes reported in promises are discarded",
