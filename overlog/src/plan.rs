@@ -16,6 +16,8 @@ pub mod joins;
 pub mod lag;
 mod operands;
 pub mod order;
+#[cfg_attr(not(feature = "engine"), allow(dead_code))]
+pub(crate) mod rollup;
 pub mod schedule;
 #[cfg(feature = "engine")]
 pub(crate) mod stages;

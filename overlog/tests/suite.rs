@@ -24,6 +24,7 @@ mod suite {
     mod planner;
     mod properties;
     mod provenance;
+    mod rollups;
     mod rules;
     mod shrink;
     mod streams;

@@ -6,11 +6,12 @@ use crate::ir::{
     Action, Arg, Atom, BinaryOp, Expr, Head, HeadArg, RelId, RelKind, Relation, Rule, Term, Var,
     VarId,
 };
+use crate::plan::rollup::Rollup;
 use std::collections::BTreeSet;
 
 impl Checker<'_> {
     /// Marks a view as kept if it is declared `kept`, or if an event rule, change event, invariant or kept view reads
-    /// it. Of these readers, only event rules can use a `lazy` view.
+    /// it. Of these readers, only event rules and rollups can use a `lazy` view.
     pub(super) fn keep_views(&mut self) {
         let mut kept: BTreeSet<RelId> = BTreeSet::new();
         for id in self.ids() {
@@ -34,7 +35,14 @@ impl Checker<'_> {
             let before = kept.len();
             for rule in &rules {
                 if rule.head.action == Action::Derive && kept.contains(&rule.head.rel) {
-                    for rel in reads(&rule.body) {
+                    let mut read = reads(&rule.body);
+                    if read.iter().any(|rel| self.info(*rel).lazy)
+                        && let Some(rollup) = Rollup::of(&self.program, rule.head.rel)
+                        && self.info(rollup.closure).lazy
+                    {
+                        read.retain(|rel| *rel != rollup.closure);
+                    }
+                    for rel in read {
                         self.keep(
                             rel,
                             &mut kept,

@@ -201,7 +201,10 @@ impl Flows {
     }
 
     pub(crate) fn loader(&self, rel: RelId) -> Loader {
-        Loader::new(Arc::clone(&self.program), rel, self.feeds_views(rel))
+        // A rollup stores nothing per row, and loading in parts would add merges.
+        let sums_it = |flow: &ViewFlow| flow.is_rollup && flow.reads.contains(&rel);
+        let in_parts = self.feeds_views(rel) && !self.views.iter().any(sums_it);
+        Loader::new(Arc::clone(&self.program), rel, in_parts)
     }
 
     /// Inserts the rows of a loader and updates all views of its table.

@@ -4,10 +4,12 @@
 mod aggregate;
 mod binding;
 mod body;
+mod forest;
 mod local;
 mod merge;
 mod operators;
 mod pattern;
+mod rollup;
 mod sink;
 mod totals;
 mod variables;
@@ -17,6 +19,7 @@ use crate::engine::statistics::DataflowMeter;
 use crate::engine::tables::{Rows, arrange_by, restore_order};
 use crate::ir::{Program, RelId};
 use crate::plan::graph::reads;
+use crate::plan::rollup::Rollup;
 use crate::plan::{IndexId, Indexes};
 use body::{Builder, rules_of};
 use differential_dataflow::AsCollection;
@@ -41,6 +44,7 @@ pub struct ViewFlow {
     pub reads: BTreeSet<RelId>,
     probe: ProbeHandle<Tick>,
     pub(crate) meter: Rc<DataflowMeter>,
+    pub(crate) is_rollup: bool,
 }
 
 impl ViewFlow {
@@ -66,6 +70,11 @@ impl ViewFlow {
             reads(&rule.body, &mut outside);
         }
         outside.retain(|r| !members.contains(r));
+        let rollup = members.first().and_then(|rel| Rollup::of(program, *rel));
+        if let Some(rollup) = &rollup {
+            outside.remove(&rollup.closure);
+            outside.insert(rollup.parents.rel);
+        }
         let meter = Rc::<DataflowMeter>::default();
         let name = |rel: &RelId| program.relation(*rel).name.as_str();
         let names = Vec::from_iter(members.iter().map(name)).join(", ");
@@ -96,7 +105,11 @@ impl ViewFlow {
                 };
                 let mut results = Vec::new();
                 for rel in members {
-                    results.push((*rel, builder.view(*rel)?));
+                    let rows = match &rollup {
+                        Some(rollup) => builder.rollup(rollup)?,
+                        None => builder.view(*rel)?,
+                    };
+                    results.push((*rel, rows));
                 }
                 results
             };
@@ -128,6 +141,7 @@ impl ViewFlow {
             reads: outside,
             probe,
             meter,
+            is_rollup: rollup.is_some(),
         })
     }
 }

@@ -3,6 +3,7 @@
 use crate::ir::{Action, Program, RelId, RelKind, Term, VarId};
 use crate::plan::operands::bound_columns;
 use crate::plan::order;
+use crate::plan::rollup::Rollup;
 use std::collections::BTreeSet;
 
 /// Calls `note` with the relation and key columns of each join in a kept view.
@@ -14,7 +15,10 @@ pub fn join_needs(
     for rule in &program.rules {
         if rule.head.action == Action::Derive && kept(rule.head.rel) {
             let mut bound = BTreeSet::new();
-            let terms: Vec<&Term> = rule.body.iter().collect();
+            let terms = match Rollup::of(program, rule.head.rel) {
+                Some(rollup) => rollup.terms,
+                None => rule.body.iter().collect(),
+            };
             note_joins(program, &terms, &mut bound, note);
         }
     }

@@ -5,13 +5,16 @@
 //! errors must be reported in the tick that causes them.
 
 use crate::ir::{
-    Action, AggOp, Aggregate, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type,
-    UnaryOp,
+    Action, AggOp, Aggregate, Arg, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term,
+    Type, UnaryOp,
 };
 use crate::plan::graph::{Strata, reads, reads_through, view_strata};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::ir::compares;
+
+/// A sum of values below this overflows only with over two billion matches, so like a count it is considered infallible.
+const SMALL: u128 = 1 << 32;
 
 /// The views that may lag. The result can include on-demand views.
 pub fn may_lag(program: &Program, strata: &Strata) -> BTreeSet<RelId> {
@@ -127,6 +130,10 @@ fn cannot_fail(program: &Program, rule: &Rule) -> bool {
         HeadArg::Any => true,
         HeadArg::Add(_) => false,
         HeadArg::Expr(e) => is_infallible(e) && (ty == Type::Any || type_of(rule, e) == Some(ty)),
+        HeadArg::Agg(agg) if agg.op == AggOp::Sum => {
+            let is_small = |e| magnitude(program, rule, &rule.body, e).is_some_and(|m| m < SMALL);
+            matches!(ty, Type::Any | Type::Int) && agg.args.iter().all(is_small)
+        }
         HeadArg::Agg(agg) => {
             is_infallible_aggregate(agg)
                 && (ty == Type::Any
@@ -137,6 +144,33 @@ fn cannot_fail(program: &Program, rule: &Rule) -> bool {
     let mut columns = rule.head.args.iter().zip(&relation.columns);
     columns.all(|(arg, column)| fits(arg, column.ty))
         && rule.body.iter().all(|t| is_infallible_term(rule, t))
+}
+
+/// An upper bound of an expression's absolute value, if it is an int and cannot fail for any match of `terms`.
+pub(crate) fn magnitude(program: &Program, rule: &Rule, terms: &[Term], e: &Expr) -> Option<u128> {
+    let of = |e: &Expr| magnitude(program, rule, terms, e);
+    let fits = |m: &u128| i64::try_from(*m).is_ok();
+    let divisor = |e: &Expr| match e {
+        Expr::Const(c) => u128::try_from(c.value().as_int()?).ok().filter(|d| *d > 0),
+        _ => None,
+    };
+    match e {
+        Expr::Const(c) => Some(c.value().as_int()?.unsigned_abs().into()),
+        Expr::Var(var) => {
+            let has_int = |term: &Term| {
+                let Term::Atom(atom) = term else { return false };
+                let mut columns = atom.args.iter().zip(&program.relation(atom.rel).columns);
+                columns.any(|(arg, c)| matches!(arg, Arg::Var(v) if v == var) && c.ty == Type::Int)
+            };
+            terms.iter().any(has_int).then_some(1 << 63)
+        }
+        Expr::Cond(test, a, b) if is_infallible_test(rule, test) => Some(of(a)?.max(of(b)?)),
+        Expr::Binary(BinaryOp::Add | BinaryOp::Sub, a, b) => Some(of(a)? + of(b)?).filter(fits),
+        Expr::Binary(BinaryOp::Mul, a, b) => Some(of(a)? * of(b)?).filter(fits),
+        Expr::Binary(BinaryOp::Div, a, b) => Some(of(a)? / divisor(b)?),
+        Expr::Binary(BinaryOp::Rem, a, b) => Some(of(a)?.min(divisor(b)? - 1)),
+        _ => None,
+    }
 }
 
 fn type_of(rule: &Rule, e: &Expr) -> Option<Type> {

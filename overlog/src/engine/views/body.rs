@@ -283,7 +283,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         Some(arranged)
     }
 
-    fn whole(&mut self, rule: &Rule, rel: RelId) -> Result<Rows<'scope, T>, Failed> {
+    pub(super) fn whole(&mut self, rule: &Rule, rel: RelId) -> Result<Rows<'scope, T>, Failed> {
         if let Some(rows) = self.wholes.get(&rel) {
             return Ok(rows.clone());
         }

@@ -1,0 +1,159 @@
+//! The dataflow of a rollup (`plan::rollup`). Ordinary joins find the matches of the body. One operator adds them up by
+//! node, without storing them, and passes the totals up the forest.
+
+use super::body::{Bindings, Builder, Failed, Source};
+use super::forest::{Changes, Emit, Forest};
+use super::pattern::{Pattern, Values, slot};
+use super::variables::{head_vars, width};
+use crate::engine::agg::int_total;
+use crate::engine::spine::{Diff, Tick};
+use crate::engine::tables::{Rows, end_of};
+use crate::eval::{self, Ev, Slots};
+use crate::functions::EvalError;
+use crate::ir::{Expr, HeadArg, VarId};
+use crate::packed::{self, Row};
+use crate::plan::rollup::{ParentTable, Rollup};
+use differential_dataflow::AsCollection;
+use std::collections::BTreeMap;
+use timely::container::CapacityContainerBuilder;
+use timely::dataflow::channels::pact::Pipeline;
+use timely::dataflow::operators::generic::Operator;
+
+type Updates = Vec<(Row, Tick, Diff)>;
+
+/// The changes of the times that are not complete yet.
+type Waiting = BTreeMap<Tick, Changes>;
+
+impl<'scope> Builder<'_, 'scope, Tick> {
+    pub(super) fn rollup(&mut self, rollup: &Rollup<'_>) -> Result<Rows<'scope, Tick>, Failed> {
+        let (rule, table) = (rollup.rule, rollup.parents);
+        let mut wanted = head_vars(rule);
+        wanted.insert(rollup.node);
+        let unit = Bindings {
+            source: Source::Unit,
+            pattern: Pattern::default(),
+        };
+        let bindings = self.body(rule, rollup.terms.iter().copied(), unit, &wanted)?;
+        let matches = self.source(rule, bindings.source)?.inner;
+        let parents = self.whole(rule, table.rel)?.inner;
+        let sums = rule.head.args.iter().flat_map(|arg| match arg {
+            HeadArg::Agg(agg) => agg.args.as_slice(),
+            _ => &[],
+        });
+        let summands = Summands {
+            pattern: bindings.pattern,
+            width: width(rule),
+            node: rollup.node,
+            sums: sums.cloned().collect(),
+        };
+        let (head, report) = (rule.head.args.clone(), self.reporter(rule));
+        let rows = matches.binary_frontier::<_, CapacityContainerBuilder<Updates>, _, _, _, _>(
+            parents,
+            Pipeline,
+            Pipeline,
+            "Rollup",
+            move |capability, _| {
+                let mut held = Some(capability);
+                let (mut forest, mut waiting) = (Forest::default(), Waiting::new());
+                move |(matches, first), (parents, second), output| {
+                    matches.for_each(|_, updates| summands.add(updates, &mut waiting));
+                    parents.for_each(|_, updates| add_parents(table, updates, &mut waiting));
+                    let Some(mut capability) = held.take() else {
+                        return;
+                    };
+                    let earliest = [first, second].map(|input| input.frontier().first().copied());
+                    let frontier = earliest.into_iter().flatten().min();
+                    let later = frontier.map(|time| waiting.split_off(&time));
+                    for (time, changes) in
+                        std::mem::replace(&mut waiting, later.unwrap_or_default())
+                    {
+                        let mut session = output.session(&capability);
+                        let emit: &mut Emit<'_> =
+                            &mut |id, totals, diff| match row(&head, id, totals) {
+                                Ok(Some(row)) => session.give((row, time, diff)),
+                                Ok(None) => {}
+                                Err(error) => report(error, diff),
+                            };
+                        forest.apply(changes, emit);
+                    }
+                    if let Some(time) = frontier {
+                        capability.downgrade(&time);
+                        held = Some(capability);
+                    }
+                }
+            },
+        );
+        Ok(rows.as_collection())
+    }
+}
+
+/// Computes what a match adds to the totals of its node.
+struct Summands {
+    pattern: Pattern,
+    width: usize,
+    node: VarId,
+    sums: Vec<Expr>,
+}
+
+impl Summands {
+    fn add(&self, updates: &mut Updates, waiting: &mut Waiting) {
+        let mut values: Values<'_> = vec![&[]; self.width];
+        for (row, time, diff) in updates.iter() {
+            values.fill(&[]);
+            if !self.pattern.bind(row.as_bytes(), &[], &mut values) {
+                continue;
+            }
+            let Some(id) = packed::unpack_int(values.slot(slot(self.node))) else {
+                continue;
+            };
+            // The planner has shown that every sum's argument is an int and cannot fail.
+            let int = |e: &Expr| match eval::eval(e, &values, &[]) {
+                Ok(Ev::Int(n)) => n,
+                Ok(Ev::Ref(bytes)) => packed::unpack_int(bytes).unwrap_or(0),
+                _ => 0,
+            };
+            let own = &mut waiting.entry(*time).or_default().own;
+            let totals = own
+                .entry(id)
+                .or_insert_with(|| vec![0; 1 + self.sums.len()]);
+            let amounts = std::iter::once(1).chain(self.sums.iter().map(int));
+            for (total, amount) in totals.iter_mut().zip(amounts) {
+                *total += i128::from(amount) * *diff as i128;
+            }
+        }
+        updates.clear();
+    }
+}
+
+fn add_parents(table: ParentTable, updates: &mut Updates, waiting: &mut Waiting) {
+    for (row, time, diff) in updates.drain(..) {
+        let int = |column| {
+            let rest = row.as_bytes().get(end_of(row.as_bytes(), column)..)?;
+            packed::unpack_int(packed::split_first(rest).0)
+        };
+        if let Some(pair) = int(table.node).zip(int(table.parent)) {
+            let parents = &mut waiting.entry(time).or_default().parents;
+            *parents.entry(pair).or_default() += diff;
+        }
+    }
+}
+
+/// The view's row for a node. Like any empty group, a subtree without matches has none.
+fn row(head: &[HeadArg], id: i64, totals: &[i128]) -> Result<Option<Row>, EvalError> {
+    let Some((count, sums)) = totals.split_first().filter(|(count, _)| **count > 0) else {
+        return Ok(None);
+    };
+    let (mut out, mut sums) = (Vec::with_capacity(4 * head.len()), sums.iter().copied());
+    for arg in head {
+        let total = match arg {
+            HeadArg::Agg(agg) if agg.args.is_empty() => *count,
+            HeadArg::Agg(_) => sums.next().unwrap_or(0),
+            _ => id.into(),
+        };
+        match i64::try_from(total) {
+            Ok(total) => packed::pack_int(total, &mut out),
+            Err(_) => return int_total(false, 1, total).map(|_| None),
+        }
+    }
+    Ok(Some(Row::from_bytes(out)))
+}
