@@ -35,7 +35,7 @@ pub fn prepare(
         ("queries/host.olg", include_str!("queries/host.olg")),
     ];
     // A server can run other rules than the filesystem's.
-    if running.find("dirstat").is_some() {
+    if running.find("tree_totals").is_some() {
         sources.push(("queries/usage.olg", include_str!("queries/usage.olg")));
     }
     if running.find("trashed").is_some() {

@@ -111,6 +111,9 @@ mod quotas;
 #[path = "suite/tree.rs"]
 mod tree;
 
+#[path = "suite/totals.rs"]
+mod totals;
+
 #[path = "suite/trace.rs"]
 mod trace;
 

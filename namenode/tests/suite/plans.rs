@@ -61,5 +61,5 @@ fn the_large_tables_have_no_further_indexes() {
         "block",
         "replica",
     ];
-    assert_eq!(tables.map(count), [2, 3, 1, 2, 2, 2]);
+    assert_eq!(tables.map(count), [2, 3, 2, 2, 2, 2]);
 }
