@@ -14,5 +14,6 @@ pub mod namespace;
 mod partitions;
 pub mod query;
 mod rename;
+mod totals;
 mod trash;
 mod trees;

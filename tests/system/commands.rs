@@ -186,6 +186,32 @@ fn second_up_on_the_same_data_directory_is_refused() -> Result<()> {
 }
 
 #[test]
+fn fs_du_reads_totals_where_they_equal_a_walk() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    env.sh(
+        &up.mount,
+        "mkdir -p a/y/z a/x b/p b/q; printf 1 > a/f; printf 20 > a/y/z/f; ln -s target a/x/l
+         printf 300 > b/p/f; ln b/p/f b/q/f; ln -s target b/l; ln -P b/l b/q/l",
+    )?;
+    let data = up.data.display();
+    for (args, lines, uses_totals) in [
+        ("/a", "0\t/a/x\n2\t/a/y/z\n2\t/a/y\n3\t/a\n", true),
+        ("-s /", "6\t/\n", true),
+        ("/b", "0\t/b/p\n3\t/b/q\n3\t/b\n", false),
+        ("-s /b /b/p", "3\t/b\n0\t/b/p\n", false),
+    ] {
+        let script = format!("BOOMFS_LOG=debug \"$BOOMFS\" fs --data '{data}' du -b {args}");
+        let ran = env.script(&script)?;
+        assert_eq!(ran.stdout, lines, "{ran}");
+        let used = ran.stderr.contains("using directory totals");
+        assert_eq!(used, uses_totals, "{ran}");
+    }
+    up.stop()
+}
+
+#[test]
 fn fs_commands_work_without_a_mount() -> Result<()> {
     require_fuse!();
     let env = test_env()?;

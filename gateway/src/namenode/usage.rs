@@ -113,7 +113,20 @@ impl ContentSummary {
     }
 }
 
-/// Walks the tree as the user, page by page. The result is not a snapshot.
+/// The files, directories, length and space of a subtree, from the NameNode's totals. Like a walk, it counts a file once
+/// for each name.
+async fn totals(call: &Call<'_>, dir: &Attr) -> Option<[u64; 4]> {
+    const RULE: &str = "r(Entries - Subdirs, Subdirs + 1, from_halves(SizeHigh, SizeLow - Special), \
+        from_halves(SpaceHigh, SpaceLow)) :- \
+        tree_totals(Dir, Entries, Subdirs, _, Special, SizeHigh, SizeLow, _, _, SpaceHigh, SpaceLow)";
+    let reader = &call.context.reader;
+    let rows = reader.query_totals(call.caller(), dir, RULE).await?;
+    let numbers = rows.first()?.trim_matches(['[', ']']).split(',');
+    let numbers: Option<Vec<u64>> = numbers.map(|text| text.trim().parse().ok()).collect();
+    numbers?.try_into().ok()
+}
+
+/// Without totals, it walks the tree as the user, page by page. That result is not a snapshot.
 pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Result<SummaryReply> {
     let top = call.resolve(path).await?;
     let [quota, space_quota] = limits(call, path, &top).await?;
@@ -122,6 +135,17 @@ pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Res
         space_quota,
         ..ContentSummary::default()
     };
+    if top.kind == Kind::Dir
+        && let Some(totals) = totals(call, &top).await
+    {
+        [
+            summary.files,
+            summary.directories,
+            summary.length,
+            summary.space,
+        ] = totals;
+        return Ok(SummaryReply { summary });
+    }
     summary.add(&top);
     let page = |(dir, after): (Ino, Name)| async move {
         let listed = call

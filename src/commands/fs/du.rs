@@ -6,9 +6,9 @@ use crate::errors::Tally;
 use crate::options::RemotePath;
 use crate::output;
 use anyhow::Context;
-use boomfs_client::{Attr, Ino, Kind};
+use boomfs_client::{Attr, Ino, Kind, unescape};
 use serde_json::json;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
@@ -92,6 +92,12 @@ async fn measure(
     if attr.kind != Kind::Dir {
         return print(args, path, Usage::of(&attr), display::kind(attr.kind));
     }
+    if let Some(mut directories) = from_totals(tree, args, path, &attr).await {
+        while let Some((path, sum)) = directories.pop() {
+            print(args, &path, sum, "dir")?;
+        }
+        return Ok(());
+    }
     let mut tally = Tally::default();
     let mut directories: Vec<Directory> = Vec::new();
     let mut todo = vec![(path.clone(), attr, None)];
@@ -121,6 +127,58 @@ async fn measure(
         }
     }
     tally.end()
+}
+
+/// The lines to print, last first, from the totals that the NameNode maintains.
+async fn from_totals(
+    tree: &Tree,
+    args: &Args,
+    path: &RemotePath,
+    dir: &Attr,
+) -> Option<Vec<(RemotePath, Usage)>> {
+    // Among several lines, a hard-linked file counts only where a walk finds it first.
+    let directories = match (args.summarize, args.paths.len()) {
+        (true, 1) => "Below := Dir",
+        (true, _) => "Below := Dir, notin linked_directory(Dir, Dir)",
+        (false, _) => "notin linked_directory(Dir, Dir), subdirectory(Dir, Below)",
+    };
+    let rule = format!(
+        "r(Below, Parent, Names, Bytes - Special, Allocated, Files, Dirs) :- {directories}, dirstat(Below, Parent), \
+         Names := list<Name> {{ dentry(_, Name, Below) }}, distinct_usage(Below, Files, Dirs, Bytes, Allocated, Special)"
+    );
+    let mut todo = Vec::new();
+    let mut children: BTreeMap<u64, BTreeMap<Vec<u8>, (u64, Usage)>> = BTreeMap::new();
+    for row in tree.client.query_totals(&tree.caller, dir, &rule).await? {
+        let (ino, parent, names, length, allocated, files, directories): (
+            u64,
+            u64,
+            Vec<String>,
+            _,
+            _,
+            _,
+            _,
+        ) = serde_json::from_str(&row).ok()?;
+        let sum = Usage {
+            length,
+            allocated,
+            files,
+            directories,
+        };
+        if ino == dir.ino.0 {
+            todo.push((path.clone(), ino, sum));
+        } else {
+            let name = unescape(names.first()?);
+            children.entry(parent).or_default().insert(name, (ino, sum));
+        }
+    }
+    let mut lines = Vec::new();
+    while let Some((path, ino, sum)) = todo.pop() {
+        let below = children.remove(&ino).unwrap_or_default().into_iter();
+        todo.extend(below.map(|(name, (ino, sum))| (path.join(&name), ino, sum)));
+        lines.push((path, sum));
+    }
+    // A total beyond 64 bits has no row.
+    Some(lines).filter(|lines| !lines.is_empty())
 }
 
 fn print(args: &Args, path: &RemotePath, sum: Usage, kind: &str) -> anyhow::Result<()> {
