@@ -1,6 +1,6 @@
 // The file browser. Directory entries and blocks are paged by key, so a page stays small at any size.
 
-import { named } from "./api.js";
+import { accumulate, named } from "./api.js";
 import { badge, bar, button, facts, h, href, placeholder, svg } from "./dom.js";
 import { count, fraction, plural, printable, size, time } from "./format.js";
 import { literal } from "./overlog.js";
@@ -40,10 +40,14 @@ function pager({ path, prefix, from }, next) {
 /** @param {Position} position */
 function directoryPanels(position) {
   const { path, prefix, from } = position;
+  /** @type {Map<Value, Value>} */
+  let totals = new Map();
+  /** @type {(name: string) => string} */
+  const total = (name) => (totals.has(name) ? size(totals.get(name)) : "");
   /** @type {(rows: Row[]) => HTMLElement} */
   const entries = table([
     ["Name", (row) => h("span", "entry", icon(row.Kind), entryLink(path, row.Name)), "name"],
-    ["Size", ({ Kind, Size }) => (Kind === "file" ? size(Size) : Kind === "dir" ? "" : Kind), "numeric"],
+    ["Size", ({ Name, Kind, Size }) => (Kind === "file" ? size(Size) : Kind === "dir" ? total(Name) : Kind), "numeric"],
     ["Mode", (row) => h("code", {}, row.Permissions), "muted"],
     ["Owner", (row) => `${row.Uid}:${row.Gid}`, "muted"],
     ["Modified", (row) => time(row.Modified), "muted"],
@@ -56,12 +60,26 @@ function directoryPanels(position) {
       return h("div", "rank", entryLink(path, Name), amount, bar(fraction(Bytes, rows[0].Bytes)));
     });
   };
-  const listing = panel("Entries", named("entries", position), (rows) => [
-    rows.length
-      ? entries(rows.slice(0, PAGE_ROWS))
-      : placeholder(from ? "No name matches." : "This directory is empty."),
-    ...pager(position, rows[PAGE_ROWS]?.Name),
-  ]);
+  /** @type {Row[]} */
+  let shown = [];
+  const listing = panel("Entries", named("entries", position), (rows) => {
+    shown = rows.slice(0, PAGE_ROWS);
+    return [
+      rows.length ? entries(shown) : placeholder(from ? "No name matches." : "This directory is empty."),
+      ...pager(position, rows[PAGE_ROWS]?.Name),
+    ];
+  });
+  /** @param {Value[][]} rows */
+  function showSizes(rows) {
+    totals = new Map(rows.map(([name, bytes]) => [name, bytes]));
+    entries(shown);
+  }
+  // The sizes have their own query, so the listing does not fail with them or wait for them.
+  const sizes = {
+    query: named("sizes", position),
+    page: accumulate(({ rows }) => showSizes(rows)),
+    fail: () => showSizes([]),
+  };
   const label = "Names starting with";
   const filter = h("input", { type: "search", value: prefix, placeholder: `${label}\u2026`, ariaLabel: label });
   filter.onkeydown = (event) => {
@@ -70,6 +88,7 @@ function directoryPanels(position) {
   listing.element.querySelector("h2")?.after(filter);
   return [
     listing,
+    sizes,
     panel("Space usage", named("totals", position), (rows) =>
       rows.map((row) =>
         facts([
@@ -143,7 +162,7 @@ export function filesPage({ feed, parameters }) {
     shownKind = kind;
     const specific = kind === "dir" ? directoryPanels(position) : kind === "file" ? [blocksPanel(position)] : [];
     const panels = [...specific, attributes];
-    const [main, ...side] = panels.map(({ element }) => element);
+    const [main, ...side] = panels.flatMap((each) => ("element" in each ? [each.element] : []));
     content.replaceChildren(side.length ? h("div", "split", main, h("div", "stack", ...side)) : main);
     feed.set(panels);
   }

@@ -108,6 +108,8 @@ class BrowserTest(unittest.TestCase):
         expect(entries.locator("tbody tr")).to_have_count(len(names) + 1)
         expect(self.panel("Space usage")).to_contain_text("75 B")
         expect(self.panel("Largest subdirectories")).to_contain_text("130 files")
+        (many / "f000").write_bytes(b"x" * 2048)
+        expect(entries.locator("tbody tr", has_text="many")).to_contain_text("2.0 KiB")
         self.screenshot("files")
         for size, shown in enumerate(names.values(), 10):
             self.follow(shown)
