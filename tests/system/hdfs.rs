@@ -154,6 +154,16 @@ fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
                 summary.space_consumed
             ) == (2101, 2, 5, 15)
         );
+        // Each name of a file counts, and a symbolic link has no length.
+        env.sh(&up.mount, "ln a/five b/c/x; ln a/five b/y; ln -s x b/c/z")?;
+        let user = client(addr, "nobody")?;
+        let summary = user.get_content_summary("/b").await?;
+        ensure!((summary.file_count, summary.length, summary.space_consumed) == (3, 10, 30));
+        env.sh(&up.mount, "chmod 711 b/c")?;
+        fails(
+            user.get_content_summary("/b").await,
+            "AccessControlException",
+        )?;
         fails(
             hdfs.delete("/a", false).await,
             "PathIsNotEmptyDirectoryException",
