@@ -85,7 +85,7 @@ fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
         false => compiled(&source, args.jol)?,
     };
     if let Some(format) = args.dataflow {
-        let graph = Planned::new(Arc::new(program)).and_then(|planned| planned.graph());
+        let graph = Planned::new(Arc::new(program)).and_then(|planned| planned.dataflow().graph());
         let graph = graph.with_context(|| format!("cannot check {name}"))?;
         return output::line(&match format {
             DataflowFormat::Text if args.files.len() > 1 => format!("{name}:\n{}", graph.text()),
