@@ -6,6 +6,12 @@ const RULES: &str = include_str!("queries/fsck.olg");
 /// Starts a check in the rule file, and is followed by its name.
 const HEADING: &str = "\n// Check ";
 
+/// Starts the rules of a check that need relations which release 0.1.2 lacks.
+const SINCE_0_2: &str = "\n// Since release 0.2.0.\n";
+
+/// A query that returns a row if the NameNode has all relations that the checks use.
+pub const IS_CURRENT_RELEASE: &str = "? r(Kind) :- sys_relation(\"rolled_back\", Kind);";
+
 /// One check.
 #[derive(Clone, Copy, Debug)]
 pub struct Check {
@@ -23,6 +29,13 @@ pub fn checks() -> impl Iterator<Item = Check> {
 }
 
 impl Check {
+    /// The check without the rules that a NameNode of release 0.1.2 cannot run.
+    #[must_use]
+    pub fn for_earlier_release(self) -> Check {
+        let rules = self.rules.split(SINCE_0_2).next().unwrap_or_default();
+        Check { rules, ..self }
+    }
+
     /// The query for the tree at an absolute path. Its columns are a list of paths, the inode or 0, `error` or
     /// `warning`, the cause and the remedy. Findings without a path belong to the root.
     pub fn query(&self, path: &[u8]) -> String {

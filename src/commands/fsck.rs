@@ -103,7 +103,15 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
     }
     state::await_safe_mode_end(client).await?;
     let (mut damage, mut warnings) = (0, 0);
-    for check in fsck::checks() {
+    let is_earlier = client
+        .query(fsck::IS_CURRENT_RELEASE, 1)
+        .await?
+        .rows
+        .is_empty();
+    for mut check in fsck::checks() {
+        if is_earlier {
+            check = check.for_earlier_release();
+        }
         tracing::info!("checking {}", check.name);
         let found = |finding: Finding| {
             *(if finding.severity == "warning" {

@@ -309,6 +309,35 @@ fn built_in_queries_use_released_names() {
     );
 }
 
+/// During a rolling upgrade, `boomfs fsck` may query a NameNode of the earlier release.
+#[test]
+fn fsck_needs_no_new_relation_on_the_earlier_release() {
+    let (today, released) = (
+        boomfs_namenode::rules::program().unwrap(),
+        untar(1, &["-O"]),
+    );
+    let new_relations = |query: String| -> BTreeSet<String> {
+        let calls = query.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_');
+        let is_new = |call: &&str| {
+            let is_relation = call
+                .strip_suffix('(')
+                .is_some_and(|name| today.find(name).is_some());
+            is_relation && !released.contains(&format!(" {call}"))
+        };
+        calls.filter(is_new).map(str::to_owned).collect()
+    };
+    let checks = boomfs_namenode::fsck::checks;
+    assert!(checks().any(|check| new_relations(check.query(b"/")).contains("rolled_back(")));
+    for check in checks().map(|check| check.for_earlier_release()) {
+        assert_eq!(
+            new_relations(check.query(b"/")),
+            BTreeSet::new(),
+            "{}",
+            check.name
+        );
+    }
+}
+
 /// A new constant or capitalized word would capture a variable of that name in an existing query.
 #[test]
 fn queries_see_the_same_constants() {
