@@ -144,6 +144,7 @@ fn check_acks(probe: &mut Probe, rng: &mut Rng) {
     }
     // No follower of the new member set has acknowledged a heartbeat.
     probe.tell("decided", &[Value::Int(2), noop()]);
+    probe.tell("heartbeat_timer", &[Value::Int(probe.now)]);
     assert_eq!(probe.column("published"), [Value::Int(0)]);
 }
 
