@@ -65,19 +65,30 @@ impl Client {
     /// # Errors
     /// EINVAL if the result has more than `limit` rows; otherwise as [`QueryStream::next`].
     pub async fn query(&self, text: &str, limit: u64) -> Result<Rows, Error> {
+        self.query_rows(text, limit, true).await
+    }
+
+    /// Like [`Client::query`], but waits for mounts to flush only if `flush` is set.
+    pub(super) async fn query_rows(
+        &self,
+        text: &str,
+        limit: u64,
+        flush: bool,
+    ) -> Result<Rows, Error> {
         for _ in 0..limits::QUERY_RETRIES {
-            match self.collect_rows(text, limit).await {
+            match self.collect_rows(text, limit, flush).await {
                 Err(error) if error.errno() == errno::ECONNRESET => {}
                 result => return result,
             }
         }
-        self.collect_rows(text, limit).await
+        self.collect_rows(text, limit, flush).await
     }
 
-    async fn collect_rows(&self, text: &str, limit: u64) -> Result<Rows, Error> {
+    async fn collect_rows(&self, text: &str, limit: u64, flush: bool) -> Result<Rows, Error> {
         let request = QueryRequest {
             order: vec![("1".to_owned(), false)],
             limit: limit.checked_add(1),
+            flush,
             ..QueryRequest::new(text)
         };
         let mut stream = self.open_query(request).await?;

@@ -33,7 +33,19 @@ impl Client {
             dir.ino.0
         );
         let partition = self.select_inode(dir.ino).await.ok()?;
-        let answer = partition.query(&text, u64::MAX).await;
+        // A flush waits for every mount of the partition, so it is requested only if it can change the totals.
+        let delegated = format!(
+            "? r(Dir) :- Dir := {}, contains_delegation(Dir);",
+            dir.ino.0
+        );
+        let answer = match partition.query_rows(&delegated, 1, false).await {
+            Ok(found) => {
+                partition
+                    .query_rows(&text, u64::MAX, !found.rows.is_empty())
+                    .await
+            }
+            error => error,
+        };
         let rows =
             answer.inspect_err(|error| tracing::debug!(%error, "cannot read directory totals"));
         let rows = rows.ok().filter(|answer| !answer.rows.is_empty())?.rows;

@@ -239,6 +239,20 @@ fn du_reads_few_rows_of_a_large_tree() {
 }
 
 #[test]
+fn only_ancestors_of_a_delegated_directory_wait_for_its_mount() {
+    let node = &mut restored(5_000, |dir| dir / 10);
+    let delegation = node.program().find("delegation").unwrap();
+    let rows = vec![Row::new(&[i(234), i(7)])];
+    node.restore(delegation, rows).unwrap();
+    for (dir, expected) in [(1, true), (2, true), (234, true), (3, false), (2340, false)] {
+        let text = format!("? r(Dir) :- Dir := {dir}, contains_delegation(Dir);");
+        let (rows, work) = evaluate(node, &text);
+        assert_eq!(!rows.is_empty(), expected, "{dir}");
+        assert!(work < 30, "{dir}: {work}");
+    }
+}
+
+#[test]
 fn du_covers_a_very_deep_tree() {
     let node = &mut restored(12_000, |dir| dir - 1);
     let rows = evaluate(node, r#"? du("/");"#).0;
