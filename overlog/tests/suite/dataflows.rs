@@ -200,3 +200,12 @@ fn text_and_dot_show_scopes_and_escape_names() {
 }"#;
     assert_eq!(graph.dot(), dot);
 }
+
+#[test]
+fn the_row_limit_bounds_the_bindings_between_operators() {
+    let rules = "table size(N: int); size(50000); table seen(I: int, J: int); event go(X: int); event hit(I: int);
+        hit(I) :- go(_), size(N), I in range(0, N), J in range(0, N), notin seen(I, J);";
+    let mut n = Host::<Variant<subject::Dataflow>>::with(rules, |options| options.max_rows = 1_000);
+    let error = n.try_run(&[("go", row![1])]).unwrap_err();
+    assert!(error.to_string().contains("1000 rows in a tick"), "{error}");
+}

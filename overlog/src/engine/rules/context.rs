@@ -3,7 +3,7 @@
 use super::batch::{Bindings, EventBatch, InFlight};
 use crate::engine::firing::{self, Firing};
 use crate::engine::heads::{self, MAX_REUSED_BYTES, RuleOutput};
-use crate::engine::interpreter::{Machine, Stop};
+use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::state::State;
 use crate::ir::Rule;
 use crate::plan::stages::Stage;
@@ -13,6 +13,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// An operator may produce this many bindings at once, however low the row limit is.
+const MIN_BINDINGS: u64 = 1 << 16;
 
 /// A rule with one of its events as the input: indexes into the schedule's plans and the plan's drivers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -136,7 +139,11 @@ impl Context {
                 (None, Some(error)) => drop(found.errors.insert(error.to_owned())),
                 (None, None) => heads::add(state, &state.program, plan, rule, driven, m, found)?,
             }
-            Ok(true)
+            // List elements are not counted, but the next operator would exceed the limit by looking these up.
+            match output.len as u64 > state.limit().max(MIN_BINDINGS) {
+                true => Err(Stop::Limit),
+                false => Ok(true),
+            }
         };
         machine.prepare(plan.slots);
         match input {
