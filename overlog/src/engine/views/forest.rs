@@ -40,6 +40,8 @@ struct Pending {
 #[derive(Default)]
 pub(super) struct Forest {
     nodes: HashMap<i64, Node>,
+    /// The bytes of all encoded totals.
+    total_bytes: usize,
     /// The nodes on cycles, each with the totals of its whole cycle. In `nodes`, their totals omit the rest of the cycle.
     cycles: Vec<(i64, Totals)>,
 }
@@ -73,6 +75,12 @@ impl Forest {
         self.add_ancestors(&mut pending);
         self.propagate(&mut pending, emit);
         self.close_cycles(pending, emit);
+    }
+
+    /// The number of nodes and their approximate memory in bytes.
+    pub fn size(&self) -> (usize, usize) {
+        let table = self.nodes.capacity() * (size_of::<(i64, Node)>() + 1);
+        (self.nodes.len(), table + self.total_bytes)
     }
 
     /// The node to which a node passes its totals. A root may be its own parent.
@@ -149,7 +157,9 @@ impl Forest {
                 emit(id, &old, -1);
                 emit(id, &new, 1);
             }
+            self.total_bytes -= node.totals.len();
             node.totals = encode(&new);
+            self.total_bytes += node.totals.len();
         }
         if node.parent.is_none() && node.totals.is_empty() {
             self.nodes.remove(&id);

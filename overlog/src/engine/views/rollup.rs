@@ -7,6 +7,7 @@ use super::pattern::{Pattern, Values, slot};
 use super::variables::{head_vars, width};
 use crate::engine::agg::int_total;
 use crate::engine::spine::{Diff, Tick};
+use crate::engine::statistics::count_state;
 use crate::engine::tables::{Rows, end_of};
 use crate::eval::{self, Ev, Slots};
 use crate::functions::EvalError;
@@ -14,7 +15,9 @@ use crate::ir::{Expr, HeadArg, VarId};
 use crate::packed::{self, Row};
 use crate::plan::rollup::{ParentTable, Rollup};
 use differential_dataflow::AsCollection;
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::generic::Operator;
@@ -47,6 +50,9 @@ impl<'scope> Builder<'_, 'scope, Tick> {
             sums: sums.cloned().collect(),
         };
         let (head, report) = (rule.head.args.clone(), self.reporter(rule));
+        let size = Rc::new(Cell::new((0, 0)));
+        let gauge = Rc::clone(&size);
+        count_state(move || gauge.get());
         let rows = matches.binary_frontier::<_, CapacityContainerBuilder<Updates>, _, _, _, _>(
             parents,
             Pipeline,
@@ -75,6 +81,7 @@ impl<'scope> Builder<'_, 'scope, Tick> {
                                 Err(error) => report(error, diff),
                             };
                         forest.apply(changes, emit);
+                        size.set(forest.size());
                     }
                     if let Some(time) = frontier {
                         capability.downgrade(&time);
