@@ -1,11 +1,13 @@
 //! The options that several commands share.
 
+mod engine;
 pub mod hdfs;
 pub mod parse;
 mod query;
 mod remote_path;
 pub mod token;
 
+pub use engine::{EngineFlag, EngineMix, default_engine};
 pub use query::QueryFlags;
 pub use remote_path::RemotePath;
 

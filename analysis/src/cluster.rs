@@ -76,7 +76,7 @@ impl Cluster {
             let mut options = Options::new(me.clone());
             options.observe = observe.to_vec();
             let start = || {
-                let planned = Planned::new(Arc::new(program))?;
+                let planned = (deployment.engine)(Planned::new(Arc::new(program))?);
                 let mut node = Node::of(&planned, options.clone())?;
                 node.set_clock(real_clock());
                 let started = Some(node.start(true, time(&deployment, 1))?);

@@ -5,6 +5,7 @@ use crate::script::fact;
 use crate::{csv_facts, files};
 use overlog::Value;
 use overlog::ir::{Fact, Program, RelId, RelKind, Source, Type};
+use overlog::node::Planned;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ pub struct Setup {
     pub facts: Vec<(String, Source)>,
     /// The simulated length of a round. By default, it is the shortest timer period, or one second.
     pub round: Option<Duration>,
+    /// Selects how the nodes evaluate event rules, such as [`Planned::dataflow`]. By default, they are interpreted.
+    pub engine: Option<fn(Planned) -> Planned>,
 }
 
 impl Setup {
@@ -75,6 +78,8 @@ pub(crate) struct Deployment {
     pub(crate) addresses: Vec<Value>,
     /// The facts of each node.
     pub(crate) facts: Vec<Vec<Fact>>,
+    /// Selects how the nodes evaluate event rules.
+    pub(crate) engine: fn(Planned) -> Planned,
     round_ns: i64,
 }
 
@@ -125,6 +130,7 @@ impl Deployment {
         let shortest = periods(&program).map(|(_, period)| period).min();
         Ok(Deployment {
             facts: facts.collect(),
+            engine: setup.engine.unwrap_or(std::convert::identity),
             round_ns: given.or(shortest).unwrap_or(1_000_000_000),
             program,
             nodes,

@@ -14,6 +14,7 @@ pub mod mutant;
 pub mod policy;
 #[doc(hidden)]
 pub mod queries;
+mod rule_engine;
 #[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]
@@ -27,6 +28,8 @@ pub mod trace;
 pub use metrics::Metrics;
 #[doc(hidden)]
 pub use mutant as planted;
+#[doc(hidden)]
+pub use rule_engine::Engine;
 #[doc(hidden)]
 pub use server::{Config, Reads, Server, ServerError, check_new, format};
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! The built-in rules.
 
 use crate::mutant::{Mutant, active_mutant, next_level};
+use crate::rule_engine::Engine;
 use crate::store::record::supported_level;
 use overlog::api::RunError;
 use overlog::ast::{Item, Rule};
@@ -80,7 +81,7 @@ pub fn text() -> String {
 /// # Errors
 /// A rule cannot be planned.
 pub fn planned(program: Program) -> Result<Planned, RunError> {
-    Ok(Planned::new(Arc::new(program))?.compiled(&boomfs_rules::COMPILED))
+    Ok(Engine::Compiled.attach(Planned::new(Arc::new(program))?))
 }
 
 /// The checked program that a NameNode runs.

@@ -45,6 +45,7 @@ pub use config::{Config, QueryOptions, Reads};
 pub use error::ServerError;
 
 use crate::metrics::Metrics;
+use crate::rule_engine::Engine;
 use boomfs_io::{Io, watch};
 use boomfs_wire::ClusterId;
 use engine::Stop;
@@ -97,7 +98,20 @@ impl Server {
         config: Config,
         queries: QueryOptions,
     ) -> Result<Server, ServerError> {
-        let mut rule_set = RuleSet::own()?;
+        Server::start_on(io, config, queries, Engine::default()).await
+    }
+
+    /// Like [`Server::start_with_options`], on this engine.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_on(
+        io: Io,
+        config: Config,
+        queries: QueryOptions,
+        engine: Engine,
+    ) -> Result<Server, ServerError> {
+        let mut rule_set = RuleSet::own(engine)?;
         rule_set.queries = queries;
         Server::start_with(io, config, rule_set).await
     }
@@ -115,7 +129,19 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_local(io: Io, config: Config) -> Result<Server, ServerError> {
-        Server::start_local_with(io, config, RuleSet::own()?).await
+        Server::start_local_on(io, config, Engine::default()).await
+    }
+
+    /// Like [`Server::start_local`], on this engine.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_local_on(
+        io: Io,
+        config: Config,
+        engine: Engine,
+    ) -> Result<Server, ServerError> {
+        Server::start_local_with(io, config, RuleSet::own(engine)?).await
     }
 
     async fn start_local_with(
@@ -295,6 +321,10 @@ async fn serve(
     let mut ready = Some(ready);
     let metrics = Arc::new(Metrics::default());
     let addr = listener.local_addr();
+    tracing::info!(
+        "the NameNode on {addr} uses the {} engine",
+        Engine::of(&rule_set.planned).name()
+    );
     let result = loop {
         let booted = match boot::boot(&io, &config, &rule_set, &addr, &metrics).await {
             Ok(booted) => booted,

@@ -23,6 +23,7 @@ mod data_loss;
 mod delegations;
 mod disks;
 mod docs;
+mod engines;
 mod everything;
 mod failover;
 mod file_ranges;

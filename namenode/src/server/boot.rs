@@ -22,6 +22,7 @@ use super::uplink::Uplink;
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;
+use crate::rule_engine;
 use crate::store::record::BootstrapSettings;
 use crate::store::{DataDir, FormatPurpose, Options, StoreError};
 use crate::trace::Trace;
@@ -376,6 +377,7 @@ impl Rules {
         Ok(Rules {
             node,
             program,
+            engine: rule_engine::Engine::of(planned),
             inputs,
             outputs,
             observed,

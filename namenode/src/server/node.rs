@@ -4,6 +4,7 @@ use super::levels::Levels;
 use crate::codec::output::Outputs;
 use crate::codec::{Inputs, Observed, PeerEvents};
 use crate::metrics::Metrics;
+use crate::rule_engine::Engine;
 use crate::trace::Trace;
 use overlog::api::{Output, RunError, Time};
 use overlog::ir::{Program, RelId, Relation};
@@ -61,6 +62,8 @@ impl Limiter {
 pub struct Rules {
     pub node: Node,
     pub program: Arc<Program>,
+    /// How the node evaluates event rules.
+    pub engine: Engine,
     /// Events that the server supplies.
     pub inputs: Inputs,
     /// Messages to clients and DataNodes.

@@ -10,6 +10,7 @@ use super::error::ServerError;
 use super::node::Rules;
 use super::rule_set::RuleSet;
 use super::{boot, restore};
+use crate::rule_engine::Engine;
 use crate::store::backup::{Backup, Seed};
 use crate::store::checkpoint::Part;
 use crate::store::{Options, StoreError};
@@ -97,7 +98,19 @@ impl Metadata {
     /// # Errors
     /// The file cannot be read, or has tables that this release does not know.
     pub async fn of_backup(io: &Io, backup: &Backup) -> Result<Metadata, ServerError> {
-        let rule_set = RuleSet::own()?;
+        Metadata::of_backup_on(io, backup, Engine::default()).await
+    }
+
+    /// Like [`Metadata::of_backup`], on this engine.
+    ///
+    /// # Errors
+    /// As [`Metadata::of_backup`].
+    pub async fn of_backup_on(
+        io: &Io,
+        backup: &Backup,
+        engine: Engine,
+    ) -> Result<Metadata, ServerError> {
+        let rule_set = RuleSet::own(engine)?;
         let mut rules = Rules::new(&rule_set.planned, 0, Arc::default())?;
         restore::restore_from(&mut rules, backup.checkpoint(io).await?).await?;
         rules.start(false, now(io))?;
@@ -110,7 +123,19 @@ impl Metadata {
     /// # Errors
     /// The directory is in use or damaged.
     pub async fn of_survivor(io: &Io, data: &Path) -> Result<Metadata, ServerError> {
-        let rule_set = RuleSet::own()?;
+        Metadata::of_survivor_on(io, data, Engine::default()).await
+    }
+
+    /// Like [`Metadata::of_survivor`], on this engine.
+    ///
+    /// # Errors
+    /// As [`Metadata::of_survivor`].
+    pub async fn of_survivor_on(
+        io: &Io,
+        data: &Path,
+        engine: Engine,
+    ) -> Result<Metadata, ServerError> {
+        let rule_set = RuleSet::own(engine)?;
         let (config, options) = (Config::new(data, ""), options(&rule_set));
         let loaded = boot::load(io, &config, &rule_set, &options, &Arc::default()).await?;
         let identity = &loaded.data_dir.identity;

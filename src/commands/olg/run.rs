@@ -3,8 +3,10 @@
 use super::program::Program;
 use crate::errors::from_analysis;
 use crate::log::note;
+use crate::options::{EngineFlag, default_engine};
 use crate::output;
 use anyhow::ensure;
+use boomfs_namenode::Engine;
 use overlog::Value;
 use overlog_analysis::script::MAX_ROUND;
 use overlog_analysis::{Line, Session};
@@ -30,6 +32,10 @@ pub struct Args {
     /// Print these tables or views at the end [default: all, unless the script prints something]
     #[arg(long, value_name = "RELATION,..", value_delimiter = ',')]
     dump: Vec<String>,
+    /// How to evaluate event rules. Compiled code exists only for the built-in NameNode rules; for any other program,
+    /// `compiled` means that they are interpreted. Dedalus files have their own evaluator
+    #[arg(long, value_enum, default_value = default_engine())]
+    engine: EngineFlag,
     /// Print every message between nodes
     #[arg(long)]
     trace: bool,
@@ -90,7 +96,11 @@ fn to_json(value: &Value) -> serde_json::Value {
 
 /// Fails if the program is invalid or violates an invariant.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let setup = args.program.setup(&args.files)?;
+    let mut setup = args.program.setup(&args.files)?;
+    setup.engine = Some(match args.engine {
+        EngineFlag::Compiled => |planned| Engine::Compiled.attach(planned),
+        EngineFlag::Dataflow => |planned| Engine::Dataflow.attach(planned),
+    });
     let mut session = Session::new(&setup);
     (session.eot, session.trace) = (args.eot, args.trace);
     args.input

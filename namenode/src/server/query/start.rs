@@ -8,8 +8,9 @@ use overlog::{Prepared, Row, Value, provenance};
 
 /// Checks the text of a query.
 pub fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, String> {
-    crate::queries::prepare(&mut rules.node, text, wall_ns, &|name| {
-        rules.trace.as_ref()?.rows(name)
+    crate::queries::prepare(&mut rules.node, text, wall_ns, &|name| match name {
+        "sys_engine" => Some(vec![vec![Value::str(rules.engine.name())]]),
+        _ => rules.trace.as_ref()?.rows(name),
     })
 }
 
