@@ -4,6 +4,7 @@ mod partition;
 mod releases;
 
 use crate::disk::Disk;
+use crate::engines::{self, Engines};
 use crate::network::Network;
 use crate::{Port, Process, eventually, identify};
 use anyhow::{Context, Result, bail};
@@ -73,6 +74,8 @@ struct Node {
     name: String,
     binary: PathBuf,
     args: Vec<String>,
+    /// The `--engine` flag of a NameNode.
+    engine: Option<String>,
     addr: String,
     /// Reserves the port while the process is down.
     _port: Option<Port>,
@@ -104,6 +107,7 @@ impl Running {
 /// A running cluster. Dropping it kills its processes.
 pub struct Cluster {
     plan: Plan,
+    engines: Engines,
     namenodes: Vec<Node>,
     datanodes: Vec<Node>,
     gateways: Vec<Node>,
@@ -117,8 +121,14 @@ pub struct Cluster {
 impl Cluster {
     /// Bootstraps the first NameNode, adds the others, and starts the DataNodes.
     pub fn start(plan: &Plan) -> Result<Cluster> {
+        Cluster::start_on(plan, &Engines::default())
+    }
+
+    /// Like [`Cluster::start`], on these engines. A NameNode keeps its engine when it is restarted or replaced.
+    pub fn start_on(plan: &Plan, engines: &Engines) -> Result<Cluster> {
         let mut cluster = Cluster {
             plan: plan.clone(),
+            engines: engines.clone(),
             namenodes: Vec::new(),
             datanodes: Vec::new(),
             gateways: Vec::new(),
@@ -215,17 +225,20 @@ impl Cluster {
             }
         };
         args.extend(["--listen".to_owned(), addr.clone()]);
-        let mut process = self.launch(&self.plan.binary, &name, namespace.as_deref(), &args)?;
-        process.ready(NODE_TIMEOUT)?;
-        Ok(Node {
+        let mut node = Node {
             name,
             binary: self.plan.binary.clone(),
             args,
+            engine: self.engines.flag(number - 1).filter(|_| kind == "namenode"),
             addr,
             _port: port,
             namespace,
-            process: Some(process),
-        })
+            process: None,
+        };
+        let mut process = self.launch(&node.binary, &node)?;
+        process.ready(NODE_TIMEOUT)?;
+        node.process = Some(process);
+        Ok(node)
     }
 
     fn data(&self, kind: &str, at: usize) -> PathBuf {
@@ -234,14 +247,8 @@ impl Cluster {
         place.join(format!("{kind}-{}", at + 1))
     }
 
-    fn launch(
-        &self,
-        binary: &Path,
-        name: &str,
-        namespace: Option<&str>,
-        args: &[String],
-    ) -> Result<Process> {
-        let mut command = match namespace {
+    fn launch(&self, binary: &Path, node: &Node) -> Result<Process> {
+        let mut command = match &node.namespace {
             // `ip netns exec` replaces itself with the node, so signals reach the node.
             Some(namespace) => {
                 let mut command = Command::new("ip");
@@ -251,7 +258,11 @@ impl Cluster {
             None => Command::new(binary),
         };
         command.env("XDG_CONFIG_HOME", &self.plan.config);
-        Process::start(name, command.args(args))
+        let has_flag = |_: &&String| binary == self.plan.binary || engines::has_flag(binary);
+        command
+            .args(&node.args)
+            .args(node.engine.as_ref().filter(has_flag));
+        Process::start(&node.name, &mut command)
     }
 
     /// Runs a `boomfs` command and returns its stdout.
@@ -484,12 +495,7 @@ impl Cluster {
         let part = parts.get(at).context("no such node")?;
         // The previous process may take a moment to release its resources.
         eventually(NODE_TIMEOUT, &format!("restarting {}", part.name), || {
-            let mut process = self.launch(
-                &part.binary,
-                &part.name,
-                part.namespace.as_deref(),
-                &part.args,
-            )?;
+            let mut process = self.launch(&part.binary, part)?;
             process.ready(NODE_TIMEOUT)?;
             Ok(process)
         })

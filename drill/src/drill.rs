@@ -20,7 +20,7 @@ use crate::report::{Loss, Report};
 use crate::target::Target;
 use crate::work_dir::WorkDir;
 use crate::workload::{OpMix, Shared, work};
-use crate::{hdfs, leaders};
+use crate::{Engines, digests, hdfs, leaders};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::Io;
@@ -40,8 +40,13 @@ pub fn run<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    let script = Script::FaultPlan;
-    run_script(settings, script, Box::new(progress), Box::pin(stop))
+    run_on(
+        settings,
+        Script::FaultPlan,
+        Engines::default(),
+        progress,
+        stop,
+    )
 }
 
 /// Like [`run`], but instead of following `settings.course`, aims each of `rounds` faults at an acknowledged write.
@@ -54,8 +59,13 @@ pub fn run_lineage<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    let script = Script::Lineage(rounds);
-    run_script(settings, script, Box::new(progress), Box::pin(stop))
+    run_on(
+        settings,
+        Script::Lineage(rounds),
+        Engines::default(),
+        progress,
+        stop,
+    )
 }
 
 /// Like [`run`], but instead of following `settings.course`, upgrades the cluster.
@@ -68,8 +78,13 @@ pub fn run_upgrade<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    let script = Script::Upgrade(upgrade);
-    run_script(settings, script, Box::new(progress), Box::pin(stop))
+    run_on(
+        settings,
+        Script::Upgrade(upgrade),
+        Engines::default(),
+        progress,
+        stop,
+    )
 }
 
 /// Like [`run`], but instead of following `settings.course`, takes a partition down `rounds` times.
@@ -82,18 +97,46 @@ pub fn run_kill_partition<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    let script = Script::KillPartition(rounds);
-    run_script(settings, script, Box::new(progress), Box::pin(stop))
+    run_on(
+        settings,
+        Script::KillPartition(rounds),
+        Engines::default(),
+        progress,
+        stop,
+    )
+}
+
+/// Runs any script. A cluster that the drill starts uses `engines`.
+///
+/// # Errors
+/// As for the function that the script names.
+pub fn run_on<'a>(
+    settings: &'a Settings,
+    script: Script<'a>,
+    engines: Engines,
+    progress: impl FnMut(&str) + 'a,
+    stop: impl Future<Output = &'static str> + 'a,
+) -> Boxed<'a, Result<Report>> {
+    run_script(
+        settings,
+        script,
+        engines,
+        Box::new(progress),
+        Box::pin(stop),
+    )
 }
 
 /// What decides a drill's faults.
 #[derive(Clone, Copy)]
-enum Script<'a> {
+#[non_exhaustive]
+pub enum Script<'a> {
+    /// See [`run`].
     FaultPlan,
-    /// This many rounds.
+    /// This many rounds; see [`run_lineage`].
     Lineage(u32),
+    /// See [`run_upgrade`].
     Upgrade(&'a Upgrade),
-    /// This many rounds.
+    /// This many rounds; see [`run_kill_partition`].
     KillPartition(u32),
 }
 
@@ -126,21 +169,23 @@ type Progress<'a> = Box<dyn FnMut(&str) + 'a>;
 fn run_script<'a>(
     settings: &'a Settings,
     script: Script<'a>,
+    engines: Engines,
     progress: Progress<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, script, progress, stop))
+    Box::pin(drive(settings, script, engines, progress, stop))
 }
 
 async fn drive(
     settings: &Settings,
     script: Script<'_>,
+    engines: Engines,
     mut progress: Progress<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
     script.check(settings)?;
     // Not cancellable: that would leak a starting process.
-    let target = start(settings).await?;
+    let target = start(settings, engines).await?;
     for scenario in settings.course.scenarios() {
         target.can(scenario)?;
     }
@@ -248,6 +293,16 @@ async fn drive(
     if settings.given.is_some() && losses.is_empty() {
         work_dir.remove(shared.io.clone(), addrs.clone()).await?;
     }
+    let mut compared = Vec::new();
+    if let Target::Own(cluster) = &injector.target {
+        for (partition, addrs) in (0..).zip([cluster.addrs(), cluster.partition_addrs()]) {
+            let comparing = async { Ok(digests::compare(&shared.io, partition, &addrs).await) };
+            match unless_stopped(stop.as_mut(), comparing).await? {
+                Ok(comparison) => compared.extend(comparison),
+                Err(why) => losses.push(Loss::of_error("replicated state", &why)),
+            }
+        }
+    }
     let all = directories.into_values().flatten();
     let mut report = Report::new(
         settings,
@@ -257,6 +312,7 @@ async fn drive(
         losses,
         &shared,
     );
+    report.digests = compared;
     report.leaders = terms
         .await
         .context("the leader probe terminated unexpectedly")?;
@@ -282,7 +338,7 @@ async fn unless_stopped<T>(
 }
 
 /// Starts a cluster, unless an existing one was specified.
-async fn start(settings: &Settings) -> Result<Target> {
+async fn start(settings: &Settings, engines: Engines) -> Result<Target> {
     if let Some(given) = &settings.given {
         return Ok(Target::Given(given.clone()));
     }
@@ -297,7 +353,7 @@ async fn start(settings: &Settings) -> Result<Target> {
         .iter()
         .any(|s| s.needs_gateways());
     let starting = tokio::task::spawn_blocking(move || {
-        let mut cluster = Cluster::start(&plan)?;
+        let mut cluster = Cluster::start_on(&plan, &engines)?;
         if needs_gateways {
             (0..GATEWAYS).try_for_each(|_| cluster.add_gateway())?;
         }

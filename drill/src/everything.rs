@@ -21,7 +21,9 @@ mod run;
 pub mod testbed;
 mod workload;
 
+use crate::Engines;
 use crate::cluster::Plan;
+use crate::digests::Comparison;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Client, Config};
 use faults::{FAULTS, Fault};
@@ -63,6 +65,8 @@ pub struct Settings {
     pub namenodes: usize,
     /// The default replication factor.
     pub replication: u32,
+    /// The engines of the NameNodes in [`run_processes`].
+    pub engines: Engines,
 }
 
 impl Settings {
@@ -74,6 +78,7 @@ impl Settings {
             faults: Vec::new(),
             namenodes: testbed::NAMENODES,
             replication: 2,
+            engines: Engines::default(),
         }
     }
 }
@@ -92,6 +97,8 @@ pub struct Summary {
     pub verified_reads: u64,
     /// The number of files whose last replica a fault destroyed, and whose loss the cluster reported.
     pub reported_losses: u64,
+    /// The equal final states of the NameNodes, for each partition that has several.
+    pub digests: Vec<Comparison>,
 }
 
 impl Summary {
@@ -101,14 +108,16 @@ impl Summary {
             let all = counts.iter().map(|(name, count)| format!("{count} {name}"));
             all.collect::<Vec<_>>().join(", ")
         };
-        format!(
+        let counts = format!(
             "faults: {}\noperations: {}; {} failed\n{} reads matched the model; {} file(s) lost their last replica to a fault and were reported",
             list(&self.faults),
             list(&self.operations),
             self.errors,
             self.verified_reads,
             self.reported_losses
-        )
+        );
+        let digests = self.digests.iter().map(Comparison::text);
+        Vec::from_iter(std::iter::once(counts).chain(digests)).join("\n")
     }
 }
 
@@ -128,7 +137,7 @@ pub async fn run_processes(
     progress: impl Fn(&str) + 'static,
     stop: impl Future<Output = &'static str>,
 ) -> Result<Summary> {
-    let testbed = Processes::new(plan, Box::new(progress))?;
+    let testbed = Processes::new(plan, settings.engines.clone(), Box::new(progress))?;
     tokio::select! {
         biased;
         why = stop => bail!("stopped by {why}"),
@@ -169,6 +178,7 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
             *run.counts.borrow_mut().faults.entry(name).or_default() += 1;
         }
         audit::metadata(&run).await?;
+        let digests = audit::digests(&run).await?;
         let counts = run.counts.take();
         Ok(Summary {
             faults: counts.faults,
@@ -176,6 +186,7 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
             errors: counts.errors,
             verified_reads: counts.verified_reads,
             reported_losses: counts.reported_losses,
+            digests,
         })
     })
 }

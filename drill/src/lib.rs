@@ -14,9 +14,12 @@ pub mod append_log;
 pub mod cluster;
 #[cfg(test)]
 mod cross_check;
+#[doc(hidden)]
+pub mod digests;
 mod disk;
 #[doc(hidden)]
 pub mod drill;
+mod engines;
 #[doc(hidden)]
 pub mod everything;
 #[doc(hidden)]
@@ -56,6 +59,7 @@ pub mod workload;
 pub use {append_log as log, existing as given, linearizability as linear};
 #[doc(hidden)]
 pub use {
+    engines::Engines,
     port::Port,
     process::Process,
     wait::{eventually, within},

@@ -2,6 +2,7 @@
 
 pub use Distribution as Spread;
 
+use crate::digests::Comparison;
 use crate::history::Operation;
 use crate::model::{Answer, Op};
 use crate::scenario::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Scenario, UPGRADE};
@@ -122,6 +123,9 @@ pub struct Report {
     /// The leaders, in order.
     #[serde(default)]
     pub leaders: Vec<Term>,
+    /// The final states of the NameNodes, for each partition in which they are equal. A difference is a loss.
+    #[serde(default)]
+    pub digests: Vec<Comparison>,
     #[serde(skip)]
     dots: Vec<Dot>,
 }
@@ -192,6 +196,7 @@ impl Report {
             losses,
             faults,
             leaders: Vec::new(),
+            digests: Vec::new(),
             dots,
         }
     }
@@ -238,6 +243,9 @@ impl Report {
                 self.failover.most_ms,
                 self.never_recovered
             );
+        }
+        for comparison in &self.digests {
+            text += &format!("{}\n", comparison.text());
         }
         match self.losses.as_slice() {
             [] => text += "every history is linearizable, and no acknowledged write was lost",
@@ -455,6 +463,7 @@ mod tests {
             [(1_000_000_000, Some(400_000_000))]
         );
         let report = Report {
+            digests: Default::default(),
             scenario: Scenario::KillLeader.name().to_owned(),
             namenodes: 3,
             datanodes: 0,

@@ -3,13 +3,14 @@
 use crate::errors::usage;
 use crate::host::Signals;
 use crate::log::note;
-use crate::options::{Reads, parse};
+use crate::options::{EngineMix, Reads, default_engine, parse};
 use crate::output;
 use anyhow::{Context, bail};
+use boomfs_drill::Engines;
 use boomfs_drill::cluster::Plan;
 use boomfs_drill::drill::{
-    self, ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, Settings,
-    UPGRADE, Upgrade,
+    self, ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, Script,
+    Settings, UPGRADE, Upgrade,
 };
 use boomfs_drill::everything::{self, Length};
 use boomfs_drill::existing::ExistingCluster;
@@ -68,6 +69,9 @@ pub struct Args {
     /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = Reads::Lease, conflicts_with = "cluster")]
     reads: Reads,
+    /// How the NameNodes evaluate their rules
+    #[arg(long, value_enum, default_value = default_engine(), conflicts_with = "cluster")]
+    engine: EngineMix,
     /// Number of concurrent clients, in addition to one read-only client
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
@@ -230,17 +234,17 @@ async fn drill(
         return drill_everything(args, &settings.plan, stop).await;
     }
     let tell = |line: &str| note!("{line}");
-    let report = match (args.scenario, args.to.clone()) {
-        (Choice::Lineage, _) => drill::run_lineage(&settings, args.rounds, tell, stop).await?,
-        (Choice::KillPartition, _) => {
-            drill::run_kill_partition(&settings, args.rounds, tell, stop).await?
-        }
-        (_, Some(binary)) => {
-            let probe = args.probe.clone();
-            drill::run_upgrade(&settings, &Upgrade { binary, probe }, tell, stop).await?
-        }
-        (_, None) => drill::run(&settings, tell, stop).await?,
+    let upgrade = args.to.clone().map(|binary| Upgrade {
+        binary,
+        probe: args.probe.clone(),
+    });
+    let script = match (args.scenario, &upgrade) {
+        (Choice::Lineage, _) => Script::Lineage(args.rounds),
+        (Choice::KillPartition, _) => Script::KillPartition(args.rounds),
+        (_, Some(upgrade)) => Script::Upgrade(upgrade),
+        (_, None) => Script::FaultPlan,
     };
+    let report = drill::run_on(&settings, script, engines(args), tell, stop).await?;
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())
             .with_context(|| format!("cannot write {}", path.display()))?;
@@ -250,6 +254,10 @@ async fn drill(
         bail!("the drill failed its checks; see the report");
     }
     Ok(())
+}
+
+fn engines(args: &Args) -> Engines {
+    Engines::new(args.engine.engines().iter().map(|engine| engine.name()))
 }
 
 /// Prints a report, and writes its JSON if that was requested.
@@ -292,6 +300,7 @@ async fn drill_everything(
     let mut settings = everything::Settings::new(Io::real().random_u64(), length);
     settings.faults.clone_from(&args.faults);
     settings.namenodes = plan.namenodes;
+    settings.engines = engines(args);
     let tell = |line: &str| note!("{line}");
     let summary = everything::run_processes(plan, &settings, tell, stop).await?;
     print(

@@ -16,7 +16,8 @@ fn engine_of(env: &TestEnv, addr: &str, more: &[&str]) -> Result<String> {
         addr,
     ];
     let row: Value = serde_json::from_str(&env.boomfs(&[&query, more].concat())?.ok()?)?;
-    Ok(row["Name"].as_str().unwrap().to_owned())
+    let name = row.get("Name").and_then(Value::as_str);
+    Ok(name.unwrap_or_default().to_owned())
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 #[test]
 fn synced_data_survives_a_rolled_back_datanode_and_a_crashed_mount() -> Result<()> {
     require_fuse!();
-    let args = "drill everything --namenodes 1 --rounds 2 --faults roll-back-datanode,crash-client --json -";
+    let args = "drill everything --namenodes 1 --engine mixed --rounds 2 --faults roll-back-datanode,crash-client --json -";
     let output = test_env()?
         .boomfs(&args.split(' ').collect::<Vec<_>>())?
         .ok()?;

@@ -3,8 +3,10 @@
 use crate::test_env;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId};
+use boomfs_drill::Engines;
 use boomfs_drill::cluster::{Cluster, Plan};
-use boomfs_drill::drill::{Settings, run};
+use boomfs_drill::digests::{Comparison, compare};
+use boomfs_drill::drill::{Script, Settings, run_on};
 use boomfs_drill::report::Report;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::FaultPlan;
@@ -23,8 +25,12 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
         .build()?)
 }
 
-/// Runs a drill and checks that its report is clean. At the default `BOOMFS_TEST_SCALE` it runs half of the rounds.
 fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
+    drill_on(Engines::default(), scenario, namenodes, rounds).map(drop)
+}
+
+/// Runs a drill and checks that its report is clean. At the default `BOOMFS_TEST_SCALE` it runs half of the rounds.
+fn drill_on(engines: Engines, scenario: Scenario, namenodes: usize, rounds: u32) -> Result<Report> {
     let is_full = std::env::var("BOOMFS_TEST_SCALE").is_ok_and(|scale| scale != "1");
     let rounds = if is_full { rounds } else { rounds.div_ceil(2) };
     let env = test_env()?;
@@ -50,15 +56,40 @@ fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
         },
     };
     let tell = |line: &str| println!("{line}");
-    let report = runtime()?.block_on(run(&settings, tell, std::future::pending()))?;
+    let report = runtime()?.block_on(run_on(
+        &settings,
+        Script::FaultPlan,
+        engines,
+        tell,
+        std::future::pending(),
+    ))?;
     println!("{}", report.text());
     ensure!(report.is_clean(), "{}", report.text());
-    Ok(())
+    Ok(report)
+}
+
+/// The engines of a partition's NameNodes, after checking that their digests are equal.
+fn engines_with_equal_digests(comparison: &Comparison) -> Vec<&str> {
+    let states = &comparison.namenodes;
+    assert!(
+        states.is_sorted_by(|a, b| a.digest == b.digest),
+        "{comparison:?}"
+    );
+    states
+        .iter()
+        .filter_map(|state| state.engine.as_deref())
+        .collect()
 }
 
 #[test]
-fn repeated_leader_kills_lose_nothing() -> Result<()> {
-    drill(Scenario::KillLeader, 3, 4)
+fn repeated_leader_kills_on_mixed_engines_lose_nothing_and_leave_equal_digests() -> Result<()> {
+    let engines = Engines::new(["dataflow", "compiled"]);
+    let report = drill_on(engines, Scenario::KillLeader, 3, 4)?;
+    assert_eq!(
+        engines_with_equal_digests(&report.digests[0]),
+        ["dataflow", "compiled", "dataflow"]
+    );
+    Ok(())
 }
 
 #[test]
@@ -273,11 +304,11 @@ fn mount(env: &TestEnv, cluster: &Cluster) -> Result<(Process, PathBuf)> {
 }
 
 #[test]
-fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
+fn a_tree_is_copied_on_the_dataflow_engine_while_leaders_are_killed() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
     std::fs::create_dir(env.path("cluster"))?;
-    let mut cluster = Cluster::start(&env.plan(3, 3))?;
+    let mut cluster = Cluster::start_on(&env.plan(3, 3), &Engines::new(["dataflow"]))?;
     let (mut process, place) = mount(&env, &cluster)?;
     let source = env.path("source");
     Tree::generate(&source, 200, 9)?;
@@ -309,6 +340,11 @@ fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
     ensure!(kills >= 2);
     let found = differences(&source, &place.join("copy"))?;
     ensure!(found.is_empty(), "{found:?}");
+    let compared = runtime.block_on(compare(&cluster.io()?, 0, &cluster.addrs()))?;
+    assert_eq!(
+        engines_with_equal_digests(&compared.unwrap()),
+        ["dataflow"; 3]
+    );
     process.stop(Duration::from_secs(60))
 }
 

@@ -322,10 +322,22 @@ fn quorum_loss_in_one_partition_does_not_affect_the_others() -> Result<()> {
         "2",
         "--pause",
         "0.02",
+        "--engine",
+        "mixed",
     ])?;
     ensure!(
         ran.stderr.contains("killed 2 NameNode(s) of /partition"),
         "{ran}"
     );
+    for partition in 0..2 {
+        let start = format!("equal digests in partition {partition} ");
+        let is_mixed = |line: &str| line.contains("(compiled)") && line.contains("(dataflow)");
+        ensure!(
+            ran.stdout
+                .lines()
+                .any(|line| line.starts_with(&start) && is_mixed(line)),
+            "{ran}"
+        );
+    }
     ran.ok().map(drop)
 }

@@ -12,11 +12,16 @@ use std::path::PathBuf;
 /// The next level rejects this name.
 const PROBE: &str = r#"if "$BOOMFS" fs mkdir "/$$." 2>&1; then echo created; fi | grep -Eo 'created|must not end with a dot'"#;
 
+/// The stand-in also lacks `--engine`, as some binaries that the drill may be given do.
 fn next_release(env: &TestEnv) -> Result<PathBuf> {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/next_level.olg");
     let (binary, path) = (env!("CARGO_BIN_EXE_boomfs"), env.path("boomfs-next"));
-    let script =
-        format!("#!/bin/sh\nBOOMFS_PLANTED_LEVEL=$(cat '{rules}') exec '{binary}' \"$@\"\n");
+    let script = format!(
+        r#"#!/bin/sh
+case "$*" in *--engine*) exit 2 ;; 'namenode --help') exit 0 ;; esac
+BOOMFS_PLANTED_LEVEL=$(cat '{rules}') exec '{binary}' "$@"
+"#
+    );
     std::fs::write(&path, script)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
     Ok(path)
@@ -29,7 +34,7 @@ fn the_drill_upgrades_rolls_back_and_finishes_without_a_failed_operation() -> Re
     let (next, data) = (next.display().to_string(), data.display().to_string());
     let load = ["--clients", "2", "--pause", "0.02", "--json", "-"];
     let upgrade = [
-        "drill", "upgrade", "--to", &next, "--probe", PROBE, "--data", &data,
+        "drill", "upgrade", "--to", &next, "--probe", PROBE, "--data", &data, "--engine", "mixed",
     ];
     let mut drill = env.start(&[&upgrade[..], &load].concat())?;
     let status = drill.wait(MINUTE * 8)?;

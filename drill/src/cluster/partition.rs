@@ -26,6 +26,14 @@ impl Cluster {
         Ok(())
     }
 
+    /// The addresses of that partition's NameNodes.
+    pub(crate) fn partition_addrs(&self) -> Vec<String> {
+        self.partition
+            .iter()
+            .map(|node| node.addr.clone())
+            .collect()
+    }
+
     /// Kills a majority of that partition's NameNodes, counting from the one at index `first`. Returns their number.
     ///
     /// # Errors

@@ -52,7 +52,7 @@ impl Cluster {
         let data = self.data("namenode", at);
         let read = || contents(&data).with_context(|| format!("cannot read {}", data.display()));
         let before = read()?;
-        let mut process = self.launch(binary, &node.name, node.namespace.as_deref(), &node.args)?;
+        let mut process = self.launch(binary, node)?;
         ensure!(process.ready(NODE_TIMEOUT).is_err(), "it started");
         let status = process.wait(NODE_TIMEOUT)?;
         ensure!(status.code() == Some(1), "it ended with {status}");

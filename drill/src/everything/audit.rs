@@ -3,6 +3,7 @@
 use super::model::{File, Match, Model};
 use super::run::{ADMIN, CLIENTS, PARTITIONS, Run, TOP_DIRS, at, partition_of};
 use super::testbed::Mount;
+use crate::digests::{Comparison, compare};
 use anyhow::{Result, anyhow, ensure};
 use boomfs_client::{Client, Error, Op, errno};
 use futures_util::future::try_join_all;
@@ -227,4 +228,15 @@ pub async fn metadata(run: &Run<'_>) -> Result<()> {
         "fsck found inconsistent metadata: {errors:?}"
     );
     Ok(())
+}
+
+/// Checks that the NameNodes of each partition have the same state.
+pub async fn digests(run: &Run<'_>) -> Result<Vec<Comparison>> {
+    let mut all = Vec::new();
+    for partition in PARTITIONS {
+        let members = run.members(partition).into_iter();
+        let addrs: Vec<String> = members.map(|node| run.testbed.addr(node)).collect();
+        all.extend(compare(&run.io, partition, &addrs).await?);
+    }
+    Ok(all)
 }

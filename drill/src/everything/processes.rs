@@ -4,7 +4,7 @@ use super::fuse::Fuse;
 use super::run::{DATANODES, PARTITIONS};
 use super::testbed::{BLOCK_SIZE, CALL_TIMEOUT, Mount, NAMENODES, Node, Task, Testbed, root_addrs};
 use crate::cluster::Plan;
-use crate::{Port, Process, eventually, mounted};
+use crate::{Engines, Port, Process, eventually, mounted};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
 use rustix::process::Signal;
@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Processes {
     plan: Plan,
+    engines: Engines,
     progress: Box<dyn Fn(&str)>,
     /// The operations of the drill, and what each server wrote to stderr.
     log: File,
@@ -85,7 +86,7 @@ fn wait_stopped(pid: u32) -> Result<()> {
 }
 
 impl Processes {
-    pub fn new(plan: &Plan, progress: Box<dyn Fn(&str)>) -> Result<Processes> {
+    pub fn new(plan: &Plan, engines: Engines, progress: Box<dyn Fn(&str)>) -> Result<Processes> {
         let namenodes =
             |partition| (0..NAMENODES).map(move |slot| Node::NameNode { partition, slot });
         let nodes = PARTITIONS.into_iter().flat_map(namenodes);
@@ -93,6 +94,7 @@ impl Processes {
         let log = plan.folder.join("drill.log");
         Ok(Processes {
             plan: plan.clone(),
+            engines,
             progress,
             log: File::create(&log).with_context(|| format!("cannot create {}", log.display()))?,
             started: Instant::now(),
@@ -112,6 +114,14 @@ impl Processes {
         let mut command = self.plan.command();
         command.args(args);
         command
+    }
+
+    /// The `--engine` flag of a NameNode. It depends only on the node's place, so a restart keeps it.
+    fn engine(&self, node: Node) -> Option<String> {
+        match node {
+            Node::NameNode { partition, slot } => self.engines.flag(partition as usize + slot),
+            Node::DataNode(_) => None,
+        }
     }
 
     fn client_command(&self, args: &[&str]) -> Command {
@@ -199,7 +209,8 @@ impl Testbed for Processes {
         };
         command
             .args(["--listen", &self.addr(node), "--data"])
-            .arg(self.path(node));
+            .arg(self.path(node))
+            .args(self.engine(node));
         if !join.is_empty() {
             command.args(["--join", &join.join(",")]);
         }
@@ -284,6 +295,7 @@ impl Testbed for Processes {
             let mut command = self.command(&["restore", "--advertise", &self.addr(node), "--data"]);
             command
                 .arg(self.path(node))
+                .args(self.engine(node))
                 .arg(file.context("the backup has no file")??.path());
             self.succeed(command).await
         })
