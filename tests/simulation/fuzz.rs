@@ -215,7 +215,8 @@ fn namenode_recovers_a_past_state_or_refuses_to_start() {
             let io = world.node("nn");
             put(&io, &files).await;
             let config = boomfs_namenode::Config::new("/namenode", "nn:9000");
-            let Ok(server) = Server::start_local(io.clone(), config).await else {
+            let engine = crate::engines::engine(&world, &config.listen).unwrap();
+            let Ok(server) = Server::start_local_on(io.clone(), config, engine).await else {
                 return;
             };
             let config = Config::new(vec!["nn:9000".to_owned()], "look");

@@ -2,6 +2,7 @@
 //! server, which is faster (`namenode/tests/suite/mutants.rs`).
 
 use super::{Run, failure};
+use crate::engines::on_compiled;
 use crate::group::Group;
 use crate::paths::in_root;
 use crate::seeds::first;
@@ -70,7 +71,7 @@ fn shows(mutant: Option<Mutant>, seed: u64) -> Option<String> {
         made_again: mutant.is_none(),
         ..Run::new(seed, None)
     };
-    let shows = failure(&run);
+    let shows = on_compiled(|| failure(&run));
     activate(None);
     shows
 }

@@ -44,6 +44,12 @@ impl World {
         }))
     }
 
+    /// The seed that determines this world.
+    #[must_use]
+    pub fn seed(&self) -> u64 {
+        self.0.lock().seed
+    }
+
     /// The current incarnation of the node with this host name, created on first use.
     #[must_use]
     pub fn node(&self, name: &str) -> Io {
