@@ -1,77 +1,130 @@
-//! Compares create and lookup in the NameNode's rules with the same logic on hash maps, singly and in batches of 256.
-//! `BOOMFS_BENCH_FILES` sets the number of files (default one million). An argument such as `create/256` selects one
-//! case.
+//! Compares create and lookup in the NameNode's rules, compiled, as dataflows and interpreted, with the same logic on
+//! hash maps, in batches of 1, 16 and 256. An argument such as `create/256` selects one case.
+//!
+//! `BOOMFS_BENCH_FILES` sets the number of files (default one million), `BOOMFS_BENCH_ROUNDS` the batches per case
+//! (default 1,000), and `BOOMFS_BENCH_ENGINES` the engines (default `compiled,dataflow,interpreted`).
 
 use anyhow::Result;
 use boomfs_benches::measure::{machine, median, resident, timed, us};
 use boomfs_benches::plain::{Baseline, Create, ROOT};
 use boomfs_benches::rules::Rules;
+use boomfs_benches::settings;
+use boomfs_namenode::Engine;
+use overlog::node::Planned;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 const BATCH: usize = 256;
-const ROUNDS: usize = 1_000;
+/// The engines take turns, so that a change in the machine's speed affects all alike. A turn has this many batches,
+/// so that most find the processor's caches warm.
+const TURN: usize = 50;
+
+/// The rules on one engine, with their files.
+struct Candidate {
+    name: &'static str,
+    rules: Rules,
+    dirs: Vec<i64>,
+    /// The time of each batch of the current case.
+    times: Vec<Duration>,
+}
 
 fn main() -> Result<()> {
-    let files = std::env::var("BOOMFS_BENCH_FILES")
-        .ok()
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(1_000_000);
+    let files = settings::count("BOOMFS_BENCH_FILES", 1_000_000)?;
+    let rounds = settings::count("BOOMFS_BENCH_ROUNDS", 1_000)?;
     println!(
-        "engine against plain hash maps, {files} files, {}",
+        "engines against plain hash maps, {files} files, {}",
         machine()
     );
+    let planned = Planned::new(Arc::new(boomfs_namenode::rules::program()?))?;
+    let engines = settings::engines(vec![
+        ("compiled", Engine::Compiled.attach(planned.clone())),
+        ("dataflow", Engine::Dataflow.attach(planned.clone())),
+        ("interpreted", planned),
+    ])?;
+    let loaded = engines
+        .iter()
+        .map(|(name, planned)| load(name, planned, files));
+    let mut candidates = loaded.collect::<Result<Vec<_>>>()?;
+    let mut plain = Baseline::new();
+    let (session, mut seq, plain_dirs) = load_plain(&mut plain, files);
+
+    let only = std::env::args().skip(1).find(|a| !a.starts_with('-'));
+    for what in ["create", "lookup"] {
+        for batch in [1, 16, BATCH] {
+            if only
+                .as_ref()
+                .is_some_and(|o| *o != format!("{what}/{batch}"))
+            {
+                continue;
+            }
+            for first in (0..rounds).step_by(TURN) {
+                let turn = first..rounds.min(first + TURN);
+                for Candidate {
+                    rules, dirs, times, ..
+                } in &mut candidates
+                {
+                    times.extend(match what {
+                        "create" => create_rules(rules, dirs, batch, turn.clone())?,
+                        _ => lookup_rules(rules, dirs, batch, turn.clone())?,
+                    });
+                }
+            }
+            let by_hand = match what {
+                "create" => {
+                    create_plain(&mut plain, (session, &mut seq), &plain_dirs, batch, rounds)
+                }
+                _ => lookup_plain(&plain, &plain_dirs, batch, rounds),
+            };
+            report(what, batch, &mut candidates, by_hand);
+        }
+    }
+    for Candidate { name, rules, .. } in &candidates {
+        println!(
+            "{name}: ticks left to the interpreter: {:?}",
+            rules.given_up()
+        );
+    }
+    Ok(())
+}
+
+/// Starts the rules on an engine and creates the files.
+fn load(name: &'static str, planned: &Planned, files: usize) -> Result<Candidate> {
     let before = resident("self");
-    let mut rules = Rules::new(boomfs_namenode::rules::program()?)?;
+    let mut rules = Rules::on(planned)?;
     let empty = resident("self");
     let dirs = load_rules(&mut rules, files)?;
     for _ in 0..1_000 {
         rules.idle()?;
     }
-    let loaded = resident("self");
+    // A later engine reuses memory that an earlier one has freed.
     println!(
-        "memory: rules and engine {} KiB, {} bytes a file",
-        (empty - before) >> 10,
-        (loaded - empty) / files as u64
+        "{name}: resident memory grew by {} KiB at the start, and by {} bytes a file",
+        empty.saturating_sub(before) >> 10,
+        resident("self").saturating_sub(empty) / files as u64
     );
-    let mut plain = Baseline::new();
-    let (session, mut seq, plain_dirs) = load_plain(&mut plain, files);
-
-    let only = std::env::args().skip(1).find(|a| !a.starts_with('-'));
-    for (what, batch) in [
-        ("create", 1),
-        ("create", BATCH),
-        ("lookup", 1),
-        ("lookup", BATCH),
-    ] {
-        if only
-            .as_ref()
-            .is_some_and(|o| *o != format!("{what}/{batch}"))
-        {
-            continue;
-        }
-        let (by_rules, by_hand) = if what == "create" {
-            (
-                create_rules(&mut rules, &dirs, batch)?,
-                create_plain(&mut plain, (session, &mut seq), &plain_dirs, batch),
-            )
-        } else {
-            (
-                lookup_rules(&mut rules, &dirs, batch)?,
-                lookup_plain(&plain, &plain_dirs, batch),
-            )
-        };
-        report(what, batch, by_rules, by_hand);
-    }
-    println!("ticks left to the interpreter: {:?}", rules.given_up());
-    Ok(())
+    Ok(Candidate {
+        name,
+        rules,
+        dirs,
+        times: Vec::new(),
+    })
 }
 
-fn report(what: &str, batch: usize, rules: Duration, plain: Duration) {
-    let (rules, plain) = (us(rules) / batch as f64, us(plain) / batch as f64);
-    println!(
-        "{what:7} batch {batch:4}: rules {rules:8.2} us, plain {plain:7.3} us, ratio {:6.1}",
-        rules / plain
-    );
+/// Prints the median time per operation, and its ratio to that of the first engine and to that of the hash maps.
+fn report(what: &str, batch: usize, candidates: &mut [Candidate], plain: Duration) {
+    let plain = us(plain) / batch as f64;
+    let mut first = None;
+    for Candidate { name, times, .. } in candidates {
+        let own = us(median(std::mem::take(times))) / batch as f64;
+        let (first_name, first_time) = *first.get_or_insert((*name, own));
+        println!(
+            "{what:7} batch {batch:4}: {name:11} {own:8.2} us, {:5.2} x {first_name}, {:6.1} x plain",
+            own / first_time,
+            own / plain
+        );
+    }
+    println!("{what:7} batch {batch:4}: {:11} {plain:8.2} us", "plain");
 }
 
 /// A directory for each thousand files.
@@ -152,16 +205,21 @@ fn existing(dirs: &[i64], round: usize, batch: usize) -> Vec<(i64, String)> {
         .collect()
 }
 
-fn create_rules(rules: &mut Rules, dirs: &[i64], batch: usize) -> Result<Duration> {
+fn create_rules(
+    rules: &mut Rules,
+    dirs: &[i64],
+    batch: usize,
+    rounds: Range<usize>,
+) -> Result<Vec<Duration>> {
     let mut times = Vec::new();
-    for round in 0..ROUNDS {
+    for round in rounds {
         let part = names(dirs, round, batch, &format!("new{batch}"), 1);
         let asked = rules.make_commands("create", &part);
         let (time, outputs) = timed(|| rules.run(asked));
         rules.made("create", batch, &outputs?)?;
         times.push(time);
     }
-    Ok(median(times))
+    Ok(times)
 }
 
 fn create_plain(
@@ -169,9 +227,10 @@ fn create_plain(
     (session, seq): (i64, &mut i64),
     dirs: &[i64],
     batch: usize,
+    rounds: usize,
 ) -> Duration {
     let mut times = Vec::new();
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         let part = names(dirs, round, batch, &format!("new{batch}"), 1);
         let (time, good) = timed(|| {
             part.iter()
@@ -197,21 +256,26 @@ fn create_plain(
     median(times)
 }
 
-fn lookup_rules(rules: &mut Rules, dirs: &[i64], batch: usize) -> Result<Duration> {
+fn lookup_rules(
+    rules: &mut Rules,
+    dirs: &[i64],
+    batch: usize,
+    rounds: Range<usize>,
+) -> Result<Vec<Duration>> {
     let mut times = Vec::new();
-    for round in 0..ROUNDS {
+    for round in rounds {
         let part = existing(dirs, round, batch);
         let asked = rules.lookup_requests(&part);
         let (time, outputs) = timed(|| rules.run(asked));
         rules.found(batch, &outputs?)?;
         times.push(time);
     }
-    Ok(median(times))
+    Ok(times)
 }
 
-fn lookup_plain(plain: &Baseline, dirs: &[i64], batch: usize) -> Duration {
+fn lookup_plain(plain: &Baseline, dirs: &[i64], batch: usize, rounds: usize) -> Duration {
     let mut times = Vec::new();
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         let part = existing(dirs, round, batch);
         let (time, good) = timed(|| {
             part.iter()

@@ -1,19 +1,55 @@
 //! NameNode throughput over a socket with a synced log, at 1 and 64 requests in flight, including the load generator's
 //! time. An argument such as `create+close/64` selects one concurrency and ends each round after that operation.
+//!
+//! One cluster runs for each engine, and they take turns in every round, so that a change in the machine's speed
+//! affects all alike.
+//!
+//! | Variable | Meaning |
+//! |---|---|
+//! | `BOOMFS_BENCH_NAMENODES` | NameNodes per cluster (default 1) |
+//! | `BOOMFS_BENCH_ROUNDS` | Rounds (default 3); the median is reported |
+//! | `BOOMFS_BENCH_ENGINES` | The engines to measure (default `compiled,dataflow`) |
+//! | `BOOMFS_BENCH_BASELINE` | Another `boomfs` binary to measure as well, on its default engine |
+//! | `BOOMFS_BENCH_READS` | `lease` or `confirm`, for NameNodes in processes of their own |
+//!
+//! A single NameNode runs in this process, without TLS, unless there is a baseline.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
 use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
 use boomfs_benches::measure::{machine, median, resident};
+use boomfs_benches::settings;
+use boomfs_drill::Engines;
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_io::Io;
+use boomfs_namenode::server::QueryOptions;
+use boomfs_namenode::{BootstrapSettings, Config, Engine, Server};
 use boomfs_wire::{Ino, Op, ReadOp};
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
-const ROUNDS: usize = 3;
+const OPERATIONS: [&str; 7] = [
+    "mkdir",
+    "create+close",
+    "stat",
+    "list 200",
+    "rename",
+    "delete",
+    "creates in one directory",
+];
 
+/// The pairs of clusters whose ratio is printed.
+const RATIOS: [(&str, &str); 3] = [
+    ("dataflow", "compiled"),
+    ("compiled", "baseline"),
+    ("dataflow", "baseline"),
+];
+
+/// The measurements of one cluster.
 struct Report {
+    /// The rate of each round, by operation and number of requests in flight.
     rates: HashMap<(String, usize), Vec<f64>>,
     /// The operation that ends each round, and the number of requests in flight.
     only: Option<(String, usize)>,
@@ -33,39 +69,54 @@ impl Report {
         self.only.as_ref().is_some_and(|(last, _)| last == what)
     }
 
-    fn print(&self) {
-        let mut in_flights: Vec<usize> = self.rates.keys().map(|(_, n)| *n).collect();
-        in_flights.sort_unstable();
-        in_flights.dedup();
-        for in_flight in in_flights {
-            for what in [
-                "mkdir",
-                "create+close",
-                "stat",
-                "list 200",
-                "rename",
-                "delete",
-                "creates in one directory",
-            ] {
-                if let Some(rates) = self.rates.get(&(what.to_string(), in_flight)) {
-                    let times = rates
-                        .iter()
-                        .map(|r| Duration::from_secs_f64(1.0 / r))
-                        .collect();
-                    let middle = 1.0 / median(times).as_secs_f64();
-                    println!(
-                        "{in_flight:3} in flight  {what:26} {middle:10.0} /s   {}",
-                        spread(rates)
-                    );
-                }
-            }
-        }
+    /// The median and all rounds: operations per second or, with one request in flight, microseconds per operation.
+    fn figures(&self, what: &str, in_flight: usize) -> Option<(f64, Vec<f64>)> {
+        let rates = self.rates.get(&(what.to_owned(), in_flight))?;
+        let times = rates.iter().map(|rate| Duration::from_secs_f64(1.0 / rate));
+        let middle = 1.0 / median(times.collect()).as_secs_f64();
+        let shown = |rate: f64| if in_flight == 1 { 1e6 / rate } else { rate };
+        Some((shown(middle), rates.iter().copied().map(shown).collect()))
     }
 }
 
-fn spread(rates: &[f64]) -> String {
-    let all: Vec<String> = rates.iter().map(|r| format!("{r:.0}")).collect();
-    format!("(of {})", all.join(", "))
+/// A running cluster.
+enum Running {
+    Here(Server),
+    Processes(Box<Cluster>),
+}
+
+/// A cluster under measurement.
+struct Candidate {
+    name: &'static str,
+    running: Running,
+    load: Load,
+    report: Report,
+}
+
+fn print(candidates: &[Candidate], in_flight: usize) {
+    let (quantity, unit) = match in_flight {
+        1 => ("latency", "us"),
+        _ => ("throughput", "/s"),
+    };
+    println!("{in_flight} in flight, {quantity}:");
+    for what in OPERATIONS {
+        let mut medians = HashMap::new();
+        for Candidate { name, report, .. } in candidates {
+            if let Some((middle, rounds)) = report.figures(what, in_flight) {
+                let rounds = Vec::from_iter(rounds.iter().map(|figure| format!("{figure:.0}")));
+                println!(
+                    "  {what:26} {name:19} {middle:10.0} {unit}   (of {})",
+                    rounds.join(", ")
+                );
+                medians.insert(*name, middle);
+            }
+        }
+        for (one, other) in RATIOS {
+            if let Some((above, below)) = medians.get(one).zip(medians.get(other)) {
+                println!("  {what:26} {one} / {other} {:10.2}", above / below);
+            }
+        }
+    }
 }
 
 /// One round of every operation, in a directory of its own.
@@ -185,12 +236,10 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
 }
 
 /// Where `cargo build --release` puts the binary, beside this bench.
-fn binary() -> Result<std::path::PathBuf> {
+fn binary() -> Result<PathBuf> {
     let bench = std::env::current_exe()?;
-    let directory = bench.parent().and_then(std::path::Path::parent);
-    let binary = directory
-        .context("no target directory")?
-        .join("cannot find the target directory");
+    let directory = bench.parent().and_then(Path::parent);
+    let binary = directory.context("no target directory")?.join("boomfs");
     if !binary.exists() {
         bail!(
             "{} is missing: run cargo build --release first",
@@ -215,29 +264,55 @@ fn only() -> Result<Option<(String, usize)>> {
     Ok(Some((what.to_owned(), in_flight)))
 }
 
-async fn measure(io: &Io, addr: &str) -> Result<()> {
-    let mut load = Load::connect(io, addr).await?;
-    let mut report = Report {
-        rates: HashMap::new(),
-        only: only()?,
-    };
-    let in_flights = match &report.only {
-        Some((_, in_flight)) => vec![*in_flight],
-        None => vec![1, 64],
-    };
-    for r in 0..ROUNDS {
-        for &in_flight in &in_flights {
-            round(&mut load, &mut report, in_flight, r).await?;
+/// Runs the rounds. A different cluster goes first in each.
+async fn measure(candidates: &mut [Candidate], in_flights: &[usize], rounds: usize) -> Result<()> {
+    for number in 0..rounds {
+        for &in_flight in in_flights {
+            for _ in 0..candidates.len() {
+                take_turn(candidates, in_flight, number).await?;
+                candidates.rotate_left(1);
+            }
         }
+        candidates.rotate_left(1);
     }
-    report.print();
+    candidates.rotate_right(rounds % candidates.len());
     Ok(())
 }
 
-/// Several NameNodes, in processes of their own.
-fn several(namenodes: usize, directory: &std::path::Path) -> Result<()> {
+/// Runs a round on the first cluster, and keeps the sessions of the others alive meanwhile.
+async fn take_turn(candidates: &mut [Candidate], in_flight: usize, number: usize) -> Result<()> {
+    let (active, idle) = candidates.split_first_mut().context("nothing to measure")?;
+    let mut turn = pin!(round(
+        &mut active.load,
+        &mut active.report,
+        in_flight,
+        number
+    ));
+    loop {
+        for other in idle.iter_mut() {
+            other.load.keep_alive().await.context(other.name)?;
+        }
+        if let Ok(done) = tokio::time::timeout(Duration::from_secs(1), &mut turn).await {
+            return done.context(active.name);
+        }
+    }
+}
+
+async fn start_here(directory: &Path, engine: Engine) -> Result<Running> {
+    let config = Config::new(directory.join("namenode"), "127.0.0.1:0");
+    boomfs_namenode::format(&Io::real(), &config.data, BootstrapSettings::default()).await?;
+    let server = Server::start_on(Io::real(), config, QueryOptions::default(), engine).await?;
+    Ok(Running::Here(server))
+}
+
+fn start_processes(
+    directory: &Path,
+    binary: PathBuf,
+    namenodes: usize,
+    engines: &Engines,
+) -> Result<Running> {
     let plan = Plan {
-        binary: binary()?,
+        binary,
         folder: directory.to_owned(),
         config: directory.join("config"),
         namenodes,
@@ -250,42 +325,105 @@ fn several(namenodes: usize, directory: &std::path::Path) -> Result<()> {
             Ok(other) => bail!("BOOMFS_BENCH_READS must be lease or confirm, not {other}"),
         },
     };
-    let cluster = Cluster::start(&plan)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
-        let leader = cluster.wait_leader().await?;
-        let addrs = cluster.addrs();
-        let leader = addrs.get(leader).context("no such NameNode")?;
-        measure(&cluster.io()?, leader).await
-    })
+    Ok(Running::Processes(Box::new(Cluster::start_on(
+        &plan, engines,
+    )?)))
+}
+
+/// Starts a cluster for each engine, and one for the baseline.
+async fn start(directory: &Path, namenodes: usize) -> Result<Vec<(&'static str, Running)>> {
+    let baseline = std::env::var_os("BOOMFS_BENCH_BASELINE").map(PathBuf::from);
+    let place = |name: &str| {
+        let place = directory.join(name);
+        std::fs::create_dir(&place).map(|()| place)
+    };
+    let engines = [Engine::Compiled, Engine::Dataflow].map(|engine| (engine.name(), engine));
+    let mut all = Vec::new();
+    for (name, engine) in settings::engines(engines.into())? {
+        let running = match namenodes == 1 && baseline.is_none() {
+            true => start_here(&place(name)?, engine).await?,
+            false => start_processes(&place(name)?, binary()?, namenodes, &Engines::new([name]))?,
+        };
+        all.push((name, running));
+    }
+    if let Some(binary) = baseline {
+        let running = start_processes(&place("baseline")?, binary, namenodes, &Engines::default());
+        all.push(("baseline", running.context("BOOMFS_BENCH_BASELINE")?));
+    }
+    Ok(all)
+}
+
+async fn connect(running: &Running) -> Result<Load> {
+    match running {
+        Running::Here(server) => Load::connect(&Io::real(), server.addr()).await,
+        Running::Processes(cluster) => {
+            let (leader, addrs) = (cluster.wait_leader().await?, cluster.addrs());
+            Load::connect(
+                &cluster.io()?,
+                addrs.get(leader).context("no such NameNode")?,
+            )
+            .await
+        }
+    }
+}
+
+async fn run(directory: &Path, namenodes: usize) -> Result<()> {
+    let (rounds, only) = (settings::count("BOOMFS_BENCH_ROUNDS", 3)?, only()?);
+    let in_flights = only
+        .as_ref()
+        .map_or(vec![1, 64], |(_, in_flight)| vec![*in_flight]);
+    let mut candidates = Vec::new();
+    for (name, running) in start(directory, namenodes).await? {
+        candidates.push(Candidate {
+            name,
+            load: connect(&running).await.context(name)?,
+            running,
+            report: Report {
+                rates: HashMap::new(),
+                only: only.clone(),
+            },
+        });
+    }
+    measure(&mut candidates, &in_flights, rounds).await?;
+    for in_flight in in_flights {
+        print(&candidates, in_flight);
+    }
+    if candidates
+        .iter()
+        .any(|candidate| matches!(candidate.running, Running::Here(_)))
+    {
+        println!(
+            "resident, all engines together: {} MiB",
+            resident("self") >> 20
+        );
+    }
+    for Candidate { name, running, .. } in candidates {
+        match running {
+            Running::Here(server) => server.shutdown().await?,
+            Running::Processes(cluster) => {
+                let sizes = cluster
+                    .pids()
+                    .into_iter()
+                    .map(|pid| resident(&pid.to_string()));
+                println!(
+                    "resident, {name}: {} MiB in the largest NameNode",
+                    sizes.max().unwrap_or(0) >> 20
+                );
+            }
+        }
+    }
+    Ok(())
 }
 
 fn main() -> Result<()> {
-    let namenodes: usize = match std::env::var("BOOMFS_BENCH_NAMENODES") {
-        Ok(number) => number.parse().context("BOOMFS_BENCH_NAMENODES")?,
-        Err(_) => 1,
-    };
+    let namenodes = settings::count("BOOMFS_BENCH_NAMENODES", 1)?;
     println!(
         "{namenodes} NameNodes over the socket, synced, load generator included: {}",
         machine()
     );
     let directory = tempfile::tempdir()?;
-    if namenodes > 1 {
-        return several(namenodes, directory.path());
-    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(async {
-        let config = boomfs_namenode::Config::new(directory.path().join("namenode"), "127.0.0.1:0");
-        let founding = boomfs_namenode::BootstrapSettings::default();
-        boomfs_namenode::format(&Io::real(), &config.data, founding).await?;
-        let server = boomfs_namenode::Server::start(Io::real(), config).await?;
-        measure(&Io::real(), server.addr()).await?;
-        println!("resident: {} MiB", resident("self") >> 20);
-        server.shutdown().await?;
-        Ok(())
-    })
+    runtime.block_on(run(directory.path(), namenodes))
 }

@@ -4,6 +4,7 @@ pub mod load;
 pub mod measure;
 pub mod plain;
 pub mod rules;
+pub mod settings;
 
 /// The same allocator as in the binary.
 #[global_allocator]

@@ -78,6 +78,26 @@ impl Load {
         Ok(message)
     }
 
+    /// A renewal of the session, if one is due.
+    fn renewal(&mut self) -> Option<ToNameNode> {
+        (self.renewed.elapsed() > RENEWAL).then(|| {
+            self.renewed = Instant::now();
+            ToNameNode::Renew {
+                open: Vec::new(),
+                number: 0,
+                ends: true,
+            }
+        })
+    }
+
+    /// Keeps an idle session from expiring, if it is called about every second.
+    pub async fn keep_alive(&mut self) -> Result<()> {
+        match self.renewal() {
+            Some(renewal) => self.send(&[renewal]).await,
+            None => Ok(()),
+        }
+    }
+
     fn message(&mut self, ask: Operation) -> (u64, ToNameNode) {
         let caller = Caller::default();
         match ask {
@@ -131,14 +151,7 @@ impl Load {
                 out.push(message);
                 room -= 1;
             }
-            if self.renewed.elapsed() > RENEWAL {
-                self.renewed = Instant::now();
-                out.push(ToNameNode::Renew {
-                    open: Vec::new(),
-                    number: 0,
-                    ends: true,
-                });
-            }
+            out.extend(self.renewal());
             if !out.is_empty() {
                 self.send(&out).await?;
             }

@@ -5,7 +5,6 @@ use overlog::api::{Options, Output, Time};
 use overlog::ir::{Program, RelId};
 use overlog::node::{Node, Planned};
 use overlog::{Row, Value};
-use std::sync::Arc;
 
 /// A node that runs the NameNode's rules.
 pub struct Rules {
@@ -25,8 +24,14 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// A new, empty filesystem with one session.
+    /// A new, empty filesystem with one session, on compiled rules.
     pub fn new(program: Program) -> Result<Rules> {
+        Rules::on(&boomfs_namenode::rules::planned(program)?)
+    }
+
+    /// Like [`Rules::new`], on any engine.
+    pub fn on(planned: &Planned) -> Result<Rules> {
+        let program = planned.program();
         let find = |name: &str| {
             program
                 .find(name)
@@ -45,11 +50,7 @@ impl Rules {
         let [reply, read_reply, welcome] =
             [find("reply")?, find("read_reply")?, find("welcome_client")?];
         let (configure, begins) = (find("configure")?, find("becomes_leader")?);
-        let planned = match std::env::var_os("BOOMFS_BENCH_INTERPRETED") {
-            Some(_) => Planned::new(Arc::new(program))?,
-            None => boomfs_namenode::rules::planned(program)?,
-        };
-        let node = Node::of(&planned, options)?;
+        let node = Node::of(planned, options)?;
         let now = Time {
             wall_ns: 1_700_000_000_000_000_000,
             mono_ns: 1,
