@@ -21,6 +21,7 @@ pub(crate) mod rollup;
 pub mod schedule;
 #[cfg(feature = "engine")]
 pub(crate) mod stages;
+pub mod triggers;
 
 pub use graph::Strata;
 pub use guards::Guard;

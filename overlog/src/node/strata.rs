@@ -11,17 +11,10 @@ use crate::engine::rules::DeltaRule;
 use crate::engine::tables::key_of;
 use crate::ir::{Action, RelId};
 use crate::packed::Row;
+use crate::plan::triggers::{Agenda, PrefixGuard, TaskKind};
 use bumpalo::Bump;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-
-/// The pending strata, and the pending rules whose effects apply after the tick.
-#[derive(Default)]
-struct Agenda {
-    components: BTreeSet<usize>,
-    last: BTreeSet<usize>,
-}
 
 impl Node {
     /// Runs the event rules of a tick and returns the changes of tables.
@@ -32,7 +25,8 @@ impl Node {
         done: &mut TickOutput,
     ) -> Result<Changes<'a>, RunError> {
         self.state.set_limit(self.options.max_rows);
-        let mut agenda = Agenda::default();
+        let schedule = Arc::clone(&self.schedule);
+        let mut agenda = Agenda::new(&schedule.triggers);
         for (rel, rows) in events {
             let rows = rows.iter().map(Row::as_bytes);
             rows.clone()
@@ -50,60 +44,44 @@ impl Node {
 
     fn run_agenda<'a>(
         &mut self,
-        mut agenda: Agenda,
+        mut agenda: Agenda<'_>,
         arena: &'a Bump,
         done: &mut TickOutput,
     ) -> Result<Changes<'a>, RunError> {
-        let schedule = Arc::clone(&self.schedule);
-        while let Some(component) = agenda.components.pop_first() {
-            if schedule.strata.recursive.contains(&component) {
-                self.recursive(component, &mut agenda, done)?;
-                agenda.components.remove(&component);
-                continue;
-            }
-            for at in schedule.plans_of(component) {
-                self.emit(*at, None, &mut agenda, done)?;
-            }
-        }
         let mut changes = Changes::default();
-        for at in agenda.last {
-            self.effect(at, arena, &mut changes, done)?;
+        let mut finished = None;
+        while let Some(task) = agenda.pop() {
+            match task.kind {
+                TaskKind::Recursive(component) if finished == Some(component) => {}
+                TaskKind::Recursive(component) => {
+                    self.recursive(component, &mut agenda, done)?;
+                    finished = Some(component);
+                }
+                _ if task.guard.as_ref().is_some_and(|g| self.fails(g)) => {}
+                TaskKind::Emit => self.emit(task.plan, None, &mut agenda, done)?,
+                TaskKind::Effect => self.effect(task.plan, arena, &mut changes, done)?,
+            }
         }
         Ok(changes)
+    }
+
+    /// Whether a rule can be skipped because of a guard. One that reads an unavailable view must fail regardless.
+    fn fails(&self, guard: &PrefixGuard) -> bool {
+        let rows = self.state.event(guard.rel);
+        !rows.is_some_and(|rows| rows.may_have(guard.at, |value| guard.admits(value)))
+            && !self.state.flows().has_off()
     }
 
     fn add_events<'r>(
         &self,
         rel: RelId,
         rows: impl Iterator<Item = &'r [u8]>,
-        agenda: &mut Agenda,
+        agenda: &mut Agenda<'_>,
     ) {
         let was_empty = self.state.event_count(rel) == 0;
         self.state.add_events(rel, rows);
         if was_empty && self.state.event_count(rel) > 0 {
-            self.wake(rel, agenda);
-        }
-    }
-
-    /// Schedules the rules whose events are all present, now that one of them has its first rows.
-    fn wake(&self, rel: RelId, agenda: &mut Agenda) {
-        let triggered = self.schedule.triggers.get(rel.0 as usize);
-        for at in triggered.into_iter().flatten() {
-            let Some(plan) = self.schedule.plans.get(*at) else {
-                continue;
-            };
-            if plan.events.iter().any(|e| self.state.event_count(*e) == 0) {
-                continue;
-            }
-            let rule = self.program.rules.get(plan.rule.0 as usize);
-            match rule.filter(|r| r.head.action == Action::Emit) {
-                Some(rule) => agenda
-                    .components
-                    .extend(self.schedule.strata.of.get(&rule.head.rel)),
-                None => {
-                    agenda.last.insert(*at);
-                }
-            }
+            agenda.wake(rel);
         }
     }
 
@@ -111,7 +89,7 @@ impl Node {
     fn recursive(
         &mut self,
         component: usize,
-        agenda: &mut Agenda,
+        agenda: &mut Agenda<'_>,
         done: &mut TickOutput,
     ) -> Result<(), RunError> {
         let schedule = Arc::clone(&self.schedule);
@@ -140,7 +118,7 @@ impl Node {
         let filled = empty
             .into_iter()
             .filter(|rel| self.state.event_count(**rel) > 0);
-        filled.for_each(|rel| self.wake(*rel, agenda));
+        filled.for_each(|rel| agenda.wake(*rel));
         Ok(())
     }
 
@@ -149,7 +127,7 @@ impl Node {
     fn iterate(
         &mut self,
         component: usize,
-        agenda: &mut Agenda,
+        agenda: &mut Agenda<'_>,
         done: &mut TickOutput,
     ) -> Result<(), RunError> {
         let schedule = Arc::clone(&self.schedule);
@@ -182,7 +160,7 @@ impl Node {
         &mut self,
         at: usize,
         part: Option<(usize, Range<usize>)>,
-        agenda: &mut Agenda,
+        agenda: &mut Agenda<'_>,
         done: &mut TickOutput,
     ) -> Result<(), RunError> {
         if let Some(rel) = self.fire(at, part, done)? {

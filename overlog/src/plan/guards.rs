@@ -36,6 +36,14 @@ impl Slots for SingleSlot<'_> {
 }
 
 impl Guard {
+    /// The packed value that the column must have, if the guard is that simple.
+    pub(super) fn constant(&self) -> Option<&[u8]> {
+        match &self.wanted {
+            Wanted::Value(value) => Some(value),
+            Wanted::Tests(..) => None,
+        }
+    }
+
     /// Whether a row with this value could match. An evaluation error counts as a match, so that the rule reports it.
     pub fn admits(&self, value: &[u8], functions: &[Function]) -> bool {
         match &self.wanted {

@@ -6,14 +6,14 @@ use crate::plan::indexes::{Need, used_columns};
 use crate::plan::joins::join_needs;
 use crate::plan::operands::bound_columns;
 use crate::plan::order::{self, order_terms};
+use crate::plan::triggers::Triggers;
 use crate::plan::{EventRule, Indexes, Planner, Strata, graph, lag};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The planned event rules of a program.
 pub struct Schedule {
     pub plans: Vec<EventRule>,
-    /// For each relation: the plans that have it as a positive event.
-    pub triggers: Vec<Vec<usize>>,
+    pub triggers: Triggers,
     pub strata: Strata,
     /// For each component: its plans.
     pub of_component: Vec<Vec<usize>>,
@@ -50,7 +50,6 @@ impl Schedule {
             late: &lag::late_views(program),
         };
         let mut plans: Vec<EventRule> = Vec::new();
-        let mut triggers = vec![Vec::new(); program.relations.len()];
         let mut of_component = vec![Vec::new(); strata.components.len()];
         for (id, rule) in event_rules(program) {
             let plan = planner.event_rule(id, rule)?;
@@ -58,11 +57,6 @@ impl Schedule {
                 return Err(RunError::plan(&rule.name, "no event triggers it"));
             }
             let at = plans.len();
-            for rel in plan.events.iter().collect::<BTreeSet<_>>() {
-                if let Some(list) = triggers.get_mut(rel.0 as usize) {
-                    list.push(at);
-                }
-            }
             if rule.head.action == Action::Emit
                 && let Some(list) = strata
                     .of
@@ -80,8 +74,8 @@ impl Schedule {
             .for_each(|r| graph::reads(&r.body, &mut read));
         let sys = |name: &str| program.find(name).filter(|r| read.contains(r));
         let schedule = Schedule {
+            triggers: Triggers::new(&plans, &strata, &of_component),
             plans,
-            triggers,
             strata,
             of_component,
             event_indexes,
