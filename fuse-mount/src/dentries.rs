@@ -17,7 +17,7 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Names kept per inode. Each costs a read request when the inode is opened.
 const MAX_NAMES: usize = 8;
 /// Maximum components of a path that is checked.
-const MAX_DEPTH: usize = 32;
+pub(crate) const MAX_DEPTH: usize = 32;
 /// Expired names are removed when the table has doubled, plus this many.
 const SWEEP_MARGIN: usize = 1024;
 

@@ -141,12 +141,9 @@ impl Mount {
             );
         }
         client.see_mappings(Box::new(crate::procfs::has_mapped));
-        let state = Arc::new(State::new(
-            client,
-            runtime,
-            options.attr_timeout,
-            options.sync,
-        ));
+        let mut state = State::new(client, runtime, options.attr_timeout, options.sync);
+        state.delegates_all = flags.delegates_all;
+        let state = Arc::new(state);
         let kernel = FuseHandler {
             state: state.clone(),
         };

@@ -35,6 +35,8 @@ pub(crate) struct State {
     pub ttl: Duration,
     /// Every write is on disk when it returns.
     pub sync: bool,
+    /// Existing directories can be delegated.
+    pub delegates_all: bool,
     pub inodes: Inodes,
     pub dentries: Dentries,
     pub files: Handles<OpenFile>,
@@ -63,6 +65,7 @@ impl State {
             runtime,
             ttl,
             sync,
+            delegates_all: false,
             inodes: Inodes::default(),
             dentries: Dentries::new(ttl),
             files: Handles::default(),

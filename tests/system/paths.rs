@@ -2,8 +2,8 @@
 
 use crate::kernel::mount_unseen_with;
 use crate::{MINUTE, test_env};
-use anyhow::Result;
-use boomfs_tests::Up;
+use anyhow::{Result, ensure};
+use boomfs_tests::{Up, eventually};
 use std::fs;
 
 /// S44. The scenarios are in `paths.c`.
@@ -25,6 +25,38 @@ fn a_call_by_path_acts_on_the_file_that_has_the_name() -> Result<()> {
     let script = "./paths $PWD/mnt/part $PWD/cached/part & first=$!
         mkdir mnt/d; ./paths $PWD/mnt/d $PWD/unseen/d unseen; wait $first";
     env.sh(&top, script)?;
+    cached.stop(MINUTE)?;
+    up.stop()
+}
+
+/// S44.
+#[test]
+fn a_name_that_was_cached_before_its_directory_was_delegated_is_checked() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "attr_timeout=0,dirsync"])?;
+    let place = env.mountpoint("cached")?.display().to_string();
+    let options = "attr_timeout=600,delegate=all";
+    let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
+    cached.ready(MINUTE)?;
+    let sh = |script: &str| env.sh(&env.path("."), script);
+    sh("for d in mnt/p/a mnt/p/b; do mkdir -p $d; echo old > $d/f; done; cat cached/p/a/f cached/p/b/f
+        for d in mnt/p/a mnt/p/b; do mv $d $d.1; mkdir $d; echo new > $d/f; done")?;
+    let mut round = 0;
+    eventually(MINUTE, "the delegation", || {
+        round += 1;
+        sh(&format!(
+            "for n in $(seq 20); do : > cached/p/{round}.$n; done"
+        ))?;
+        let query = "? r(Dir) :- fqpath('/p', Dir), delegation(Dir);";
+        ensure!(
+            up.boomfs(&["query", "--stale", "--json", query])?
+                .contains("Dir")
+        );
+        Ok(())
+    })?;
+    let read = sh("cat cached/p/a/f; : > cached/p/b/g; ls mnt/p/b mnt/p/b.1")?;
+    assert_eq!(read, "new\nmnt/p/b:\nf\ng\n\nmnt/p/b.1:\nf\n");
     cached.stop(MINUTE)?;
     up.stop()
 }

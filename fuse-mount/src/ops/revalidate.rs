@@ -4,6 +4,7 @@
 //! they must not be refused.
 
 use crate::counters::Call;
+use crate::dentries::MAX_DEPTH;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::retries::Retry;
@@ -72,7 +73,7 @@ impl State {
         let mut inodes = ticket.inodes.into_iter().flatten();
         if !changes_entries(ticket.call)
             || is_same_call
-            || inodes.all(|ino| self.client.is_delegated(ino))
+            || !self.delegates_all && inodes.all(|ino| self.client.is_delegated(ino))
         {
             return Ok(());
         }
@@ -163,12 +164,36 @@ impl State {
         !is_delegated(ino) && names.any(|at| !is_delegated(at.base))
     }
 
+    /// The names above a directory that are in delegated directories, each with the inode that it should lead to. The
+    /// kernel may have cached them before the delegation began, so another client may have changed them since.
+    fn delegated_names_above(&self, mut dir: Ino) -> Vec<(At, Ino)> {
+        let mut names = Vec::new();
+        while self.delegates_all
+            && names.len() < MAX_DEPTH
+            && let Some(at) = self.dentries.paths(dir, |_, _| false).pop()
+            && at.base.partition() == dir.partition()
+            && self.client.is_delegated(at.base)
+        {
+            let parent = at.base;
+            names.push((at, std::mem::replace(&mut dir, parent)));
+        }
+        names
+    }
+
     async fn verify(&self, ino: Ino) -> Result<Verdict, Errno> {
+        let paths = self.paths_to_check(ino);
+        let own = self.client.is_delegated(ino).then_some(ino);
+        let tops = paths.iter().map(|at| at.base).chain(own);
+        let above: Vec<_> = tops
+            .flat_map(|dir| self.delegated_names_above(dir))
+            .collect();
+        let own = paths.into_iter().map(|at| (at, ino));
         let mut verdict = Verdict::Unchecked;
-        for at in self.paths_to_check(ino) {
+        for (at, expected) in own.chain(above) {
             match self.client.lookup(&Caller::CHECKED, &at, false).await {
-                Ok(attr) if attr.ino == ino => verdict = Verdict::Current(attr),
-                Ok(_) => return Ok(Verdict::Outdated),
+                Ok(attr) if attr.ino != expected => return Ok(Verdict::Outdated),
+                Ok(attr) if expected == ino => verdict = Verdict::Current(attr),
+                Ok(_) => {}
                 Err(error) => match error.errno() {
                     errno::ENOENT | errno::ENOTDIR | errno::ELOOP => return Ok(Verdict::Outdated),
                     // A restricted certificate may have lost access to the directory.
