@@ -7,7 +7,7 @@ const RULES: &str = include_str!("queries/fsck.olg");
 const HEADING: &str = "\n// Check ";
 
 /// Starts the rules of a check that need relations which release 0.1.2 lacks.
-const SINCE_0_2: &str = "\n// Since release 0.2.0.\n";
+const SINCE_0_2: &str = "// Since release 0.2.0.\n";
 
 /// A query that returns a row if the NameNode has all relations that the checks use.
 pub const IS_CURRENT_RELEASE: &str = "? r(Kind) :- sys_relation(\"rolled_back\", Kind);";
