@@ -50,10 +50,6 @@ impl RuleOutput {
         self.errors.clear();
         self.count = 0;
     }
-
-    pub(crate) fn has_groups(&self) -> bool {
-        !self.groups.is_empty()
-    }
 }
 
 /// Interprets a rule for some rows of its driving event.

@@ -1,14 +1,15 @@
 //! The dataflow engine: runs event rules as timely operators.
 //!
-//! A rule is a delta join. For each of its events it has a dataflow whose input is that event, with one operator for each
-//! other atom. An operator looks its bindings up in a shared index: a table's or view's arrangement, or the tick's hash
-//! index of an event. A recursive stratum is one dataflow with a nested scope.
+//! A rule is a delta join. For each of its events it has a dataflow that starts from that event's rows, with an operator
+//! for each stage (`plan::stages`). An operator looks its bindings up in shared indexes: a table's or view's arrangement,
+//! or the tick's hash index of an event. A recursive stratum is one dataflow with a loop.
 //!
 //! One large dataflow would propagate progress through every rule in every tick. These are built on first use and run
 //! only when they have input, in the order of the strata.
 
 mod batch;
 mod context;
+mod ports;
 mod render;
 
 pub(crate) use context::DeltaRule;
@@ -20,7 +21,6 @@ use crate::engine::interpreter::Stop;
 use crate::engine::state::State;
 use crate::engine::statistics::{Clock, DataflowMeter, DataflowStatistics};
 use crate::plan::Schedule;
-use batch::EventBatch;
 use context::Context;
 use hashbrown::HashMap;
 use std::cell::{OnceCell, RefCell};
@@ -30,9 +30,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use timely::WorkerConfig;
 use timely::communication::allocator::{Allocator, thread::Thread};
-use timely::container::CapacityContainerBuilder;
-use timely::dataflow::operators::Input as _;
-use timely::dataflow::{InputHandle, Scope, Stream};
+use timely::dataflow::Scope;
 use timely::scheduling::Activator;
 use timely::worker::Worker;
 
@@ -49,8 +47,8 @@ enum FlowId {
 
 /// An installed dataflow.
 struct Flow {
-    /// A rule has one input, and a stratum has one for each of its events.
-    inputs: Vec<Input>,
+    /// The operators that read events: one for a rule, and one for each event of a stratum.
+    sources: Vec<Activator>,
     meter: DataflowMeter,
     /// Its name and number of operators, once statistics have been read.
     description: OnceCell<(String, usize)>,
@@ -95,14 +93,8 @@ impl RuleFlows {
         found: &mut RuleOutput,
     ) -> Result<(), Stop> {
         std::mem::swap(found, &mut self.context.scratch.borrow_mut().found);
-        self.run(FlowId::Rule(delta), |context, inputs| {
-            for input in inputs {
-                input.send(context.event_batch(rows.clone()));
-                if context.parts(delta).is_some_and(|(plan, ..)| plan.grouped) {
-                    input.close_epoch();
-                }
-            }
-        });
+        self.context.input.set(Some(rows));
+        self.run(FlowId::Rule(delta));
         let scratch = &mut *self.context.scratch.borrow_mut();
         std::mem::swap(found, &mut scratch.found);
         scratch.stop.take().map_or(Ok(()), |(_, stop)| Err(stop))
@@ -110,34 +102,31 @@ impl RuleFlows {
 
     /// Runs the recursive rules of a stratum to their fixpoint, starting from the rows that its events have.
     pub(crate) fn run_stratum(&mut self, component: usize, rows_left: u64) -> Fixpoint {
-        self.context.scratch.borrow_mut().rows_left = rows_left;
-        self.run(FlowId::Stratum(component), |context, inputs| {
-            for (input, rel) in inputs.iter_mut().zip(context.schedule.members(component)) {
-                input.send(context.event_batch(0..context.state.event_count(*rel)));
-            }
-        });
+        self.context.start_stratum(component, rows_left);
+        self.run(FlowId::Stratum(component));
         let scratch = &mut *self.context.scratch.borrow_mut();
+        scratch.passed_on.clear();
         Fixpoint {
             firings: std::mem::take(&mut scratch.firings),
             stop: scratch.stop.take(),
         }
     }
 
-    /// Feeds a dataflow, and steps the worker until all batches have been processed.
+    /// Activates a dataflow, and steps the worker until all batches have been processed.
     ///
-    /// A probe would tell the same, but only after the input's frontier had passed through every operator, in a further
-    /// step. Inputs therefore advance only for a `Reduce`.
-    fn run(&mut self, id: FlowId, feed: impl FnOnce(&Context, &mut [Input])) {
+    /// A probe would tell the same, but only after a frontier had passed through every operator, in further steps.
+    fn run(&mut self, id: FlowId) {
         let flow = self.flows.entry(id).or_insert_with(|| {
             let meter = DataflowMeter::default();
             self.clock.iter().for_each(|clock| meter.set_clock(clock));
             Flow {
-                inputs: install(&mut self.worker, &self.context, id),
+                sources: install(&mut self.worker, &self.context, id),
                 meter,
                 description: OnceCell::new(),
             }
         });
-        feed(&self.context, &mut flow.inputs);
+        flow.sources.iter().for_each(Activator::activate);
+        flow.meter.measure(|| self.worker.step());
         while self.context.is_busy() {
             flow.meter.measure(|| self.worker.step());
         }
@@ -192,8 +181,8 @@ impl RuleFlows {
     }
 }
 
-/// Builds a dataflow and returns its inputs.
-fn install(worker: &mut Worker, context: &Rc<Context>, id: FlowId) -> Vec<Input> {
+/// Builds a dataflow and returns the operators that read events.
+fn install(worker: &mut Worker, context: &Rc<Context>, id: FlowId) -> Vec<Activator> {
     let name_of = |rel| context.state.program.relation(rel).name.as_str();
     match id {
         FlowId::Rule(delta) => {
@@ -206,45 +195,24 @@ fn install(worker: &mut Worker, context: &Rc<Context>, id: FlowId) -> Vec<Input>
                 name += &format!(" ({})", earlier + 1);
             }
             worker.dataflow_named(&name, |scope| {
-                let (input, events) = Input::new(scope, 1);
-                render::rule(context, delta, events);
-                vec![input]
+                render::rule(context, delta, scope);
+                first_operators(scope, 1)
             })
         }
         FlowId::Stratum(component) => {
             let members = context.schedule.members(component).iter();
             let names: Vec<&str> = members.map(|rel| name_of(*rel)).collect();
             worker.dataflow_named(&format!("recursion of {}", names.join(", ")), |scope| {
-                let (inputs, events) = (1..=names.len()).map(|at| Input::new(scope, at)).unzip();
-                render::recursion(context, component, scope, events);
-                inputs
+                render::recursion(context, component, scope);
+                first_operators(scope, names.len())
             })
         }
     }
 }
 
-/// The input of a dataflow.
-struct Input {
-    handle: InputHandle<u64, CapacityContainerBuilder<EventBatch>>,
-    operator: Activator,
-}
-
-impl Input {
-    /// Adds an input to a scope, as the operator with the given index.
-    fn new(scope: Scope<'_, u64>, index: usize) -> (Input, Stream<'_, u64, EventBatch>) {
-        let (handle, stream) = scope.new_input();
-        let address = scope.addr().iter().copied().chain([index]).collect();
-        let operator = scope.activator_for(address);
-        (Input { handle, operator }, stream)
-    }
-
-    fn send(&mut self, mut batch: EventBatch) {
-        self.handle.send_batch(&mut batch);
-        // The operator reports the batch to the progress tracker, but is scheduled only when its time advances.
-        self.operator.activate();
-    }
-
-    fn close_epoch(&mut self) {
-        self.handle.advance_to(self.handle.time() + 1);
-    }
+fn first_operators(scope: Scope<'_, ()>, count: usize) -> Vec<Activator> {
+    let address = |index| scope.addr().iter().copied().chain([index]).collect();
+    (1..=count)
+        .map(|index| scope.activator_for(address(index)))
+        .collect()
 }

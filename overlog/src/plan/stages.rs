@@ -1,9 +1,11 @@
 //! Splits a planned event rule into the operators of its dataflow.
 //!
-//! Each term that reads a relation is one operator. Conditions and assignments run in the operator before them.
+//! An operator starts at each join that can multiply the bindings, except the first. Other terms yield at most one binding
+//! each: lookups by key, negations, aggregates and expressions. They are fused with the operator before them, which saves
+//! a channel and a copy of the bindings.
 
 use crate::ir::{Action, Expr, HeadArg, Program, Rule, expr_vars};
-use crate::plan::{Col, Driven, Indexes, Operand, Source, Step};
+use crate::plan::{Col, Driven, EventRule, Indexes, Operand, Source, Step};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -19,8 +21,8 @@ pub(crate) struct Stage {
 /// The stages of a rule for one driving event.
 pub(crate) fn stages(rule: &Rule, driven: &Driven) -> Vec<Stage> {
     let steps = driven.body.steps.as_slice();
-    let lookups = (0..).zip(steps).filter(|(_, step)| reads_relation(step));
-    let cuts = lookups.skip(1).map(|(at, _)| at);
+    let joins = (0..).zip(steps).filter(|(_, step)| can_multiply(step));
+    let cuts = joins.skip(1).map(|(at, _)| at);
     let mut stages = Vec::new();
     let (mut start, mut inputs) = (0, Vec::new());
     for cut in cuts {
@@ -46,6 +48,7 @@ impl Stage {
         &self,
         program: &Program,
         indexes: &Indexes,
+        plan: &EventRule,
         rule: &Rule,
         driven: &Driven,
     ) -> String {
@@ -59,11 +62,23 @@ impl Stage {
             Source::Event { rel, .. } | Source::Lazy { rel, .. } => &program.relation(*rel).name,
             Source::Tick => "sys_tick",
         };
-        let name = match steps.iter().find(|step| reads_relation(step)) {
-            Some(Step::Each { source, .. }) => format!("HalfJoin {}", read(source)),
-            Some(Step::None { source, .. }) => format!("AntiJoin {}", read(source)),
-            Some(_) => "NestedAggregate".to_owned(),
-            None => "FlatMap".to_owned(),
+        let name = |step: &Step| match step {
+            Step::Each {
+                source: Source::Tick,
+                ..
+            } => None,
+            Step::Each { source, .. } => Some(format!("HalfJoin {}", read(source))),
+            Step::None { source, .. } => Some(format!("AntiJoin {}", read(source))),
+            Step::Agg { .. } => Some("NestedAggregate".to_owned()),
+            Step::Test(_) | Step::Assign { .. } | Step::Unnest { .. } => None,
+        };
+        let mut names: Vec<String> = steps.iter().filter_map(name).collect();
+        if self.outputs.is_none() && plan.grouped {
+            names.push("Reduce".to_owned());
+        }
+        let name = match names.is_empty() {
+            true => "FlatMap".to_owned(),
+            false => names.join(", "),
         };
         if self.outputs.is_some() {
             return name;
@@ -80,11 +95,12 @@ impl Stage {
     }
 }
 
-fn reads_relation(step: &Step) -> bool {
+fn can_multiply(step: &Step) -> bool {
     match step {
-        Step::Each { source, .. } => !matches!(source, Source::Tick),
-        Step::None { .. } | Step::Agg { .. } => true,
-        Step::Test(_) | Step::Assign { .. } | Step::Unnest { .. } => false,
+        Step::Each { source, .. } => {
+            !matches!(source, Source::Tick | Source::Index { is_point: true, .. })
+        }
+        _ => false,
     }
 }
 

@@ -91,33 +91,26 @@ const RULES: &str = "table edge(From: int, To: int); table blocked(Node: int); e
     begins: reached(N) :- start(N);
     follows: reached(To) :- reached(From), edge(From, To), notin blocked(To);
     counts: total(count<N>) :- reached(N);
-    blocks: blocked(N) :- unused(N);";
+    blocks: blocked(N) :- unused(From), edge(From, Via), notin blocked(Via), edge(Via, N), blocked(From);";
 
 #[test]
-fn event_rules_have_an_operator_for_each_atom() {
+fn event_rules_have_an_operator_for_each_join() {
     let graph = Planned::new(program(RULES)).unwrap().dataflow().graph();
-    let expected = "rule begins on start: 2 operators
-  1 Input
-  2 FlatMap, emit reached <- 1
+    let expected = "rule begins on start: 1 operator
+  1 FlatMap, emit reached
 
-rule counts on reached: 3 operators
-  1 Input
-  2 FlatMap, emit total <- 1
-  3 Reduce <- 2
+rule counts on reached: 1 operator
+  1 Reduce, emit total
 
 rule blocks on unused: 2 operators
-  1 Input
-  2 FlatMap, insert blocked <- 1
+  1 HalfJoin blocked, HalfJoin edge, AntiJoin blocked
+  2 HalfJoin edge, insert blocked <- 1
 
-rule recursion of reached: 5 operators
-  1 Input
-  2 Iterative
-    2.1 Feedback <- 2.4
-    2.2 Concatenate <- 1, 2.1
-    2.3 HalfJoin edge <- 2.2
-    2.4 AntiJoin blocked, emit reached <- 2.3
+rule recursion of reached: 2 operators
+  1 Feedback reached <- 2
+  2 HalfJoin edge, AntiJoin blocked, emit reached <- 1
 
-4 dataflows, 12 operators";
+4 dataflows, 6 operators";
     assert_eq!(graph.unwrap().text(), expected);
 }
 
@@ -134,9 +127,9 @@ fn only_rules_with_input_have_dataflows() {
     let all = n.node.0.dataflow_statistics();
     let found = Vec::from_iter(all.iter().map(|d| (d.name.as_str(), d.kind, d.operators)));
     let expected = [
-        ("begins on start", "rule", 2),
-        ("counts on reached", "rule", 3),
-        ("recursion of reached", "rule", 5),
+        ("begins on start", "rule", 1),
+        ("counts on reached", "rule", 1),
+        ("recursion of reached", "rule", 2),
     ];
     assert_eq!(found, expected);
     assert!(all.iter().all(|d| d.steps > 0));

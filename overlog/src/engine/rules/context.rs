@@ -5,7 +5,7 @@ use crate::engine::firing::{self, Firing};
 use crate::engine::heads::{self, MAX_REUSED_BYTES, RuleOutput};
 use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::state::State;
-use crate::ir::Rule;
+use crate::ir::{RelId, Rule};
 use crate::plan::stages::Stage;
 use crate::plan::{Driven, EventRule, Schedule};
 use std::cell::{Cell, RefCell};
@@ -28,8 +28,8 @@ pub(super) struct Context {
     pub(super) state: Rc<State>,
     pub(super) schedule: Arc<Schedule>,
     pub(super) scratch: RefCell<Scratch>,
-    /// Whether a `Reduce` has groups and waits for its input's frontier.
-    pub(super) is_reducing: Cell<bool>,
+    /// The event rows for the first operator of a rule that is not recursive.
+    pub(super) input: Cell<Option<Range<usize>>>,
     in_flight: InFlight,
 }
 
@@ -44,7 +44,9 @@ pub(super) struct Scratch {
     pub(super) stop: Option<(usize, Stop)>,
     /// In a recursive dataflow, the totals of each plan, and how many more rows it may derive.
     pub(super) firings: BTreeMap<usize, Firing>,
-    pub(super) rows_left: u64,
+    rows_left: u64,
+    /// The events of that dataflow, each with the number of its rows that the rules have received.
+    pub(super) passed_on: Vec<(RelId, usize)>,
 }
 
 /// An operator's input.
@@ -59,7 +61,7 @@ impl Context {
             state,
             schedule,
             scratch: RefCell::default(),
-            is_reducing: Cell::new(false),
+            input: Cell::default(),
             in_flight: InFlight::default(),
         }
     }
@@ -71,16 +73,16 @@ impl Context {
         Some((plan, rule, plan.drivers.get(delta.driver)?))
     }
 
-    pub(super) fn event_batch(&self, rows: Range<usize>) -> EventBatch {
+    fn event_batch(&self, rows: Range<usize>) -> EventBatch {
         EventBatch {
             _in_flight: (!rows.is_empty()).then(|| Rc::clone(&self.in_flight)),
             rows,
         }
     }
 
-    /// Whether a batch is still in a channel, or a `Reduce` has not finished.
+    /// Whether a batch is still in a channel.
     pub(super) fn is_busy(&self) -> bool {
-        Rc::strong_count(&self.in_flight) > 1 || self.is_reducing.get()
+        Rc::strong_count(&self.in_flight) > 1
     }
 
     /// Extends each input by the stage's terms. The last stage adds its results to the head's rows and returns none.
@@ -181,7 +183,24 @@ impl Context {
             let found = &mut self.scratch.borrow_mut().found;
             heads::finish_groups(&self.state.program, rule, found);
         }
-        self.is_reducing.set(false);
+    }
+
+    /// Prepares a run of a recursive stratum that may derive this many rows.
+    pub(super) fn start_stratum(&self, component: usize, rows_left: u64) {
+        let scratch = &mut *self.scratch.borrow_mut();
+        scratch.rows_left = rows_left;
+        let members = self.schedule.members(component).iter();
+        scratch.passed_on.extend(members.map(|rel| (*rel, 0)));
+    }
+
+    /// The rows of a recursive event that its rules have not received yet.
+    pub(super) fn new_rows(&self, rel: RelId) -> EventBatch {
+        let passed_on = &mut self.scratch.borrow_mut().passed_on;
+        let Some((_, start)) = passed_on.iter_mut().find(|(event, _)| *event == rel) else {
+            return EventBatch::default();
+        };
+        let end = self.state.event_count(rel);
+        self.event_batch(std::mem::replace(start, end)..end)
     }
 
     /// Whether a recursive rule can match now.
