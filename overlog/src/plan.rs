@@ -148,6 +148,8 @@ pub struct EventRule {
     pub drivers: Vec<Driven>,
     /// All positive events: the rule runs when none is empty.
     pub events: Vec<RelId>,
+    /// The tables of its positive atoms: it is skipped when one is empty.
+    pub tables: Vec<RelId>,
     /// Cheap tests that can skip the rule.
     pub guards: Vec<Guard>,
     /// The tables with which lagging views must catch up before the rule reads them.
@@ -228,6 +230,7 @@ impl Planner<'_> {
             rule: id,
             drivers,
             events: events.iter().map(|(_, a)| a.rel).collect(),
+            tables: guards::tables(self.program, rule),
             guards: guards::of(rule, &events, self.noted),
             by_key: by_key(self.program, rule),
             unchecked: unchecked(self.program, rule),

@@ -45,6 +45,8 @@ pub struct Flows {
     indexes: Arc<Indexes>,
     worker: Worker,
     tables: BTreeMap<RelId, TableWriter>,
+    /// For each relation that is a table, its number of rows.
+    sizes: Vec<usize>,
     /// The digest of all replicated tables.
     digest: Digest,
     /// The hash seed of each replicated table.
@@ -115,6 +117,7 @@ impl Flows {
             indexes,
             worker,
             tables,
+            sizes: vec![0; program.relations.len()],
             digest: Digest::default(),
             seeds: seeds(&program),
             views,
@@ -163,6 +166,7 @@ impl Flows {
             let signed = changes
                 .iter()
                 .map(|(_, row, inserted)| (row, if *inserted { 1 } else { -1 }));
+            self.resize(*rel, signed.clone().map(|(_, diff)| diff as isize).sum());
             self.listeners.changed(*rel, signed);
             if self.feeds_views(*rel) {
                 self.backlog.changes += changes.len();
@@ -195,6 +199,19 @@ impl Flows {
         self.catch_up_with(&many);
     }
 
+    fn resize(&mut self, table: RelId, rows: isize) {
+        if let Some(size) = self.sizes.get_mut(table.0 as usize) {
+            *size = size.saturating_add_signed(rows);
+        }
+    }
+
+    /// Whether one of these tables has no rows.
+    #[inline]
+    pub(crate) fn any_is_empty<'t>(&self, tables: impl IntoIterator<Item = &'t RelId>) -> bool {
+        let mut tables = tables.into_iter();
+        tables.any(|rel| self.sizes.get(rel.0 as usize) == Some(&0))
+    }
+
     fn feeds_views(&self, rel: RelId) -> bool {
         let downstream = self.downstream.get(&rel);
         downstream.is_some_and(|(_, views)| !views.is_empty())
@@ -222,7 +239,9 @@ impl Flows {
         if let Some(table) = self.tables.get_mut(&rel) {
             table.load(&loader, self.now + 1);
         }
-        self.backlog.changes += loader.rows().count();
+        let rows = loader.rows().count();
+        self.backlog.changes += rows;
+        self.resize(rel, rows.cast_signed());
         drop(loader);
         for id in self.indexes.of(rel) {
             if let Some(recent) = self.recent.get_mut(id.0) {

@@ -24,7 +24,7 @@ pub(crate) fn prepare(state: &State, plan: &EventRule, rule: &Rule) -> Result<bo
         let rows = state.event(guard.rel);
         rows.is_some_and(|rows| rows.may_have(guard.at, admits))
     };
-    if !plan.guards.iter().all(passes) {
+    if state.flows().any_is_empty(&plan.tables) || !plan.guards.iter().all(passes) {
         return Ok(false);
     }
     state.catch_up_with(&plan.tables_behind_views);

@@ -76,6 +76,7 @@ impl<'p> Plans<'p> {
         for (id, rule) in self.rules_of(*view) {
             let (body, given) = known_body(self.program, self.indexes, rule, known)?;
             let plan = EventRule {
+                tables: Vec::new(),
                 rule: id,
                 drivers: Vec::new(),
                 events: Vec::new(),

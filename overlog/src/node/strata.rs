@@ -11,7 +11,8 @@ use crate::engine::rules::DeltaRule;
 use crate::engine::tables::key_of;
 use crate::ir::{Action, RelId};
 use crate::packed::Row;
-use crate::plan::triggers::{Agenda, PrefixGuard, TaskKind};
+use crate::plan::EventRule;
+use crate::plan::triggers::{Agenda, PrefixGuard, Task, TaskKind};
 use bumpalo::Bump;
 use std::ops::Range;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl Node {
                     self.recursive(component, &mut agenda, done)?;
                     finished = Some(component);
                 }
-                _ if task.guard.as_ref().is_some_and(|g| self.fails(g)) => {}
+                _ if self.cannot_match(task) => {}
                 TaskKind::Emit => self.emit(task.plan, None, &mut agenda, done)?,
                 TaskKind::Effect => self.effect(task.plan, arena, &mut changes, done)?,
             }
@@ -66,10 +67,14 @@ impl Node {
     }
 
     /// Whether a rule can be skipped because of a guard. One that reads an unavailable view must fail regardless.
-    fn fails(&self, guard: &PrefixGuard) -> bool {
-        let rows = self.state.event(guard.rel);
-        !rows.is_some_and(|rows| rows.may_have(guard.at, |value| guard.admits(value)))
-            && !self.state.flows().has_off()
+    fn cannot_match(&self, task: &Task) -> bool {
+        let fails = |guard: &PrefixGuard| {
+            let rows = self.state.event(guard.rel);
+            !rows.is_some_and(|rows| rows.may_have(guard.at, |value| guard.admits(value)))
+        };
+        let flows = self.state.flows();
+        (flows.any_is_empty(task.tables.iter().flatten()) || task.guard.as_ref().is_some_and(fails))
+            && !flows.has_off()
     }
 
     fn add_events<'r>(
@@ -94,17 +99,24 @@ impl Node {
     ) -> Result<(), RunError> {
         let schedule = Arc::clone(&self.schedule);
         let members = schedule.members(component);
-        for at in schedule.plans_of(component) {
-            let mut events = schedule.plans.get(*at).into_iter().flat_map(|p| &p.events);
-            if !events.any(|rel| members.contains(rel)) {
-                self.emit(*at, None, agenda, done)?;
-            }
+        let plans = schedule.plans_of(component).iter();
+        let plans = plans.filter_map(|at| Some((*at, schedule.plans.get(*at)?)));
+        let is_recursive = |plan: &EventRule| plan.events.iter().any(|rel| members.contains(rel));
+        for (at, _) in plans.clone().filter(|(_, plan)| !is_recursive(plan)) {
+            self.emit(at, None, agenda, done)?;
+        }
+        let may_fire = |plan: &EventRule| {
+            let rule = self.program.rules.get(plan.rule.0 as usize);
+            rule.is_some_and(|rule| firing::prepare(&self.state, plan, rule) != Ok(false))
+        };
+        if !plans
+            .map(|(_, plan)| plan)
+            .any(|plan| is_recursive(plan) && may_fire(plan))
+        {
+            return Ok(());
         }
         let is_empty = |rel: &&RelId| self.state.event_count(**rel) == 0;
         let empty: Vec<&RelId> = members.iter().filter(is_empty).collect();
-        if empty.len() == members.len() {
-            return Ok(());
-        }
         let Some(flows) = &mut self.rule_flows else {
             return self.iterate(component, agenda, done);
         };

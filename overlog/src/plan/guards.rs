@@ -3,7 +3,7 @@
 
 use crate::eval::{self, Slots};
 use crate::functions::Function;
-use crate::ir::{Arg, Atom, Expr, RelId, Rule, Term, VarId};
+use crate::ir::{Arg, Atom, Expr, Program, RelId, Rule, Term, VarId};
 use crate::packed;
 use crate::plan::fold::folded;
 use crate::plan::order::expr_vars;
@@ -80,6 +80,16 @@ pub fn of(
         }
     }
     guards
+}
+
+/// The tables that must have rows for a rule to fire. Those of features that are not in use are empty.
+pub(super) fn tables(program: &Program, rule: &Rule) -> Vec<RelId> {
+    let atoms = rule.body.iter().filter_map(|term| match term {
+        Term::Atom(atom) => Some(atom.rel),
+        _ => None,
+    });
+    let tables = atoms.filter(|rel| program.relation(*rel).is_table());
+    Vec::from_iter(BTreeSet::from_iter(tables))
 }
 
 fn wanted(rule: &Rule, arg: &Arg) -> Option<Wanted> {

@@ -10,12 +10,17 @@ use std::collections::BTreeSet;
 /// The bytes of a guard's constant that are kept in a [`Task`].
 const PREFIX: usize = 19;
 
+/// The tables of a rule that are kept in a [`Task`].
+const TABLES: usize = 3;
+
 /// A rule in the order of execution: by stratum, and then the rules whose effects apply after the tick.
 pub struct Task {
     pub plan: usize,
     pub kind: TaskKind,
     /// A condition that the rule needs in order to match.
     pub guard: Option<PrefixGuard>,
+    /// Some of the tables that must have rows.
+    pub tables: [Option<RelId>; TABLES],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,6 +101,7 @@ impl Triggers {
                 plan: at,
                 kind,
                 guard,
+                tables: std::array::from_fn(|at| plan.tables.get(at).copied()),
             });
         }
         Triggers {

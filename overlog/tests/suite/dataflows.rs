@@ -136,6 +136,40 @@ fn only_rules_with_input_have_dataflows() {
 }
 
 #[test]
+fn a_rule_does_not_run_while_one_of_its_tables_is_empty() {
+    let mut n = Host::<Variant<subject::Dataflow>>::new(
+        "table t(A: int); event put(A: int); event take(A: int); event ask(A: int); event found(A: int);
+        puts: t(A) :- put(A); takes: delete t(A) :- take(A); finds: found(A) :- ask(A), t(A);",
+    );
+    let mut ask_after = |changes: &[(&str, _)]| {
+        n.run(changes);
+        n.run(&[("ask", row![1])]);
+        let all = n.node.0.dataflow_statistics();
+        let steps = all
+            .iter()
+            .find(|d| d.name == "finds on ask")
+            .map(|d| d.steps);
+        let found = n
+            .last
+            .observed
+            .iter()
+            .any(|(rel, _)| *rel == n.rel("found"));
+        (steps, found)
+    };
+    assert_eq!(ask_after(&[]), (None, false));
+    assert_eq!(
+        ask_after(&[("put", row![1]), ("put", row![2])]),
+        (Some(1), true)
+    );
+    // Neither a repeated insertion nor the deletion of a missing row changes the count.
+    assert_eq!(
+        ask_after(&[("put", row![1]), ("take", row![2]), ("take", row![3])]),
+        (Some(2), true)
+    );
+    assert_eq!(ask_after(&[("take", row![1])]), (Some(2), false));
+}
+
+#[test]
 fn text_and_dot_show_scopes_and_escape_names() {
     let operator = |address: &[usize], name: &str, children| Operator {
         address: address.to_vec(),
