@@ -2,6 +2,7 @@
 //! dataflow's own operators on the arrangements of what a view reads.
 
 mod aggregate;
+mod batches;
 mod binding;
 mod body;
 mod forest;
@@ -16,7 +17,7 @@ mod variables;
 
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::statistics::DataflowMeter;
-use crate::engine::tables::{Rows, arrange_by, restore_order};
+use crate::engine::tables::{Rows, arrange_by};
 use crate::ir::{Program, RelId};
 use crate::plan::graph::reads;
 use crate::plan::rollup::Rollup;
@@ -27,10 +28,9 @@ use differential_dataflow::operators::iterate::Variable;
 pub use merge::{merge_rows, merge_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use timely::dataflow::operators::Probe;
+use timely::dataflow::Scope;
 use timely::dataflow::operators::core::Inspect;
 use timely::dataflow::operators::vec::Filter;
-use timely::dataflow::{ProbeHandle, Scope};
 use timely::order::Product;
 use timely::worker::Worker;
 
@@ -42,7 +42,7 @@ pub struct ViewFlow {
     pub members: Vec<RelId>,
     /// The input relations, excluding `members`.
     pub reads: BTreeSet<RelId>,
-    probe: ProbeHandle<Tick>,
+    uppers: Vec<batches::Upper>,
     pub(crate) meter: Rc<DataflowMeter>,
     pub(crate) is_rollup: bool,
 }
@@ -50,7 +50,7 @@ pub struct ViewFlow {
 impl ViewFlow {
     /// Whether the arrangements reflect all changes before `now`.
     pub fn done(&self, now: Tick) -> bool {
-        !self.probe.less_than(&now)
+        self.uppers.iter().all(|upper| upper.get() >= now)
     }
 
     /// Installs the dataflow for a component of kept views and adds its traces. `rounds` is the iteration limit if the
@@ -64,7 +64,7 @@ impl ViewFlow {
         traces: &mut BTreeMap<IndexId, RowTrace<Tick>>,
         sink: &Sink,
     ) -> Result<ViewFlow, (String, String)> {
-        let probe = ProbeHandle::new();
+        let mut uppers = Vec::new();
         let mut outside = BTreeSet::new();
         for rule in rules_of(program, members) {
             reads(&rule.body, &mut outside);
@@ -118,19 +118,9 @@ impl ViewFlow {
                 for (at, id) in indexes.of(rel).iter().enumerate() {
                     let arranged = arrange_by(rows.clone(), indexes.get(*id));
                     exported.insert(*id, arranged.trace.clone());
-                    if at > 0 {
-                        arranged.stream.probe_with(&probe);
-                        continue;
-                    }
                     // Opposite changes have cancelled in the arrangement, but not in `rows`.
-                    let (order, changes) =
-                        (indexes.get(*id).order.clone(), Rc::clone(&sink.changes));
-                    let net = arranged.as_collection(move |k, v| restore_order(k, v, &order));
-                    net.inner
-                        .inspect(move |(row, _, diff)| {
-                            changes.borrow_mut().push((rel, row.clone(), *diff))
-                        })
-                        .probe_with(&probe);
+                    let report = || (sink.clone(), rel, indexes.get(*id).order.clone());
+                    uppers.push(batches::probe(arranged, (at == 0).then(report)));
                 }
             }
             Ok::<_, (String, String)>(exported)
@@ -139,7 +129,7 @@ impl ViewFlow {
         Ok(ViewFlow {
             members: members.to_vec(),
             reads: outside,
-            probe,
+            uppers,
             meter,
             is_rollup: rollup.is_some(),
         })

@@ -27,6 +27,7 @@ on_all_engines!(
     min_max_any_argmin_argmax_and_top_and_least,
     float_sums_are_exact_and_rounded_once,
     kept_totals_follow_insertions_and_deletions,
+    kept_counts_of_a_table_follow_its_changes,
     an_empty_group_has_no_row,
     a_sum_that_overflows_drops_its_group,
     a_body_aggregate_is_grouped_by_outer_variables,
@@ -398,6 +399,36 @@ fn kept_totals_follow_insertions_and_deletions<S: Subject>() {
     n.run(&[("del", row![1, 2]), ("del", row![1, 3])]);
     assert_eq!(n.rows("all"), ["2, 1, 2, 1.0"]);
     assert_eq!(n.rows("asked"), ["1, 0, 0", "2, 1, 1"]);
+}
+
+fn kept_counts_of_a_table_follow_its_changes<S: Subject>() {
+    let mut n = Host::<S>::new(
+        "table t(G: int, K: int, X: int) keys(K); event put(G: int, K: int, X: int); event del(K: int);
+         t(G, K, X) :- put(G, K, X); delete t(_, K, _) :- del(K);
+         view sizes(N: int, G: int) kept; sizes(count<*>, G) :- t(G, _, _);
+         view large(N: int) kept; large(count<*>) :- t(1, _, X), X > 5;
+         view same(G: int, N: int) kept; same(G, count<*>) :- t(G, _, G);",
+    );
+    let mut after = |changes: &[(&str, _)]| {
+        n.run(changes);
+        ["sizes", "large", "same"].map(|view| n.rows(view).join("; "))
+    };
+    let rows = [row![1, 1, 1], row![1, 2, 6], row![1, 3, 7], row![2, 4, 9]];
+    assert_eq!(
+        after(&rows.map(|row| ("put", row))),
+        ["1, 2; 3, 1", "2", "1, 1"]
+    );
+    // One row changes within its group, and another moves to a different group.
+    let changes = [("put", row![1, 2, 8]), ("put", row![2, 3, 2])];
+    assert_eq!(after(&changes), ["2, 1; 2, 2", "1", "1, 1; 2, 1"]);
+    assert_eq!(
+        after(&[("del", row![1]), ("del", row![2])]),
+        ["2, 2", "", "2, 1"]
+    );
+    assert_eq!(
+        after(&[("put", row![1, 1, 6])]),
+        ["1, 1; 2, 2", "1", "2, 1"]
+    );
 }
 
 fn an_empty_group_has_no_row<S: Subject>() {

@@ -4,6 +4,7 @@
 //! Arrangements take most of a dataflow's memory and time, so it builds few and keeps them narrow. A join uses existing
 //! arrangements on both sides if it can, and intermediate rows have only the variables that are still needed.
 
+use super::batches::Matches;
 use super::merge::merge_rows;
 use super::operators::{distinct, distinct_keys, join, reduce};
 use super::pattern::{Column, Pattern, Values};
@@ -96,7 +97,10 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         for rule in &rules {
             parts.push(self.rule(rule)?.inner);
         }
-        let all = self.scope.concatenate(parts).as_collection();
+        let all = match <[_; 1]>::try_from(parts) {
+            Ok([only]) => only.as_collection(),
+            Err(parts) => self.scope.concatenate(parts).as_collection(),
+        };
         let relation = program.relation(rel);
         if relation.has_lattice() {
             let def = key_first(rel, &relation.keys, relation.columns.len());
@@ -229,6 +233,11 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         logic: Pairing,
     ) -> Result<Pairs<'scope, T>, Failed> {
         let (width, report) = (width(rule), self.reporter(rule));
+        if let Some(matches) = self.matches(rule, &b) {
+            return Ok(matches.flat_map(Box::new(move |values, diff| {
+                logic(values).map_err(|error| report(error, diff)).ok()
+            })));
+        }
         let rows = self.source(rule, b.source)?.inner;
         let pairs = rows.flat_map(move |(row, time, diff)| {
             let mut values: Values<'_> = vec![&[]; width];
@@ -237,6 +246,23 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             Some((pair.map_err(|error| report(error, diff)).ok()?, time, diff))
         });
         Ok(pairs.as_collection())
+    }
+
+    /// The bindings as matches in an arrangement, if they come straight from a relation that this scope can import.
+    pub(super) fn matches(
+        &mut self,
+        rule: &Rule,
+        b: &Bindings<'scope, T>,
+    ) -> Option<Matches<'scope, T>> {
+        let Source::Atom(atom) = &b.source else {
+            return None;
+        };
+        let id = *self.indexes.of(atom.rel).first()?;
+        Some(Matches {
+            arranged: self.imported(id)?,
+            pattern: b.pattern.permuted(&self.indexes.get(id).order).trimmed(),
+            width: width(rule),
+        })
     }
 
     /// Maps each binding to a row of each pattern.
@@ -274,7 +300,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         Ok((arranged, def))
     }
 
-    fn imported(&mut self, id: IndexId) -> Option<RowArranged<'scope, T>> {
+    pub(super) fn imported(&mut self, id: IndexId) -> Option<RowArranged<'scope, T>> {
         if let Some(arranged) = self.imported.get(&id) {
             return Some(arranged.clone());
         }
@@ -288,15 +314,19 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             return Ok(rows.clone());
         }
         let indexes = self.indexes;
-        let rows = rows_of(rel, indexes, &mut |id| self.imported(id)).ok_or_else(|| {
-            let name = &self.program.relation(rel).name;
-            (
-                rule.name.clone(),
-                format!("a kept view can read only tables and kept views, and {name} is neither"),
-            )
-        })?;
+        let rows = rows_of(rel, indexes, &mut |id| self.imported(id));
+        let rows = rows.ok_or_else(|| self.unreadable(rule, rel))?;
         self.wholes.insert(rel, rows.clone());
         Ok(rows)
+    }
+
+    /// The error for a relation without an arrangement.
+    pub(super) fn unreadable(&self, rule: &Rule, rel: RelId) -> Failed {
+        let name = &self.program.relation(rel).name;
+        (
+            rule.name.clone(),
+            format!("a kept view can read only tables and kept views, and {name} is neither"),
+        )
     }
 
     /// Arranges bindings by a key, with at least those of the `wanted` variables that they have.
@@ -341,6 +371,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let key = right_pattern.columns.get(..key_columns).unwrap_or_default();
         let wanted = &output.vars() | &right_pattern.vars();
         let (left, left_pattern) = self.left_side(rule, b, key, &wanted)?;
+        let (left_pattern, right_pattern) = (left_pattern.trimmed(), right_pattern.trimmed());
         let (width, output) = (width(rule), output.clone());
         let logic = move |key: &[u8], left: &[u8], right: &[u8]| {
             let mut values: Values<'_> = vec![&[]; width];

@@ -66,6 +66,12 @@ impl Pattern {
         }
     }
 
+    /// The same pattern without trailing wildcards, whose columns [`Pattern::bind`] then need not skip.
+    pub(super) fn trimmed(mut self) -> Pattern {
+        while self.columns.pop_if(|last| *last == Column::Any).is_some() {}
+        self
+    }
+
     /// Binds the variables of a row that is split into a key and a value. Returns false if the row does not match, is
     /// too short, or contradicts an earlier value.
     pub(super) fn bind<'a>(&self, key: &'a [u8], val: &'a [u8], values: &mut Values<'a>) -> bool {

@@ -1,17 +1,18 @@
 //! The dataflow of a rollup (`plan::rollup`). Ordinary joins find the matches of the body. One operator adds them up by
 //! node, without storing them, and passes the totals up the forest.
 
+use super::batches::for_each_match;
 use super::body::{Bindings, Builder, Failed, Source};
 use super::forest::{Changes, Emit, Forest};
-use super::pattern::{Pattern, Values, slot};
+use super::pattern::{Column, Pattern, Values, slot};
 use super::variables::{head_vars, width};
 use crate::engine::agg::int_total;
-use crate::engine::spine::{Diff, Tick};
+use crate::engine::spine::{Batch, Diff, RowArranged, Tick};
 use crate::engine::statistics::count_state;
-use crate::engine::tables::{Rows, end_of};
+use crate::engine::tables::Rows;
 use crate::eval::{self, Ev, Slots};
 use crate::functions::EvalError;
-use crate::ir::{Expr, HeadArg, VarId};
+use crate::ir::{Expr, HeadArg, Rule, VarId};
 use crate::packed::{self, Row};
 use crate::plan::rollup::{ParentTable, Rollup};
 use differential_dataflow::AsCollection;
@@ -38,7 +39,7 @@ impl<'scope> Builder<'_, 'scope, Tick> {
         };
         let bindings = self.body(rule, rollup.terms.iter().copied(), unit, &wanted)?;
         let matches = self.source(rule, bindings.source)?.inner;
-        let parents = self.whole(rule, table.rel)?.inner;
+        let (parents, edge) = self.parents(rule, table)?;
         let sums = rule.head.args.iter().flat_map(|arg| match arg {
             HeadArg::Agg(agg) => agg.args.as_slice(),
             _ => &[],
@@ -54,7 +55,7 @@ impl<'scope> Builder<'_, 'scope, Tick> {
         let gauge = Rc::clone(&size);
         count_state(move || gauge.get());
         let rows = matches.binary_frontier::<_, CapacityContainerBuilder<Updates>, _, _, _, _>(
-            parents,
+            parents.stream,
             Pipeline,
             Pipeline,
             "Rollup",
@@ -63,7 +64,11 @@ impl<'scope> Builder<'_, 'scope, Tick> {
                 let (mut forest, mut waiting) = (Forest::default(), Waiting::new());
                 move |(matches, first), (parents, second), output| {
                     matches.for_each(|_, updates| summands.add(updates, &mut waiting));
-                    parents.for_each(|_, updates| add_parents(table, updates, &mut waiting));
+                    parents.for_each(|_, spans| {
+                        for batch in spans.drain(..).filter_map(|span| span.inner) {
+                            add_parents(&batch, &edge, &mut waiting);
+                        }
+                    });
                     let Some(mut capability) = held.take() else {
                         return;
                     };
@@ -91,6 +96,26 @@ impl<'scope> Builder<'_, 'scope, Tick> {
             },
         );
         Ok(rows.as_collection())
+    }
+
+    /// The arrangement of the parent table, and a pattern that binds a node and its parent to the first two variables.
+    fn parents(
+        &mut self,
+        rule: &Rule,
+        table: ParentTable,
+    ) -> Result<(RowArranged<'scope, Tick>, Pattern), Failed> {
+        let id = self.indexes.of(table.rel).first().copied();
+        let imported = id.and_then(|id| Some((self.imported(id)?, self.indexes.get(id))));
+        let (arranged, def) = imported.ok_or_else(|| self.unreadable(rule, table.rel))?;
+        let column = |at: &usize| match [table.node, table.parent].iter().position(|c| c == at) {
+            Some(var) => Column::Var(VarId(var as u32)),
+            None => Column::Any,
+        };
+        let pattern = Pattern {
+            columns: def.order.iter().map(column).collect(),
+            tests: Vec::new(),
+        };
+        Ok((arranged, pattern.trimmed()))
     }
 }
 
@@ -132,17 +157,14 @@ impl Summands {
     }
 }
 
-fn add_parents(table: ParentTable, updates: &mut Updates, waiting: &mut Waiting) {
-    for (row, time, diff) in updates.drain(..) {
-        let int = |column| {
-            let rest = row.as_bytes().get(end_of(row.as_bytes(), column)..)?;
-            packed::unpack_int(packed::split_first(rest).0)
-        };
-        if let Some(pair) = int(table.node).zip(int(table.parent)) {
-            let parents = &mut waiting.entry(time).or_default().parents;
+fn add_parents(batch: &Batch<Tick>, edge: &Pattern, waiting: &mut Waiting) {
+    for_each_match(batch, edge, 2, |values, time, diff| {
+        let int = |var| packed::unpack_int(values.slot(var));
+        if let Some(pair) = int(0).zip(int(1)) {
+            let parents = &mut waiting.entry(*time).or_default().parents;
             *parents.entry(pair).or_default() += diff;
         }
-    }
+    });
 }
 
 /// The view's row for a node. Like any empty group, a subtree without matches has none.

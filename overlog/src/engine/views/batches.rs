@@ -1,0 +1,167 @@
+//! Operators that read the batches of an arrangement in place, without first copying their rows into a collection.
+
+use super::pattern::{Pattern, Values};
+use super::sink::Sink;
+use crate::engine::spine::{Batch, Diff, RowArranged, Tick};
+use crate::engine::statistics::count_state;
+use crate::engine::tables::{Rows, restore_order};
+use crate::ir::RelId;
+use crate::packed::{self, Row};
+use differential_dataflow::lattice::Lattice;
+use differential_dataflow::trace::implementations::BatchContainer;
+use differential_dataflow::{AsCollection, VecCollection};
+use hashbrown::HashMap;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use timely::container::CapacityContainerBuilder;
+use timely::dataflow::channels::pact::Pipeline;
+use timely::dataflow::operators::generic::Operator;
+use timely::progress::Timestamp;
+
+/// The rows of an arrangement that match a pattern, which has the arrangement's column order.
+pub(super) struct Matches<'scope, T: Timestamp + Lattice> {
+    pub(super) arranged: RowArranged<'scope, T>,
+    pub(super) pattern: Pattern,
+    /// The number of the rule's variables.
+    pub(super) width: usize,
+}
+
+/// Computes a pair from a binding and the change of its multiplicity.
+pub(super) type Mapper = Box<dyn Fn(&Values<'_>, Diff) -> Option<(Row, Row)>>;
+
+/// Computes a view's row from a group and its packed count.
+pub(super) type CountedRow = Box<dyn Fn(&[u8], &[u8]) -> Option<Row>>;
+
+impl<'scope, T: Timestamp + Lattice> Matches<'scope, T> {
+    pub(super) fn flat_map(self, logic: Mapper) -> VecCollection<'scope, T, (Row, Row), Diff> {
+        let (pattern, width, stream) = (self.pattern, self.width, self.arranged.stream);
+        let pairs = stream.unary::<CapacityContainerBuilder<Vec<_>>, _, _, _>(
+            Pipeline,
+            "FlatMap",
+            |_, _| {
+                move |input, output| {
+                    input.for_each(|capability, spans| {
+                        let mut session = output.session(&capability);
+                        for batch in spans.drain(..).filter_map(|span| span.inner) {
+                            for_each_match(&batch, &pattern, width, |values, time, diff| {
+                                if let Some(pair) = logic(values, diff) {
+                                    session.give((pair, time.clone(), diff));
+                                }
+                            });
+                        }
+                    });
+                }
+            },
+        );
+        pairs.as_collection()
+    }
+
+    /// Counts the matches in a table by group. A table's batches arrive in order, and each has all the changes of one
+    /// time. Unlike a general reduction, this operator therefore needs no frontier and no arrangements of its own.
+    pub(super) fn count(self, group: Pattern, row: CountedRow) -> Rows<'scope, T> {
+        let (pattern, width, stream) = (self.pattern, self.width, self.arranged.stream);
+        let counts = Rc::<RefCell<HashMap<Row, Diff>>>::default();
+        let gauge = Rc::clone(&counts);
+        count_state(move || (gauge.borrow().len(), gauge.borrow().allocation_size()));
+        let row = move |group: &Row, count: Diff| {
+            let (bytes, length) = packed::int_bytes(count as i64);
+            row(group.as_bytes(), bytes.get(..length).filter(|_| count > 0)?)
+        };
+        let rows =
+            stream.unary::<CapacityContainerBuilder<Vec<_>>, _, _, _>(Pipeline, "Count", |_, _| {
+                move |input, output| {
+                    input.for_each(|capability, spans| {
+                        let mut changes = BTreeMap::<(T, Row), Diff>::new();
+                        for batch in spans.drain(..).filter_map(|span| span.inner) {
+                            for_each_match(&batch, &pattern, width, |values, time, diff| {
+                                let key = (time.clone(), group.row(values));
+                                *changes.entry(key).or_default() += diff;
+                            });
+                        }
+                        let (mut session, mut counts) =
+                            (output.session(&capability), counts.borrow_mut());
+                        for ((time, group), diff) in changes.into_iter().filter(|c| c.1 != 0) {
+                            let old = counts.remove(&group).unwrap_or(0);
+                            let both = [(row(&group, old), -1), (row(&group, old + diff), 1)];
+                            session.give_iterator(
+                                both.into_iter()
+                                    .filter_map(|(row, diff)| Some((row?, time.clone(), diff))),
+                            );
+                            counts.extend((old + diff != 0).then_some((group, old + diff)));
+                        }
+                        if counts.capacity() > 8 * counts.len().max(64) {
+                            counts.shrink_to_fit();
+                        }
+                    });
+                }
+            });
+        rows.as_collection()
+    }
+}
+
+pub(super) fn for_each_match<T: Timestamp + Lattice>(
+    batch: &Batch<T>,
+    pattern: &Pattern,
+    width: usize,
+    mut each: impl FnMut(&Values<'_>, &T, Diff),
+) {
+    let mut values: Values<'_> = vec![&[]; width];
+    for_each_update(batch, |key, val, time, diff| {
+        values.fill(&[]);
+        if pattern.bind(key, val, &mut values) {
+            each(&values, time, diff);
+        }
+    });
+}
+
+fn for_each_update<'b, T: Timestamp + Lattice>(
+    batch: &'b Batch<T>,
+    mut each: impl FnMut(&'b [u8], &'b [u8], &T, Diff),
+) {
+    let storage = &batch.storage;
+    let range = |(start, end)| start..end;
+    for key in 0..storage.keys.len() {
+        for val in range(storage.vals.bounds(key)) {
+            for update in range(storage.upds.bounds(val)) {
+                let (time, diff) = storage.upds.get_abs(update);
+                let (key, val) = (storage.keys.index(key), storage.vals.get_abs(val));
+                each(key, val, time, *diff);
+            }
+        }
+    }
+}
+
+/// The time before which an arrangement of a view is complete.
+pub(super) type Upper = Rc<Cell<Tick>>;
+
+/// Where the changes of a view go, and the column order of the arrangement that they come from.
+pub(super) type Report = (Sink, RelId, Vec<usize>);
+
+/// Follows the progress of a view's arrangement, and reports its changes if asked to.
+///
+/// A batch tells how far the arrangement is complete one step before the frontier does.
+pub(super) fn probe(arranged: RowArranged<'_, Tick>, report: Option<Report>) -> Upper {
+    let upper = Upper::default();
+    let shared = Rc::clone(&upper);
+    let advance = move |frontier: &[Tick]| {
+        shared.set(shared.get().max(*frontier.first().unwrap_or(&Tick::MAX)));
+    };
+    let stream = arranged.stream;
+    stream.sink(Pipeline, "Probe", move |(input, frontier)| {
+        input.for_each(|_, spans| {
+            for span in spans.drain(..) {
+                if let Some(((sink, rel, order), batch)) = report.as_ref().zip(span.inner.as_ref())
+                {
+                    let mut changes = sink.changes.borrow_mut();
+                    for_each_update(batch, |key, val, _, diff| {
+                        changes.push((*rel, restore_order(key, val, order), diff));
+                    });
+                }
+                advance(span.upper().elements());
+            }
+        });
+        advance(&frontier.frontier());
+    });
+    upper
+}
