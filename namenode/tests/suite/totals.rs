@@ -289,5 +289,11 @@ fn totals_lag_and_share_no_table_with_other_kept_views() {
             }
         }
     }
-    assert_eq!(readers, ["tree_totals", "hard_link", "linked_subdirectory"]);
+    let links = [
+        "linked_inode",
+        "hard_link",
+        "linked_tree",
+        "linked_subdirectory",
+    ];
+    assert_eq!(readers, [&["tree_totals"][..], &links].concat());
 }
