@@ -244,6 +244,18 @@ def compare(cluster: Cluster, rounds: int) -> None:
         print(f"{name:24}{ours:9.1f}{theirs:9.1f}{len(rows):9}", flush=True)
 
 
+def usage_after_moves(cluster: Cluster, rounds: int) -> None:
+    """The first `du` after each move of a project directory, which has 100,000 files."""
+    expected, times = cluster.query(USAGE), []
+    source, target = cluster.mount / "p0", cluster.mount / "p1/d0/moved"
+    for _ in range(2 * rounds):
+        source.rename(target)
+        times.append(cluster.timing(USAGE))
+        assert cluster.query(USAGE) == expected
+        source, target = target, source
+    print(f"{'du after a move':24}{median(times):9.1f}", flush=True)
+
+
 def latency(cluster: Cluster) -> None:
     """From the start of a create in an existing directory to the subscriber's line."""
     for name, query in WATCHED.items():
@@ -295,6 +307,8 @@ def main() -> None:
         with cluster.up(args.namenodes):
             ballot = cluster.query("? governing(B);")
             compare(cluster, args.rounds)
+            if (cluster.mount / "p1").exists():
+                usage_after_moves(cluster, args.rounds)
             if args.live:
                 latency(cluster)
                 overhead(cluster, args.rounds)
