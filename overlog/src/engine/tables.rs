@@ -106,7 +106,8 @@ impl TableWriter {
         }
         for arrangement in &mut self.arrangements {
             if let Some(recent) = recent.get_mut(arrangement.id.0) {
-                arrangement.advance(&Rc::make_mut(recent).take(), self.now, now);
+                arrangement.advance(recent, self.now, now);
+                Rc::make_mut(recent).clear();
             }
         }
         self.now = now;

@@ -49,6 +49,10 @@ const FEW: usize = 16;
 /// The number of canceled changes that is always tolerated before compaction.
 const MANY_GONE: usize = 64;
 
+/// A larger buffer is freed when it is flushed.
+const MAX_REUSED_ROWS: usize = 4_096;
+const MAX_REUSED_BYTES: usize = 256 << 10;
+
 /// A lookup key that matches at most one row.
 #[derive(Clone, Copy, Debug)]
 pub struct Point<'k> {
@@ -144,8 +148,19 @@ impl Recent {
         false
     }
 
+    /// Empties the buffer. A buffer of the usual size keeps its allocations, because it would soon grow back.
+    pub(crate) fn clear(&mut self) {
+        let mut old = self.take();
+        if old.changed.capacity() <= MAX_REUSED_ROWS && old.bytes.capacity() <= MAX_REUSED_BYTES {
+            old.bytes.clear();
+            old.changed.clear();
+            old.newest.clear();
+            (self.bytes, self.changed, self.newest) = (old.bytes, old.changed, old.newest);
+        }
+    }
+
     /// Empties the buffer and returns its changes.
-    pub(crate) fn take(&mut self) -> Recent {
+    fn take(&mut self) -> Recent {
         let mut old = std::mem::take(self);
         self.gaps = std::mem::take(&mut old.gaps);
         old
