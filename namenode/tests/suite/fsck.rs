@@ -2,11 +2,12 @@
 
 use crate::datanodes::{cluster, file};
 use crate::driver::*;
+use crate::helpers::declare_tree;
 use crate::restore::by_leader;
 use boomfs_namenode::{fsck, queries, rules};
 use overlog::api::{Options, Time};
 use overlog::node::{Node, Planned};
-use overlog::query::{Limits, Selection, Status, Tree};
+use overlog::query::{Limits, Selection, Status};
 use overlog::{Row, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +23,7 @@ fn state(c: &mut Driver) -> State {
 fn findings(planned: &Planned, state: &State, path: &str) -> BTreeSet<String> {
     let mut node = Node::of(planned, Options::new(Value::addr("nn"))).unwrap();
     let find = |name: &str| planned.program().find(name).unwrap();
-    let (paths, entries, branches) = (find("fqpath"), find("dentry"), find("dirstat"));
-    node.set_tree(Tree {
-        paths,
-        entries,
-        branches,
-        root: i(1),
-    });
+    declare_tree(&mut node);
     for (name, rows) in state {
         node.restore(find(name), rows.iter().map(|row| Row::new(row)).collect())
             .unwrap();

@@ -4,6 +4,8 @@ use crate::driver::*;
 use boomfs_namenode::rules::FILES;
 use overlog::api::{Options, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
+use overlog::node::Node;
+use overlog::query::Tree;
 use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::sync::Arc;
 
@@ -280,4 +282,29 @@ impl Driver {
         all.sort();
         all
     }
+}
+
+/// A seeded linear congruential generator.
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, n: usize) -> usize {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (self.0 >> 33) as usize % n
+    }
+}
+
+/// Tells the query planner which relations form the directory tree, as a NameNode does.
+pub fn declare_tree(node: &mut Node) {
+    let find = |name: &str| node.program().find(name).unwrap();
+    let (paths, entries, branches) = (find("fqpath"), find("dentry"), find("dirstat"));
+    node.set_tree(Tree {
+        paths,
+        entries,
+        branches,
+        root: i(1),
+    });
 }

@@ -1,6 +1,7 @@
 //! Directory quotas: accounting and refusals. invariants.olg checks the usage after every step.
 
 use crate::driver::*;
+use crate::helpers::Random;
 use overlog::Value;
 
 fn quota(dir: i64, files: i64, bytes: i64) -> Command {
@@ -140,19 +141,6 @@ fn nearly_full_quota_prevents_delegation() {
     assert_eq!(c.err(&mut a, create(f, "more")), "EDQUOT", "it waits");
 }
 
-/// Numbers that look like chance.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, most: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        usize::try_from(self.0 >> 33).unwrap() % most
-    }
-}
-
 /// The tree as one looks at it from outside.
 struct Listing {
     /// Directory, name, inode.
@@ -195,7 +183,7 @@ impl Listing {
 #[test]
 fn quota_usage_stays_correct_under_random_commands() {
     let seed = std::env::var("BOOMFS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut chance = Rng(seed);
+    let mut chance = Random(seed);
     let (mut c, mut made) = (Driver::new(1), 0);
     let mut a = c.client("a");
     c.datanode("d", 1);
@@ -309,7 +297,7 @@ fn interleave(c: &mut Driver, a: &mut Client, commands: &[Command]) {
 #[test]
 fn a_count_in_steps_follows_concurrent_changes() {
     for seed in 0..u64::from(cases().div_ceil(8)) {
-        let mut chance = Rng(seed);
+        let mut chance = Random(seed);
         let mut c = Driver::new(1);
         let a = &mut c.client("a");
         let mut dirs = vec![1];

@@ -1,12 +1,13 @@
 //! Directory totals, compared with their definition over all files.
 
 use crate::driver::*;
+use crate::helpers::{Random, declare_tree};
 use boomfs_namenode::{queries, rules};
 use overlog::api::{Options, Time};
 use overlog::check::{CompileOptions, compile};
 use overlog::node::Node;
 use overlog::plan::lag::late_views;
-use overlog::query::{Limits, Selection, Status, Tree};
+use overlog::query::{Limits, Selection, Status};
 use overlog::{Row, Value};
 use std::sync::Arc;
 
@@ -21,14 +22,7 @@ const ORACLE: &str = "
 
 /// The sorted rows of a query, and its work in hundreds of steps.
 fn evaluate(node: &mut Node, text: &str) -> (Vec<Vec<i64>>, usize) {
-    let find = |name: &str| node.program().find(name).unwrap();
-    let (paths, entries, branches) = (find("fqpath"), find("dentry"), find("dirstat"));
-    node.set_tree(Tree {
-        paths,
-        entries,
-        branches,
-        root: i(1),
-    });
+    declare_tree(node);
     let query = queries::prepare(node, text, 0, &|_| None).unwrap_or_else(|why| panic!("{why}"));
     let limits = Limits {
         steps: 10_000_000,
@@ -52,29 +46,17 @@ fn query(c: &mut Driver, text: &str) -> Vec<Vec<i64>> {
     evaluate(&mut c.node, text).0
 }
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, n: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (self.0 >> 33) as usize % n
-    }
-
-    /// An existing entry and its inode, or else the root.
-    fn entry(&mut self, entries: &[Vec<Value>]) -> (i64, String, i64) {
-        let Some(row) = entries.get(self.below(entries.len().max(1))) else {
-            return (1, "none".into(), 1);
-        };
-        let name = String::from_utf8_lossy(row[1].as_bytes().unwrap());
-        (
-            row[0].as_int().unwrap(),
-            name.into(),
-            row[2].as_int().unwrap(),
-        )
-    }
+/// An existing entry and its inode, or else the root.
+fn random_entry(random: &mut Random, entries: &[Vec<Value>]) -> (i64, String, i64) {
+    let Some(row) = entries.get(random.below(entries.len().max(1))) else {
+        return (1, "none".into(), 1);
+    };
+    let name = String::from_utf8_lossy(row[1].as_bytes().unwrap());
+    (
+        row[0].as_int().unwrap(),
+        name.into(),
+        row[2].as_int().unwrap(),
+    )
 }
 
 /// Runs a random operation, which may fail.
@@ -84,7 +66,7 @@ fn operate(c: &mut Driver, a: &mut Client, random: &mut Random) {
         dirs[random.below(dirs.len())],
         &format!("n{}", random.below(6)),
     );
-    let (parent, old, ino) = random.entry(&entries);
+    let (parent, old, ino) = random_entry(random, &entries);
     let command = match random.below(24) {
         0..=4 => mkdir(dir, name),
         5 => create(dir, name),
@@ -108,7 +90,7 @@ fn operate(c: &mut Driver, a: &mut Client, random: &mut Random) {
         16 => rmdir(parent, &old),
         17..=19 => rename(parent, &old, dir, name),
         20 => {
-            let (other, name, _) = random.entry(&entries);
+            let (other, name, _) = random_entry(random, &entries);
             exchange(parent, &old, other, &name)
         }
         21 => remove_tree(parent, &old),
