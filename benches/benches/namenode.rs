@@ -100,23 +100,31 @@ fn print(candidates: &[Candidate], in_flight: usize) {
     };
     println!("{in_flight} in flight, {quantity}:");
     for what in OPERATIONS {
-        let mut medians = HashMap::new();
+        let mut figures = HashMap::new();
         for Candidate { name, report, .. } in candidates {
             if let Some((middle, rounds)) = report.figures(what, in_flight) {
-                let rounds = Vec::from_iter(rounds.iter().map(|figure| format!("{figure:.0}")));
+                let shown = Vec::from_iter(rounds.iter().map(|figure| format!("{figure:.0}")));
                 println!(
                     "  {what:26} {name:19} {middle:10.0} {unit}   (of {})",
-                    rounds.join(", ")
+                    shown.join(", ")
                 );
-                medians.insert(*name, middle);
+                figures.insert(*name, rounds);
             }
         }
         for (one, other) in RATIOS {
-            if let Some((above, below)) = medians.get(one).zip(medians.get(other)) {
-                println!("  {what:26} {one} / {other} {:10.2}", above / below);
+            let both = figures.get(one).zip(figures.get(other));
+            if let Some(ratio) = both.and_then(|(above, below)| median_ratio(above, below)) {
+                println!("  {what:26} {one} / {other} {ratio:10.2}");
             }
         }
     }
+}
+
+/// Comparing within each round cancels drift in the machine's speed.
+fn median_ratio(above: &[f64], below: &[f64]) -> Option<f64> {
+    let mut ratios = Vec::from_iter(above.iter().zip(below).map(|(a, b)| a / b));
+    ratios.sort_by(f64::total_cmp);
+    ratios.get(ratios.len() / 2).copied()
 }
 
 /// One round of every operation, in a directory of its own.
@@ -133,15 +141,19 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
         .await?
         .0;
     let top = ino(top.first().context("no answer")?)?;
-    let dirs = (0..n / 10)
+    let dirs = (0..n)
         .map(|i| Operation::Command(mkdir(top, format!("d{i}"))))
         .collect();
     let (dirs, time) = load.run(dirs, in_flight).await?;
-    report.note("mkdir", in_flight, n / 10, time);
+    report.note("mkdir", in_flight, n, time);
     if report.ends_with("mkdir") {
         return Ok(());
     }
-    let dirs = dirs.iter().map(ino).collect::<Result<Vec<_>>>()?;
+    let dirs = dirs
+        .iter()
+        .take(n / 10)
+        .map(ino)
+        .collect::<Result<Vec<_>>>()?;
     let dir = |i: usize| dirs.get(i % dirs.len()).copied().unwrap_or(top);
     // Create takes the write lease; close commits the length and gives it back.
     let start = Instant::now();
