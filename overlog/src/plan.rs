@@ -21,6 +21,7 @@ pub(crate) mod rollup;
 pub mod schedule;
 #[cfg(feature = "engine")]
 pub(crate) mod stages;
+#[cfg_attr(not(feature = "engine"), allow(dead_code))]
 pub mod triggers;
 
 pub use graph::Strata;

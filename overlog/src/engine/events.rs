@@ -1,6 +1,7 @@
 //! The events of one tick: rows in a slab, sets by hash, hash indexes by column.
 
 use crate::packed;
+use crate::plan::guards::{ValueMask, value_bit};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use std::cell::RefCell;
 use std::hash::BuildHasher;
@@ -69,6 +70,8 @@ struct Distinct {
     /// One row for each value.
     rows: Vec<u32>,
     many: bool,
+    /// The bits of all values, also beyond `FEW`.
+    mask: ValueMask,
 }
 
 /// Tracking stops beyond this many distinct values.
@@ -110,6 +113,7 @@ impl EventRows {
                     column: *c,
                     rows: Vec::new(),
                     many: false,
+                    mask: 0,
                 })
                 .collect(),
             indexes: indexes
@@ -158,10 +162,11 @@ impl EventRows {
         let ends = self.ends.as_slice();
         let ends = ends.get(ends.len() - self.columns..).unwrap_or_default();
         let mut all = std::mem::take(&mut self.distinct);
-        for distinct in all.iter_mut().filter(|d| !d.many) {
+        for distinct in &mut all {
             let new = value(row, ends, distinct.column);
+            distinct.mask |= value_bit(new);
             let old = |at: &u32| self.columns(*at as usize).get(distinct.column);
-            if !distinct.rows.iter().any(|at| old(at) == new) {
+            if !distinct.many && !distinct.rows.iter().any(|at| old(at) == new) {
                 distinct.many = distinct.rows.len() == FEW;
                 distinct.rows.push(at);
             }
@@ -187,6 +192,12 @@ impl EventRows {
         };
         let value = |row: &u32| self.columns(*row as usize).get(distinct.column);
         distinct.rows.iter().any(|row| wanted(value(row)))
+    }
+
+    /// The bits of the values of the tracked column `at`.
+    #[inline]
+    pub(crate) fn mask(&self, at: usize) -> ValueMask {
+        self.distinct.get(at).map_or(ValueMask::MAX, |d| d.mask)
     }
 
     /// Whether the row is present.
@@ -226,7 +237,7 @@ impl EventRows {
         self.set.clear();
         for distinct in &mut self.distinct {
             distinct.rows.clear();
-            distinct.many = false;
+            (distinct.many, distinct.mask) = (false, 0);
         }
         for index in &mut self.indexes {
             let index = index.get_mut();

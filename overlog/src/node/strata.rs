@@ -12,7 +12,7 @@ use crate::engine::tables::key_of;
 use crate::ir::{Action, RelId};
 use crate::packed::Row;
 use crate::plan::EventRule;
-use crate::plan::triggers::{Agenda, PrefixGuard, Task, TaskKind};
+use crate::plan::triggers::{Agenda, MaskGuard, Task, TaskKind};
 use bumpalo::Bump;
 use std::ops::Range;
 use std::sync::Arc;
@@ -68,12 +68,13 @@ impl Node {
 
     /// Whether a rule can be skipped because of a guard. One that reads an unavailable view must fail regardless.
     fn cannot_match(&self, task: &Task) -> bool {
-        let fails = |guard: &PrefixGuard| {
+        let fails = |guard: &MaskGuard| {
             let rows = self.state.event(guard.rel);
-            !rows.is_some_and(|rows| rows.may_have(guard.at, |value| guard.admits(value)))
+            rows.is_none_or(|rows| rows.mask(guard.at as usize) & guard.mask.get() == 0)
         };
         let flows = self.state.flows();
-        (flows.any_is_empty(task.tables.iter().flatten()) || task.guard.as_ref().is_some_and(fails))
+        (task.guards.iter().flatten().any(fails)
+            || flows.any_is_empty(task.tables.iter().flatten()))
             && !flows.has_off()
     }
 

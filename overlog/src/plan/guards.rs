@@ -3,11 +3,14 @@
 
 use crate::eval::{self, Slots};
 use crate::functions::Function;
-use crate::ir::{Arg, Atom, Expr, Program, RelId, Rule, Term, VarId};
+use crate::ir::{Arg, Atom, BinaryOp, Expr, Program, RelId, Rule, Term, VarId};
 use crate::packed;
 use crate::plan::fold::folded;
 use crate::plan::order::expr_vars;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The leading bytes of a value that decide its bit in a [`ValueMask`].
+const HASHED_BYTES: usize = 24;
 
 /// A condition on one column that some row of an event must meet for a rule to fire.
 #[derive(Clone, Debug)]
@@ -26,6 +29,35 @@ enum Wanted {
     Tests(VarId, Vec<Expr>),
 }
 
+/// A Bloom filter of packed values, with one bit for each.
+pub(crate) type ValueMask = u64;
+
+/// The hash is not seeded, because all replicas must skip the same rules to count the same rows.
+#[inline]
+pub(crate) fn value_bit(value: &[u8]) -> ValueMask {
+    let add = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    1 << (value.iter().take(HASHED_BYTES).fold(0, add) >> (u64::BITS - ValueMask::BITS.ilog2()))
+}
+
+/// The bits of the values for which a condition on one variable holds or fails with an error, or more.
+fn mask_of(test: &Expr, functions: &[Function]) -> ValueMask {
+    let is_contains = |at: usize| functions.get(at).is_some_and(|f| f.name == "contains");
+    match test {
+        Expr::Binary(BinaryOp::Or, a, b) => mask_of(a, functions) | mask_of(b, functions),
+        Expr::Binary(BinaryOp::Eq, a, b) => match (&**a, &**b) {
+            (Expr::Var(_), Expr::Const(value)) => value_bit(value.packed()),
+            _ => ValueMask::MAX,
+        },
+        Expr::Call(id, args) if is_contains(id.0 as usize) => match args.as_slice() {
+            [Expr::Const(list), Expr::Var(_)] if packed::is_list(list.packed()) => {
+                packed::list_items(list.packed()).fold(0, |mask, item| mask | value_bit(item))
+            }
+            _ => ValueMask::MAX,
+        },
+        _ => ValueMask::MAX,
+    }
+}
+
 /// One variable's value.
 struct SingleSlot<'a>(VarId, &'a [u8]);
 
@@ -36,11 +68,14 @@ impl Slots for SingleSlot<'_> {
 }
 
 impl Guard {
-    /// The packed value that the column must have, if the guard is that simple.
-    pub(super) fn constant(&self) -> Option<&[u8]> {
+    /// The bits of all values that the guard admits, or more.
+    pub(super) fn mask(&self, functions: &[Function]) -> ValueMask {
         match &self.wanted {
-            Wanted::Value(value) => Some(value),
-            Wanted::Tests(..) => None,
+            Wanted::Value(value) => value_bit(value),
+            Wanted::Tests(_, tests) => {
+                let masks = tests.iter().map(|test| mask_of(test, functions));
+                masks.fold(ValueMask::MAX, |all, mask| all & mask)
+            }
         }
     }
 

@@ -74,7 +74,7 @@ impl Schedule {
             .for_each(|r| graph::reads(&r.body, &mut read));
         let sys = |name: &str| program.find(name).filter(|r| read.contains(r));
         let schedule = Schedule {
-            triggers: Triggers::new(&plans, &strata, &of_component),
+            triggers: Triggers::new(&plans, &strata, &of_component, &program.functions),
             plans,
             strata,
             of_component,

@@ -3,12 +3,15 @@
 //! A command triggers hundreds of rules, and most of them cannot match. Rejecting those without reading their plans saves
 //! several cache misses each.
 
+use crate::functions::Function;
 use crate::ir::RelId;
-use crate::plan::{EventRule, Strata};
+use crate::plan::guards::ValueMask;
+use crate::plan::{EventRule, Guard, Strata};
 use std::collections::BTreeSet;
+use std::num::NonZero;
 
-/// The bytes of a guard's constant that are kept in a [`Task`].
-const PREFIX: usize = 19;
+/// The guards of a rule that are kept in a [`Task`].
+const GUARDS: usize = 2;
 
 /// The tables of a rule that are kept in a [`Task`].
 const TABLES: usize = 3;
@@ -17,8 +20,8 @@ const TABLES: usize = 3;
 pub struct Task {
     pub plan: usize,
     pub kind: TaskKind,
-    /// A condition that the rule needs in order to match.
-    pub guard: Option<PrefixGuard>,
+    /// Some of the conditions that the rule needs in order to match.
+    pub(crate) guards: [Option<MaskGuard>; GUARDS],
     /// Some of the tables that must have rows.
     pub tables: [Option<RelId>; TABLES],
 }
@@ -33,33 +36,23 @@ pub enum TaskKind {
     Effect,
 }
 
-/// Some value of an event's tracked column must start with these bytes.
-pub struct PrefixGuard {
-    pub rel: RelId,
+/// Some value of an event's tracked column must have one of these bits.
+pub(crate) struct MaskGuard {
+    pub(crate) rel: RelId,
     /// An index into the event's tracked columns.
-    pub at: usize,
-    length: u8,
-    bytes: [u8; PREFIX],
+    pub(crate) at: u32,
+    pub(crate) mask: NonZero<ValueMask>,
 }
 
-impl PrefixGuard {
-    fn of(plan: &EventRule) -> Option<PrefixGuard> {
-        let (guard, value) = plan.guards.iter().find_map(|g| Some((g, g.constant()?)))?;
-        let mut bytes = [0; PREFIX];
-        bytes
-            .iter_mut()
-            .zip(value)
-            .for_each(|(to, from)| *to = *from);
-        Some(PrefixGuard {
+impl MaskGuard {
+    /// `None` if the mask would reject nothing, or everything, which the exact test then does.
+    fn of(guard: &Guard, functions: &[Function]) -> Option<MaskGuard> {
+        let mask = Some(guard.mask(functions)).filter(|mask| *mask != ValueMask::MAX)?;
+        Some(MaskGuard {
             rel: guard.rel,
-            at: guard.at,
-            length: value.len().min(PREFIX) as u8,
-            bytes,
+            at: u32::try_from(guard.at).ok()?,
+            mask: NonZero::new(mask)?,
         })
-    }
-
-    pub fn admits(&self, value: &[u8]) -> bool {
-        value.starts_with(self.bytes.get(..self.length.into()).unwrap_or_default())
     }
 }
 
@@ -74,7 +67,12 @@ pub struct Triggers {
 
 impl Triggers {
     /// `of_component` has the plans of each stratum.
-    pub fn new(plans: &[EventRule], strata: &Strata, of_component: &[Vec<usize>]) -> Triggers {
+    pub(crate) fn new(
+        plans: &[EventRule],
+        strata: &Strata,
+        of_component: &[Vec<usize>],
+        functions: &[Function],
+    ) -> Triggers {
         let kind = |component| match strata.recursive.contains(&component) {
             true => TaskKind::Recursive(component),
             false => TaskKind::Emit,
@@ -96,11 +94,14 @@ impl Triggers {
                     .for_each(|list| list.push(tasks.len()));
             }
             needed.push(u16::try_from(events.len()).unwrap_or(u16::MAX));
-            let guard = PrefixGuard::of(plan);
+            let mut guards = plan
+                .guards
+                .iter()
+                .filter_map(|g| MaskGuard::of(g, functions));
             tasks.push(Task {
                 plan: at,
                 kind,
-                guard,
+                guards: std::array::from_fn(|_| guards.next()),
                 tables: std::array::from_fn(|at| plan.tables.get(at).copied()),
             });
         }
@@ -119,6 +120,8 @@ pub struct Agenda<'t> {
     missing: Vec<u16>,
     /// A bit for each task.
     ready: Vec<u64>,
+    /// The words of `ready` before this one are zero.
+    first: usize,
 }
 
 impl<'t> Agenda<'t> {
@@ -127,6 +130,7 @@ impl<'t> Agenda<'t> {
             triggers,
             missing: triggers.needed.clone(),
             ready: vec![0; triggers.tasks.len().div_ceil(64)],
+            first: 0,
         }
     }
 
@@ -144,17 +148,16 @@ impl<'t> Agenda<'t> {
             {
                 *missing = missing.saturating_sub(1);
                 *word |= u64::from(*missing == 0) << (task % 64);
+                self.first = self.first.min(task / 64);
             }
         }
     }
 
     /// Removes the first task that is ready.
     pub fn pop(&mut self) -> Option<&'t Task> {
-        let (at, word) = self
-            .ready
-            .iter_mut()
-            .enumerate()
-            .find(|(_, word)| **word != 0)?;
+        let mut words = self.ready.iter_mut().enumerate().skip(self.first);
+        let (at, word) = words.find(|(_, word)| **word != 0)?;
+        self.first = at;
         let bit = word.trailing_zeros() as usize;
         *word &= *word - 1;
         self.triggers.tasks.get(64 * at + bit)

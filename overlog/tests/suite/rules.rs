@@ -28,6 +28,7 @@ on_all_engines!(
     float_sums_are_exact_and_rounded_once,
     kept_totals_follow_insertions_and_deletions,
     kept_counts_of_a_table_follow_its_changes,
+    conditions_on_one_column_admit_every_listed_value,
     an_empty_group_has_no_row,
     a_sum_that_overflows_drops_its_group,
     a_body_aggregate_is_grouped_by_outer_variables,
@@ -429,6 +430,26 @@ fn kept_counts_of_a_table_follow_its_changes<S: Subject>() {
         after(&[("put", row![1, 1, 6])]),
         ["1, 1; 2, 2", "1", "2, 1"]
     );
+}
+
+fn conditions_on_one_column_admit_every_listed_value<S: Subject>() {
+    let mut n = Host::<S>::new(
+        r#"event e(X: any); event listed(X: any); event either(X: any); event part(X: any);
+         listed(X) :- e(X), contains([3, "b", [70]], X), X != 3;
+         either(X) :- e(X), X == 5 || X == "b" || 90 == X;
+         event s(X: string); part(X) :- s(X), contains("abc", X);"#,
+    );
+    for x in 0..100 {
+        n.run(&[("e", row![x])]);
+        assert_eq!(n.seen("either").len(), usize::from(x == 5 || x == 90));
+        assert!(n.seen("listed").is_empty());
+    }
+    // More values than an event tracks exactly.
+    let mut events = Vec::from_iter((0..20).map(|x| ("e", row![x])));
+    events.extend([("e", row!["b"]), ("s", row!["bc"])]);
+    n.run(&events);
+    let counts = ["listed", "either", "part"].map(|event| n.seen(event).len());
+    assert_eq!(counts, [1, 2, 1]);
 }
 
 fn an_empty_group_has_no_row<S: Subject>() {
