@@ -25,7 +25,7 @@ pub struct Setup {
     pub facts: Vec<(String, Source)>,
     /// The simulated length of a round. By default, it is the shortest timer period, or one second.
     pub round: Option<Duration>,
-    /// Selects how the nodes evaluate event rules, such as [`Planned::dataflow`]. By default, they are interpreted.
+    /// Selects how the nodes evaluate event rules, such as [`Planned::dataflow`]. By default, they run as dataflows.
     pub engine: Option<fn(Planned) -> Planned>,
 }
 

@@ -1,8 +1,8 @@
-//! Compares create and lookup in the NameNode's rules, compiled, as dataflows and interpreted, with the same logic on
+//! Compares create and lookup in the NameNode's rules, compiled and as dataflows, with the same logic on
 //! hash maps, in batches of 1, 16 and 256. An argument such as `create/256` selects one case.
 //!
 //! `BOOMFS_BENCH_FILES` sets the number of files (default one million), `BOOMFS_BENCH_ROUNDS` the batches per case
-//! (default 1,000), and `BOOMFS_BENCH_ENGINES` the engines (default `compiled,dataflow,interpreted`).
+//! (default 1,000), and `BOOMFS_BENCH_ENGINES` the engines (default `compiled,dataflow`).
 
 use anyhow::Result;
 use boomfs_benches::measure::{machine, median, resident, timed, us};
@@ -39,8 +39,7 @@ fn main() -> Result<()> {
     let planned = Planned::new(Arc::new(boomfs_namenode::rules::program()?))?;
     let engines = settings::engines(vec![
         ("compiled", Engine::Compiled.attach(planned.clone())),
-        ("dataflow", Engine::Dataflow.attach(planned.clone())),
-        ("interpreted", planned),
+        ("dataflow", Engine::Dataflow.attach(planned)),
     ])?;
     let loaded = engines
         .iter()
@@ -81,7 +80,7 @@ fn main() -> Result<()> {
     }
     for Candidate { name, rules, .. } in &candidates {
         println!(
-            "{name}: ticks left to the interpreter: {:?}",
+            "{name}: ticks in which compiled rules bailed out: {:?}",
             rules.given_up()
         );
     }

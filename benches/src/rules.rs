@@ -261,7 +261,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Ticks that fell back to the interpreter, by rule.
+    /// Ticks that fell back from compiled rules to dataflows, by rule.
     pub fn given_up(&self) -> std::collections::BTreeMap<&str, u64> {
         self.node.given_up()
     }

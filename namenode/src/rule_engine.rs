@@ -5,7 +5,7 @@ use overlog::node::Planned;
 /// How a NameNode evaluates its event rules. The engines give identical results, so a cluster may mix them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Engine {
-    /// As Rust code that was generated from the built-in rules. Any other program is interpreted.
+    /// As Rust code that was generated from the built-in rules. Any other program runs as dataflows.
     #[default]
     Compiled,
     /// As differential dataflows.

@@ -123,7 +123,7 @@ mod tests {
         assert!(super::planned(program().unwrap()).unwrap().is_compiled());
     }
 
-    /// Otherwise NameNodes with different engines could disagree on whether a slot exceeds the row limit.
+    /// Otherwise NameNodes could disagree on whether a slot exceeds the row limit.
     #[test]
     fn recursion_among_events_is_linear() {
         let program = program().unwrap();

@@ -2,7 +2,7 @@
 //!
 //! `BOOMFS_RULES` names a directory of rule files to test instead of the built-in ones; `BOOMFS_CASES` is the number of
 //! cases of each property (7 by default, 64 with `BOOMFS_TEST_SCALE=10`); `BOOMFS_SEED` is the seed of the model's.
-//! `BOOMFS_TEST_ENGINE=dataflow` runs the event rules of all tests as dataflows.
+//! The programs include test rules and so have no compiled code: they run on the dataflow engine.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,7 +1,7 @@
 //! Runtime support for the Rust code that `generate` emits at build time.
 //!
-//! Compiled rules behave like the interpreter, but bail out on rare cases: an evaluation error, an exceeded limit or a
-//! float sum. The interpreter then reruns the tick, which is safe because state changes only at the end of a tick.
+//! Compiled rules behave like the dataflows of the same rules, but bail out on rare cases: an evaluation error, an exceeded limit or a
+//! float sum. The dataflows then rerun the tick, which is safe because state changes only at the end of a tick.
 //!
 //! Only trivial functions are `#[inline]`. Generated code calls them in thousands of places, and inlining the others
 //! multiplies its compile time.
@@ -34,7 +34,7 @@ pub trait Rules: Send + Sync {
     /// The [`fingerprint`] of the program that was compiled.
     fn fingerprint(&self) -> u64;
 
-    /// Runs the event rules of one tick. `None` means that the interpreter must run it instead.
+    /// Runs the event rules of one tick. `None` means that the dataflows must run it instead.
     fn tick<'t>(
         &self,
         tables: &'t Tables<'_>,

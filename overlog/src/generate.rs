@@ -1,5 +1,5 @@
 //! Compiles event rules to Rust, for use in a build script. It emits one function per rule and driving event, from the
-//! interpreter's plans. The generated code uses the `compiled` module.
+//! dataflow engine's plans. The generated code uses the `compiled` module.
 
 mod expr;
 mod function;

@@ -7,7 +7,7 @@ use crate::compiled::Rules;
 use crate::engine::dataflows::describe_views;
 use crate::engine::heads;
 use crate::engine::index;
-use crate::engine::interpreter::{Machine, World};
+use crate::engine::interpreter::World;
 use crate::engine::load::Loader;
 use crate::engine::rules::RuleFlows;
 use crate::engine::state::State;
@@ -41,10 +41,11 @@ pub struct Node {
     schedule: Arc<Schedule>,
     /// The event rules, if they were compiled.
     rules: Option<&'static dyn Rules>,
-    /// Fallbacks to the interpreter, counted by the rule that caused them.
+    /// Fallbacks from compiled rules to dataflows, counted by the rule that caused them.
     fallbacks: BTreeMap<RuleId, u64>,
-    /// The dataflows of event rules, if the node runs on the dataflow engine.
-    rule_flows: Option<RuleFlows>,
+    rule_flows: RuleFlows,
+    /// Whether dataflows run first even if there are compiled rules.
+    prefers_dataflow: bool,
     state: Rc<State>,
     /// The view of paths that the host has declared.
     tree: Option<Tree>,
@@ -52,7 +53,6 @@ pub struct Node {
     feeds: Feeds,
     /// The snapshots that compiled rules took in this tick.
     taken: Vec<OnceCell<index::Snapshot>>,
-    machine: Machine,
     /// Storage for a tick's values and pending changes.
     arena: Bump,
     /// A reusable buffer for a rule's output.
@@ -93,7 +93,7 @@ impl Planned {
         })
     }
 
-    /// Attaches compiled event rules. If their fingerprint does not match the program, the interpreter is used instead.
+    /// Attaches compiled event rules. If their fingerprint does not match the program, dataflows are used instead.
     #[must_use]
     pub fn compiled(self, rules: &'static dyn Rules) -> Planned {
         let same = rules.fingerprint() == fingerprint(&self.program);
@@ -103,7 +103,7 @@ impl Planned {
         }
     }
 
-    /// Runs event rules as dataflows.
+    /// Runs event rules as dataflows even if compiled rules are attached.
     ///
     /// Compiled rules count rows differently, so attach them too if other nodes run them. They then get a second attempt
     /// at a tick that exceeds a limit, and all nodes roll back the same runs.
@@ -120,19 +120,19 @@ impl Planned {
         self.rules.is_some() && !self.is_dataflow
     }
 
-    /// Whether its event rules run as dataflows.
+    /// Whether [`Planned::dataflow`] was called. A program without compiled rules runs as dataflows regardless.
     pub fn is_dataflow(&self) -> bool {
         self.is_dataflow
     }
 
-    /// The operators of the program's dataflows: those of kept views and, on the dataflow engine, those of event rules.
+    /// The operators of the program's dataflows: those of kept views and those of event rules.
     ///
     /// # Errors
     /// A dataflow cannot be built.
     pub fn graph(&self) -> Result<Graph, RunError> {
         let mut dataflows = describe_views(&self.program, &self.indexes)?;
         let node = Node::of(self, Options::new(Value::addr("")))?;
-        dataflows.extend(node.rule_flows.iter().flat_map(RuleFlows::describe));
+        dataflows.extend(node.rule_flows.describe());
         Ok(Graph { dataflows })
     }
 
@@ -194,9 +194,9 @@ impl Node {
             &options,
         )?;
         let state = Rc::new(state);
-        let rule_flows = || RuleFlows::new(Rc::clone(&state), Arc::clone(&schedule));
         Ok(Node {
-            rule_flows: planned.is_dataflow.then(rule_flows),
+            rule_flows: RuleFlows::new(Rc::clone(&state), Arc::clone(&schedule)),
+            prefers_dataflow: planned.is_dataflow,
             program: Arc::clone(&planned.program),
             options,
             schedule,
@@ -207,7 +207,6 @@ impl Node {
             garbage: Garbage::default(),
             feeds: Feeds::new(),
             taken: vec![OnceCell::new(); planned.indexes.len()],
-            machine: Machine::default(),
             arena: Bump::new(),
             found: heads::RuleOutput::default(),
             tracer: None,
@@ -219,7 +218,7 @@ impl Node {
         })
     }
 
-    /// The number of ticks that fell back to the interpreter, by the name of the compiled rule that bailed out.
+    /// The number of ticks that fell back to dataflows, by the name of the compiled rule that bailed out.
     pub fn given_up(&self) -> BTreeMap<&str, u64> {
         let name = |rule: &RuleId| Some(self.program.rules.get(rule.0 as usize)?.name.as_str());
         let all = self.fallbacks.iter();
@@ -230,15 +229,13 @@ impl Node {
     /// Times the steps of dataflows from now on. The clock affects only [`Node::dataflow_statistics`].
     pub fn set_clock(&mut self, clock: Clock) {
         self.state.flows().set_clock(&clock);
-        if let Some(flows) = &mut self.rule_flows {
-            flows.set_clock(clock);
-        }
+        self.rule_flows.set_clock(clock);
     }
 
     /// The cost of each installed dataflow.
     pub fn dataflow_statistics(&self) -> Vec<DataflowStatistics> {
         let mut all = self.state.flows().statistics();
-        all.extend(self.rule_flows.iter().flat_map(RuleFlows::statistics));
+        all.extend(self.rule_flows.statistics());
         all
     }
 

@@ -11,7 +11,6 @@ use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
 use overlog::node::{Node, Planned};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -122,46 +121,15 @@ pub fn cases() -> u32 {
     number("BOOMFS_CASES").unwrap_or((64 * scale).div_ceil(10))
 }
 
-thread_local! {
-    static ON_DATAFLOW: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Runs a test with its event rules as dataflows.
-pub fn on_dataflow(test: impl FnOnce()) {
-    ON_DATAFLOW.set(true);
-    test();
-    ON_DATAFLOW.set(false);
-}
-
-fn wants_dataflow() -> bool {
-    match std::env::var("BOOMFS_TEST_ENGINE").as_deref() {
-        Ok("dataflow") => true,
-        Ok("compiled") | Err(_) => ON_DATAFLOW.get(),
-        Ok(other) => panic!("BOOMFS_TEST_ENGINE must be compiled or dataflow, not {other:?}"),
-    }
-}
-
-/// Plans a program for the engine under test. A program with test rules has no compiled code, and is interpreted.
-pub fn plan(program: Arc<Program>) -> Result<Planned, RunError> {
-    let planned = Planned::new(program)?;
-    Ok(if wants_dataflow() {
-        planned.dataflow()
-    } else {
-        planned
-    })
-}
-
 /// Creates a node. Planning costs more than most tests do, so each program is planned once.
 pub fn new_node(program: Arc<Program>, options: Options) -> Result<Node, RunError> {
     static PLANS: Mutex<Vec<Planned>> = Mutex::new(Vec::new());
     let mut plans = PLANS.lock().unwrap();
-    let is_same = |planned: &&Planned| {
-        Arc::ptr_eq(planned.program(), &program) && planned.is_dataflow() == wants_dataflow()
-    };
+    let is_same = |planned: &&Planned| Arc::ptr_eq(planned.program(), &program);
     let planned = match plans.iter().find(is_same) {
         Some(planned) => planned.clone(),
         None => {
-            let planned = plan(program)?;
+            let planned = Planned::new(program)?;
             plans.push(planned.clone());
             planned
         }

@@ -498,11 +498,6 @@ fn play(steps: &[Step]) {
 }
 
 #[test]
-fn rules_match_the_posix_model_on_dataflow() {
-    crate::driver::on_dataflow(rules_match_the_posix_model);
-}
-
-#[test]
 fn rules_match_the_posix_model() {
     let seed: u64 = std::env::var("BOOMFS_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut bytes = [0; 32];

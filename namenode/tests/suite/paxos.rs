@@ -61,7 +61,7 @@ fn program_with(facts: &str, mutant: Option<&Mutant>) -> Planned {
     );
     sources.add("glue.olg", format!("{glue}\n{facts}"));
     match compile("glue.olg", &sources, &[], CompileOptions::default()) {
-        Ok((program, _)) => crate::driver::plan(Arc::new(program)).unwrap(),
+        Ok((program, _)) => Planned::new(Arc::new(program)).unwrap(),
         Err(errors) => panic!("{}", errors.render()),
     }
 }

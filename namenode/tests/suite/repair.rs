@@ -85,11 +85,6 @@ fn unrepairable_blocks_do_not_delay_other_repairs() {
 }
 
 #[test]
-fn repair_bytes_in_flight_are_bounded_on_dataflow() {
-    crate::driver::on_dataflow(repair_bytes_in_flight_are_bounded);
-}
-
-#[test]
 fn repair_bytes_in_flight_are_bounded() {
     let (mut c, mut a, nodes) = cluster(2, 2);
     let blocks = files(&mut c, &mut a, 8, 64 * MIB, &nodes[..1].to_vec());

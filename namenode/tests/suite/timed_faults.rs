@@ -226,15 +226,6 @@ fn agreement_holds_under_timed_faults() {
     }
 }
 
-#[test]
-fn agreement_holds_on_dataflow() {
-    crate::driver::on_dataflow(|| {
-        let programs = [program(3), program(5)];
-        super::any_schedule(&programs, seed(), 0);
-        timed_schedule(&programs, 1);
-    });
-}
-
 /// Stops two of three overloaded nodes for ten seconds. Returns the time from their restart to an active leader, ms.
 fn outage(program: &Planned, case: u64) -> i64 {
     let mut rng = Rng(case);

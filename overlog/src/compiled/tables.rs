@@ -69,14 +69,14 @@ impl<'s> Tables<'s> {
         (self.found.get() <= self.limit).then_some(())
     }
 
-    /// Records the rule that caused a fallback to the interpreter.
+    /// Records the rule that caused a fallback to dataflows.
     #[cold]
     pub fn give_up(&self, rule: u32) -> Option<()> {
         self.gave_up.set(Some(RuleId(rule)));
         None
     }
 
-    /// The rule that caused a fallback to the interpreter.
+    /// The rule that caused a fallback to dataflows.
     pub fn gave_up(&self) -> Option<RuleId> {
         self.gave_up.get()
     }

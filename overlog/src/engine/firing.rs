@@ -1,5 +1,4 @@
-//! The conditions under which an event rule runs, and what a run is charged. All evaluators that share a row limit use
-//! these.
+//! The conditions under which an event rule runs, and what a run is charged.
 
 use crate::engine::heads::RuleOutput;
 use crate::engine::interpreter::Stop;

@@ -52,7 +52,7 @@ impl RuleOutput {
     }
 }
 
-/// Interprets a rule for some rows of its driving event.
+/// Evaluates a rule outside any dataflow, for some rows of its driving event. Traces use this for their probes.
 #[allow(clippy::too_many_arguments)] // the parts of a node, borrowed one by one
 pub(crate) fn drive(
     state: &impl World,

@@ -1,4 +1,5 @@
-//! Interprets planned bodies against arrangements, events and on-demand views.
+//! Interprets planned terms against arrangements, events and on-demand views. The operators of event rules use it for
+//! their stages.
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::{Columns, EventRows};

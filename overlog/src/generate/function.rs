@@ -557,7 +557,7 @@ impl Function<'_> {
                 let add = format!("add({})", convert(x, tx, Ty::Int));
                 make("Sum".into(), add, "end()?", Ty::Int, false)
             }
-            // Floats are left to the interpreter.
+            // Floats are left to the dataflow engine.
             AggOp::Avg => {
                 let add = "add(None::<i64>?)".to_string();
                 let end = "end().and(None::<B<'t>>)?";

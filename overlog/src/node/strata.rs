@@ -1,11 +1,11 @@
-//! Runs a tick's event rules stratum by stratum, as dataflows or in the interpreter.
+//! Runs a tick's event rules stratum by stratum, as dataflows.
 
 use super::Node;
 use super::output::{Pending, TickOutput, rule_names};
 use crate::api::RunError;
 use crate::engine::changes::{Changes, Set};
 use crate::engine::firing::{self, Firing};
-use crate::engine::heads::{drive, finish_groups, in_order};
+use crate::engine::heads::in_order;
 use crate::engine::interpreter::Stop;
 use crate::engine::rules::DeltaRule;
 use crate::engine::tables::key_of;
@@ -14,7 +14,6 @@ use crate::packed::Row;
 use crate::plan::EventRule;
 use crate::plan::triggers::{Agenda, MaskGuard, Task, TaskKind};
 use bumpalo::Bump;
-use std::ops::Range;
 use std::sync::Arc;
 
 impl Node {
@@ -59,7 +58,7 @@ impl Node {
                     finished = Some(component);
                 }
                 _ if self.cannot_match(task) => {}
-                TaskKind::Emit => self.emit(task.plan, None, &mut agenda, done)?,
+                TaskKind::Emit => self.emit(task.plan, &mut agenda, done)?,
                 TaskKind::Effect => self.effect(task.plan, arena, &mut changes, done)?,
             }
         }
@@ -104,7 +103,7 @@ impl Node {
         let plans = plans.filter_map(|at| Some((*at, schedule.plans.get(*at)?)));
         let is_recursive = |plan: &EventRule| plan.events.iter().any(|rel| members.contains(rel));
         for (at, _) in plans.clone().filter(|(_, plan)| !is_recursive(plan)) {
-            self.emit(at, None, agenda, done)?;
+            self.emit(at, agenda, done)?;
         }
         let may_fire = |plan: &EventRule| {
             let rule = self.program.rules.get(plan.rule.0 as usize);
@@ -118,10 +117,8 @@ impl Node {
         }
         let is_empty = |rel: &&RelId| self.state.event_count(**rel) == 0;
         let empty: Vec<&RelId> = members.iter().filter(is_empty).collect();
-        let Some(flows) = &mut self.rule_flows else {
-            return self.iterate(component, agenda, done);
-        };
-        let fixpoint = flows.run_stratum(component, self.options.max_rows - done.rows);
+        let rows_left = self.options.max_rows - done.rows;
+        let fixpoint = self.rule_flows.run_stratum(component, rows_left);
         for (at, firing) in fixpoint.firings {
             self.account(at, firing, Ok(()), done)?;
         }
@@ -135,61 +132,22 @@ impl Node {
         Ok(())
     }
 
-    /// Interprets recursive rules semi-naively: each iteration joins only the previous iteration's new rows, once per
-    /// recursive atom.
-    fn iterate(
-        &mut self,
-        component: usize,
-        agenda: &mut Agenda<'_>,
-        done: &mut TickOutput,
-    ) -> Result<(), RunError> {
-        let schedule = Arc::clone(&self.schedule);
-        let members = schedule.members(component);
-        let mut new = vec![0..0; members.len()];
-        loop {
-            for (rows, rel) in new.iter_mut().zip(members) {
-                *rows = rows.end..self.state.event_count(*rel);
-            }
-            if new.iter().all(Range::is_empty) {
-                return Ok(());
-            }
-            for at in schedule.plans_of(component) {
-                let drivers = schedule.plans.get(*at).into_iter().flat_map(|p| &p.drivers);
-                for (driver, driven) in drivers.enumerate() {
-                    let rows = members
-                        .iter()
-                        .zip(&new)
-                        .find(|(rel, _)| **rel == driven.rel);
-                    if let Some((_, rows)) = rows.filter(|(_, rows)| !rows.is_empty()) {
-                        self.emit(*at, Some((driver, rows.clone())), agenda, done)?;
-                    }
-                }
-            }
-        }
-    }
-
     /// Runs a rule that derives an event of this tick.
     fn emit(
         &mut self,
         at: usize,
-        part: Option<(usize, Range<usize>)>,
         agenda: &mut Agenda<'_>,
         done: &mut TickOutput,
     ) -> Result<(), RunError> {
-        if let Some(rel) = self.fire(at, part, done)? {
+        if let Some(rel) = self.fire(at, done)? {
             self.add_events(rel, self.found.rows.iter(), agenda);
         }
         Ok(())
     }
 
-    /// Runs a rule on the given rows of a driver, or on its event with the fewest rows. If the rule has produced
-    /// anything, returns the head's relation and leaves its rows in `self.found`.
-    fn fire(
-        &mut self,
-        at: usize,
-        part: Option<(usize, Range<usize>)>,
-        done: &mut TickOutput,
-    ) -> Result<Option<RelId>, RunError> {
+    /// Runs a rule, starting from its event with the fewest rows. If the rule has produced anything, returns the head's
+    /// relation and leaves its rows in `self.found`.
+    fn fire(&mut self, at: usize, done: &mut TickOutput) -> Result<Option<RelId>, RunError> {
         let Some(plan) = self.schedule.plans.get(at) else {
             return Ok(None);
         };
@@ -202,30 +160,12 @@ impl Node {
             Ok(false) => return Ok(None),
             Err(stop) => return Err(self.failure(at, stop, done)),
         }
-        let smallest = || firing::smallest_driver(state, plan).map(|(at, rows)| (at, 0..rows));
-        let Some((driver, rows)) = part.or_else(smallest) else {
+        let Some((driver, rows)) = firing::smallest_driver(state, plan) else {
             return Ok(None);
         };
         found.clear();
-        let outcome = match (&mut self.rule_flows, plan.drivers.get(driver)) {
-            (Some(flows), _) => flows.run_rule(DeltaRule { plan: at, driver }, rows, found),
-            (None, Some(driven)) => {
-                let (machine, rows) = (&mut self.machine, (rows.start, rows.end));
-                let outcome = drive(
-                    state,
-                    machine,
-                    &self.program,
-                    plan,
-                    rule,
-                    driven,
-                    rows,
-                    found,
-                );
-                finish_groups(&self.program, rule, found);
-                outcome
-            }
-            (None, None) => Ok(()),
-        };
+        let delta = DeltaRule { plan: at, driver };
+        let outcome = self.rule_flows.run_rule(delta, 0..rows, found);
         if found.count == 0 && found.errors.is_empty() && outcome.is_ok() {
             return Ok(None);
         }
@@ -290,7 +230,7 @@ impl Node {
         changes: &mut Changes<'a>,
         done: &mut TickOutput,
     ) -> Result<(), RunError> {
-        let Some(rel) = self.fire(at, None, done)? else {
+        let Some(rel) = self.fire(at, done)? else {
             return Ok(());
         };
         let Some(plan) = self.schedule.plans.get(at) else {

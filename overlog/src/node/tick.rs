@@ -63,12 +63,12 @@ impl Node {
         let run_compiled = |node: &mut Node, done: &mut TickOutput| {
             compiled.and_then(|rules| node.run_compiled(rules, events, arena, tick, done))
         };
-        // Under both engines, a tick fails only if it fails both in compiled code and by strata.
-        let changes = match self.rule_flows {
-            None => {
+        // Under both engines, a tick fails only if it fails both in compiled code and in dataflows.
+        let changes = match self.prefers_dataflow {
+            false => {
                 run_compiled(self, done).map_or_else(|| self.run_strata(events, arena, done), Ok)?
             }
-            Some(_) => self.run_strata(events, arena, done).or_else(|error| {
+            true => self.run_strata(events, arena, done).or_else(|error| {
                 done.discard();
                 run_compiled(self, done).ok_or(error)
             })?,

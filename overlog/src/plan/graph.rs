@@ -62,7 +62,7 @@ pub fn event_strata(program: &Program) -> Strata {
 }
 
 /// Whether no event rule joins two events of its own stratum. The rows that such a rule reads depend on the order of
-/// evaluation, so the interpreter and the dataflow engine count them differently.
+/// evaluation, so replicas could count them differently.
 pub fn has_only_linear_event_recursion(program: &Program) -> bool {
     let strata = event_strata(program);
     let mut rules = program.rules.iter();

@@ -14,7 +14,7 @@ macro_rules! row {
     };
 }
 
-/// Makes each generic test into one for the oracle, one for the interpreter and one for the dataflow engine.
+/// Makes each generic test into one for the oracle and one for the dataflow engine.
 macro_rules! on_all_engines {
     ($($test:ident),* $(,)?) => {
         mod oracle {
@@ -22,10 +22,6 @@ macro_rules! on_all_engines {
         }
         mod engine {
             $(#[test] fn $test() { super::$test::<overlog::node::Node>() })*
-        }
-        mod dataflow {
-            use $crate::suite::subject::{Dataflow, Variant};
-            $(#[test] fn $test() { super::$test::<Variant<Dataflow>>() })*
         }
     };
 }

@@ -7,7 +7,7 @@ use super::compare::{Seen, Step, agree, steps};
 use super::generator::program;
 use super::harness::check;
 use super::shrink::{Check, shrunk};
-use super::subject::{Dataflow, Interpreter, LowRowLimit, Variant};
+use super::subject::{Dataflow, LowRowLimit, Variant};
 use overlog::ir::{Program, Rule, Term};
 use overlog::{node, oracle};
 use proptest::prelude::*;
@@ -129,29 +129,19 @@ fn the_engine_matches_the_oracle() {
     });
 }
 
+/// Each node has its own hash seeds, and therefore derives rows in its own order.
 #[test]
-fn the_dataflow_engine_matches_the_oracle() {
-    for_all(
-        "the_dataflow_engine_matches_the_oracle",
-        |compiled, steps| {
-            let compiled = Arc::new(compiled);
-            agree::<oracle::Node, Variant<Dataflow>>(&compiled, &compiled, steps)
-        },
-    );
-}
-
-#[test]
-fn the_dataflow_engine_and_the_interpreter_roll_back_the_same_runs() {
+fn replicas_roll_back_the_same_runs() {
     type Limited<S> = Variant<LowRowLimit<S>>;
     for_all_seeing(
-        "the_dataflow_engine_and_the_interpreter_roll_back_the_same_runs",
+        "replicas_roll_back_the_same_runs",
         &["changes", "runs over a limit", "runs of several ticks"],
         |compiled, steps| {
             if !overlog::plan::graph::has_only_linear_event_recursion(&compiled) {
                 return Ok(Seen::new());
             }
             let compiled = Arc::new(compiled);
-            agree::<Limited<Interpreter>, Limited<Dataflow>>(&compiled, &compiled, steps)
+            agree::<Limited<Dataflow>, Limited<Dataflow>>(&compiled, &compiled, steps)
         },
     );
 }

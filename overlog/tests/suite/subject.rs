@@ -99,17 +99,6 @@ pub trait Setup {
     fn apply(planned: Planned, options: &mut Options) -> Planned;
 }
 
-/// Event rules are interpreted.
-pub struct Interpreter;
-
-impl Setup for Interpreter {
-    const NAME: &str = "interpreter";
-
-    fn apply(planned: Planned, _: &mut Options) -> Planned {
-        planned
-    }
-}
-
 /// Event rules run as dataflows.
 pub struct Dataflow;
 

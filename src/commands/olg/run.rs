@@ -32,8 +32,8 @@ pub struct Args {
     /// Print these tables or views at the end [default: all, unless the script prints something]
     #[arg(long, value_name = "RELATION,..", value_delimiter = ',')]
     dump: Vec<String>,
-    /// How to evaluate event rules. Compiled code exists only for the built-in NameNode rules; for any other program,
-    /// `compiled` means that they are interpreted. Dedalus files have their own evaluator
+    /// How to evaluate event rules. Compiled code exists only for the built-in NameNode rules, so any other program
+    /// runs as dataflows. Dedalus files have their own evaluator
     #[arg(long, value_enum, default_value = default_engine())]
     engine: EngineFlag,
     /// Print every message between nodes

@@ -1,4 +1,4 @@
-//! Random programs whose event rules were compiled: they do what the interpreter does, and what the oracle does.
+//! Random programs whose event rules were compiled: they do what their dataflows do, and what the oracle does.
 #![cfg(test)]
 #![allow(
     dead_code,
@@ -124,7 +124,7 @@ fn on_demand_views_and_range_scans_match_the_oracle() {
         agree::<overlog::oracle::Node, Compiled>(&program, &program, &steps)
             .unwrap_or_else(|why| panic!("inputs {seed}\n{why}"));
     }
-    // And it was not the interpreter.
+    // And no tick fell back to dataflows.
     let planned = Planned::new(program.clone()).unwrap().compiled(*rules);
     let mut node = Node::of(&planned, Options::new(Value::addr("n"))).unwrap();
     let time = Time {
@@ -147,7 +147,7 @@ fn on_demand_views_and_range_scans_match_the_oracle() {
 }
 
 #[test]
-fn compiled_rules_match_the_interpreter() {
+fn compiled_rules_match_their_dataflows() {
     let seen = for_all(|program, seed| {
         agree::<Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
@@ -188,7 +188,7 @@ fn both_engines_roll_back_the_same_runs() {
 }
 
 #[test]
-fn compiled_rules_count_the_same_firings_as_the_interpreter() {
+fn compiled_rules_count_the_same_firings_as_their_dataflows() {
     let seen = for_all(|program, seed| {
         let mut plain = Stored::<Node>::new(program);
         let mut compiled = Stored::<Compiled>::new(program);
@@ -205,7 +205,7 @@ fn compiled_rules_count_the_same_firings_as_the_interpreter() {
                 firings
             });
             if expected != found {
-                return Err(format!("interpreted: {expected:?}\ncompiled: {found:?}"));
+                return Err(format!("dataflows: {expected:?}\ncompiled: {found:?}"));
             }
             total += found.len();
         }
