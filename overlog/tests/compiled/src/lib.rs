@@ -33,7 +33,7 @@ use overlog::node::{Node, Planned};
 use overlog::{Row, Value};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use suite::compare::{Seen, Step, Stored, agree, steps};
 use suite::harness::check;
@@ -199,10 +199,14 @@ fn compiled_rules_count_the_same_firings_as_their_dataflows() {
             compiled.node.0.trace(program.clone()).unwrap();
             assert_eq!(plain.step(step).is_ok(), compiled.step(step).is_ok());
             let [expected, found] = [&mut plain.node, &mut compiled.node.0].map(|node| {
-                let ticks = node.take_trace().into_iter();
-                let mut firings: Vec<_> = ticks.flat_map(|tick| tick.firings).collect();
-                firings.sort_unstable();
-                firings
+                // Compiled code lists a recursive rule once per iteration, and its dataflow once per tick.
+                let mut rows = BTreeMap::<_, u64>::new();
+                for (at, tick) in node.take_trace().into_iter().enumerate() {
+                    for (rule, count) in tick.firings {
+                        *rows.entry((at, rule)).or_default() += count;
+                    }
+                }
+                rows
             });
             if expected != found {
                 return Err(format!("dataflows: {expected:?}\ncompiled: {found:?}"));
