@@ -11,6 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A leader steps down only when the clients have used up its preallocated log space, which takes about 1,800 operations.
+/// The time therefore depends on their rate.
+const FILL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Duration of a pause, a partition or a DataNode outage.
 const PAUSE: Duration = Duration::from_secs(2);
 /// Duration of a gateway's pause. It exceeds the timeout of the HDFS clients, but not that of the gateway's session.
@@ -203,8 +206,8 @@ impl FaultInjector {
             }
             let since = Duration::from_nanos(self.shared.now().saturating_sub(started));
             ensure!(
-                since < RECOVERY_TIMEOUT,
-                "NameNode {} is still the leader {RECOVERY_TIMEOUT:?} after its disk was filled",
+                since < FILL_TIMEOUT,
+                "NameNode {} is still the leader {FILL_TIMEOUT:?} after its disk was filled",
                 leader + 1
             );
             self.shared.io.sleep(POLL).await;
