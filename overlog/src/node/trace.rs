@@ -29,7 +29,7 @@ const VIEW_STEPS: u64 = 50_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TracedTick {
-    /// How many rows each event rule produced, duplicates included. A recursive rule appears once per round.
+    /// How many rows each event rule produced, duplicates included. A recursive rule may appear several times.
     pub firings: Vec<(RuleId, u64)>,
     /// The rows of the probes, with relation ids of the probe program.
     pub rows: Vec<(RelId, Row)>,
