@@ -4,6 +4,7 @@ use crate::{Process, eventually};
 use anyhow::{Context, Result, bail};
 use boomfs_drill::cluster::Plan;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::CString;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -14,8 +15,10 @@ use tempfile::TempDir;
 
 /// Concurrent tests per core. Tests mostly wait, but an overloaded machine causes spurious elections and timeouts.
 const TESTS_PER_CORE: usize = 3;
-/// How long one command may take.
-const COMMAND: Duration = Duration::from_secs(120);
+/// How long one command may take. A drill that has destroyed a last replica waits 30 s for each failing read of it.
+const COMMAND: Duration = Duration::from_secs(300);
+/// How long a command that has timed out may take to stop its own processes and mounts.
+const CLEANUP: Duration = Duration::from_secs(30);
 
 static OPEN: Mutex<usize> = Mutex::new(0);
 static CLOSED: Condvar = Condvar::new();
@@ -191,17 +194,17 @@ impl TestEnv {
         command
     }
 
-    /// Runs a [`TestEnv::shell`] script, for at most two minutes.
+    /// Runs a [`TestEnv::shell`] script, for at most five minutes.
     pub fn script(&self, script: &str) -> Result<Outcome> {
         run(script, &mut self.shell(script), COMMAND)
     }
 
-    /// Runs `boomfs`, for at most two minutes. A nonzero exit code is not an error.
+    /// Runs `boomfs`, for at most five minutes. A nonzero exit code is not an error.
     pub fn boomfs<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Outcome> {
         run("boomfs", &mut self.command(args), COMMAND)
     }
 
-    /// Runs a shell script in a directory and returns its stdout. It must succeed within two minutes.
+    /// Runs a shell script in a directory and returns its stdout. It must succeed within five minutes.
     pub fn sh(&self, directory: &Path, script: &str) -> Result<String> {
         let mut command = Command::new("sh");
         command
@@ -240,6 +243,8 @@ fn run(name: &str, command: &mut Command, deadline: Duration) -> Result<Outcome>
             stderr: read("err")?,
         }),
         Err(why) => {
+            let _ = kill_process(Pid::from_child(&child), Signal::TERM);
+            let _ = eventually(CLEANUP, name, || child.try_wait()?.context("it still runs"));
             let _ = child.kill();
             bail!(
                 "{why:#}; stdout: {:?}; stderr: {:?}",
