@@ -198,6 +198,9 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
         n / 10,
         load.run(lists, in_flight).await?.1,
     );
+    if report.ends_with("list 200") {
+        return Ok(());
+    }
     let renames = (0..n)
         .map(|i| {
             let (from, to) = (at(dir(i), format!("f{i}")), at(dir(i), format!("g{i}")));
@@ -215,6 +218,9 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
         n,
         load.run(renames, in_flight).await?.1,
     );
+    if report.ends_with("rename") {
+        return Ok(());
+    }
     let deletes = (0..n)
         .map(|i| {
             Operation::Command(Op::Unlink {
@@ -228,6 +234,9 @@ async fn round(load: &mut Load, report: &mut Report, in_flight: usize, round: us
         n,
         load.run(deletes, in_flight).await?.1,
     );
+    if report.ends_with("delete") {
+        return Ok(());
+    }
     if in_flight > 1 {
         let one = load
             .run(vec![Operation::Command(mkdir(top, "one".to_string()))], 1)
@@ -269,8 +278,9 @@ fn only() -> Result<Option<(String, usize)>> {
     let (what, in_flight) = arg.split_once('/').with_context(|| {
         format!("invalid argument {arg}: expected OPERATION/IN_FLIGHT, such as stat/64")
     })?;
-    if !["mkdir", "create+close", "stat"].contains(&what) {
-        bail!("invalid operation {what}: it must be mkdir, create+close or stat");
+    if !OPERATIONS.contains(&what) {
+        let all = OPERATIONS.join(", ");
+        bail!("invalid operation {what}: it must be one of: {all}");
     }
     let in_flight = in_flight.parse().with_context(|| arg.clone())?;
     Ok(Some((what.to_owned(), in_flight)))
