@@ -16,6 +16,7 @@ use crate::ir::{Expr, HeadArg, Rule, VarId};
 use crate::packed::{self, Row};
 use crate::plan::rollup::{ParentTable, Rollup};
 use differential_dataflow::AsCollection;
+use hashbrown::HashMap;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -129,8 +130,13 @@ struct Summands {
 
 impl Summands {
     fn add(&self, updates: &mut Updates, waiting: &mut Waiting) {
-        let mut values: Values<'_> = vec![&[]; self.width];
+        // Many matches are equal, or cancel because only a column that is not summed has changed.
+        let mut distinct = HashMap::<(&Row, &Tick), Diff>::new();
         for (row, time, diff) in updates.iter() {
+            *distinct.entry((row, time)).or_default() += diff;
+        }
+        let mut values: Values<'_> = vec![&[]; self.width];
+        for ((row, time), diff) in distinct.into_iter().filter(|(_, diff)| *diff != 0) {
             values.fill(&[]);
             if !self.pattern.bind(row.as_bytes(), &[], &mut values) {
                 continue;
@@ -150,7 +156,7 @@ impl Summands {
                 .or_insert_with(|| vec![0; 1 + self.sums.len()]);
             let amounts = std::iter::once(1).chain(self.sums.iter().map(int));
             for (total, amount) in totals.iter_mut().zip(amounts) {
-                *total += i128::from(amount) * *diff as i128;
+                *total += i128::from(amount) * diff as i128;
             }
         }
         updates.clear();
