@@ -5,17 +5,19 @@ pub use crate::engine::offsets::Offsets;
 use crate::packed::Row;
 use differential_dataflow::batcher::merge::MergeBatcher;
 use differential_dataflow::batcher::merge::vec::VecMerger;
-use differential_dataflow::operators::arrange::{Arranged, TraceAgent};
+use differential_dataflow::operators::arrange::{Arranged, TraceAgent, TraceWriter};
 use differential_dataflow::trace::implementations::ord_neu::layers::{Upds, UpdsBuilder, Vals};
 use differential_dataflow::trace::implementations::ord_neu::val_batch::OrdValStorage;
 use differential_dataflow::trace::implementations::ord_neu::{OrdValBatch, OrdValBuilder};
 use differential_dataflow::trace::implementations::spine_fueled::Spine;
 use differential_dataflow::trace::implementations::{BatchContainer, ContainerChunker};
+use differential_dataflow::trace::{Description, Span};
 use hashbrown::DefaultHashBuilder;
 use std::hash::{BuildHasher, Hasher};
 use std::rc::Rc;
 use std::sync::LazyLock;
 use timely::container::PushInto;
+use timely::progress::{Antichain, Stamp};
 
 /// Rows in one slab of bytes, with the offset of each row's end. A slab of keys can have a hash index. It is
 /// built as keys are appended, also during incremental merges, so no lookup waits for it.
@@ -347,4 +349,22 @@ pub(crate) fn build_batch<'r>(
     storage.vals.offs.push_ref(storage.vals.vals.len());
     let updates = updates.total();
     (updates > 0).then_some(OrdValBatch { storage, updates })
+}
+
+/// Advances a trace from one time to another, with a batch of the changes at time `to - 1`.
+pub(crate) fn append_batch(
+    writer: &mut TraceWriter<RowSpine<Tick>>,
+    batch: Option<Batch<Tick>>,
+    from: Tick,
+    to: Tick,
+) {
+    let (lower, upper) = (Antichain::from_elem(from), Antichain::from_elem(to));
+    match batch {
+        Some(batch) => {
+            let description = Description::new(lower, upper, Antichain::from_elem(0));
+            let span = Span::new(description, Some(Rc::new(batch)));
+            writer.insert(span, Stamp::from_elem(to - 1));
+        }
+        None => writer.seal(upper),
+    }
 }

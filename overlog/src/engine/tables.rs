@@ -3,7 +3,7 @@
 use crate::engine::compaction::Backlog;
 use crate::engine::load::Loader;
 use crate::engine::spine::{
-    Batch, BatchCapacity, Diff, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update,
+    BatchCapacity, Diff, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, append_batch,
     build_batch,
 };
 use crate::engine::statistics::count_trace;
@@ -16,14 +16,14 @@ use differential_dataflow::difference::Semigroup;
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::operators::arrange::TraceWriter;
 use differential_dataflow::operators::arrange::arrangement::arrange_core;
-use differential_dataflow::trace::{Description, Span, Trace};
+use differential_dataflow::trace::Trace;
 use differential_dataflow::{AsCollection, VecCollection};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::generic::OperatorInfo;
 use timely::dataflow::operators::vec::Map;
-use timely::progress::{Antichain, Stamp, Timestamp};
+use timely::progress::Timestamp;
 
 /// A relation, a row, and whether the row was inserted (true) or deleted (false).
 pub type Delta = (RelId, Row, bool);
@@ -128,7 +128,7 @@ impl TableWriter {
             let key_length = |row: &[u8]| end_of(row, arrangement.key_columns);
             let key_length = arrangement.order.is_none().then_some(key_length);
             let batch = loader.batch(write, key_length, arrangement.hashed, now - 1);
-            arrangement.insert(batch, self.now, now);
+            append_batch(&mut arrangement.writer, batch, self.now, now);
         }
         self.now = now;
     }
@@ -168,19 +168,8 @@ impl Arrangement {
             hashed: self.hashed,
             ..BatchCapacity::default()
         };
-        self.insert(build_batch(recent.in_order(), capacity, to - 1), from, to);
-    }
-
-    fn insert(&mut self, batch: Option<Batch<Tick>>, from: Tick, to: Tick) {
-        let (lower, upper) = (Antichain::from_elem(from), Antichain::from_elem(to));
-        match batch {
-            Some(batch) => {
-                let since = Antichain::from_elem(Tick::minimum());
-                let span = Span::new(Description::new(lower, upper, since), Some(Rc::new(batch)));
-                self.writer.insert(span, Stamp::from_elem(to - 1));
-            }
-            None => self.writer.seal(upper),
-        }
+        let batch = build_batch(recent.in_order(), capacity, to - 1);
+        append_batch(&mut self.writer, batch, from, to);
     }
 }
 

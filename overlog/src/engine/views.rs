@@ -5,6 +5,7 @@ mod aggregate;
 mod batches;
 mod binding;
 mod body;
+mod count;
 mod forest;
 mod local;
 mod merge;
@@ -23,6 +24,7 @@ use crate::plan::graph::reads;
 use crate::plan::rollup::Rollup;
 use crate::plan::{IndexId, Indexes};
 use body::{Builder, rules_of};
+use count::TableCount;
 use differential_dataflow::AsCollection;
 use differential_dataflow::operators::iterate::Variable;
 pub use merge::{merge_rows, merge_value};
@@ -103,6 +105,11 @@ impl ViewFlow {
                     follows_error: false,
                     made: BTreeMap::new(),
                 };
+                if let Some(count) = TableCount::of(program, members) {
+                    let (traces, upper) = builder.count(&count)?;
+                    uppers.push(upper);
+                    return Ok(traces);
+                }
                 let mut results = Vec::new();
                 for rel in members {
                     let rows = match &rollup {

@@ -11,7 +11,7 @@ use crate::engine::agg::Acc;
 use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{Rows, arrange_pairs, check_row, columns_of};
 use crate::functions::EvalError;
-use crate::ir::{AggOp, Aggregate, Atom, Expr, HeadArg, Rule, Term, VarId};
+use crate::ir::{Aggregate, Expr, HeadArg, Rule, Term, VarId};
 use crate::packed::{self, Row};
 use crate::plan::order::expr_vars;
 use differential_dataflow::AsCollection;
@@ -132,33 +132,9 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             }
             Some(Row::from_bytes(out))
         };
-        let rows = if let Some(group) = self.counted_group(&b, &group, &aggs)
-            && let Some(matches) = self.matches(rule, &b)
-        {
-            matches.count(group, Box::new(row))
-        } else {
-            let reduced = self.reduced(rule, &rule.body, b, group, aggs, None)?;
-            reduced.flat_map_ref(move |group, results| row(group, results))
-        };
+        let reduced = self.reduced(rule, &rule.body, b, group, aggs, None)?;
+        let rows = reduced.flat_map_ref(move |group, results| row(group, results));
         Ok(self.fitting(rule, rows))
-    }
-
-    /// The columns of the group, if a head only counts the rows of a table by some of their columns.
-    fn counted_group(
-        &self,
-        b: &Bindings<'scope, T>,
-        group: &[Expr],
-        aggs: &[Aggregate],
-    ) -> Option<Pattern> {
-        let is_table = |atom: &Atom| self.program.relation(atom.rel).is_table();
-        let counts_table = matches!(aggs, [only] if only.op == AggOp::CountAll)
-            && matches!(&b.source, Source::Atom(atom) if is_table(atom));
-        let vars = group.iter().map(|e| match e {
-            Expr::Var(var) => Some(*var),
-            _ => None,
-        });
-        let vars: Vec<VarId> = vars.collect::<Option<_>>().filter(|_| counts_table)?;
-        Some(Pattern::of_vars(vars))
     }
 
     /// Drops and reports rows that do not match the column types.

@@ -3,16 +3,13 @@
 use super::pattern::{Pattern, Values};
 use super::sink::Sink;
 use crate::engine::spine::{Batch, Diff, RowArranged, Tick};
-use crate::engine::statistics::count_state;
-use crate::engine::tables::{Rows, restore_order};
+use crate::engine::tables::restore_order;
 use crate::ir::RelId;
-use crate::packed::{self, Row};
+use crate::packed::Row;
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::trace::implementations::BatchContainer;
 use differential_dataflow::{AsCollection, VecCollection};
-use hashbrown::HashMap;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::rc::Rc;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
@@ -29,9 +26,6 @@ pub(super) struct Matches<'scope, T: Timestamp + Lattice> {
 
 /// Computes a pair from a binding and the change of its multiplicity.
 pub(super) type Mapper = Box<dyn Fn(&Values<'_>, Diff) -> Option<(Row, Row)>>;
-
-/// Computes a view's row from a group and its packed count.
-pub(super) type CountedRow = Box<dyn Fn(&[u8], &[u8]) -> Option<Row>>;
 
 impl<'scope, T: Timestamp + Lattice> Matches<'scope, T> {
     pub(super) fn flat_map(self, logic: Mapper) -> VecCollection<'scope, T, (Row, Row), Diff> {
@@ -55,48 +49,6 @@ impl<'scope, T: Timestamp + Lattice> Matches<'scope, T> {
             },
         );
         pairs.as_collection()
-    }
-
-    /// Counts the matches in a table by group. A table's batches arrive in order, and each has all the changes of one
-    /// time. Unlike a general reduction, this operator therefore needs no frontier and no arrangements of its own.
-    pub(super) fn count(self, group: Pattern, row: CountedRow) -> Rows<'scope, T> {
-        let (pattern, width, stream) = (self.pattern, self.width, self.arranged.stream);
-        let counts = Rc::<RefCell<HashMap<Row, Diff>>>::default();
-        let gauge = Rc::clone(&counts);
-        count_state(move || (gauge.borrow().len(), gauge.borrow().allocation_size()));
-        let row = move |group: &Row, count: Diff| {
-            let (bytes, length) = packed::int_bytes(count as i64);
-            row(group.as_bytes(), bytes.get(..length).filter(|_| count > 0)?)
-        };
-        let rows =
-            stream.unary::<CapacityContainerBuilder<Vec<_>>, _, _, _>(Pipeline, "Count", |_, _| {
-                move |input, output| {
-                    input.for_each(|capability, spans| {
-                        let mut changes = BTreeMap::<(T, Row), Diff>::new();
-                        for batch in spans.drain(..).filter_map(|span| span.inner) {
-                            for_each_match(&batch, &pattern, width, |values, time, diff| {
-                                let key = (time.clone(), group.row(values));
-                                *changes.entry(key).or_default() += diff;
-                            });
-                        }
-                        let (mut session, mut counts) =
-                            (output.session(&capability), counts.borrow_mut());
-                        for ((time, group), diff) in changes.into_iter().filter(|c| c.1 != 0) {
-                            let old = counts.remove(&group).unwrap_or(0);
-                            let both = [(row(&group, old), -1), (row(&group, old + diff), 1)];
-                            session.give_iterator(
-                                both.into_iter()
-                                    .filter_map(|(row, diff)| Some((row?, time.clone(), diff))),
-                            );
-                            counts.extend((old + diff != 0).then_some((group, old + diff)));
-                        }
-                        if counts.capacity() > 8 * counts.len().max(64) {
-                            counts.shrink_to_fit();
-                        }
-                    });
-                }
-            });
-        rows.as_collection()
     }
 }
 
