@@ -66,13 +66,11 @@ async fn flush(
 ) -> bool {
     let done = match buffer.is_empty() {
         true => true,
-        false => matches!(
-            context
-                .io
-                .timeout(WRITE_DEADLINE, half.write_all(buffer))
-                .await,
-            Ok(Ok(()))
-        ),
+        false => {
+            // TLS keeps what a full socket has not taken until it is flushed.
+            let write = async { half.write_all(buffer).await.and(half.flush().await) };
+            matches!(context.io.timeout(WRITE_DEADLINE, write).await, Ok(Ok(())))
+        }
     };
     buffer.clear();
     conn.written(std::mem::take(written));
