@@ -35,6 +35,9 @@ pub const COMMANDS_IN_FLIGHT: usize = 1024;
 pub const READS_IN_FLIGHT: usize = 1024;
 /// Bytes per write to the NameNode's socket.
 pub const BATCH_BYTES: usize = 256 << 10;
+
+/// With up to this many requests in flight, each caller sends its own. Beyond that, one task sends them in batches.
+pub const UNBATCHED_REQUESTS: usize = 8;
 /// Bytes of one query's pages that may be in transit or unread.
 pub const QUERY_WINDOW: u64 = 2 << 20;
 /// How often a query that collects its whole result is repeated after a lost connection.

@@ -13,5 +13,6 @@ pub mod hooks;
 pub mod layer;
 mod liveness;
 mod renewals;
+mod sender;
 pub mod state;
 pub mod streams;

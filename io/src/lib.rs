@@ -16,6 +16,7 @@ pub mod keyring;
 pub mod mac;
 mod net;
 mod node;
+mod output;
 mod real;
 mod shares;
 mod shortage;
@@ -38,6 +39,7 @@ pub use {
     net::PeerAuth as Met,
     net::{Listener, PeerAuth, ReadHalf, Stream, WriteHalf},
     node::Elapsed,
+    output::OutputBuffer,
     shares::{Share, Shares},
     shortage::{is_full, is_shortage, shortage_errno},
     task::{boxed, spawn},

@@ -11,16 +11,18 @@ use crate::session::discovery::{CurrentLeader, Discovery};
 use crate::session::handshake::Connection;
 use crate::session::hooks::Hooks;
 use crate::session::layer::{Phase, Session, stopped};
-use crate::session::liveness::{Liveness, Silence};
-use crate::session::state::{Effect, append_frame};
+use crate::session::sender::{Next, Sender};
+use crate::session::state::Effect;
+use crate::sync::Mutex;
 use boomfs_io::{Io, ReadHalf};
 use boomfs_wire::frame::read_known_message;
-use boomfs_wire::{Caller, Failure, FromNameNode, Partition, ReadOp, ToNameNode, errno};
-use bytes::{Buf, Bytes};
+use boomfs_wire::{Failure, FromNameNode, Partition, errno};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 use tokio::sync::oneshot;
 
 #[derive(Debug)]
@@ -39,6 +41,15 @@ struct Abort(tokio::task::JoinHandle<()>);
 impl Drop for Abort {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+/// Closes the sending side when a connection ends, also if its task is cancelled.
+struct Installed<'a>(&'a Mutex<Option<Sender>>);
+
+impl Drop for Installed<'_> {
+    fn drop(&mut self) {
+        *self.0.lock() = None;
     }
 }
 
@@ -192,7 +203,7 @@ impl<H: Hooks> Session<H> {
         let Connection {
             addr,
             reader,
-            mut writer,
+            writer,
             ballot,
             ..
         } = connection;
@@ -204,119 +215,53 @@ impl<H: Hooks> Session<H> {
         let _listener = Abort(boomfs_io::spawn(async move {
             let _ = gone.send(listening.await);
         }));
-        let mut silence = Silence::default();
-        let mut discovery: Option<Discovery<H>> = None;
-        // The first renewal goes out at once: a resumed session may be about to expire.
-        let mut renew_ns = self.io.mono_ns();
-        let mut unsent = Bytes::new();
-        let mut unsent_ns = renew_ns;
         // An observer that accepts stale answers is meant to stay with the NameNodes that it was given.
-        let mut must_watch = !(self.observer && self.config.stale);
+        let must_watch = !(self.observer && self.config.stale);
+        *self.sender.lock() = Some(Sender::new(writer, must_watch, heard));
+        let _installed = Installed(&self.sender);
+        let mut discovery: Option<Discovery<H>> = None;
         loop {
-            let now_ns = self.io.mono_ns();
-            if unsent.is_empty() {
-                let mut batch = Vec::new();
-                if std::mem::take(&mut must_watch) {
-                    append_frame(&mut batch, &ToNameNode::WatchNameNodes);
-                }
-                let requested = {
-                    let mut state = self.state();
-                    // Must precede the first renewal, or the NameNode concludes that this client cannot flush.
-                    if let Some(message) = state.hooks.next_message() {
-                        append_frame(&mut batch, &message);
-                    }
-                    std::mem::take(&mut state.renewals.renew_now)
-                        && state.renewals.is_renewal_cheap()
-                };
-                if !self.observer && (requested || now_ns >= renew_ns) {
-                    self.renewal(&mut batch);
-                    renew_ns = now_ns.saturating_add(nanos(limits::RENEW_INTERVAL));
-                }
-                if silence.take_ping() {
-                    self.ping(&mut batch);
-                }
-                let mut state = self.state();
-                state.fill(&mut batch, limits::BATCH_BYTES, now_ns);
-                self.window.add_permits(state.take_freed());
-                drop(state);
-                unsent = Bytes::from(batch);
-                unsent_ns = now_ns;
-            } else if now_ns.saturating_sub(unsent_ns) >= nanos(limits::SEND_DEADLINE) {
-                return End::Broken("send timed out".to_owned());
-            }
-            let (awaiting, held_ns) = {
-                let state = self.state();
-                (state.awaits_reply(), state.delay_ns(now_ns))
-            };
-            let pause = match silence.look(awaiting, now_ns, heard.load(Ordering::Relaxed)) {
-                Liveness::Fine(next_ns) => {
+            let next = poll_fn(|cx| Poll::Ready(self.send_as_task(cx))).await;
+            let (until_ns, is_blocked) = match next {
+                (Next::Wait(until_ns), is_blocked) => {
                     discovery = None;
-                    next_ns
+                    (until_ns, is_blocked)
                 }
-                Liveness::Ping => continue,
-                Liveness::Suspect => {
+                (Next::Suspect(until_ns), is_blocked) => {
                     discovery.get_or_insert_with(|| {
                         Discovery::start(self, Some(current_leader.clone()))
                     });
-                    nanos(limits::SUSPECT_POLL)
+                    (until_ns, is_blocked)
                 }
-                Liveness::GiveUp => {
-                    let limit = limits::SILENCE_LIMIT.as_secs();
-                    return End::Broken(format!("no response for {limit} s"));
-                }
+                (Next::Close(why), _) => return End::Broken(why),
             };
-            let renewal = if self.observer || unsent.has_remaining() {
-                u64::MAX
-            } else {
-                renew_ns.saturating_sub(now_ns)
-            };
-            let held = if held_ns > 0 { held_ns } else { u64::MAX };
-            let pause = Duration::from_nanos(pause.min(renewal.max(1)).min(held));
+            let pause = Duration::from_nanos(until_ns.saturating_sub(self.io.mono_ns()));
             tokio::select! {
                 biased;
                 end = &mut ended => return end.unwrap_or(End::Stopped),
-                sent = writer.write_buf(&mut unsent), if unsent.has_remaining() => match sent {
-                    Ok(0) => return End::Broken("sending failed: connection closed by peer".to_owned()),
-                    Ok(_) => unsent_ns = self.io.mono_ns(),
-                    Err(e) => return End::Broken(format!("sending failed: {e}")),
-                },
                 found = found(&mut discovery) => return match found {
                     Ok(connection) => End::Moved(Box::new(connection)),
                     Err(failure) => End::Refused(failure),
                 },
-                () = self.work.notified(), if !unsent.has_remaining() => {}
+                () = next_wakeup(), if is_blocked => {}
+                () = self.work.notified(), if !is_blocked => {}
                 () = self.io.sleep(pause) => {}
             }
         }
     }
 
-    fn renewal(&self, batch: &mut Vec<u8>) {
-        let mut state = self.state();
-        let mut messages = state.renewals.renewal(limits::RENEW_INODES);
-        state.renewals.note_renewal(self.io.mono_ns());
-        messages.extend(state.hooks.renewal_messages(self.io.mono_ns()));
-        for message in &messages {
-            append_frame(batch, message);
+    /// Sends what is due and records when this task will run again. Also returns whether the connection is blocked, in
+    /// which case it will wake this task.
+    fn send_as_task(&self, cx: &mut Context<'_>) -> (Next, bool) {
+        let mut sender = self.sender.lock();
+        let Some(sender) = sender.as_mut() else {
+            return (Next::Close("the connection is closed".to_owned()), false);
+        };
+        let next = self.source().send(sender, cx);
+        if let Next::Wait(until_ns) | Next::Suspect(until_ns) = next {
+            sender.wakes_ns = until_ns;
         }
-    }
-
-    /// Appends a request whose reply shows that the NameNode is alive.
-    fn ping(&self, batch: &mut Vec<u8>) {
-        let op = if self.observer {
-            ReadOp::Identify
-        } else if self.state().renewals.is_renewal_cheap() {
-            return self.renewal(batch);
-        } else {
-            // Like a renewal, and unlike `Identify`, this is answered only if the rules are running.
-            ReadOp::StatFs
-        };
-        // Request IDs start at 1, so the reply is ignored.
-        let request = ToNameNode::Read {
-            req: 0,
-            caller: Caller::default(),
-            op,
-        };
-        append_frame(batch, &request);
+        (next, sender.is_blocked())
     }
 
     /// Receives messages until the connection ends or is replaced.
@@ -368,4 +313,14 @@ async fn found<H: Hooks>(discovery: &mut Option<Discovery<H>>) -> Result<Connect
         Some(discovery) => discovery.found().await,
         None => std::future::pending().await,
     }
+}
+
+/// Completes when the task is woken by a waker that it has registered before.
+async fn next_wakeup() {
+    let mut is_woken = false;
+    poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    })
+    .await;
 }

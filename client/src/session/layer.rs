@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::limits;
 use crate::retry::Deadline;
 use crate::session::hooks::{Command, Hooks, Outcome};
+use crate::session::sender::{Sender, Source};
 use crate::session::state::State;
 use crate::sync::Mutex;
 use boomfs_io::{Io, watch};
@@ -29,6 +30,8 @@ pub struct Session<H: Hooks> {
     pub(super) config: Config,
     pub(super) observer: bool,
     state: Mutex<State<H>>,
+    /// Present while there is a connection. It is locked before `state`.
+    pub(super) sender: Mutex<Option<Sender>>,
     /// Wakes the task that writes to the connection.
     pub work: Notify,
     /// One permit per command, returned once its reply and all earlier replies have arrived.
@@ -76,6 +79,7 @@ impl<H: Hooks> Session<H> {
             config,
             observer,
             state: Mutex::new(state),
+            sender: Mutex::new(None),
             work: Notify::new(),
             window: Semaphore::new(limits::COMMANDS_IN_FLIGHT),
             reads: Arc::new(Semaphore::new(limits::READS_IN_FLIGHT)),
@@ -133,6 +137,26 @@ impl<H: Hooks> Session<H> {
     /// Replaces the configured NameNodes.
     pub fn set_namenodes(&self, namenodes: &[String]) {
         self.state().addresses.configured = namenodes.to_vec();
+    }
+
+    pub(super) fn source(&self) -> Source<'_, H> {
+        Source {
+            io: &self.io,
+            state: &self.state,
+            window: &self.window,
+            observer: self.observer,
+        }
+    }
+
+    /// Sends the request that has just been queued: on this thread, or with others in a batch if many are in flight.
+    fn send_queued(&self) {
+        let is_sent = self.sender.try_lock().is_some_and(|mut sender| {
+            let sender = sender.as_mut();
+            sender.is_some_and(|sender| self.source().send_without_task(sender))
+        });
+        if !is_sent {
+            self.work.notify_one();
+        }
     }
 
     /// Ends the batching delay of all queued commands.
@@ -224,7 +248,9 @@ impl<H: Hooks> Session<H> {
             let answer = state.submit(command, may_delay, mono_ns);
             (answer, !was_delayed || state.delay_ns(mono_ns) == 0)
         };
-        if wakes {
+        if !may_delay {
+            self.send_queued();
+        } else if wakes {
             self.work.notify_one();
         }
         Ok(Pending {
@@ -283,7 +309,7 @@ impl<H: Hooks> Session<H> {
         let permit = permit.ok_or_else(|| self.timed_out(subject, deadline))?;
         let _permit = permit.map_err(|_| self.closed(subject))?;
         let req = enqueue(&mut self.state()).map_err(|e| Error::data(errno::EINVAL, subject, e))?;
-        self.work.notify_one();
+        self.send_queued();
         Ok(Request {
             session: Arc::clone(self),
             req,

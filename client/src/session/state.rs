@@ -272,6 +272,11 @@ impl<H: Hooks> State<H> {
         }
     }
 
+    /// The number of commands and read requests that are queued or unanswered.
+    pub fn requests_in_flight(&self) -> usize {
+        self.queue.len() + self.sent.len() + self.reads.len()
+    }
+
     /// Whether any reply is pending.
     pub fn awaits_reply(&self) -> bool {
         self.renewals.in_flight
