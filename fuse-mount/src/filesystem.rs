@@ -3,6 +3,7 @@
 use crate::caller::Requester;
 use crate::convert::{self, OpenMode};
 use crate::counters::Call;
+use crate::eager;
 use crate::handles::OpenFile;
 use crate::ops::locks::LockRequest;
 use crate::requests::Ticket;
@@ -24,7 +25,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 use std::time::{Duration, SystemTime};
 
 /// Maximum bytes per write request, equal to the kernel's own limit.
@@ -77,16 +77,11 @@ impl FuseHandler {
     /// Serves a request on the FUSE thread if it completes without waiting, and on the runtime otherwise.
     fn serve<F: Future<Output = ()> + Send + 'static>(&self, call: Call, work: F) {
         let serving = self.state.running.enter(call);
-        let mut work = boomfs_io::boxed(async move {
+        let work = boomfs_io::boxed(async move {
             work.await;
             drop(serving);
         });
-        let _runtime = self.state.runtime.enter();
-        let mut nobody = Context::from_waker(Waker::noop());
-        if work.as_mut().poll(&mut nobody).is_pending() {
-            // The runtime's first poll registers a real waker.
-            self.state.runtime.spawn(work);
-        }
+        eager::spawn(&self.state.runtime, work);
     }
 
     fn begin(&self, call: Call, request: &Request, inode: INodeNo) -> Ticket {

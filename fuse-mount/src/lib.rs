@@ -15,6 +15,7 @@ mod convert;
 mod counters;
 mod dentries;
 mod dirs;
+mod eager;
 mod error;
 mod filesystem;
 mod flags;
