@@ -6,12 +6,14 @@ use super::inbox::{self, Rows};
 use crate::codec::errno;
 use crate::metrics::Metrics;
 use crate::store::record::supported_level;
-use boomfs_io::{Io, Stream};
+use boomfs_io::{Io, OutputBuffer, Stream};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
 use boomfs_wire::{Blob, ClusterId, FromNameNode, Peer, PeerEvent, PeerRow, ToNameNode, role};
 use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
@@ -28,6 +30,8 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum bytes queued for one peer.
 const MAX_WAITING: usize = 64 << 20;
+/// Bytes of rows that are sent without the link's task.
+const MAX_INLINE: usize = 64 << 10;
 /// Bytes of rows in one message.
 const MAX_MESSAGE: usize = 4 << 20;
 
@@ -64,6 +68,8 @@ impl LocalNode {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<(VecDeque<Rows>, usize)>,
+    /// Present while the link is connected. It is locked before `waiting`.
+    output: Mutex<Option<OutputBuffer>>,
     work: Notify,
     /// The peer's address.
     host: Mutex<String>,
@@ -85,6 +91,41 @@ impl Queue {
         let rows = waiting.0.pop_front()?;
         waiting.1 = waiting.1.saturating_sub(inbox::size(&rows));
         Some(rows)
+    }
+
+    /// Writes a small message on this thread if nothing is ahead of it, and otherwise returns it. After a sync, this
+    /// lets the log's thread send a vote without waking the engine's.
+    fn send_if_idle(&self, rows: Rows) -> Option<Rows> {
+        let mut output = lock(&self.output);
+        let is_next = |output: &&mut OutputBuffer| output.is_empty() && self.lock().0.is_empty();
+        let is_small = inbox::size(&rows) <= MAX_INLINE;
+        let Some(output) = output.as_mut().filter(is_next).filter(|_| is_small) else {
+            return Some(rows);
+        };
+        let Ok(bytes) = encode(&rows) else {
+            return Some(rows);
+        };
+        output.push(bytes);
+        let _ = output.poll_write(&mut Context::from_waker(Waker::noop()));
+        if !output.is_empty() {
+            // The link's task finishes the write, or gets its error.
+            self.work.notify_one();
+        }
+        None
+    }
+
+    /// Moves the next message to the output unless a write is in progress. Returns whether there is something to write.
+    fn fill_output(&self) -> Result<bool, String> {
+        let mut output = lock(&self.output);
+        let Some(output) = output.as_mut() else {
+            return Ok(false);
+        };
+        if output.is_empty()
+            && let Some(rows) = self.take()
+        {
+            output.push(encode(&rows)?);
+        }
+        Ok(!output.is_empty())
     }
 
     fn clear(&self) -> usize {
@@ -211,6 +252,9 @@ impl Peers {
         }
         let dropped = match links.get(&nonce) {
             Some(link) => {
+                let Some(rows) = link.queue.send_if_idle(rows) else {
+                    return;
+                };
                 let mut waiting = link.queue.lock();
                 let size = inbox::size(&rows);
                 let full = waiting.1 + size > MAX_WAITING;
@@ -346,7 +390,8 @@ async fn send_queued(io: &Io, queue: &Queue, stream: Stream) -> String {
     if let Err(e) = stream.end_when_stuck(ACK_TIMEOUT) {
         return e.to_string();
     }
-    let (mut reader, mut writer) = stream.into_split();
+    let (mut reader, writer) = stream.into_split();
+    *lock(&queue.output) = Some(OutputBuffer::new(writer));
     let ended = async {
         // The peer sends nothing after the handshake, so any input ends the link.
         match read_message::<FromNameNode, _>(&mut reader).await {
@@ -357,32 +402,38 @@ async fn send_queued(io: &Io, queue: &Queue, stream: Stream) -> String {
     };
     let sending = async {
         loop {
-            let Some(rows) = queue.take() else {
-                queue.work.notified().await;
-                continue;
-            };
-            let bytes = match encode(rows) {
-                Ok(bytes) => bytes,
+            match queue.fill_output() {
+                Ok(true) => {}
+                Ok(false) => {
+                    queue.work.notified().await;
+                    continue;
+                }
                 Err(why) => return why,
-            };
-            match io.timeout(SEND_DEADLINE, writer.write_all(&bytes)).await {
+            }
+            let write = poll_fn(|cx| match lock(&queue.output).as_mut() {
+                Some(output) => output.poll_write(cx),
+                None => Poll::Ready(Ok(())),
+            });
+            match io.timeout(SEND_DEADLINE, write).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => return e.to_string(),
                 Err(e) => return format!("the peer is not reading: {e}"),
             }
         }
     };
-    tokio::select! {
+    let why = tokio::select! {
         biased;
         why = ended => why,
         why = sending => why,
-    }
+    };
+    *lock(&queue.output) = None;
+    why
 }
 
 /// Rows as messages of bounded size.
-fn encode(rows: Rows) -> Result<Vec<u8>, String> {
+fn encode(rows: &Rows) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let mut rest = rows.into_iter().peekable();
+    let mut rest = rows.iter().peekable();
     while rest.peek().is_some() {
         let mut part = Vec::new();
         let mut size = 0;
