@@ -10,6 +10,12 @@ use overlog::{Prepared, Row, Value, provenance};
 pub fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, String> {
     crate::queries::prepare(&mut rules.node, text, wall_ns, &|name| match name {
         "sys_engine" => Some(vec![vec![Value::str(rules.engine.name())]]),
+        "sys_counter" => {
+            let row = |(name, value): (&str, u64)| {
+                vec![Value::str(name), Value::Int(value.cast_signed())]
+            };
+            Some(rules.metrics.all().into_iter().map(row).collect())
+        }
         _ => rules.trace.as_ref()?.rows(name),
     })
 }
