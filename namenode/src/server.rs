@@ -5,7 +5,8 @@
 //! promise or vote wait in the outbox until the log is synced. Others are sent immediately, because committed slots are
 //! already durable on a majority.
 //!
-//! The engine loop runs on one thread and is the only user of the rules. All other tasks may run on any thread.
+//! The engine loop and the connections share one thread, so a request wakes no other thread unless it must be logged.
+//! TLS handshakes and the writing of checkpoints run on a background thread.
 
 mod accept;
 mod access;
@@ -53,6 +54,7 @@ use error::SHORTAGE_PAUSE;
 use rule_set::RuleSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 /// How long connections may take to read their last messages when the NameNode stops.
@@ -258,23 +260,27 @@ fn spawn_thread(
 ) -> Result<(), ServerError> {
     let thread = std::thread::Builder::new().name("namenode".to_owned());
     let body = move || {
-        // One worker for sockets and the log, beside the engine on this thread.
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
-        let runtime = match runtime {
-            Ok(runtime) => runtime,
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtimes = runtime.and_then(|runtime| {
+            let mut background = Builder::new_multi_thread();
+            background.worker_threads(1).thread_name("background");
+            Ok((runtime, background.enable_all().build()?))
+        });
+        let (runtime, background) = match runtimes {
+            Ok(runtimes) => runtimes,
             Err(e) => {
                 let _ = ready.send(Err(ServerError::Thread(e.to_string())));
                 return;
             }
         };
         let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, serve(io, config, rule_set, stopped, ready, end));
+        let handle = background.handle().clone();
+        let serving = serve(io, config, rule_set, handle, stopped, ready, end);
+        local.block_on(&runtime, serving);
         // Only orphaned connection tasks remain.
         drop(local);
         runtime.shutdown_background();
+        background.shutdown_background();
     };
     let spawned = thread.spawn(body).map(|_| ());
     spawned.map_err(|e| ServerError::Thread(e.to_string()))
@@ -288,7 +294,8 @@ fn serve_here(
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
 ) {
-    tokio::task::spawn_local(serve(io, config, rule_set, stopped, ready, end));
+    let background = Handle::current();
+    tokio::task::spawn_local(serve(io, config, rule_set, background, stopped, ready, end));
 }
 
 /// Whether to boot again after an error: a running NameNode does not exit over a resource shortage. Pauses first.
@@ -306,6 +313,7 @@ async fn serve(
     io: Io,
     config: Config,
     rule_set: RuleSet,
+    background: Handle,
     mut stopped: watch::Receiver<Stop>,
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
@@ -326,7 +334,7 @@ async fn serve(
         Engine::of(&rule_set.planned).name()
     );
     let result = loop {
-        let booted = match boot::boot(&io, &config, &rule_set, &addr, &metrics).await {
+        let booted = match boot::boot(&io, &config, &rule_set, &addr, &metrics, &background).await {
             Ok(booted) => booted,
             Err(e) => match ready.take() {
                 Some(ready) => {

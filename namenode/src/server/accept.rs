@@ -57,13 +57,12 @@ async fn serve(
     id: ConnId,
     stream: Stream,
     peer: String,
-    mut stranger: ConnectionSlot,
+    stranger: ConnectionSlot,
     known: Shares<u64>,
     places: Arc<Semaphore>,
 ) {
-    let handshake = context.io.greet(stream, HELLO_DEADLINE);
-    let stream = match stranger.during(handshake).await.unwrap_or_else(Err) {
-        Ok(stream) => stream,
+    let (stream, stranger) = match authenticate(&context, stream, stranger).await {
+        Ok(authenticated) => authenticated,
         Err(e) => {
             Metrics::add(&context.metrics.connections_refused, 1);
             tracing::info!("connection from {peer} refused: {e}");
@@ -180,6 +179,20 @@ async fn serve(
         .metrics
         .connections_open
         .fetch_sub(1, Ordering::Relaxed);
+}
+
+/// Runs the TLS handshake in the background. Anybody can start one, and its signatures take as long as many requests.
+async fn authenticate(
+    context: &Context,
+    stream: Stream,
+    mut slot: ConnectionSlot,
+) -> std::io::Result<(Stream, ConnectionSlot)> {
+    let io = context.io.clone();
+    let handshake = boomfs_io::boxed(async move {
+        let stream = slot.during(io.greet(stream, HELLO_DEADLINE)).await??;
+        Ok((stream, slot))
+    });
+    context.background.spawn(handshake).await?
 }
 
 /// Rejects a connection and sends the reason.

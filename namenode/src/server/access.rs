@@ -126,7 +126,7 @@ impl Requester<'_> {
 }
 
 thread_local! {
-    /// The policy has no tables, so each socket thread can run its own copy.
+    /// The policy has no tables, so each NameNode's thread can run its own copy.
     static POLICY: RefCell<Result<Policy, Failure>> = RefCell::new(Policy::new().map_err(internal));
 }
 

@@ -41,6 +41,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// How long a new NameNode tries to reach the cluster it is joining.
@@ -66,6 +67,7 @@ pub async fn boot(
     rule_set: &RuleSet,
     listens: &str,
     metrics: &Arc<Metrics>,
+    background: &Handle,
 ) -> Result<Booted, ServerError> {
     let options = Options {
         segment_bytes: config.segment_bytes,
@@ -122,6 +124,7 @@ pub async fn boot(
     let inputs = rules.inputs;
     let context = Arc::new(Context {
         io: io.clone(),
+        background: background.clone(),
         metrics: metrics.clone(),
         events: Events {
             inputs,

@@ -12,6 +12,7 @@ use overlog::node::{Node, Snapshot};
 use overlog::{Digest, Row};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -84,6 +85,8 @@ pub struct Checkpointer {
     requested: bool,
     /// The last checkpoint failed, so only further log entries cause another.
     has_failed: bool,
+    /// The runtime that encodes and writes the rows.
+    background: Handle,
     metrics: Arc<Metrics>,
 }
 
@@ -99,7 +102,12 @@ struct Running {
 
 impl Checkpointer {
     /// For the durable tables of a program.
-    pub fn new(config: &Config, program: &Program, store: &Store) -> Checkpointer {
+    pub fn new(
+        config: &Config,
+        program: &Program,
+        store: &Store,
+        background: Handle,
+    ) -> Checkpointer {
         let (mut tables, local) = durable_tables(program);
         let replicated = tables.len();
         tables.extend(local);
@@ -123,6 +131,7 @@ impl Checkpointer {
             replayed_bytes: 0,
             requested: false,
             has_failed: false,
+            background,
             metrics: store.metrics().clone(),
         }
     }
@@ -191,14 +200,14 @@ impl Checkpointer {
             store.checkpoint(Part::State, slot, state.to_vec()),
             store.checkpoint(Part::Local, entry, local.to_vec()),
         ];
-        let task = boomfs_io::spawn(write(
+        let task = self.background.spawn(boomfs_io::boxed(write(
             writers,
             self.replicated,
             store.log.clone(),
             store.shared(),
             pieces,
             node.digest(),
-        ));
+        )));
         let snapshot = Some(node.snapshot(&self.tables));
         self.since = (slot, self.log_bytes());
         self.requested = false;

@@ -21,6 +21,7 @@ use overlog::api::Time;
 use overlog::ir::Program;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::runtime::Handle;
 
 /// The time of a run.
 pub fn now(io: &Io) -> Time {
@@ -53,6 +54,8 @@ pub struct Events {
 #[derive(Debug)]
 pub struct Context {
     pub io: Io,
+    /// The runtime for computation that must not delay the engine and the connections.
+    pub background: Handle,
     pub config: Config,
     pub metrics: Arc<Metrics>,
     /// The input events of the rules.

@@ -55,6 +55,12 @@ pub(crate) enum Stop {
 /// Maximum slots applied before new input is processed.
 const MAX_FOLLOW_UPS: usize = 16;
 
+/// How long a follower that is voting may put off applying a slot.
+const APPLY_DELAY_NS: i64 = 20_000_000;
+
+/// How long the engine may apply slots before the connections get a turn.
+const TURN_NS: u64 = 250_000;
+
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);
 
@@ -110,6 +116,8 @@ pub struct Engine {
     timers: Vec<Timer>,
     /// Slots and their values, as rows of `decided`.
     decisions: VecDeque<Row>,
+    /// The monotonic time until which a follower collects `decisions`, to apply them together.
+    deferred_until_ns: Option<i64>,
     applied: u64,
     /// When the last slot or block report was applied, on the monotonic clock.
     changed_ns: i64,
@@ -150,7 +158,12 @@ impl Engine {
             due_ns: mono_ns.saturating_add(*period_ns),
         };
         let timers = rules.timers.iter().map(timer).collect();
-        let checkpointer = Checkpointer::new(&context.config, &rules.program, &store);
+        let checkpointer = Checkpointer::new(
+            &context.config,
+            &rules.program,
+            &store,
+            context.background.clone(),
+        );
         let metrics = rules.metrics.clone();
         metrics.applied_slot.store(applied, Ordering::Relaxed);
         Engine {
@@ -163,6 +176,7 @@ impl Engine {
             held: false,
             timers,
             decisions: VecDeque::new(),
+            deferred_until_ns: None,
             applied,
             changed_ns: mono_ns,
             is_compacting: false,
@@ -254,7 +268,7 @@ impl Engine {
 
     fn has_work(&self) -> bool {
         (self.backlog.len() > 0 && !self.held)
-            || !self.decisions.is_empty()
+            || (!self.decisions.is_empty() && self.deferred_until_ns.is_none())
             || self.context.inbox.has_work()
             || self.queries.wait_ns(&self.rules.node) == 0
             || self.checkpointer.has_work()
@@ -265,11 +279,9 @@ impl Engine {
     fn pause(&self) -> Duration {
         let mono_ns = now(&self.io).mono_ns;
         let idle = Duration::from_nanos(self.queries.wait_ns(&self.rules.node)).min(IDLE);
-        let next = self
-            .timers
-            .iter()
-            .map(|t| t.due_ns.saturating_sub(mono_ns))
-            .min();
+        let timers = self.timers.iter().map(|timer| timer.due_ns);
+        let next = timers.chain(self.deferred_until_ns).min();
+        let next = next.map(|due_ns| due_ns.saturating_sub(mono_ns));
         next.map_or(idle, |ns| {
             Duration::from_nanos(u64::try_from(ns).unwrap_or(0)).min(idle)
         })
@@ -283,16 +295,13 @@ impl Engine {
         if feed.inputs.iter().any(|(rel, _)| *rel == report) {
             self.changed_ns = now(&self.io).mono_ns;
         }
+        let (started_ns, logged) = (self.io.mono_ns(), self.store.log.appended());
         if !feed.inputs.is_empty() {
             self.run_feed(feed);
+            self.defer_decisions(self.store.log.appended() > logged);
         }
         let is_loaded = has_requests || !self.decisions.is_empty();
-        for _ in 0..MAX_FOLLOW_UPS {
-            let Some(row) = self.decisions.pop_front() else {
-                break;
-            };
-            self.apply(row);
-        }
+        self.apply_decisions(started_ns).await;
         // A faulty state must not reach a checkpoint.
         self.fault.take().map_or(Ok(()), Err)?;
         if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.data_dir).await {
@@ -317,6 +326,36 @@ impl Engine {
         }
         self.signal_ready();
         Ok(())
+    }
+
+    /// A follower that has just voted leaves the processor to the next round, and applies several slots in a row later.
+    /// Any run that logs nothing ends the delay, so a new leader does not wait for it.
+    fn defer_decisions(&mut self, has_voted: bool) {
+        let is_follower = matches!(self.context.role.get(), Role::Follows(Some(_)));
+        let defers = has_voted && is_follower && !self.decisions.is_empty();
+        let until_ns = (self.deferred_until_ns).unwrap_or(now(&self.io).mono_ns + APPLY_DELAY_NS);
+        self.deferred_until_ns = defers.then_some(until_ns);
+    }
+
+    /// Applies committed slots, unless they are deferred. The connections last had a turn at `turn_ns`.
+    async fn apply_decisions(&mut self, mut turn_ns: u64) {
+        let is_due = |until_ns: &mut i64| {
+            *until_ns <= now(&self.io).mono_ns || self.decisions.len() >= MAX_FOLLOW_UPS
+        };
+        self.deferred_until_ns.take_if(is_due);
+        if self.deferred_until_ns.is_some() {
+            return;
+        }
+        for _ in 0..MAX_FOLLOW_UPS {
+            let Some(row) = self.decisions.pop_front() else {
+                break;
+            };
+            if self.io.mono_ns().saturating_sub(turn_ns) >= TURN_NS {
+                tokio::task::yield_now().await;
+                turn_ns = self.io.mono_ns();
+            }
+            self.apply(row);
+        }
     }
 
     fn send(&self, conn: ConnId, message: FromNameNode) {
@@ -450,6 +489,8 @@ impl Engine {
             };
             self.address(message, mail);
         }
+        // A vote for a slot that is also proposed to others cannot complete a majority before one of them replies.
+        held.own.awaits_reply = (!eager.peers.is_empty()).then(|| self.context.inbox.arrivals());
         self.context.outbox.deliver(eager);
         self.context.outbox.push(entry, held);
     }
@@ -503,7 +544,7 @@ impl Engine {
             return;
         };
         if to.as_ref() == b"disk" {
-            mail.own.push((message.rel, message.row));
+            mail.own.rows.push((message.rel, message.row));
         } else if let Some(nonce) = input::peer_nonce(to) {
             let rows = mail.peers.entry(nonce).or_default();
             rows.push((message.rel, message.row));

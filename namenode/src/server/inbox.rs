@@ -29,6 +29,18 @@ pub struct Inbox {
 struct Waiting {
     rows: VecDeque<(usize, Rows)>,
     bytes: usize,
+    /// The number of arrivals from other NameNodes.
+    arrivals: u64,
+    /// Some of the rows are worth a run of their own.
+    is_due: bool,
+}
+
+/// Messages of this NameNode to itself.
+#[derive(Debug, Default)]
+pub struct OwnRows {
+    pub rows: Rows,
+    /// If they have no effect without a peer's reply: [`Inbox::arrivals`] before the request was sent.
+    pub awaits_reply: Option<u64>,
 }
 
 /// Approximate size in memory, in bytes.
@@ -45,14 +57,34 @@ impl Inbox {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues the messages from one run of a NameNode, without waiting.
+    /// Queues the messages from one run of another NameNode, without waiting.
     pub fn push(&self, rows: Rows) {
-        let bytes = size(&rows);
         let mut waiting = self.lock();
+        waiting.arrivals += 1;
+        self.add(waiting, rows, true);
+    }
+
+    /// Queues messages of this NameNode. While they await a reply, they only join the next run that happens anyway.
+    pub fn push_own(&self, own: OwnRows) {
+        let waiting = self.lock();
+        let is_due = own.awaits_reply != Some(waiting.arrivals);
+        self.add(waiting, own.rows, is_due);
+    }
+
+    fn add(&self, mut waiting: MutexGuard<'_, Waiting>, rows: Rows, is_due: bool) {
+        let bytes = size(&rows);
         waiting.bytes += bytes;
         waiting.rows.push_back((bytes, rows));
+        waiting.is_due |= is_due;
         drop(waiting);
-        self.work.notify_one();
+        if is_due {
+            self.work.notify_one();
+        }
+    }
+
+    /// The number of times that messages have arrived from other NameNodes.
+    pub fn arrivals(&self) -> u64 {
+        self.lock().arrivals
     }
 
     /// Waits until there is room for more from other NameNodes.
@@ -78,6 +110,7 @@ impl Inbox {
             all.extend(rows);
         }
         waiting.bytes = waiting.bytes.saturating_sub(taken);
+        waiting.is_due &= !waiting.rows.is_empty();
         drop(waiting);
         if taken > 0 {
             self.freed.notify_waiters();
@@ -85,13 +118,40 @@ impl Inbox {
         all
     }
 
-    /// There is something to take.
+    /// Whether a run is due.
     pub fn has_work(&self) -> bool {
-        !self.lock().rows.is_empty()
+        self.lock().is_due
     }
 
     /// Waits for a message. May wake spuriously.
     pub async fn work(&self) {
         self.work.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_own_vote_causes_a_run_only_after_a_peer_has_replied() {
+        let rows = |event| vec![(RelId(event), Row::default())];
+        let inbox = Inbox::new();
+        let vote = |awaits_reply| OwnRows {
+            rows: rows(1),
+            awaits_reply,
+        };
+        inbox.push_own(vote(Some(inbox.arrivals())));
+        assert!(!inbox.has_work());
+        let before = inbox.arrivals();
+        inbox.push(rows(2));
+        assert!(inbox.has_work());
+        assert_eq!(inbox.take(), [rows(1), rows(2)].concat());
+        for awaits_reply in [Some(before), None] {
+            assert!(!inbox.has_work());
+            inbox.push_own(vote(awaits_reply));
+            assert!(inbox.has_work());
+            assert_eq!(inbox.take(), rows(1));
+        }
     }
 }

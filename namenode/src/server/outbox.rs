@@ -1,7 +1,7 @@
 //! Outgoing messages, sent immediately or held until the log entries they depend on are durable.
 
 use super::conn::{Conn, Item};
-use super::inbox::{Inbox, Rows};
+use super::inbox::{Inbox, OwnRows, Rows};
 use super::peers::Peers;
 use crate::codec::ConnId;
 use crate::metrics::Metrics;
@@ -18,12 +18,12 @@ pub struct Outgoing {
     /// To other NameNodes, by nonce. Each receives a run's messages as one batch.
     pub peers: BTreeMap<u64, Rows>,
     /// To this NameNode itself, after the log is synced.
-    pub own: Rows,
+    pub own: OwnRows,
 }
 
 impl Outgoing {
     fn is_empty(&self) -> bool {
-        self.conns.is_empty() && self.peers.is_empty() && self.own.is_empty()
+        self.conns.is_empty() && self.peers.is_empty() && self.own.rows.is_empty()
     }
 
     /// For one connection.
@@ -129,8 +129,8 @@ impl Outbox {
         for (nonce, rows) in mail.peers {
             self.peers.send(nonce, rows);
         }
-        if !mail.own.is_empty() {
-            self.inbox.push(mail.own);
+        if !mail.own.rows.is_empty() {
+            self.inbox.push_own(mail.own);
         }
     }
 

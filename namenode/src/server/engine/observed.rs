@@ -161,14 +161,14 @@ impl Engine {
         );
         let (io, me) = (self.io.clone(), self.context.peers.me().clone());
         let data_dir = self.store.shared();
-        self.transfer = Some(boomfs_io::spawn(async move {
+        self.transfer = Some(self.context.background.spawn(boomfs_io::boxed(async move {
             let fetched = transfer::fetch(&io, &me, nonce, &host, slot, data_dir).await;
             if fetched.is_err() {
                 // Throttle retries, which the rules request on every heartbeat.
                 io.sleep(FETCH_PAUSE).await;
             }
             fetched
-        }));
+        })));
     }
 
     /// Whether a checkpoint newer than the local state has been fetched.

@@ -64,7 +64,12 @@ fn a_checkpoint_keeps_pace_with_a_busy_engine() {
         restore_rows(&mut rules, dentry, (0..ROWS).map(row).collect()).unwrap();
         rules.start(false, now(&io)).unwrap();
 
-        let mut checkpointer = Checkpointer::new(&config, &rules.program, &store);
+        let mut checkpointer = Checkpointer::new(
+            &config,
+            &rules.program,
+            &store,
+            tokio::runtime::Handle::current(),
+        );
         let mut slot = config.checkpoint_slots;
         while checkpointer
             .step(&rules.node, &store, slot, false)
