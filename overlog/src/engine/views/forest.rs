@@ -150,15 +150,16 @@ impl Forest {
     fn update(&mut self, id: i64, delta: &[i128], emit: &mut Emit<'_>) {
         let node = self.nodes.entry(id).or_default();
         if !is_zero(delta) {
-            let old = decode(&node.totals);
-            let mut new = old.clone();
-            add(&mut new, delta, 1);
+            let mut totals = decode(&node.totals);
             if node.parent.is_some() {
-                emit(id, &old, -1);
-                emit(id, &new, 1);
+                emit(id, &totals, -1);
+            }
+            add(&mut totals, delta, 1);
+            if node.parent.is_some() {
+                emit(id, &totals, 1);
             }
             self.total_bytes -= node.totals.len();
-            node.totals = encode(&new);
+            node.totals = encode(&totals);
             self.total_bytes += node.totals.len();
         }
         if node.parent.is_none() && node.totals.is_empty() {

@@ -12,13 +12,13 @@ use crate::engine::statistics::count_state;
 use crate::engine::tables::Rows;
 use crate::eval::{self, Ev, Slots};
 use crate::functions::EvalError;
-use crate::ir::{Expr, HeadArg, Rule, VarId};
+use crate::ir::{Expr, HeadArg, Rule, VarId, expr_vars};
 use crate::packed::{self, Row};
 use crate::plan::rollup::{ParentTable, Rollup};
 use differential_dataflow::AsCollection;
 use hashbrown::HashMap;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
@@ -45,11 +45,14 @@ impl<'scope> Builder<'_, 'scope, Tick> {
             HeadArg::Agg(agg) => agg.args.as_slice(),
             _ => &[],
         });
+        let mut arguments = BTreeSet::new();
+        sums.clone().for_each(|sum| expr_vars(sum, &mut arguments));
         let summands = Summands {
             pattern: bindings.pattern,
             width: width(rule),
             node: rollup.node,
             sums: sums.cloned().collect(),
+            arguments,
         };
         let (head, report) = (rule.head.args.clone(), self.reporter(rule));
         let size = Rc::new(Cell::new((0, 0)));
@@ -126,6 +129,8 @@ struct Summands {
     width: usize,
     node: VarId,
     sums: Vec<Expr>,
+    /// The variables of `sums`.
+    arguments: BTreeSet<VarId>,
 }
 
 impl Summands {
@@ -136,6 +141,7 @@ impl Summands {
             *distinct.entry((row, time)).or_default() += diff;
         }
         let mut values: Values<'_> = vec![&[]; self.width];
+        let (mut last, mut amounts) = (Vec::new(), Vec::new());
         for ((row, time), diff) in distinct.into_iter().filter(|(_, diff)| *diff != 0) {
             values.fill(&[]);
             if !self.pattern.bind(row.as_bytes(), &[], &mut values) {
@@ -144,22 +150,34 @@ impl Summands {
             let Some(id) = packed::unpack_int(values.slot(slot(self.node))) else {
                 continue;
             };
-            // The planner has shown that every sum's argument is an int and cannot fail.
-            let int = |e: &Expr| match eval::eval(e, &values, &[]) {
-                Ok(Ev::Int(n)) => n,
-                Ok(Ev::Ref(bytes)) => packed::unpack_int(bytes).unwrap_or(0),
-                _ => 0,
-            };
+            // Matches of different nodes often have the same amounts, such as those of empty files.
+            let arguments = self
+                .arguments
+                .iter()
+                .map(|var| values.get(slot(*var)).copied());
+            if !arguments.clone().eq(last.iter().copied()) || amounts.is_empty() {
+                last.clear();
+                last.extend(arguments);
+                amounts.clear();
+                amounts.push(1);
+                amounts.extend(self.sums.iter().map(|sum| amount(sum, &values)));
+            }
             let own = &mut waiting.entry(*time).or_default().own;
-            let totals = own
-                .entry(id)
-                .or_insert_with(|| vec![0; 1 + self.sums.len()]);
-            let amounts = std::iter::once(1).chain(self.sums.iter().map(int));
-            for (total, amount) in totals.iter_mut().zip(amounts) {
-                *total += i128::from(amount) * diff as i128;
+            let totals = own.entry(id).or_insert_with(|| vec![0; amounts.len()]);
+            for (total, amount) in totals.iter_mut().zip(&amounts) {
+                *total += i128::from(*amount) * diff as i128;
             }
         }
         updates.clear();
+    }
+}
+
+/// The planner has shown that every sum's argument is an int and cannot fail.
+fn amount(sum: &Expr, values: &Values<'_>) -> i64 {
+    match eval::eval(sum, values, &[]) {
+        Ok(Ev::Int(n)) => n,
+        Ok(Ev::Ref(bytes)) => packed::unpack_int(bytes).unwrap_or(0),
+        _ => 0,
     }
 }
 
