@@ -9,6 +9,9 @@ use std::hash::{BuildHasher, Hash};
 /// Up to this many entries are searched linearly instead of hashed.
 const FEW: usize = 8;
 
+/// The first capacity of a hash table of rows, which a usual batch of commands does not exceed.
+const MANY: usize = 56;
+
 /// The distinct rows of one event, in insertion order. They are freed together with the tick's arena. An empty event
 /// occupies one word.
 pub struct Rows<'t, T>(Option<&'t mut Filled<'t, T>>);
@@ -86,6 +89,7 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
 impl<T: Copy + Eq + Hash> Filled<'_, T> {
     fn push_among_many(&mut self, row: T, hasher: &DefaultHashBuilder) {
         if self.places.is_empty() {
+            self.places = table_for(MANY, self.rows.bump());
             for (at, row) in (0..).zip(&self.rows) {
                 let hash = hasher.hash_one(row);
                 insert_place(&mut self.places, hash, at);
@@ -182,6 +186,7 @@ impl<K: Copy + Eq + Hash> HashChains<'_, K> {
             return;
         }
         if self.ends.is_empty() {
+            self.ends = table_for(self.keys.capacity(), self.keys.bump());
             for known in 0..at {
                 self.end(known, hasher);
             }
@@ -221,6 +226,11 @@ impl<K: Copy + Eq + Hash> HashChains<'_, K> {
 }
 
 // These are not generic, so that the hash tables' rehashing code is compiled once instead of once per row type.
+
+#[inline(never)]
+fn table_for<T>(capacity: usize, arena: &Bump) -> HashTable<T, &Bump> {
+    HashTable::with_capacity_in(capacity, arena)
+}
 
 fn insert_place(places: &mut HashTable<(u64, u32), &Bump>, hash: u64, at: u32) {
     places.insert_unique(hash, (hash, at), |place| place.0);

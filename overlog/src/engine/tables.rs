@@ -31,6 +31,9 @@ pub type Delta = (RelId, Row, bool);
 /// Rows with times and multiplicities inside a dataflow.
 pub type Rows<'scope, T> = VecCollection<'scope, T, Row, Diff>;
 
+/// Up to this many columns of a row are reordered without an allocation.
+const FEW_COLUMNS: usize = 8;
+
 /// An arrangement whose batches are written directly to its trace. An arrange operator would produce the same batches,
 /// but would add progress tracking for every table in every tick.
 struct Arrangement {
@@ -147,7 +150,13 @@ impl Arrangement {
             return (val, identity);
         };
         let needed = order.iter().max().map_or(0, |last| last + 1);
-        let (columns, start) = (first_columns(row, needed), out.len());
+        let (mut few, many, start) = ([&[][..]; FEW_COLUMNS], needed > FEW_COLUMNS, out.len());
+        let all = many.then(|| columns_of(row));
+        let mut rest = row;
+        for column in few.iter_mut().take(needed) {
+            (*column, rest) = packed::split_first(rest);
+        }
+        let columns = all.as_deref().unwrap_or(&few);
         let (mut val, mut identity) = (0, 0);
         for (at, column) in order.iter().enumerate() {
             out.extend_from_slice(columns.get(*column).copied().unwrap_or_default());
@@ -253,13 +262,9 @@ fn gather(columns: &[&[u8]], order: &[usize]) -> Row {
 
 /// The packed values of a row.
 pub fn columns_of(bytes: &[u8]) -> Vec<&[u8]> {
-    first_columns(bytes, usize::MAX)
-}
-
-fn first_columns(bytes: &[u8], most: usize) -> Vec<&[u8]> {
-    let mut columns = Vec::with_capacity(most.min(16));
+    let mut columns = Vec::with_capacity(16);
     let mut rest = bytes;
-    while !rest.is_empty() && columns.len() < most {
+    while !rest.is_empty() {
         let (value, after) = packed::split_first(rest);
         if value.is_empty() {
             break;
