@@ -56,6 +56,7 @@ mod recovered_replicas;
 mod remote_hosts;
 mod replication;
 mod rolling_upgrades;
+mod round_trips;
 mod scrubbing;
 mod shared_writers;
 mod shortage;
