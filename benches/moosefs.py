@@ -102,6 +102,18 @@ class MooseFs(Processes):
         config.write_text("".join(f"{k}={v}\n" for k, v in settings.items()))
         self.start(data.name, program, "-f", "-c", config, "start", ready=ready)
 
+    def keep_three_replicas(self, mount: Path, *enter: str) -> None:
+        """Waits until new files get three. `enter` joins the mount's network namespace."""
+        self.run(*enter, "mfssetgoal", "3", mount)
+        probe = mount / "probe"
+
+        def has_three_replicas() -> bool:
+            probe.unlink(missing_ok=True)
+            probe.write_text("probe")
+            return "copy 3" in self.run(*enter, "mfsfileinfo", probe)
+
+        wait_for("three chunkservers", has_three_replicas)
+
 
 def shell(command: str, directory: Path | None = None) -> None:
     subprocess.run(
@@ -187,13 +199,18 @@ def shared(mounts: dict[str, Mount], turn: int) -> Iterator[Row]:
     yield from compare("one directory, two mounts", run)
 
 
-def start(cleanup: ExitStack, round_trip: float, files: int) -> dict[str, Mount]:
+def configure_network() -> None:
+    """Gives this namespace the addresses that the servers use."""
     if [name for _, name in socket.if_nameindex() if name.startswith(("e", "w"))]:
         sys.exit("run this in its own network namespace, with `unshare --net`")
     Processes.host = "10.77.0.1"
     shell("ip link set lo up")
     for suffix in ("", "0", "1", "2"):
         shell(f"ip address add {Processes.host}{suffix}/32 dev lo")
+
+
+def start(cleanup: ExitStack, round_trip: float, files: int) -> dict[str, Mount]:
+    configure_network()
     enter = delayed_namespace(cleanup, round_trip) if round_trip else ""
     ours, theirs = Boomfs(cleanup, 3, 0, "--plaintext-data"), MooseFs(cleanup)
     os.environ |= ours.environment
@@ -212,15 +229,7 @@ def start(cleanup: ExitStack, round_trip: float, files: int) -> dict[str, Mount]
             mounts[name + second] = Mount(path, f"{enter} {command} {path}")
             ours.run("sh", "-c", f"{enter} {command} {path}")
             cleanup.callback(subprocess.call, ["umount", "-l", path])
-    probe = mounts["MooseFS"].path / "probe"
-    shell(f"{enter} mfssetgoal 3 {probe.parent}")
-
-    def has_three_replicas() -> bool:
-        probe.unlink(missing_ok=True)
-        probe.write_text("probe")
-        return "copy 3" in theirs.run(*enter.split(), "mfsfileinfo", probe)
-
-    wait_for("three chunkservers", has_three_replicas)
+    theirs.keep_three_replicas(mounts["MooseFS"].path, *enter.split())
     write_tree(base, files)
     return mounts
 

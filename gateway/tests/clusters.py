@@ -113,32 +113,38 @@ class Boomfs(Processes):
     """NameNodes, three DataNodes and gateways. The client configuration is in `conf`."""
 
     def __init__(
-        self, cleanup: ExitStack, namenodes: int, gateways: int, *options: str
+        self,
+        cleanup: ExitStack,
+        namenodes: int,
+        gateways: int,
+        *options: str,
+        binary: Path = BINARY,
     ) -> None:
         super().__init__(cleanup)
+        self.binary = binary
         self.namenodes = [self.address() for _ in range(namenodes)]
         self.find = f"--namenodes={','.join(self.namenodes)}"
-        self.run(BINARY, "namenode", "format", "--data=nn0")
+        self.run(binary, "namenode", "format", "--data=nn0")
         for n, address in enumerate(self.namenodes):
             join = [f"--join={self.namenodes[0]}"] if n else []
             own = [f"--data=nn{n}", f"--listen={address}", *join]
-            self.start(f"nn{n}", BINARY, "namenode", *own)
+            self.start(f"nn{n}", binary, "namenode", *own)
             if n:
-                self.run(BINARY, "namenode", "add", address, self.find)
+                self.run(binary, "namenode", "add", address, self.find)
         data = [option for option in options if option == "--plaintext-data"]
         for n in range(3):
             own = [f"--data=dn{n}", f"--listen={self.address()}", *data]
-            self.start(f"dn{n}", BINARY, "datanode", self.find, *own)
+            self.start(f"dn{n}", binary, "datanode", self.find, *own)
         self.gateways = [self.address() for _ in range(gateways)]
         for n, address in enumerate(self.gateways):
             own = [f"--listen={address}", "--local-accounts", *options]
-            self.start(f"gw{n}", BINARY, "gateway", self.find, *own)
+            self.start(f"gw{n}", binary, "gateway", self.find, *own)
         if gateways:
-            self.run(BINARY, "hdfs", "config", "conf", self.find)
+            self.run(binary, "hdfs", "config", "conf", self.find)
 
     def mount(self) -> Path:
         path = self.directory / "mnt"
-        self.start("mount", BINARY, "mount", path, self.find)
+        self.start("mount", self.binary, "mount", path, self.find)
         self.cleanup.callback(subprocess.call, ["umount", "-l", path])
         return path
 
