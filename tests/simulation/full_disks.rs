@@ -75,6 +75,41 @@ fn leader_with_a_full_disk_steps_down() -> Result<()> {
 }
 
 #[test]
+fn leader_with_space_rejects_commands_while_both_followers_are_full() -> Result<()> {
+    let world = World::new(34);
+    world.run(async {
+        let group = Group::start(&world, 3, 0).await?;
+        let io = group.user("user")?;
+        let client = Client::connect(io.clone(), Config::new(group.addrs(), "user")).await?;
+        let first = leader(&client).await?;
+        let followers = Vec::from_iter((0..3).filter(|at| *at != first).map(|at| group.host(at)));
+        for host in &followers {
+            world.set_capacity(host, 0);
+        }
+        let mut made = 0;
+        let error = loop {
+            match make(&client, &format!("d{made}")).await {
+                Ok(()) => made += 1,
+                Err(error) => break error,
+            }
+            ensure!(made < MANY, "nothing was refused");
+        };
+        ensure!(error.errno() == errno::ENOSPC, "{error}");
+        ensure!(error.to_string().contains("too many NameNodes"), "{error}");
+        let (last, caller) = (in_root(format!("d{}", made - 1)), Caller::default());
+        client.lookup(&caller, &last, true).await?;
+        // One follower with space makes a majority.
+        for (number, host) in followers.iter().enumerate() {
+            world.set_capacity(host, 1 << 40);
+            io.sleep(Duration::from_secs(1)).await;
+            make(&client, &format!("after{number}")).await?;
+        }
+        client.close().await?;
+        group.settle().await
+    })
+}
+
+#[test]
 fn delegation_is_returned_once_the_namenode_has_disk_space() -> Result<()> {
     let world = World::new(33);
     world.run(async {

@@ -90,6 +90,8 @@ struct Leadership {
     full: bool,
     /// Commands are rejected until disk space is available.
     refuses: bool,
+    /// They also are until this monotonic time, in ns, because too many other NameNodes lack space.
+    others_full_until_ns: i64,
     /// The cluster has other NameNodes.
     others: bool,
 }

@@ -69,7 +69,7 @@ impl Engine {
             feed.bytes += queued.payload.size();
             feed.steps += queued.payload.steps();
             if let Some(queued) = self.backlog.pop_front() {
-                self.admit(queued, room, &mut feed);
+                self.admit(queued, room, time, &mut feed);
             }
         }
         if let Some(audit) = &self.context.audit {
@@ -141,7 +141,7 @@ impl Engine {
         })
     }
 
-    fn admit(&mut self, queued: Queued, room: Room, feed: &mut Feed) {
+    fn admit(&mut self, queued: Queued, room: Room, time: Time, feed: &mut Feed) {
         let Queued { conn, payload, .. } = queued;
         let inputs = self.rules.inputs;
         let is_leader = self.leadership.ballot.is_some();
@@ -162,6 +162,13 @@ impl Engine {
             Payload::Command { seq, .. } if room != Room::Plenty => {
                 Metrics::add(&self.metrics.commands_no_space, 1);
                 let result = Err(no_space());
+                self.send(conn, FromNameNode::Answered { seq, result });
+            }
+            Payload::Command { seq, .. } if time.mono_ns < self.leadership.others_full_until_ns => {
+                Metrics::add(&self.metrics.commands_no_space, 1);
+                let why = "the log disks of too many NameNodes are full; free some space on them (acknowledged \
+                           changes are safe)";
+                let result = Err(errno::failure(errno::ENOSPC, why));
                 self.send(conn, FromNameNode::Answered { seq, result });
             }
             Payload::Register(..) if is_leader && room == Room::None => {

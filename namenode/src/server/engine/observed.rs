@@ -16,6 +16,9 @@ use tokio::task::JoinHandle;
 /// Delay before a failed checkpoint transfer is retried.
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long the rules' refusal of commands holds if the following heartbeats do not repeat it.
+const REFUSAL_NS: i64 = 200_000_000;
+
 impl Engine {
     pub(super) fn handle_observed(&mut self, observation: Observation, row: Row) {
         let values = match observation {
@@ -33,7 +36,10 @@ impl Engine {
                 self.leadership.confirmed_ns = self.leadership.confirmed_ns.max(*at);
             }
             (Observation::Room, [Value::Int(room)]) => self.leadership.room = *room,
-            (Observation::Refuses, _) => self.leadership.refuses = true,
+            (Observation::Refuses, _) if self.leadership.full => self.leadership.refuses = true,
+            (Observation::Refuses, _) => {
+                self.leadership.others_full_until_ns = now(&self.io).mono_ns + REFUSAL_NS;
+            }
             (Observation::Follows, [Value::Addr(leader)]) => {
                 let nonce = input::peer_nonce(leader);
                 let leader = nonce.and_then(|nonce| self.context.peers.host(nonce));
