@@ -93,6 +93,8 @@ pub const CLOCK_SKEW: Duration = Duration::from_millis(100);
 pub const CLOCK_SLACK: Duration = Duration::from_micros(10);
 /// Inode numbers reserved at a time.
 pub const INODE_BATCH: u32 = 65_536;
+/// A block that was allocated before the first write is used only this long, because DataNodes come and go.
+pub const FIRST_BLOCK_AGE: Duration = Duration::from_secs(2);
 /// The usual kernel page size, in bytes.
 pub const PAGE: u64 = 4096;
 /// Closed files whose last page is cached.

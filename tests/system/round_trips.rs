@@ -32,15 +32,16 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
     // Cached names do not expire, so the counts do not depend on timing.
     let up = Up::start(&env, &["--namenodes", "1", "-o", "attr_timeout=3600"])?;
     up.boomfs(&["fs", "mkdir", "/d"])?;
-    let [first, empty, full, moved] =
-        ["first", "empty", "full", "moved"].map(|name| up.mount.join("d").join(name));
-    // This caches the directory. A rename costs more while files with contents are unsynced, so the write comes last.
+    let [first, empty, full, next, unused, moved] =
+        ["first", "empty", "full", "next", "unused", "moved"]
+            .map(|name| up.mount.join("d").join(name));
+    // This caches the directory. A rename costs more while files with contents are unsynced, so writes come last.
     File::create_new(&first)?;
     let logged = || -> Result<u64> {
         let row = up.boomfs(&["query", "--json", "? r(N) :- sys_counter(\"commands\", N);"])?;
         Ok(serde_json::from_str::<Value>(&row)?["N"].as_u64().unwrap())
     };
-    let calls: [(&str, SystemCall<'_>, [u64; 2]); 5] = [
+    let calls: [(&str, SystemCall<'_>, [u64; 2]); 7] = [
         ("create", &|| File::create_new(&empty).map(drop), [2, 2]),
         (
             "chmod",
@@ -50,6 +51,13 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
         ("rename", &|| fs::rename(&empty, &moved), [1, 2]),
         ("unlink", &|| fs::remove_file(&moved), [1, 1]),
         ("write", &|| fs::write(&full, [1; 4096]), [4, 2]),
+        // After a file with contents, `Create` also allocates a block.
+        ("next write", &|| fs::write(&next, [1; 4096]), [3, 2]),
+        (
+            "next create",
+            &|| File::create_new(&unused).map(drop),
+            [2, 2],
+        ),
     ];
     for (name, call, expected) in calls {
         let (before, received) = (requests(&up.mount)?, logged()?);
@@ -58,5 +66,7 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
         assert_eq!([0, 1].map(|at| after[at] - before[at]), expected, "{name}");
         assert_eq!(logged()? - received, expected[0], "{name}");
     }
+    let blocks = up.boomfs(&["query", "--json", "? block(Block);"])?;
+    assert_eq!(blocks.lines().count(), 2, "{blocks}");
     up.stop()
 }

@@ -130,7 +130,8 @@ impl Hooks for Cache {
 
     fn replied(&mut self, command: &Command<Tag>, reply: Reply) -> Result<Answer, Failure> {
         let Command { op, tag, .. } = command;
-        let (result, is_declined) = match self.delegations.first_blocks.deliver(op, reply.result) {
+        let first_blocks = &mut self.delegations.first_blocks;
+        let (result, is_declined) = match first_blocks.deliver(op, reply.result, reply.mono_ns) {
             Ok(Answer::Unlent(attr)) => (Ok(Answer::Attr(attr)), true),
             result => (result, false),
         };
@@ -256,7 +257,7 @@ impl Hooks for Cache {
     }
 
     fn closed(&mut self) {
-        self.delegations.first_blocks.0.clear();
+        self.delegations.first_blocks.blocks.clear();
         self.closes.lose();
     }
 }
@@ -362,7 +363,7 @@ impl Cache {
     fn revert(&mut self, op: &Op, changes: &[Ino]) {
         match (op, changes) {
             (Op::Create { ino, .. }, _) => {
-                self.delegations.first_blocks.0.remove(ino);
+                self.delegations.first_blocks.forget(*ino);
                 self.closes.forget_create(*ino);
             }
             // The NameNode still has the delegation, and may recall it.
@@ -509,7 +510,7 @@ impl State<Cache> {
         if let Some(Op::Create { block, .. }) = last.map(|next| &mut next.op) {
             *block = true;
             let first_blocks = &mut self.hooks.delegations.first_blocks;
-            first_blocks.0.insert(ino, FirstBlock::Requested);
+            first_blocks.blocks.insert(ino, FirstBlock::Requested);
             return true;
         }
         false

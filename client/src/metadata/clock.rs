@@ -30,7 +30,7 @@ pub struct Clock {
     /// The recent sample with the least delay.
     sample: Option<Sample>,
     /// The leader reports its clock, so replies to commands need not serve as samples.
-    is_reported: bool,
+    pub(super) is_reported: bool,
     /// When the leader was last asked for its clock.
     asked_ns: Option<u64>,
     /// The latest timestamp received from this partition.

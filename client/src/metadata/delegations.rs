@@ -172,6 +172,17 @@ impl Delegations {
                 *lend = self.enabled && !self.is_paused(mono_ns) && at.path.len() == 1;
                 None
             }
+            Op::Create {
+                kind: Kind::File,
+                lease: true,
+                ino: Ino(0),
+                block,
+                ..
+            } => {
+                // A leader that does not report its clock is of release 0.1.2, and would not check the quota.
+                *block |= self.enabled && self.first_blocks.expects_data && self.clock.is_reported;
+                None
+            }
             Op::ReturnLoans | Op::CloseSession => {
                 self.forget_delegations();
                 return None;
@@ -181,7 +192,7 @@ impl Delegations {
         if predicted.is_none() {
             for touch in Touch::of(op) {
                 if touch == Touch::Everything {
-                    self.first_blocks.0.clear();
+                    self.first_blocks.blocks.clear();
                 }
                 self.evict(touch);
             }
@@ -271,7 +282,7 @@ impl Delegations {
     pub fn lose(&mut self) {
         self.forget_delegations();
         self.free_inodes = 0..0;
-        self.first_blocks.0.clear();
+        self.first_blocks.blocks.clear();
         self.changing.clear();
         self.undecided.clear();
     }

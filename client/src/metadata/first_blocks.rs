@@ -1,5 +1,10 @@
-//! First blocks that are allocated by a delegated `Create`, which saves an `AddBlock` round trip. No I/O.
+//! First blocks that are allocated by `Create`, which saves an `AddBlock` round trip. No I/O.
+//!
+//! A delegated `Create` is still queued when the file is written, and requests the block then. Any other requests it if
+//! the previous new file got data.
 
+use crate::limits;
+use crate::retry::nanos;
 use boomfs_wire::{Answer, Failure, Ino, LocatedBlock, Op};
 use std::collections::HashMap;
 use tokio::sync::oneshot;
@@ -9,6 +14,8 @@ pub enum FirstBlock {
     Requested,
     Awaited(oneshot::Sender<LocatedBlock>),
     Allocated(LocatedBlock),
+    /// Allocated before any write, at this monotonic time.
+    Speculative(LocatedBlock, u64),
 }
 
 /// Whether a command may free an empty block of the file, or lets another client do so.
@@ -26,32 +33,50 @@ pub fn may_drop_block(op: &Op, file: Ino) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub struct FirstBlocks(pub HashMap<Ino, FirstBlock>);
+pub struct FirstBlocks {
+    pub blocks: HashMap<Ino, FirstBlock>,
+    /// The next new file will probably be written.
+    pub expects_data: bool,
+}
 
 impl FirstBlocks {
+    pub(super) fn forget(&mut self, ino: Ino) {
+        if let Some(FirstBlock::Speculative(..)) = self.blocks.remove(&ino) {
+            self.expects_data = false;
+        }
+    }
+
     /// Forgets the blocks that a command may free.
     pub(super) fn invalidate(&mut self, op: &Op) {
         let ino = match op {
             // A path may name any file.
             Op::SetAttr {
                 at, size: Some(_), ..
-            } if !at.path.is_empty() => return self.0.clear(),
+            } if !at.path.is_empty() => return self.blocks.clear(),
             Op::SetAttr { at, .. } => at.base,
             Op::Punch { ino, .. } | Op::ReleaseLease { ino } | Op::Commit { ino, .. } => *ino,
             _ => return,
         };
         if may_drop_block(op, ino) {
-            self.0.remove(&ino);
+            self.forget(ino);
         }
     }
 
     /// Returns a receiver for a file's first block, unless none was requested or it was already taken.
-    pub fn take(&mut self, ino: Ino) -> Option<oneshot::Receiver<LocatedBlock>> {
+    pub fn take(&mut self, ino: Ino, mono_ns: u64) -> Option<oneshot::Receiver<LocatedBlock>> {
+        self.expects_data = true;
         let (sender, receiver) = oneshot::channel();
-        match self.0.remove(&ino)? {
-            FirstBlock::Allocated(block) => drop(sender.send(block)),
+        match self.blocks.remove(&ino)? {
+            FirstBlock::Speculative(_, since_ns)
+                if mono_ns.saturating_sub(since_ns) > nanos(limits::FIRST_BLOCK_AGE) =>
+            {
+                return None;
+            }
+            FirstBlock::Allocated(block) | FirstBlock::Speculative(block, _) => {
+                drop(sender.send(block))
+            }
             FirstBlock::Requested | FirstBlock::Awaited(_) => {
-                self.0.insert(ino, FirstBlock::Awaited(sender));
+                self.blocks.insert(ino, FirstBlock::Awaited(sender));
             }
         }
         Some(receiver)
@@ -62,6 +87,7 @@ impl FirstBlocks {
         &mut self,
         op: &Op,
         result: Result<Answer, Failure>,
+        mono_ns: u64,
     ) -> Result<Answer, Failure> {
         let Op::Create {
             ino, block: true, ..
@@ -70,13 +96,17 @@ impl FirstBlocks {
             return result;
         };
         // If the reply has no block, dropping the sender makes the waiter allocate one.
-        let first = self.0.remove(ino);
+        let first = self.blocks.remove(ino);
         let Ok(Answer::Made(attr, block)) = result else {
             return result;
         };
         match first {
             Some(FirstBlock::Awaited(waits)) => drop(waits.send(block)),
-            Some(_) => drop(self.0.insert(*ino, FirstBlock::Allocated(block))),
+            Some(_) => drop(self.blocks.insert(*ino, FirstBlock::Allocated(block))),
+            None if *ino == Ino(0) => {
+                let first = FirstBlock::Speculative(block, mono_ns);
+                self.blocks.insert(attr.ino, first);
+            }
             // The file was closed without using the block.
             None => {}
         }

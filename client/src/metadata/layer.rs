@@ -275,7 +275,7 @@ impl Metadata {
             self.session.work.notify_one();
         }
         if !state.renewals.is_open(ino) {
-            state.hooks.delegations.first_blocks.0.remove(&ino);
+            state.hooks.delegations.first_blocks.forget(ino);
         }
     }
 
@@ -360,7 +360,10 @@ impl Metadata {
         send_now: bool,
         deadline: Deadline,
     ) -> Option<LocatedBlock> {
-        let block = self.state().hooks.delegations.first_blocks.take(ino)?;
+        let block = {
+            let first_blocks = &mut self.state().hooks.delegations.first_blocks;
+            first_blocks.take(ino, self.io.mono_ns())?
+        };
         if send_now {
             self.session.send_now();
         }

@@ -239,7 +239,7 @@ fn answering() -> State {
 }
 
 fn first_block(state: &mut State, ino: u64) -> Option<oneshot::Receiver<LocatedBlock>> {
-    state.hooks.delegations.first_blocks.take(Ino(ino))
+    state.hooks.delegations.first_blocks.take(Ino(ino), 0)
 }
 
 fn apply(state: &mut State, op: &Op, mono_ns: u64) -> (Attr, bool) {

@@ -178,6 +178,38 @@ fn create_allocates_the_first_block() {
 }
 
 #[test]
+fn releasing_the_lease_frees_a_first_block_that_stayed_empty() {
+    let (mut c, mut a, _) = cluster();
+    let mut other = c.client("bb");
+    let [released, extended, written] =
+        ["f", "g", "h"].map(|name| c.ok(&mut a, create_with_block(1, name)));
+    let block = written[2].as_list().unwrap()[0].as_int().unwrap();
+    let [released, extended, written] =
+        [released, extended, written].map(|made| Attr::from(&made[1]).ino);
+    c.ok(&mut other, cmd("release", released, "", []));
+    assert_eq!(c.column("usage", 1), [3], "another session has the lease");
+    c.ok(&mut a, cmd("release", released, "", []));
+    c.ok(&mut a, last_commit(extended, 10, &[]));
+    c.ok(&mut a, last_commit(written, 10, &[(block, 1, 10)]));
+    assert_eq!(c.column("block", 0), [block]);
+    assert_eq!(c.column("fileblock", 0), [written]);
+    assert_eq!(c.column("usage", 1), [1]);
+}
+
+#[test]
+fn create_leaves_the_first_block_to_add_block_near_a_quota() {
+    let (mut c, mut a, _) = cluster();
+    let d = c.attr(&mut a, mkdir(1, "d")).ino;
+    c.ok(&mut a, cmd("set_quota", d, "", [i(0), i(1 << 40)]));
+    assert_eq!(c.ok(&mut a, create_with_block(d, "f")).len(), 3);
+    c.ok(&mut a, cmd("set_quota", d, "", [i(0), i(1 << 20)]));
+    for create in [create_with_block(d, "g"), create_with_block(1, "d/h")] {
+        assert_eq!(c.ok(&mut a, create).len(), 2);
+    }
+    assert_eq!(c.column("usage", 1), [1]);
+}
+
+#[test]
 fn the_leader_chooses_the_targets_and_they_travel_in_the_command() {
     let (mut c, mut a, nodes) = cluster();
     let f = file(&mut c, &mut a);

@@ -50,7 +50,8 @@ pub enum Op {
         replication: u32,
         /// A number from a reserved range, or 0.
         ino: Ino,
-        /// Also allocate the first block, like [`Op::AddBlock`]. If that succeeds, the answer is [`Answer::Made`].
+        /// Also allocate the first block, like [`Op::AddBlock`]. If that succeeds, the answer is [`Answer::Made`]. The
+        /// leader may decline. If `ino` is 0, the release of the lease frees a block that is still empty.
         block: bool,
     },
     /// Makes a symbolic link. Answer: [`Answer::Attr`].
