@@ -5,6 +5,7 @@ pub mod handle;
 pub mod layer;
 pub mod locks;
 pub mod opens;
+mod prefetch;
 pub mod read;
 pub mod table;
 pub mod tasks;

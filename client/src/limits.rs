@@ -230,6 +230,10 @@ pub const WINDOW: u64 = 1 << 20;
 pub const WINDOWS_AHEAD: u64 = 4;
 /// Bytes of readahead of all readers of a client.
 pub const READAHEAD_BYTES: usize = 128 << 20;
+/// The largest file that is prefetched, in bytes.
+pub const PREFETCH_BYTES: u64 = 128 << 10;
+/// Files that are being prefetched, or have been and are not read yet.
+pub const PREFETCHED_FILES: usize = 256;
 /// Readahead windows cached per reader.
 pub const WINDOWS_KEPT: usize = 8;
 /// A read fails after this many rounds in which every replica returned an error or corrupt data.

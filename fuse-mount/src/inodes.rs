@@ -170,9 +170,19 @@ impl Inodes {
         });
     }
 
+    /// Whether the kernel may have pages of a file.
+    pub(crate) fn has_pages(&self, ino: Ino) -> bool {
+        self.with(|table| table.get(&ino).is_some_and(|inode| inode.has_pages))
+    }
+
+    /// The version that the kernel was given last.
+    pub(crate) fn last_reported(&self, ino: Ino) -> Option<Version> {
+        self.with(|table| table.get(&ino)?.told)
+    }
+
     /// The size in the attributes that the kernel was given last.
     pub(crate) fn last_reported_size(&self, ino: Ino) -> Option<u64> {
-        self.with(|table| Some(table.get(&ino)?.told?.size))
+        Some(self.last_reported(ino)?.size)
     }
 
     /// Whether the inode was seen without extended attributes within `ttl`.

@@ -31,6 +31,7 @@ mod preflight;
 mod procfs;
 mod requests;
 mod retries;
+mod scans;
 mod state;
 mod stats;
 mod system_call;

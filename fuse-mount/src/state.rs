@@ -14,6 +14,7 @@ use crate::notify::Notify;
 use crate::prefetch::{Fetched, Prefetched};
 use crate::requests::Requests;
 use crate::retries::Retries;
+use crate::scans::Scans;
 use crate::unreleased::Unreleased;
 use boomfs_client::{At, Attr, Client, Ino, Kind, LeasePeriod};
 use fuser::{Errno, FileAttr};
@@ -44,6 +45,7 @@ pub(crate) struct State {
     pub dirs: Handles<OpenDir>,
     pub listings: Listings,
     prefetched: std::sync::Mutex<Prefetched>,
+    scans: std::sync::Mutex<Scans>,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
     pub retries: Retries,
@@ -73,6 +75,7 @@ impl State {
             dirs: Handles::default(),
             listings: Listings::default(),
             prefetched: std::sync::Mutex::default(),
+            scans: std::sync::Mutex::default(),
             unreleased: Unreleased::default(),
             requests: Arc::default(),
             retries: Retries::default(),
@@ -117,6 +120,10 @@ impl State {
         self.prefetched
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn scans(&self) -> MutexGuard<'_, Scans> {
+        self.scans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Invalidates the attributes in buffered and prefetched directory pages.

@@ -1,9 +1,10 @@
 //! Listing a directory that changes meanwhile.
 
-use crate::test_env;
-use anyhow::Result;
-use boomfs_tests::{Mounts, Up};
+use crate::{MINUTE, test_env};
+use anyhow::{Result, ensure};
+use boomfs_tests::{Mounts, Up, eventually};
 use std::fs;
+use std::io::Write;
 
 /// S18, for directories of less and of more than one page.
 #[test]
@@ -97,4 +98,35 @@ fn bench_covers_new_and_existing_directories_and_cleans_up() -> Result<()> {
     assert_eq!((count("existing"), count("new")), (8, 13));
     assert_eq!(fs::read_dir(&up.mount)?.count(), 0);
     up.stop()
+}
+
+/// S11. A scan reads files ahead, and another mount then overwrites them with as many bytes.
+#[test]
+fn prefetched_contents_do_not_hide_a_closed_file() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("d");
+    fs::create_dir(&there)?;
+    let contents = |n: u64, version: &str| format!("{version} {n:5}").repeat(500);
+    (0..40).try_for_each(|n| fs::write(there.join(n.to_string()), contents(n, "old")))?;
+    assert_eq!(fs::read_dir(&here)?.count(), 40);
+    let read = |n: u64| fs::read_to_string(here.join(n.to_string()));
+    for n in 0..20 {
+        assert_eq!(read(n)?, contents(n, "old"));
+    }
+    eventually(MINUTE, "reads beyond the twentieth file", || {
+        let traffic = boomfs_fuse_mount::stats(mounts.place(0)?)?.traffic;
+        ensure!(traffic.read_bytes >= 24 * 4500, "{traffic:?}");
+        Ok(())
+    })?;
+    for n in 20..40 {
+        let mut file = fs::File::options()
+            .write(true)
+            .open(there.join(n.to_string()))?;
+        file.write_all(contents(n, "new").as_bytes())?;
+        drop(file);
+        assert_eq!(read(n)?, contents(n, "new"));
+    }
+    mounts.stop()
 }

@@ -22,6 +22,15 @@ impl Client {
         Ok(FileReader::new(&self.router.of(ino).await?.files, ino))
     }
 
+    /// Starts to read a small file that has had this [`Attr::contents`] and size, for a reader that calls
+    /// [`FileReader::use_prefetched`] within a few seconds. Does nothing for a large file.
+    ///
+    /// [`Attr::contents`]: boomfs_wire::Attr::contents
+    #[doc(hidden)]
+    pub fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
+        self.router.known(ino).files.prefetch(ino, contents, size);
+    }
+
     /// Opens a file for writing and acquires its lease, unless this client holds it already. If another client holds
     /// the lease, waits for it to be recalled.
     ///

@@ -3,6 +3,7 @@
 use crate::blocks::layer::Blocks;
 use crate::files::closing::BackgroundCloses;
 use crate::files::locks::manager::{Locks, SharedLockState};
+use crate::files::prefetch::Prefetches;
 use crate::files::table::FileTable;
 use crate::files::writeback::Writeback;
 use crate::limits;
@@ -24,6 +25,7 @@ pub struct Files {
     pub writeback: Arc<Writeback>,
     pub closings: Arc<BackgroundCloses>,
     pub locks: Arc<Locks>,
+    pub(super) prefetches: Prefetches,
     /// The number of writers that were finished by a recall.
     recalled: AtomicU64,
 }
@@ -45,6 +47,7 @@ impl Files {
                 Arc::clone(shared),
             )),
             table,
+            prefetches: Prefetches::new(Arc::clone(blocks)),
             recalled: AtomicU64::new(0),
         });
         let (session, io) = (Arc::clone(&meta.session), meta.io.clone());
@@ -56,6 +59,13 @@ impl Files {
     /// Whether no file has a writer or unsynced data.
     pub fn is_quiet(&self) -> bool {
         self.blocks.pool.budgets.writers() == 0 && self.blocks.closed.lock().is_empty()
+    }
+
+    /// Starts to read a small file that had this version and size. A writer has newer data than the replicas.
+    pub fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
+        if self.table.writer(ino).is_none() {
+            self.prefetches.start(ino, contents, size);
+        }
     }
 
     pub fn recalled(&self) -> u64 {
@@ -95,6 +105,7 @@ async fn maintain(files: Weak<Files>, io: Io) {
         files.writeback.schedule();
         files.blocks.prune();
         files.table.prune();
+        files.prefetches.prune();
         boomfs_io::spawn(Arc::clone(&files.locks).maintain());
         let now_ns = io.mono_ns();
         let again_ns = now_ns + nanos(limits::UNSYNCED_RETRY);

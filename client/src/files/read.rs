@@ -14,7 +14,7 @@ use boomfs_wire::Ino;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Reads one file. Clones share readahead. When this client also has the file open for writing,
 /// reads see what its writer has not yet sent.
@@ -32,6 +32,8 @@ struct Reader {
     /// Orders the replicas for this reader.
     seed: u64,
     ahead: Mutex<Readahead>,
+    /// The version of the contents at the open, and that of the layout at the same time.
+    opened: OnceLock<(u64, u64)>,
 }
 
 /// The bytes of a window and their part of the readahead budget. Empty after a failure, `None` while in flight.
@@ -90,6 +92,7 @@ impl FileReader {
             _slot: files.table.slot(ino),
             seed: files.meta.io.random_u64(),
             ahead: Mutex::default(),
+            opened: OnceLock::new(),
         };
         FileReader {
             reader: Arc::new(reader),
@@ -99,6 +102,14 @@ impl FileReader {
     /// The file's inode number.
     pub fn ino(&self) -> Ino {
         self.reader.ino
+    }
+
+    /// Lets reads use what [`Client::prefetch`](crate::Client::prefetch) has read for this version, until the file is
+    /// known to have changed. The NameNode must have reported the version after the open began.
+    #[doc(hidden)]
+    pub fn use_prefetched(&self, contents: u64) {
+        let reader = &self.reader;
+        let _ = reader.opened.set((contents, reader.layout.version()));
     }
 
     /// Reads `len` bytes at `offset`, or fewer at the end of the file. Holes read as zeros.
@@ -118,6 +129,13 @@ impl FileReader {
         }
         if let Some(bytes) = reader.read_cached(offset..end) {
             return Ok(bytes);
+        }
+        let prefetches = &reader.files.prefetches;
+        if let Some(&(contents, version)) = reader.opened.get()
+            && version == reader.layout.version()
+            && let Some(read) = prefetches.read(reader.ino, contents, offset..end).await
+        {
+            return read;
         }
         if reader.is_sequential(offset, end) {
             reader.through_windows(offset..end).await

@@ -91,6 +91,10 @@ impl State {
         kill_set_id: bool,
     ) -> Result<FopenFlags, Errno> {
         let truncate = file.opened.truncate;
+        let only_reads = !truncate && !file.opened.write;
+        if only_reads && let Some(told) = self.inodes.last_reported(file.ino) {
+            self.prefetch(file.ino, told.contents, told.size);
+        }
         let mut attr = match truncate {
             true => {
                 self.truncate_at_open(ticket, requester, file, kill_set_id)
@@ -104,7 +108,18 @@ impl State {
         } else {
             self.publish_growth(file, &attr).await;
         }
-        Ok(self.open_flags(file, &attr, truncate, turn))
+        let flags = self.open_flags(file, &attr, truncate, turn);
+        if only_reads && turn.is_none() {
+            file.reader.use_prefetched(attr.contents);
+        }
+        Ok(flags)
+    }
+
+    /// Starts to read a small file, unless the kernel probably has it.
+    fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
+        if !self.inodes.has_pages(ino) {
+            self.client.prefetch(ino, contents, size);
+        }
     }
 
     /// Tells the kernel that another mount has extended a file. A write with `RWF_APPEND` goes to the kernel's size
@@ -286,6 +301,12 @@ impl State {
         let fail = |error: Error| failed_inode("read", &error);
         self.client.check_locks(file.ino).map_err(fail)?;
         self.inodes.reading(file.ino);
+        if offset == 0 && !file.opened.write {
+            let next = self.scans().read(file.ino);
+            for file in next {
+                self.prefetch(file.ino, file.contents, file.size);
+            }
+        }
         file.reader.read_at(offset, size).await.map_err(fail)
     }
 

@@ -217,6 +217,7 @@ impl State {
         if !client.is_delegated(dir) {
             self.prefetched().keep(dir, &entries, now);
         }
+        self.scans().listed(&entries);
         page.fill(cookie, parent, entries, end, now);
         if let Some(version) = version.filter(|_| end) {
             self.listings.remember(dir, version, page);
@@ -237,6 +238,7 @@ impl State {
             .await
         {
             self.prefetched().advance(dir, cookie, &entries, end, now);
+            self.scans().listed(&entries);
         }
     }
 

@@ -8,6 +8,48 @@ async fn read_error(client: &Client, ino: Ino) -> Error {
     reader.read_at(0, 10).await.unwrap_err()
 }
 
+/// S11.
+#[test]
+fn prefetch_serves_only_the_version_that_the_open_found() {
+    writing(23, 3, 1 << 20, async |fake, client, writer| {
+        let (ino, old, new) = (writer.ino(), pattern(1, 5000), pattern(2, 5000));
+        writer.write_at(0, old.clone()).await.unwrap();
+        writer.close().await.unwrap();
+        let prefetch = async || {
+            client.prefetch(ino, getattr(client, ino).await.contents, 5000);
+            sleep(fake, Duration::from_millis(100)).await;
+        };
+        let open = async || {
+            let reader = client.open_read(ino).await.unwrap();
+            reader.use_prefetched(getattr(client, ino).await.contents);
+            reader
+        };
+        let overwrite = async |bytes: &Bytes| {
+            let other = fake.client().await;
+            let writer = other.open_write(&root(), ino).await.unwrap();
+            writer.write_at(0, bytes.clone()).await.unwrap();
+            writer.close().await.unwrap();
+        };
+        prefetch().await;
+        let (reader, before) = (open().await, client.traffic());
+        assert_eq!(reader.read_at(0, 4096).await.unwrap(), old[..4096]);
+        assert_eq!(reader.read_at(4096, 4096).await.unwrap(), old[4096..]);
+        let after = client.traffic();
+        assert_eq!(after.questions, before.questions);
+        assert_eq!(after.read_bytes, before.read_bytes);
+        // The file changes before the open.
+        prefetch().await;
+        overwrite(&new).await;
+        assert_eq!(open().await.read_at(0, 8192).await.unwrap(), new);
+        // It changes after the open, and the reader sees its new attributes (S12).
+        prefetch().await;
+        let reader = open().await;
+        overwrite(&old).await;
+        getattr(client, ino).await;
+        assert_eq!(reader.read_at(0, 8192).await.unwrap(), old);
+    });
+}
+
 /// S15.
 #[test]
 fn reader_uses_another_replica_for_corrupt_chunk() {

@@ -1,0 +1,122 @@
+//! Detects programs that read the files of directories in listing order, as `grep -r`, `tar` and `cp -r` do.
+
+use boomfs_client::{Entry, Ino, Kind};
+use std::collections::HashMap;
+
+/// Maximum files whose order is kept.
+const CAPACITY: usize = 65_536;
+/// The most files that are read ahead of a scan.
+const MAX_AHEAD: usize = 16;
+
+/// A file as it was listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Listed {
+    pub ino: Ino,
+    pub contents: u64,
+    pub size: u64,
+}
+
+#[derive(Debug)]
+struct Position {
+    file: Listed,
+    /// The next file with contents in the same page of the directory.
+    next: Option<Ino>,
+    /// The file before it has been read.
+    is_expected: bool,
+    is_prefetched: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Scans {
+    files: HashMap<Ino, Position>,
+    /// How far to read ahead. It grows with each expected read and halves with any other, so it survives the step to
+    /// another directory.
+    depth: usize,
+}
+
+impl Scans {
+    /// Records the order of a page of a directory.
+    pub(crate) fn listed(&mut self, entries: &[Entry]) {
+        if self.files.len() + entries.len() > CAPACITY {
+            self.files.clear();
+        }
+        let mut next = None;
+        let files = entries.iter().rev().map(|entry| &entry.attr);
+        for attr in files.filter(|attr| attr.kind == Kind::File && attr.size > 0) {
+            let position = Position {
+                file: Listed {
+                    ino: attr.ino,
+                    contents: attr.contents,
+                    size: attr.size,
+                },
+                next: next.replace(attr.ino),
+                is_expected: false,
+                is_prefetched: false,
+            };
+            self.files.insert(attr.ino, position);
+        }
+    }
+
+    /// Records a read of the start of a file, and returns the files to prefetch.
+    pub(crate) fn read(&mut self, ino: Ino) -> Vec<Listed> {
+        let position = self.files.remove(&ino);
+        self.depth = match &position {
+            Some(position) if position.is_expected => (self.depth + 2).min(MAX_AHEAD),
+            _ => self.depth / 2,
+        };
+        let mut next = position.and_then(|position| position.next);
+        if let Some(position) = next.and_then(|ino| self.files.get_mut(&ino)) {
+            position.is_expected = true;
+        }
+        let mut due = Vec::new();
+        for distance in 0..self.depth {
+            let Some(position) = next.and_then(|ino| self.files.get_mut(&ino)) else {
+                break;
+            };
+            // Waiting until half of the files are used lets the servers handle the others as a batch.
+            if due.is_empty() && distance > self.depth / 2 {
+                break;
+            }
+            if !std::mem::replace(&mut position.is_prefetched, true) {
+                due.push(position.file);
+            }
+            next = position.next;
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dirs::tests::entry;
+    use std::collections::HashSet;
+
+    /// Lists 1,000 files in directories of `size`, and reads them in this order. Returns how many of the reads were
+    /// prefetched, and how many files were in all.
+    fn scan(size: usize, order: impl Iterator<Item = usize>) -> (usize, usize) {
+        let mut entries: Vec<Entry> = (0..1000).map(entry).collect();
+        entries.iter_mut().for_each(|entry| entry.attr.size = 1);
+        let (mut scans, mut prefetched, mut hits) = (Scans::default(), HashSet::new(), 0);
+        entries.chunks(size).for_each(|page| scans.listed(page));
+        for ino in order.map(|at| entries[at].attr.ino) {
+            hits += usize::from(prefetched.contains(&ino));
+            for file in scans.read(ino) {
+                assert!(prefetched.insert(file.ino), "{file:?} twice");
+            }
+        }
+        (hits, prefetched.len())
+    }
+
+    #[test]
+    fn a_scan_misses_only_the_first_file_of_later_directories() {
+        assert_eq!(scan(1000, 0..1000), (998, 998));
+        assert_eq!(scan(10, 0..1000), (899, 899));
+    }
+
+    #[test]
+    fn reads_in_another_order_prefetch_nothing() {
+        assert_eq!(scan(1000, (0..1000).rev()), (0, 0));
+        assert_eq!(scan(1000, (0..1000).step_by(7)), (0, 0));
+    }
+}
