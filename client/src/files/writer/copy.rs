@@ -36,7 +36,13 @@ impl Writer {
             Err(error) if error.errno() == boomfs_wire::errno::EREMOTE => return Ok(0),
             source => source?,
         };
-        let target = self.layout.locations(&self.meta, range(to)).await?;
+        let mut target = self.layout.locations(&self.meta, range(to)).await?;
+        // The block that `Create` has allocated need not be on the DataNodes that store the source.
+        let is_empty = target.blocks.get(&0).is_some_and(|first| first.length == 0);
+        if is_empty && !self.state().blocks.contains_key(&0) {
+            self.deallocate(&(0..1)).await?;
+            target = self.layout.locations(&self.meta, range(to)).await?;
+        }
         if source.block_size != size || !source.lost.is_empty() || !target.lost.is_empty() {
             return Ok(0);
         }

@@ -111,7 +111,7 @@ impl Writer {
     }
 
     /// Has the NameNode free as much of the range as it can.
-    async fn deallocate(&self, range: &Range<u64>) -> Result<(), Error> {
+    pub(super) async fn deallocate(&self, range: &Range<u64>) -> Result<(), Error> {
         let mut sender = self.sender.lock().await;
         self.check("punch hole")?;
         self.drain(&mut sender, PacketFlags::default()).await?;
