@@ -57,6 +57,13 @@ fn a_name_that_was_cached_before_its_directory_was_delegated_is_checked() -> Res
     })?;
     let read = sh("cat cached/p/a/f; : > cached/p/b/g; ls mnt/p/b mnt/p/b.1")?;
     assert_eq!(read, "new\nmnt/p/b:\nf\ng\n\nmnt/p/b.1:\nf\n");
+    // The renamed directory itself is delegated, and its parent is not.
+    let read = sh(
+        "mkdir -p mnt/q/a; echo old > mnt/q/a/f; cat cached/q/a/f; exec 7< cached/q/a
+        mv mnt/q/a mnt/q/a.1; mkdir mnt/q/a; echo new > mnt/q/a/f; sleep 1.5
+        for n in $(seq 100); do : > /proc/self/fd/7/$n; done; cat cached/q/a/f",
+    )?;
+    assert_eq!(read, "old\nnew\n");
     cached.stop(MINUTE)?;
     up.stop()
 }

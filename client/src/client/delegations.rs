@@ -3,7 +3,7 @@
 use crate::client::layer::Client;
 use crate::error::Error;
 use crate::files::closing::BackgroundClose;
-use boomfs_wire::Ino;
+use boomfs_wire::{At, Ino};
 
 #[doc(hidden)]
 impl Client {
@@ -29,6 +29,12 @@ impl Client {
     /// Whether this client holds the delegation of a directory.
     pub fn is_delegated(&self, dir: Ino) -> bool {
         self.router.known(dir).meta.is_delegated(dir)
+    }
+
+    /// Whether a directory is delegated and is known to have this name.
+    #[doc(hidden)]
+    pub fn is_delegated_at(&self, dir: Ino, at: &At) -> bool {
+        self.router.known(dir).meta.directory_at(at) == Some(dir)
     }
 
     /// Returns all delegations as if `dir` had been recalled. Has no effect unless `dir` is delegated.

@@ -106,6 +106,14 @@ impl Delegations {
         self.held.contains_key(&dir)
     }
 
+    /// The cached directory that has this name, also if its parent is not cached.
+    pub fn directory_at(&self, at: &At) -> Option<Ino> {
+        let [name] = at.path.as_slice() else {
+            return None;
+        };
+        self.places.get(&(at.base, name.clone())).copied()
+    }
+
     /// Records the delegation of a new directory. `returns` is the count when the `Mkdir` was queued; a later return
     /// covers this delegation too.
     pub fn begin(&mut self, attr: &Attr, place: (Ino, Name), returns: u64, mono_ns: u64) {

@@ -326,6 +326,11 @@ impl Metadata {
         self.state().hooks.delegations.is_delegated(dir)
     }
 
+    /// The cached directory that has this name.
+    pub fn directory_at(&self, at: &boomfs_wire::At) -> Option<Ino> {
+        self.state().hooks.delegations.directory_at(at)
+    }
+
     /// The attributes of an inode that is cached under a valid delegation.
     pub fn cached_attr(&self, ino: Ino) -> Option<Attr> {
         let state = self.state();

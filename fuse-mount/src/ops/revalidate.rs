@@ -164,17 +164,23 @@ impl State {
         !is_delegated(ino) && names.any(|at| !is_delegated(at.base))
     }
 
-    /// The names above a directory that are in delegated directories, each with the inode that it should lead to. The
-    /// kernel may have cached them before the delegation began, so another client may have changed them since.
+    /// The names above a directory that are in or of delegated directories, each with the inode that it should lead to.
+    /// The kernel may have cached them before the delegation began, so another client may have changed them since.
     fn delegated_names_above(&self, mut dir: Ino) -> Vec<(At, Ino)> {
         let mut names = Vec::new();
         while self.delegates_all
             && names.len() < MAX_DEPTH
             && let Some(at) = self.dentries.paths(dir, |_, _| false).pop()
             && at.base.partition() == dir.partition()
-            && self.client.is_delegated(at.base)
         {
             let parent = at.base;
+            if !self.client.is_delegated(parent) {
+                // The topmost delegated directory may have been renamed too. The delegation usually tells.
+                if self.client.is_delegated(dir) && !self.client.is_delegated_at(dir, &at) {
+                    names.push((at, dir));
+                }
+                break;
+            }
             names.push((at, std::mem::replace(&mut dir, parent)));
         }
         names
