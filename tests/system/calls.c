@@ -1,4 +1,5 @@
-/* System calls that safe Rust cannot make. Usage: calls SCENARIO PATH [PATH]. Exits with 0 if all checks hold. */
+/* System calls that safe Rust cannot make, or that need a process of their own.
+ * Usage: calls SCENARIO PATH [PATH]. Exits with 0 if all checks hold. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -127,6 +128,17 @@ static void hold_written(void) {
     CHECK(puts("ready") >= 0 && !fflush(stdout) && pause());
 }
 
+static void create_file(void) { CHECK(!close(open_file(first))); }
+static void chmod_file(void) { CHECK(!chmod(first, 0600)); }
+static void rename_file(void) { CHECK(!rename(first, second)); }
+static void unlink_file(void) { CHECK(!unlink(first)); }
+
+static void write_file(void) {
+    char data[4096];
+    int fd = open_file(first);
+    CHECK(write(fd, memset(data, 1, sizeof data), sizeof data) == sizeof data && !close(fd));
+}
+
 static union { struct file_handle header; char bytes[sizeof(struct file_handle) + MAX_HANDLE_SZ]; } handle;
 
 static void save_handle(void) {
@@ -156,6 +168,11 @@ int main(int count, char **words) {
     SCENARIO(blocked_call);
     SCENARIO(map_after_close);
     SCENARIO(hold_written);
+    SCENARIO(create_file);
+    SCENARIO(chmod_file);
+    SCENARIO(rename_file);
+    SCENARIO(unlink_file);
+    SCENARIO(write_file);
     SCENARIO(save_handle);
     SCENARIO(open_handle);
     return 2;

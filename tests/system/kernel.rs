@@ -13,7 +13,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 
-fn build_calls(env: &TestEnv) -> Result<()> {
+pub(crate) fn build_calls(env: &TestEnv) -> Result<()> {
     fs::write(env.path("calls.c"), include_str!("calls.c"))?;
     env.sh(&env.path("."), "cc -pthread -o calls calls.c")?;
     Ok(())

@@ -1,16 +1,12 @@
 //! The requests that a system call costs in a directory that is not delegated.
 
+use crate::kernel::build_calls;
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_fuse_mount::Call;
 use boomfs_tests::{Up, eventually};
 use serde_json::Value;
-use std::fs::{self, File, Permissions};
-use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-
-type SystemCall<'a> = &'a dyn Fn() -> io::Result<()>;
 
 /// The commands and read requests that a mount has sent, once it has finished its work.
 fn requests(mount: &Path) -> Result<[u64; 2]> {
@@ -32,36 +28,32 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
     // Cached names do not expire, so the counts do not depend on timing.
     let up = Up::start(&env, &["--namenodes", "1", "-o", "attr_timeout=3600"])?;
     up.boomfs(&["fs", "mkdir", "/d"])?;
-    let [first, empty, full, next, unused, moved] =
-        ["first", "empty", "full", "next", "unused", "moved"]
-            .map(|name| up.mount.join("d").join(name));
+    // In a process of its own: another test's child would inherit an open file, and its flush would repeat a commit.
+    build_calls(&env)?;
+    let dir = up.mount.join("d");
+    let call = |arguments: &str| {
+        let script = format!("D='{}'; ./calls {arguments}", dir.display());
+        env.sh(&env.path("."), &script)
+    };
     // This caches the directory. A rename costs more while files with contents are unsynced, so writes come last.
-    File::create_new(&first)?;
+    call("create_file $D/first")?;
     let logged = || -> Result<u64> {
         let row = up.boomfs(&["query", "--json", "? r(N) :- sys_counter(\"commands\", N);"])?;
         Ok(serde_json::from_str::<Value>(&row)?["N"].as_u64().unwrap())
     };
-    let calls: [(&str, SystemCall<'_>, [u64; 2]); 7] = [
-        ("create", &|| File::create_new(&empty).map(drop), [2, 2]),
-        (
-            "chmod",
-            &|| fs::set_permissions(&empty, Permissions::from_mode(0o600)),
-            [1, 1],
-        ),
-        ("rename", &|| fs::rename(&empty, &moved), [1, 2]),
-        ("unlink", &|| fs::remove_file(&moved), [1, 1]),
-        ("write", &|| fs::write(&full, [1; 4096]), [4, 2]),
+    let costs = [
+        ("create_file $D/empty", [2, 2]),
+        ("chmod_file $D/empty", [1, 1]),
+        ("rename_file $D/empty $D/moved", [1, 2]),
+        ("unlink_file $D/moved", [1, 1]),
+        ("write_file $D/full", [4, 2]),
         // After a file with contents, `Create` also allocates a block.
-        ("next write", &|| fs::write(&next, [1; 4096]), [3, 2]),
-        (
-            "next create",
-            &|| File::create_new(&unused).map(drop),
-            [2, 2],
-        ),
+        ("write_file $D/next", [3, 2]),
+        ("create_file $D/unused", [2, 2]),
     ];
-    for (name, call, expected) in calls {
+    for (name, expected) in costs {
         let (before, received) = (requests(&up.mount)?, logged()?);
-        call()?;
+        call(name)?;
         let after = requests(&up.mount)?;
         assert_eq!([0, 1].map(|at| after[at] - before[at]), expected, "{name}");
         assert_eq!(logged()? - received, expected[0], "{name}");
