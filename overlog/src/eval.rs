@@ -5,6 +5,7 @@ use crate::ir::{BinaryOp, Constant, Expr, UnaryOp, compares};
 use crate::value::Value;
 use crate::{expr, packed};
 use std::cell::Cell;
+use std::cmp::Ordering;
 
 pub use crate::functions::fast::Ev;
 
@@ -102,6 +103,13 @@ pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool
             Ok(test(a, slots, functions)? || test(b, slots, functions)?)
         }
         Expr::Binary(op, a, b) if compares(*op) => {
+            // Packed values compare as their bytes do.
+            if let Some(a) = stored(a, slots)
+                && let Some(b) = stored(b, slots)
+            {
+                [a, b].into_iter().for_each(handle);
+                return Ok(holds(*op, a, b));
+            }
             let (a, b) = (eval(a, slots, functions)?, eval(b, slots, functions)?);
             Ok(compare(*op, &a, &b))
         }
@@ -119,16 +127,21 @@ pub fn eval_into(
     functions: &[Function],
     out: &mut Vec<u8>,
 ) -> Result<(), EvalError> {
-    let value = match e {
-        Expr::Const(c) => c.packed(),
-        Expr::Var(v) => slots.slot(v.0 as usize),
-        _ => &[],
-    };
-    if value.is_empty() {
+    let Some(value) = stored(e, slots) else {
         return compute_into(e, slots, functions, out);
-    }
+    };
     out.extend_from_slice(value);
     Ok(())
+}
+
+/// The packed value of a constant or a defined variable.
+#[inline(always)]
+fn stored<'a>(e: &'a Expr, slots: &'a impl Slots) -> Option<&'a [u8]> {
+    match e {
+        Expr::Const(c) => Some(c.packed()),
+        Expr::Var(v) => Some(slots.slot(v.0 as usize)).filter(|value| !value.is_empty()),
+        _ => None,
+    }
 }
 
 fn compute_into(
@@ -216,7 +229,10 @@ fn compute<'a>(
             eval_into(e, slots, functions, &mut out)?;
             Ok(Ev::Own(out))
         }
-        Expr::Index(list, at) => index(eval(list, slots, functions)?, &eval(at, slots, functions)?),
+        Expr::Index(list, at) => match element(list, at, slots) {
+            Some(element) => Ok(Ev::Ref(element)),
+            None => index(eval(list, slots, functions)?, &eval(at, slots, functions)?),
+        },
         Expr::Call(id, args) => {
             let function = functions
                 .get(id.0 as usize)
@@ -257,6 +273,13 @@ fn apply_to_values(function: &Function, args: &[Ev<'_>]) -> Result<Ev<'static>, 
     Ok(result)
 }
 
+/// The element of a stored list at a constant position, which is how a pattern or a record field is read.
+#[inline]
+fn element<'a>(list: &'a Expr, at: &Expr, slots: &'a impl Slots) -> Option<&'a [u8]> {
+    let Expr::Const(at) = at else { return None };
+    packed::list_items(stored(list, slots)?).nth(usize::try_from(at.value().as_int()?).ok()?)
+}
+
 fn index<'a>(list: Ev<'a>, at: &Ev<'_>) -> Result<Ev<'a>, EvalError> {
     let at = at
         .int()
@@ -287,13 +310,18 @@ fn unary(op: UnaryOp, a: &Ev<'_>) -> Result<Ev<'static>, EvalError> {
 fn compare(op: BinaryOp, a: &Ev<'_>, b: &Ev<'_>) -> bool {
     [a, b].into_iter().filter_map(Ev::packed).for_each(handle);
     let order = fast::compare(a, b).unwrap_or_else(|| a.with(|a| b.with(|b| a.cmp(b))));
+    holds(op, &order, &Ordering::Equal)
+}
+
+#[inline(always)]
+fn holds<T: Ord + ?Sized>(op: BinaryOp, a: &T, b: &T) -> bool {
     match op {
-        BinaryOp::Eq => order.is_eq(),
-        BinaryOp::Lt => order.is_lt(),
-        BinaryOp::Le => order.is_le(),
-        BinaryOp::Gt => order.is_gt(),
-        BinaryOp::Ge => order.is_ge(),
-        _ => order.is_ne(),
+        BinaryOp::Eq => a == b,
+        BinaryOp::Lt => a < b,
+        BinaryOp::Le => a <= b,
+        BinaryOp::Gt => a > b,
+        BinaryOp::Ge => a >= b,
+        _ => a != b,
     }
 }
 
