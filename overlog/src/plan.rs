@@ -27,7 +27,7 @@ pub mod triggers;
 pub use graph::Strata;
 pub use guards::Guard;
 pub use indexes::{IndexDef, IndexId, Indexes};
-pub use operands::{Col, Operand, Range, bound_columns, columns, operand};
+pub use operands::{Col, EventPattern, Operand, Range, bound_columns, columns, operand};
 pub use schedule::Schedule;
 
 /// A hash that ties compiled rules to the program from which they were generated.
@@ -70,6 +70,8 @@ pub enum Source {
         rel: RelId,
         /// The hash index in the tick's store and the key.
         by: Option<(usize, Vec<Operand>)>,
+        /// The step's columns.
+        pattern: EventPattern,
     },
     /// A view that is evaluated on demand, with the columns that are bound.
     Lazy {
@@ -135,6 +137,8 @@ pub struct Driven {
     pub rel: RelId,
     /// How to treat its columns.
     pub cols: Vec<Col>,
+    /// The same, grouped by kind.
+    pub pattern: EventPattern,
     /// The remaining terms.
     pub body: Body,
     /// For a `delete`, finds the matching rows. The head's values are in the slots after the variables.
@@ -222,6 +226,7 @@ impl Planner<'_> {
             let body = self.body(rule, &rest, &mut bound)?;
             drivers.push(Driven {
                 rel: atom.rel,
+                pattern: EventPattern::new(&cols),
                 cols,
                 body,
                 target: self.delete_target(rule),
@@ -360,9 +365,11 @@ impl Planner<'_> {
                     .filter_map(|c| atom.args.get(*c).and_then(operand))
                     .collect();
                 let by = (!known.is_empty()).then(|| (self.event_index(rel, &known), key));
+                let cols = columns(&atom.args, bound);
+                let pattern = EventPattern::new(&cols);
                 Step::Each {
-                    source: Source::Event { rel, by },
-                    cols: columns(&atom.args, bound),
+                    source: Source::Event { rel, by, pattern },
+                    cols,
                 }
             }
             RelKind::View { kept: false, .. } => {

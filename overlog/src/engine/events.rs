@@ -2,6 +2,7 @@
 
 use crate::packed;
 use crate::plan::guards::{ValueMask, value_bit};
+use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use std::cell::RefCell;
 use std::hash::BuildHasher;
@@ -14,6 +15,7 @@ pub struct RowBuf {
 }
 
 impl RowBuf {
+    #[inline]
     pub fn get(&self, at: usize) -> &[u8] {
         let start = if at == 0 {
             0
@@ -138,41 +140,54 @@ impl EventRows {
 
     /// Adds a row. Returns false for a duplicate.
     pub fn insert(&mut self, row: &[u8]) -> bool {
-        let hash = self.hasher.hash_one(row);
-        let rows = &self.rows;
-        if self
-            .set
-            .find(hash, |i| rows.get(*i as usize) == row)
-            .is_some()
-        {
-            return false;
-        }
-        let Ok(at) = u32::try_from(self.rows.len()) else {
+        self.insert_columns(Columns { row, ends: &[] })
+    }
+
+    /// Like [`EventRows::insert`]. If the row comes with the ends of its columns, it is not parsed.
+    pub(crate) fn insert_columns(&mut self, Columns { row, ends }: Columns<'_>) -> bool {
+        let (rows, hasher) = (&self.rows, &self.hasher);
+        let entry = self.set.entry(
+            hasher.hash_one(row),
+            |at| rows.get(*at as usize) == row,
+            |at| hasher.hash_one(rows.get(*at as usize)),
+        );
+        let (Entry::Vacant(entry), Ok(at)) = (entry, u32::try_from(rows.len())) else {
             return false;
         };
+        entry.insert(at);
         self.rows.push(row);
-        let (rows, hasher) = (&self.rows, &self.hasher);
-        self.set
-            .insert_unique(hash, at, |i| hasher.hash_one(rows.get(*i as usize)));
-        let mut end = 0;
-        for _ in 0..self.columns {
-            end += packed::skip(row.get(end..).unwrap_or_default());
-            self.ends.push(u32::try_from(end).unwrap_or(u32::MAX));
+        if ends.len() == self.columns {
+            self.ends.extend_from_slice(ends);
+        } else {
+            let mut end = 0;
+            for _ in 0..self.columns {
+                end += packed::skip(row.get(end..).unwrap_or_default());
+                self.ends.push(u32::try_from(end).unwrap_or(u32::MAX));
+            }
         }
-        let ends = self.ends.as_slice();
-        let ends = ends.get(ends.len() - self.columns..).unwrap_or_default();
+        if !self.distinct.is_empty() {
+            self.track(at);
+        }
+        true
+    }
+
+    /// Adds the values of a new row to those of the tracked columns.
+    fn track(&mut self, at: u32) {
         let mut all = std::mem::take(&mut self.distinct);
+        let row = self.columns(at as usize);
         for distinct in &mut all {
-            let new = value(row, ends, distinct.column);
-            distinct.mask |= value_bit(new);
+            let new = row.get(distinct.column);
             let old = |at: &u32| self.columns(*at as usize).get(distinct.column);
-            if !distinct.many && !distinct.rows.iter().any(|at| old(at) == new) {
+            if !distinct.many {
+                if distinct.rows.iter().any(|at| old(at) == new) {
+                    continue;
+                }
                 distinct.many = distinct.rows.len() == FEW;
                 distinct.rows.push(at);
             }
+            distinct.mask |= value_bit(new);
         }
         self.distinct = all;
-        true
     }
 
     /// The columns of the row at an index.
@@ -221,8 +236,12 @@ impl EventRows {
         Some(found.0 as usize)
     }
 
-    /// The next row with the same key.
-    pub fn next(&self, index: usize, at: usize) -> Option<usize> {
+    /// The next row with the same key in a hash index or, without one, the next row.
+    #[inline]
+    pub(crate) fn after(&self, index: Option<usize>, at: usize) -> Option<usize> {
+        let Some(index) = index else {
+            return (at + 1 < self.rows.len()).then_some(at + 1);
+        };
         let next = *self.indexes.get(index)?.borrow().next.get(at)?;
         (next != NONE).then_some(next as usize)
     }
@@ -256,6 +275,11 @@ pub struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
+    /// `ends` has the end of each column, or is empty if they are unknown.
+    pub(crate) fn new(row: &'a [u8], ends: &'a [u32]) -> Self {
+        Columns { row, ends }
+    }
+
     /// A column's packed value.
     #[inline]
     pub fn get(&self, column: usize) -> &'a [u8] {

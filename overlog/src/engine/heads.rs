@@ -1,7 +1,7 @@
 //! Evaluates the heads of event rules and collects their rows.
 
 use crate::engine::agg::{Acc, Arguments};
-use crate::engine::events::RowBuf;
+use crate::engine::events::{Columns, RowBuf};
 use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::tables::{check_column, columns_of};
 use crate::eval::{Slots, eval_into};
@@ -22,6 +22,8 @@ pub(crate) struct NewValue {
 #[derive(Default)]
 pub(crate) struct RuleOutput {
     pub(crate) rows: RowBuf,
+    /// Where each column of each of `rows` ends, if the head has written them column by column.
+    ends: Vec<u32>,
     /// Updates by key. Key columns are in declaration order.
     pub(crate) sets: Vec<(Row, Vec<NewValue>)>,
     groups: HashMap<Vec<u8>, Vec<Acc>>,
@@ -38,12 +40,21 @@ pub(crate) struct RuleOutput {
 pub(crate) const MAX_REUSED_BYTES: usize = 1 << 20;
 
 impl RuleOutput {
+    /// The rows, with the ends of their columns if those are known.
+    pub(crate) fn columns(&self) -> impl Iterator<Item = Columns<'_>> {
+        let width = self.ends.len().checked_div(self.rows.len()).unwrap_or(0);
+        let mut ends = self.ends.chunks(width.max(1));
+        let rows = self.rows.iter();
+        rows.map(move |row| Columns::new(row, ends.next().unwrap_or_default()))
+    }
+
     /// Removes the contents and retains the allocations.
     pub(crate) fn clear(&mut self) {
         if self.rows.writer().capacity() > MAX_REUSED_BYTES {
-            self.rows = RowBuf::default();
+            (self.rows, self.ends) = Default::default();
         }
         self.rows.clear();
+        self.ends.clear();
         self.sets.clear();
         self.groups.clear();
         self.keys.clear();
@@ -69,7 +80,7 @@ pub(crate) fn drive(
     };
     machine.prepare(plan.slots);
     for at in from..to {
-        if !machine.bind_row(&driven.cols, events.columns(at)) {
+        if !machine.bind_row(&driven.pattern, events.columns(at)) {
             continue;
         }
         let outcome = machine.run(state, &driven.body, &mut |m| {
@@ -98,6 +109,7 @@ pub(crate) fn add(
     };
     if let Err(message) = outcome {
         found.rows.abandon();
+        found.ends.truncate(found.rows.len() * rule.head.args.len());
         found.errors.insert(message);
     } else {
         found.count += 1;
@@ -173,15 +185,19 @@ fn head(
             found.sets.push((key, sets));
         }
         _ => {
+            let out = found.rows.writer();
+            let row = out.len();
             for (column, arg) in rule.head.args.iter().enumerate() {
                 if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-                    let out = found.rows.writer();
                     let start = out.len();
                     eval_into(e, m.slots(), &program.functions, out).map_err(|e| e.0)?;
                     if plan.unchecked.get(column) != Some(&true) {
                         check_type(program, rule, column, out.get(start..).unwrap_or_default())?;
                     }
                 }
+                found
+                    .ends
+                    .push(u32::try_from(out.len() - row).unwrap_or(u32::MAX));
             }
             found.rows.seal();
         }

@@ -11,7 +11,7 @@ use crate::functions::Function;
 use crate::ir::{Aggregate, RelId};
 use crate::packed;
 use crate::packed::Row;
-use crate::plan::{Body, Col, IndexId, Indexes, Operand, Source, Step};
+use crate::plan::{Body, Col, EventPattern, IndexId, Indexes, Operand, Range, Source, Step};
 use std::cell::{Cell, Ref};
 use std::rc::Rc;
 
@@ -48,7 +48,7 @@ enum Iter {
     /// Boxed because scans are large and frames are moved often.
     Scan(Box<Scan>),
     Event {
-        rel: RelId,
+        /// The hash index in which the rows have been looked up.
         by: Option<usize>,
         next: Option<usize>,
     },
@@ -71,6 +71,13 @@ struct Frame {
     loose: Option<usize>,
     /// The mark of `Values` when the loop started.
     mark: usize,
+}
+
+/// The rows that an atom reads.
+enum Lookup {
+    /// `None` without a row. Otherwise whether the row matches; it has then been bound.
+    AtMostOne(Option<bool>),
+    Loop(Frame),
 }
 
 /// An expression failed; the binding is dropped, and reported if the rest of the body holds.
@@ -118,9 +125,9 @@ impl Machine {
     }
 
     /// Discards previous bindings and binds a row of the driving event. Returns false if it does not match.
-    pub fn bind_row(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
+    pub fn bind_row(&mut self, pattern: &EventPattern, row: Columns<'_>) -> bool {
         self.slots.release(0);
-        self.slots.bind(cols, row)
+        bind_event(&mut self.slots, pattern, None, row)
     }
 
     /// Runs a body to its end and calls `emit` for each binding.
@@ -204,27 +211,31 @@ impl Machine {
             Step::Assign { slot, expr, check } => Ok(self.assign(world, *slot, expr, *check)),
             Step::Each { source, cols } => {
                 if matches!(source, Source::Tick) {
-                    return Ok(apply(cols, &world.tick(), &[], &mut self.slots));
+                    return Ok(self.slots.bind(cols, &world.tick(), &[]));
                 }
-                if let Some(found) = self.point(world, source, cols) {
-                    // As much as a scan, which also steps past the row.
-                    count(world, 1 + u64::from(found.is_some()))?;
-                    return Ok(found == Some(true));
+                match self.look_up(world, source, cols, at)? {
+                    Lookup::AtMostOne(found) => {
+                        // As much as a scan, which also steps past the row.
+                        count(world, 1 + u64::from(found.is_some()))?;
+                        Ok(found == Some(true))
+                    }
+                    Lookup::Loop(frame) => {
+                        self.frames.push(frame);
+                        self.advance_or_pop(world, step)
+                    }
                 }
-                let frame = self.open(world, source, at)?;
-                self.frames.push(frame);
-                self.advance_or_pop(world, step)
             }
-            Step::None { source, cols } => {
-                if let Some(found) = self.point(world, source, cols) {
+            Step::None { source, cols } => match self.look_up(world, source, cols, at)? {
+                Lookup::AtMostOne(found) => {
                     count(world, 1 + u64::from(found == Some(false)))?;
-                    return Ok(found != Some(true));
+                    Ok(found != Some(true))
                 }
-                let mut frame = self.open(world, source, at)?;
-                let found = self.exists(world, &mut frame, source, cols)?;
-                self.close(frame);
-                Ok(!found)
-            }
+                Lookup::Loop(mut frame) => {
+                    let found = step_frame(world, &mut frame, source, cols, &mut self.slots)?;
+                    self.close(frame);
+                    Ok(!found)
+                }
+            },
             Step::Unnest { list, pos, item } => {
                 let mut bytes = Vec::new();
                 match eval_into(list, &self.slots, world.functions(), &mut bytes) {
@@ -394,68 +405,38 @@ impl Machine {
             key: Some(key),
         });
         let rest = row.and_then(|(_, val)| val.get(self.scratch.len() - key..));
-        Some(rest.map(|rest| apply(cols, rest, &[], &mut self.slots)))
+        Some(rest.map(|rest| self.slots.bind(cols, rest, &[])))
     }
 
+    /// Starts to read an atom. Most have at most one row, which needs no loop.
     #[inline]
-    fn open<W: World>(&mut self, world: &W, source: &Source, step: usize) -> Result<Frame, Stop> {
-        let mut loose = None;
-        let iter = match source {
+    fn look_up<W: World>(
+        &mut self,
+        world: &W,
+        source: &Source,
+        cols: &[Col],
+        step: usize,
+    ) -> Result<Lookup, Stop> {
+        if let Some(found) = self.point(world, source, cols) {
+            return Ok(Lookup::AtMostOne(found));
+        }
+        let (iter, loose) = match source {
             Source::Index {
                 index,
                 prefix,
                 range,
                 ..
-            } => {
-                let mut scan = self.spare.pop().unwrap_or_default();
-                let seek = scan.seek_mut();
-                seek.prefix.clear();
-                seek.columns = 0;
-                for operand in prefix {
-                    let bytes = self.slots.operand(operand);
-                    if bytes.is_empty() {
-                        loose = Some(seek.columns);
-                        break;
-                    }
-                    seek.prefix.extend_from_slice(bytes);
-                    seek.columns += 1;
-                }
-                let bound = |b: &Option<(Operand, bool)>| {
-                    let (operand, excluded) = b.as_ref()?;
-                    let bytes = self.slots.operand(operand);
-                    (!bytes.is_empty() && loose.is_none()).then(|| (bytes.to_vec(), *excluded))
+            } => self.scan(world, *index, prefix, range),
+            Source::Event { rel, by, pattern } => {
+                let Some(rows) = world.events(*rel).filter(|rows| !rows.rows().is_empty()) else {
+                    return Ok(Lookup::AtMostOne(None));
                 };
-                seek.low = bound(&range.low);
-                seek.high = bound(&range.high);
-                let key_columns = world.indexes().get(*index).key_columns;
-                scan.start(world.snapshot(*index), key_columns);
-                Iter::Scan(scan)
-            }
-            Source::Event { rel, by } => {
-                let rows = world.events(*rel);
-                let mut hash = None;
-                let mut next = rows
-                    .as_ref()
-                    .is_some_and(|r| !r.rows().is_empty())
-                    .then_some(0);
-                if let (Some((index, key)), Some(rows)) = (by, rows) {
-                    self.scratch.clear();
-                    let mut known = true;
-                    for operand in key {
-                        let bytes = self.slots.operand(operand);
-                        known &= !bytes.is_empty();
-                        self.scratch.extend_from_slice(bytes);
-                    }
-                    if known {
-                        hash = Some(*index);
-                        next = rows.first(*index, &self.scratch);
-                    }
+                let (by, next) = self.first_event(&rows, by.as_ref());
+                if next.is_none_or(|at| rows.after(by, at).is_none()) {
+                    let bind = |at| bind_event(&mut self.slots, pattern, by, rows.columns(at));
+                    return Ok(Lookup::AtMostOne(next.map(bind)));
                 }
-                Iter::Event {
-                    rel: *rel,
-                    by: hash,
-                    next,
-                }
+                (Iter::Event { by, next }, None)
             }
             Source::Lazy { rel, bound } => {
                 self.scratch.clear();
@@ -465,22 +446,82 @@ impl Machine {
                         Some(value) => self.scratch.extend_from_slice(value),
                     }
                 }
-                Iter::Rows {
-                    rows: world.lazy(*rel, &self.scratch)?,
-                    at: 0,
-                }
+                let rows = world.lazy(*rel, &self.scratch)?;
+                (Iter::Rows { rows, at: 0 }, None)
             }
-            Source::Tick => Iter::Rows {
-                rows: Rc::new(vec![Row::from_bytes(world.tick().to_vec())]),
-                at: 0,
-            },
+            Source::Tick => {
+                let matches = self.slots.bind(cols, &world.tick(), &[]);
+                return Ok(Lookup::AtMostOne(Some(matches)));
+            }
         };
-        Ok(Frame {
+        Ok(Lookup::Loop(Frame {
             step,
             iter,
             loose,
             mark: self.slots.mark(),
-        })
+        }))
+    }
+
+    /// Starts a scan of an arrangement. Also returns [`Frame::loose`].
+    fn scan<W: World>(
+        &mut self,
+        world: &W,
+        index: IndexId,
+        prefix: &[Operand],
+        range: &Range,
+    ) -> (Iter, Option<usize>) {
+        let (mut scan, mut loose) = (self.spare.pop().unwrap_or_default(), None);
+        let seek = scan.seek_mut();
+        seek.prefix.clear();
+        seek.columns = 0;
+        for operand in prefix {
+            let bytes = self.slots.operand(operand);
+            if bytes.is_empty() {
+                loose = Some(seek.columns);
+                break;
+            }
+            seek.prefix.extend_from_slice(bytes);
+            seek.columns += 1;
+        }
+        let bound = |b: &Option<(Operand, bool)>| {
+            let (operand, excluded) = b.as_ref()?;
+            let bytes = self.slots.operand(operand);
+            (!bytes.is_empty() && loose.is_none()).then(|| (bytes.to_vec(), *excluded))
+        };
+        seek.low = bound(&range.low);
+        seek.high = bound(&range.high);
+        let key_columns = world.indexes().get(index).key_columns;
+        scan.start(world.snapshot(index), key_columns);
+        (Iter::Scan(scan), loose)
+    }
+
+    /// The hash index in which a key was looked up, and the first row. If the key is undefined, all rows are read.
+    #[inline]
+    fn first_event(
+        &mut self,
+        rows: &EventRows,
+        by: Option<&(usize, Vec<Operand>)>,
+    ) -> (Option<usize>, Option<usize>) {
+        let Some((index, operands)) = by else {
+            return (None, Some(0));
+        };
+        let key = match operands.as_slice() {
+            [only] => self.slots.operand(only),
+            _ => {
+                self.scratch.clear();
+                for operand in operands {
+                    match self.slots.operand(operand) {
+                        [] => return (None, Some(0)),
+                        value => self.scratch.extend_from_slice(value),
+                    }
+                }
+                &self.scratch
+            }
+        };
+        match key {
+            [] => (None, Some(0)),
+            _ => (Some(*index), rows.first(*index, key)),
+        }
     }
 
     fn close(&mut self, frame: Frame) {
@@ -498,35 +539,13 @@ impl Machine {
         }
     }
 
-    fn exists<W: World>(
-        &mut self,
-        world: &W,
-        frame: &mut Frame,
-        source: &Source,
-        cols: &[Col],
-    ) -> Result<bool, Stop> {
-        step_frame(
-            world,
-            frame,
-            source_all(source, frame.loose),
-            cols,
-            &mut self.slots,
-        )
-    }
-
     /// Moves the top frame to its next row, or removes it.
     fn advance_or_pop<W: World>(&mut self, world: &W, step: &Step) -> Result<bool, Stop> {
         let Some(frame) = self.frames.last_mut() else {
             return Ok(false);
         };
         let more = match step {
-            Step::Each { source, cols } => step_frame(
-                world,
-                frame,
-                source_all(source, frame.loose),
-                cols,
-                &mut self.slots,
-            )?,
+            Step::Each { source, cols } => step_frame(world, frame, source, cols, &mut self.slots)?,
             Step::Unnest { pos, item, .. } => step_list(frame, pos, item, &mut self.slots),
             _ => false,
         };
@@ -566,11 +585,15 @@ impl Machine {
     }
 }
 
-fn source_all(source: &Source, loose: Option<usize>) -> Option<(&[Col], usize)> {
-    match (source, loose) {
-        (Source::Index { all, .. }, Some(skip)) => Some((all, skip)),
-        _ => None,
-    }
+/// Binds an event's row if it matches. A lookup in a hash index has already checked the known columns.
+#[inline]
+fn bind_event(
+    slots: &mut Values,
+    pattern: &EventPattern,
+    by: Option<usize>,
+    row: Columns<'_>,
+) -> bool {
+    (by.is_some() || slots.check_event(pattern, row)) && slots.bind_event(pattern, row)
 }
 
 /// Charges rows to the work limit.
@@ -588,7 +611,7 @@ fn count<W: World>(world: &W, rows: u64) -> Result<(), Stop> {
 fn step_frame<W: World>(
     world: &W,
     frame: &mut Frame,
-    loose: Option<(&[Col], usize)>,
+    source: &Source,
     cols: &[Col],
     slots: &mut Values,
 ) -> Result<bool, Stop> {
@@ -606,30 +629,28 @@ fn step_frame<W: World>(
                     Some(rest) => (rest, val),
                     None => (&[][..], val.get(prefix - key.len()..).unwrap_or_default()),
                 };
-                match loose {
-                    None => apply(cols, key, val, slots),
-                    Some((all, skip)) => {
-                        apply(all.get(skip..).unwrap_or_default(), key, val, slots)
-                    }
-                }
+                let cols = match (source, frame.loose) {
+                    (Source::Index { all, .. }, Some(skip)) => all.get(skip..).unwrap_or_default(),
+                    _ => cols,
+                };
+                slots.bind(cols, key, val)
             }
-            Iter::Event { rel, by, next } => {
-                let Some(at) = *next else { return Ok(false) };
+            Iter::Event { by, next } => {
+                let (Some(at), Source::Event { rel, pattern, .. }) = (*next, source) else {
+                    return Ok(false);
+                };
                 let Some(rows) = world.events(*rel) else {
                     return Ok(false);
                 };
-                *next = match by {
-                    Some(index) => rows.next(*index, at),
-                    None => (at + 1 < rows.rows().len()).then_some(at + 1),
-                };
-                slots.bind(cols, rows.columns(at))
+                *next = rows.after(*by, at);
+                bind_event(slots, pattern, *by, rows.columns(at))
             }
             Iter::Rows { rows, at } => {
                 let Some(row) = rows.get(*at) else {
                     return Ok(false);
                 };
                 *at += 1;
-                apply(cols, row.as_bytes(), &[], slots)
+                slots.bind(cols, row.as_bytes(), &[])
             }
             Iter::List { .. } => return Ok(false),
         };
@@ -662,22 +683,4 @@ fn step_list(frame: &mut Frame, pos: &Col, item: &Col, slots: &mut Values) -> bo
             return true;
         }
     }
-}
-
-/// Binds and checks the columns of a row that is in two pieces.
-#[inline]
-pub(crate) fn apply(cols: &[Col], first: &[u8], second: &[u8], slots: &mut Values) -> bool {
-    let mut rest = first;
-    let mut after = second;
-    for col in cols {
-        if rest.is_empty() {
-            rest = std::mem::take(&mut after);
-        }
-        let (value, tail) = packed::split_first(rest);
-        if !slots.store(col, value) {
-            return false;
-        }
-        rest = tail;
-    }
-    true
 }

@@ -2,10 +2,17 @@
 
 use crate::engine::events::Columns;
 use crate::eval::Slots;
-use crate::plan::{Col, Operand};
+use crate::packed;
+use crate::plan::{Col, EventPattern, Operand};
 
-/// The longest range of columns that is copied as one block, in bytes.
+/// The longest range of an event's columns that is copied as one block, in bytes.
 const MAX_BLOCK_COPY: usize = 1024;
+
+/// Up to this many columns of a stored row are copied one by one.
+const FEW_COLUMNS: usize = 3;
+
+/// The longest stored row that is copied as one block, in bytes.
+const MAX_ROW_COPY: usize = 256;
 
 /// The start and end of a value in a buffer.
 pub(crate) type Place = (usize, usize);
@@ -102,31 +109,68 @@ impl Values {
         }
     }
 
-    /// Binds and checks the columns of an event's row.
+    /// Whether an event's row has the values that a pattern already knows.
     #[inline]
-    pub fn bind(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
-        let binds = |col: &Col| matches!(col, Col::Bind(_));
-        let (Some(first), Some(last)) = (cols.iter().position(binds), cols.iter().rposition(binds))
+    pub(crate) fn check_event(&self, pattern: &EventPattern, row: Columns<'_>) -> bool {
+        let mut checks = pattern.checks.iter();
+        checks.all(|(column, operand)| self.fits(operand, row.get(*column)))
+    }
+
+    /// Binds the new variables of an event's row. Returns false if a repeated variable has different values.
+    #[inline]
+    pub(crate) fn bind_event(&mut self, pattern: &EventPattern, row: Columns<'_>) -> bool {
+        let (Some((first, _)), Some((last, _))) = (pattern.binds.first(), pattern.binds.last())
         else {
-            let mut all = cols.iter().enumerate();
-            return all.all(|(at, col)| self.store(col, row.get(at)));
+            return true;
         };
-        let (from, to) = (row.span(first).0, row.span(last).1);
+        let (from, to) = (row.span(*first).0, row.span(*last).1);
         if to.saturating_sub(from) > MAX_BLOCK_COPY {
-            let mut all = cols.iter().enumerate();
-            return all.all(|(at, col)| self.store(col, row.get(at)));
-        }
-        // One copy that includes unused columns is cheaper than a copy per column.
-        let base = self.bytes.len();
-        self.bytes.extend_from_slice(row.bytes(from, to));
-        cols.iter().enumerate().all(|(at, col)| match col {
-            Col::Skip => true,
-            Col::Bind(slot) => {
-                let (start, end) = row.span(at);
-                self.place(*slot, (base + start - from, base + end - from));
-                true
+            for (column, slot) in &pattern.binds {
+                self.set(*slot, row.get(*column));
             }
-            Col::Check(operand) => self.fits(operand, row.get(at)),
+        } else {
+            // One copy that includes unused columns is cheaper than a copy per column.
+            let base = self.bytes.len();
+            self.bytes.extend_from_slice(row.bytes(from, to));
+            for (column, slot) in &pattern.binds {
+                let (start, end) = row.span(*column);
+                self.place(*slot, (base + start - from, base + end - from));
+            }
+        }
+        let mut repeats = pattern.repeats.iter();
+        repeats.all(|(first, other)| row.get(*first) == row.get(*other))
+    }
+
+    /// Binds and checks the columns of a row that is in two pieces.
+    #[inline]
+    pub(crate) fn bind(&mut self, cols: &[Col], first: &[u8], second: &[u8]) -> bool {
+        if cols.len() > FEW_COLUMNS && first.len() + second.len() <= MAX_ROW_COPY {
+            return self.bind_block(cols, first, second);
+        }
+        let (mut rest, mut after) = (first, second);
+        cols.iter().all(|col| {
+            if rest.is_empty() {
+                rest = std::mem::take(&mut after);
+            }
+            let value;
+            (value, rest) = packed::split_first(rest);
+            self.store(col, value)
+        })
+    }
+
+    fn bind_block(&mut self, cols: &[Col], first: &[u8], second: &[u8]) -> bool {
+        let mut end = self.bytes.len();
+        self.bytes.extend_from_slice(first);
+        self.bytes.extend_from_slice(second);
+        cols.iter().all(|col| {
+            let start = end;
+            end += packed::skip(self.bytes.get(start..).unwrap_or_default());
+            match col {
+                Col::Skip => {}
+                Col::Bind(slot) => self.place(*slot, (start, end)),
+                Col::Check(operand) => return self.fits(operand, self.at((start, end))),
+            }
+            true
         })
     }
 }

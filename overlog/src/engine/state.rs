@@ -2,7 +2,7 @@
 
 use crate::api::{Options, RunError};
 use crate::engine::dataflows::{Flows, all_rows, ids};
-use crate::engine::events::EventRows;
+use crate::engine::events::{Columns, EventRows};
 use crate::engine::index::Snapshot;
 use crate::engine::interpreter::{Stop, UNBOUND, World};
 use crate::engine::lazy::{self, LazyViews};
@@ -111,12 +111,12 @@ impl State {
     /// Adds a row. Returns false for a duplicate.
     pub fn add_event(&self, rel: RelId, row: &[u8]) -> bool {
         let before = self.event_count(rel);
-        self.add_events(rel, [row]);
+        self.add_events(rel, [Columns::new(row, &[])]);
         self.event_count(rel) > before
     }
 
     /// Adds rows, except duplicates.
-    pub(crate) fn add_events<'r>(&self, rel: RelId, rows: impl IntoIterator<Item = &'r [u8]>) {
+    pub(crate) fn add_events<'r>(&self, rel: RelId, rows: impl IntoIterator<Item = Columns<'r>>) {
         let Some(mut events) = self.events.get(rel.0 as usize).map(RefCell::borrow_mut) else {
             return;
         };
@@ -124,7 +124,7 @@ impl State {
             if events.rows().is_empty() {
                 self.filled.borrow_mut().push(rel);
             }
-            events.insert(row);
+            events.insert_columns(row);
         }
     }
 

@@ -310,7 +310,7 @@ impl<'g> Function<'g> {
                     self.bind(col, &format!("t.tick({c})"), Ty::Int);
                 }
             }
-            Source::Event { rel, by } => self.event(*rel, by.as_ref(), cols),
+            Source::Event { rel, by, .. } => self.event(*rel, by.as_ref(), cols),
             Source::Index {
                 index,
                 prefix,

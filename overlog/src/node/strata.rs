@@ -4,6 +4,7 @@ use super::Node;
 use super::output::{Pending, TickOutput, rule_names};
 use crate::api::RunError;
 use crate::engine::changes::{Changes, Set};
+use crate::engine::events::Columns;
 use crate::engine::firing::{self, Firing};
 use crate::engine::heads::in_order;
 use crate::engine::interpreter::Stop;
@@ -31,7 +32,7 @@ impl Node {
             let rows = rows.iter().map(Row::as_bytes);
             rows.clone()
                 .for_each(|row| self.watch(*rel, 'r', row, done));
-            self.add_events(*rel, rows, &mut agenda);
+            self.add_events(*rel, rows.map(|row| Columns::new(row, &[])), &mut agenda);
         }
         let outcome = self.run_agenda(agenda, arena, done);
         if outcome.is_ok() {
@@ -80,7 +81,7 @@ impl Node {
     fn add_events<'r>(
         &self,
         rel: RelId,
-        rows: impl Iterator<Item = &'r [u8]>,
+        rows: impl Iterator<Item = Columns<'r>>,
         agenda: &mut Agenda<'_>,
     ) {
         let was_empty = self.state.event_count(rel) == 0;
@@ -140,7 +141,7 @@ impl Node {
         done: &mut TickOutput,
     ) -> Result<(), RunError> {
         if let Some(rel) = self.fire(at, done)? {
-            self.add_events(rel, self.found.rows.iter(), agenda);
+            self.add_events(rel, self.found.columns(), agenda);
         }
         Ok(())
     }

@@ -23,6 +23,43 @@ pub enum Col {
     Check(Operand),
 }
 
+/// The [`Col`]s of an event atom, grouped by kind. Any column of an event's row can be read directly, so a row is
+/// checked before anything is copied, and ignored columns cost nothing.
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "engine"), allow(dead_code))]
+pub struct EventPattern {
+    /// The columns that must equal a constant or a variable of an earlier term.
+    pub(crate) checks: Vec<(usize, Operand)>,
+    /// The columns to store, in ascending order, each with its slot.
+    pub(crate) binds: Vec<(usize, usize)>,
+    /// The pairs of columns that have the same new variable.
+    pub(crate) repeats: Vec<(usize, usize)>,
+}
+
+impl EventPattern {
+    pub(super) fn new(cols: &[Col]) -> EventPattern {
+        let mut pattern = EventPattern::default();
+        for (column, col) in cols.iter().enumerate() {
+            match col {
+                Col::Skip => {}
+                Col::Bind(slot) => pattern.binds.push((column, *slot)),
+                Col::Check(operand) => match pattern.column_of(operand) {
+                    Some(first) => pattern.repeats.push((first, column)),
+                    None => pattern.checks.push((column, operand.clone())),
+                },
+            }
+        }
+        pattern
+    }
+
+    /// The column that binds an operand.
+    fn column_of(&self, operand: &Operand) -> Option<usize> {
+        let is_it = |slot: &usize| matches!(operand, Operand::Slot(wanted) if wanted == slot);
+        let found = self.binds.iter().find(|(_, slot)| is_it(slot));
+        found.map(|(column, _)| *column)
+    }
+}
+
 /// Bounds on the column after a prefix. The flag marks a bound as exclusive.
 #[derive(Clone, Debug, Default)]
 pub struct Range {

@@ -7,7 +7,6 @@ use super::catalog::relations;
 use super::clause::{Clause, Vars, atom_vars};
 use super::collections::{Log, Map, project};
 use super::context::{Context, Scope};
-use crate::engine::interpreter::apply;
 use crate::engine::slots::Values;
 use crate::eval::Slots;
 use crate::ir::{Arg, Atom, RelId, Term};
@@ -140,7 +139,7 @@ impl Context {
         slots.reset(clause.names.len());
         for (row, diff) in log.iter() {
             slots.release(0);
-            if apply(&cols, row, &[], &mut slots) {
+            if slots.bind(&cols, row, &[]) {
                 binding.clear();
                 vars.iter()
                     .for_each(|v| binding.extend_from_slice(slots.slot(v.0 as usize)));

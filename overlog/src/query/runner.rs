@@ -10,7 +10,6 @@ use super::plan::{Access, Limit, Lookup, Op, PathKey, Plan, Step};
 use super::ranking::{Presorted, ranking};
 use super::scan::{Consumed, Scan};
 use super::table::{Index, Next, Reader, Table, Version, after};
-use crate::engine::interpreter::apply;
 use crate::engine::slots::Values;
 use crate::eval::{Slots, eval_into, take_handled, test};
 use crate::ir::Expr;
@@ -105,7 +104,7 @@ impl Runner {
     /// Sets the given variables from a row. Returns false if the row does not match.
     pub fn bind(&mut self, cols: &[Col], row: &[u8]) -> bool {
         self.slots.release(0);
-        apply(cols, row, &[], &mut self.slots)
+        self.slots.bind(cols, row, &[])
     }
 
     fn inherit(&mut self, outer: &Values) {
@@ -318,9 +317,8 @@ impl Frame {
             .get(lookup.arrangement)
             .filter(|_| lookup.unique)
         {
-            let matched = arrangement.point(version, &seek.prefix, |a, b| {
-                apply(&route.cols, a, b, slots)
-            });
+            let matched =
+                arrangement.point(version, &seek.prefix, |a, b| slots.bind(&route.cols, a, b));
             return Entered::Decided(matched == Some(true));
         }
         let limit = |limit: &Limit| {
@@ -468,7 +466,7 @@ impl Frame {
     fn bind_row(&mut self, lookup: &Lookup, slots: &mut Values) -> Next {
         let indexed = lookup.indexed.as_ref().filter(|_| self.indexed);
         let (first, second) = after(self.reader.row(), self.offset);
-        if apply(&indexed.unwrap_or(&lookup.route).cols, first, second, slots) {
+        if slots.bind(&indexed.unwrap_or(&lookup.route).cols, first, second) {
             return Next::Row;
         }
         self.count_mismatches(1);
@@ -494,7 +492,7 @@ impl Frame {
                 },
                 Some(reader),
             ) => match reader.advance() {
-                Next::Row => apply(cols, &reader.row, &[], slots),
+                Next::Row => slots.bind(cols, &reader.row, &[]),
                 other => return other,
             },
             (Op::Unnest(_, cols), _) => {
@@ -505,12 +503,7 @@ impl Frame {
                 }
                 let (position, length) = packed::int_bytes(self.count as i64);
                 (self.offset, self.count) = (self.offset + element.len(), self.count + 1);
-                apply(
-                    cols,
-                    position.get(..length).unwrap_or_default(),
-                    element,
-                    slots,
-                )
+                slots.bind(cols, position.get(..length).unwrap_or_default(), element)
             }
             _ => return Next::End,
         };

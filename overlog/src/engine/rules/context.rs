@@ -153,12 +153,12 @@ impl Context {
                 let Some(events) = state.event(driven.rel) else {
                     return Ok(());
                 };
-                rows.try_for_each(
-                    |at| match machine.bind_row(&driven.cols, events.columns(at)) {
+                rows.try_for_each(|at| {
+                    match machine.bind_row(&driven.pattern, events.columns(at)) {
                         true => machine.run_part(state, steps, None, emit),
                         false => Ok(()),
-                    },
-                )
+                    }
+                })
             }
             Input::Bindings(batch) => {
                 machine.slots_mut().swap_bytes(&mut batch.bytes);
@@ -230,7 +230,7 @@ impl Context {
         }
         let rel = rule.head.rel;
         let before = self.state.event_count(rel);
-        self.state.add_events(rel, found.rows.iter());
+        self.state.add_events(rel, found.columns());
         found.clear();
         self.event_batch(before..self.state.event_count(rel))
     }
