@@ -23,6 +23,9 @@ const MAX_DEPTH: usize = 100_000;
 const RED_ZONE: usize = 128 * 1024;
 const MORE_STACK: usize = 4 * 1024 * 1024;
 
+/// Most rows fit in this many bytes.
+const ROW_CAPACITY: usize = 128;
+
 /// A view and a pattern.
 type Key<'p> = (RelId, &'p [u8]);
 
@@ -315,6 +318,7 @@ fn round<W: World>(
     let plan = plan_for(world, program, views, key)?;
     let mut found = HeadRows {
         rows: plan.facts.clone(),
+        group: Vec::with_capacity(ROW_CAPACITY),
         ..HeadRows::default()
     };
     let mut machine = views.inner.borrow_mut().machines.pop().unwrap_or_default();
@@ -329,8 +333,11 @@ fn round<W: World>(
     if relation.has_lattice() {
         found.rows = merged(found.rows, relation);
     }
+    // The columns after the last bound one need not be parsed.
+    let known = (1..).zip(values(pattern)).filter(|(_, v)| !v.is_empty());
+    let width = known.last().map_or(0, |(columns, _)| columns);
     found.rows.retain(|row| {
-        let mut pairs = values(row.as_bytes()).zip(values(pattern));
+        let mut pairs = values(row.as_bytes()).take(width).zip(values(pattern));
         pairs.all(|(value, wanted)| wanted.is_empty() || wanted == value)
     });
     found.remove_duplicates();
