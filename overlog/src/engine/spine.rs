@@ -77,6 +77,19 @@ impl Slab<true> {
         }
         self.places.find(hash, |at| self.index(at) == key)
     }
+
+    /// Like [`Slab::find`], for keys in ascending order. `from` starts at zero, and saves work if there is no hash index.
+    #[inline]
+    pub(crate) fn seek(&self, key: &[u8], from: &mut usize) -> Option<usize> {
+        if !(self.range.0..=self.range.1).contains(&begin(key)) {
+            return None;
+        }
+        if self.places.slots.is_empty() {
+            *from += self.advance(*from, self.len(), |k| k < key);
+            return (self.get(*from) == Some(key)).then_some(*from);
+        }
+        self.places.find(hash(key), |at| self.index(at) == key)
+    }
 }
 
 impl<const KEYS: bool> Slab<KEYS> {

@@ -7,6 +7,7 @@ mod binding;
 mod body;
 mod count;
 mod forest;
+mod join;
 mod local;
 mod merge;
 mod operators;

@@ -5,8 +5,9 @@
 //! arrangements on both sides if it can, and intermediate rows have only the variables that are still needed.
 
 use super::batches::Matches;
+use super::join::{Side, join};
 use super::merge::merge_rows;
-use super::operators::{distinct, distinct_keys, join, reduce};
+use super::operators::{distinct, distinct_keys, reduce};
 use super::pattern::{Column, Pattern, Values};
 use super::sink::Sink;
 use super::variables::{Vars, derives_once, head_vars, term_vars, width};
@@ -49,10 +50,13 @@ impl<'scope, T: Timestamp + Lattice> Bindings<'scope, T> {
     }
 }
 
-/// One side of a join. The pattern has the arrangement's column order.
-pub(super) type Side<'scope, T> = (RowArranged<'scope, T>, Pattern);
-
 pub(super) type Pairs<'scope, T> = VecCollection<'scope, T, (Row, Row), Diff>;
+
+/// How many rows of the right side of a join can have the same key.
+enum Partners {
+    One,
+    Many,
+}
 
 /// Computes a pair from a binding.
 type Pairing = Box<dyn Fn(&Values<'_>) -> Result<(Row, Row), EvalError>>;
@@ -180,7 +184,18 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
                 let known = bound_columns(atom, &b.pattern.vars());
                 let (arranged, def) = self.arranged(rule, atom.rel, &known)?;
                 let pattern = Pattern::of_args(&atom.args).permuted(&def.order);
-                self.join(rule, b, (arranged, pattern), known.len(), &output)?
+                let keys = &self.program.relation(atom.rel).keys;
+                let partners = match keys.iter().all(|key| known.contains(key)) {
+                    true => Partners::One,
+                    false => Partners::Many,
+                };
+                self.join(
+                    rule,
+                    b,
+                    (arranged, pattern),
+                    (known.len(), partners),
+                    &output,
+                )?
             }
             Term::Not(atom) => self.antijoin(rule, atom, b, &output)?,
             Term::Agg {
@@ -191,7 +206,13 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             } => {
                 let results = self.aggregate(rule, agg, body, outer, &b)?;
                 let pattern = Pattern::of_vars(outer.iter().copied().chain([*var]));
-                self.join(rule, b, (results, pattern), outer.len(), &output)?
+                self.join(
+                    rule,
+                    b,
+                    (results, pattern),
+                    (outer.len(), Partners::One),
+                    &output,
+                )?
             }
             Term::Test(_) | Term::Assign(..) | Term::Unnest { .. } => {
                 self.local(rule, term, later, b, output.clone())?
@@ -365,21 +386,19 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         rule: &Rule,
         b: Bindings<'scope, T>,
         (right, right_pattern): Side<'scope, T>,
-        key_columns: usize,
+        (key_columns, partners): (usize, Partners),
         output: &Pattern,
     ) -> Result<Rows<'scope, T>, Failed> {
         let key = right_pattern.columns.get(..key_columns).unwrap_or_default();
         let wanted = &output.vars() | &right_pattern.vars();
-        let (left, left_pattern) = self.left_side(rule, b, key, &wanted)?;
-        let (left_pattern, right_pattern) = (left_pattern.trimmed(), right_pattern.trimmed());
-        let (width, output) = (width(rule), output.clone());
-        let logic = move |key: &[u8], left: &[u8], right: &[u8]| {
-            let mut values: Values<'_> = vec![&[]; width];
-            let matches = left_pattern.bind(key, left, &mut values)
-                && right_pattern.bind(key, right, &mut values);
-            matches.then(|| output.row(&values))
+        let left = self.left_side(rule, b, key, &wanted)?;
+        // A row often changes together with the rows that refer to it, as when they are deleted. If those go first, its
+        // versions are joined only with the ones that remain.
+        let (first, second) = match partners {
+            Partners::One => (left, (right, right_pattern)),
+            Partners::Many => ((right, right_pattern), left),
         };
-        Ok(join(left, right, Box::new(logic)))
+        Ok(join(first, second, output.clone(), width(rule)))
     }
 
     fn antijoin(
@@ -404,7 +423,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         };
         let key = def.order.get(..known.len()).unwrap_or_default();
         let right = (present, Pattern::of_args(&atom.args).permuted(key));
-        let hit = self.join(rule, b.clone(), right, known.len(), output)?;
+        let hit = self.join(rule, b.clone(), right, (known.len(), Partners::One), output)?;
         let all = self.project(rule, b, output.clone(), Pattern::default())?;
         Ok(all.map(|(row, _)| row).concat(hit.negate()))
     }

@@ -1,4 +1,4 @@
-//! The join and reduce operators of kept views.
+//! The reduce operators of kept views.
 //!
 //! Their logic is boxed. Differential dataflow's operators are generic over a closure, so each call site would otherwise
 //! compile its own copy of them.
@@ -12,19 +12,8 @@ use differential_dataflow::difference::Semigroup;
 use differential_dataflow::lattice::Lattice;
 use timely::progress::Timestamp;
 
-/// Computes an output row from a key, a left value and a right value.
-type Joiner = Box<dyn Fn(&[u8], &[u8], &[u8]) -> Option<Row>>;
-
 /// Computes the output value of a key from its input values and their multiplicities.
 type Reducer<R> = Box<dyn Fn(&[(&[u8], R)]) -> Option<Row>>;
-
-pub(super) fn join<'scope, T: Timestamp + Lattice>(
-    left: RowArranged<'scope, T>,
-    right: RowArranged<'scope, T>,
-    logic: Joiner,
-) -> Rows<'scope, T> {
-    left.join_core(right, move |key, a, b| logic(key, a, b))
-}
 
 pub(super) fn reduce<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
     name: &str,

@@ -86,10 +86,11 @@ impl Pattern {
                 Column::Any => true,
                 Column::Const(constant) => constant == value,
                 Column::Var(v) => values.get_mut(slot(*v)).is_some_and(|bound| {
-                    if bound.is_empty() {
+                    let is_new = bound.is_empty();
+                    if is_new {
                         *bound = value;
                     }
-                    *bound == value
+                    is_new || *bound == value
                 }),
             };
             if !matches || value.is_empty() {

@@ -1,0 +1,146 @@
+//! The join of kept views: differential dataflow's join operator, with lookups instead of cursors.
+//!
+//! The operator joins each new batch with the other input's batches. Its default is to merge cursors over all of them.
+//! New batches are small and tables have hash indexes, so looking up each changed key is cheaper.
+
+use super::pattern::{Pattern, Values};
+use crate::engine::spine::{Batch, Diff, RowArranged};
+use crate::engine::tables::Rows;
+use crate::packed::Row;
+use differential_dataflow::AsCollection;
+use differential_dataflow::consolidation::consolidate_updates;
+use differential_dataflow::lattice::Lattice;
+use differential_dataflow::operators::join::{Fresh, JoinTactic, join_with_tactic};
+use differential_dataflow::trace::implementations::BatchContainer;
+use std::rc::Rc;
+use timely::progress::Timestamp;
+
+/// The join pauses after the key with which its output reaches this many updates.
+const CHUNK: usize = 1024;
+
+/// One side of a join. The pattern has the arrangement's column order.
+pub(super) type Side<'scope, T> = (RowArranged<'scope, T>, Pattern);
+
+type Updates<T> = Vec<(Row, T, Diff)>;
+
+/// Joins two arrangements on their keys. `width` is the number of the rule's variables.
+///
+/// Changes of `first` are joined with the old rows of `second`, and then changes of `second` with the new rows of `first`.
+pub(super) fn join<'scope, T: Timestamp + Lattice>(
+    (first, first_pattern): Side<'scope, T>,
+    (second, second_pattern): Side<'scope, T>,
+    output: Pattern,
+    width: usize,
+) -> Rows<'scope, T> {
+    let tactic = Lookups {
+        patterns: [first_pattern, second_pattern].map(|pattern| Rc::new(pattern.trimmed())),
+        output: Rc::new(output),
+        width,
+    };
+    join_with_tactic(first, second, "Join", tactic).as_collection()
+}
+
+struct Lookups {
+    patterns: [Rc<Pattern>; 2],
+    output: Rc<Pattern>,
+    width: usize,
+}
+
+impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T>> for Lookups {
+    fn prep(
+        &mut self,
+        first: Vec<Rc<Batch<T>>>,
+        second: Vec<Rc<Batch<T>>>,
+        fresh: Fresh,
+        earliest: T,
+    ) -> Box<dyn Iterator<Item = Updates<T>>> {
+        let [first_pattern, second_pattern] = self.patterns.clone();
+        let (changes, others, patterns) = match fresh {
+            Fresh::Input0 => (first, second, [first_pattern, second_pattern]),
+            Fresh::Input1 => (second, first, [second_pattern, first_pattern]),
+        };
+        let (output, width) = (Rc::clone(&self.output), self.width);
+        Box::new(changes.into_iter().flat_map(move |changes| BatchJoin {
+            changes,
+            next_key: 0,
+            others: others.iter().map(|batch| (Rc::clone(batch), 0)).collect(),
+            earliest: earliest.clone(),
+            patterns: patterns.clone(),
+            output: Rc::clone(&output),
+            width,
+        }))
+    }
+}
+
+/// The remaining work for one new batch.
+struct BatchJoin<T: Timestamp + Lattice> {
+    changes: Rc<Batch<T>>,
+    next_key: usize,
+    /// The other input's batches, each with the position from which the next key is sought.
+    others: Vec<(Rc<Batch<T>>, usize)>,
+    /// No change is earlier than this.
+    earliest: T,
+    /// The pattern of `changes`, and that of `others`.
+    patterns: [Rc<Pattern>; 2],
+    output: Rc<Pattern>,
+    width: usize,
+}
+
+impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
+    type Item = Updates<T>;
+
+    fn next(&mut self) -> Option<Updates<T>> {
+        let keys = &self.changes.storage.keys;
+        let [own_pattern, other_pattern] = &self.patterns;
+        let (mut out, mut partners) = (Vec::new(), Vec::new());
+        let mut own: Values<'_> = vec![&[]; self.width];
+        let mut both = own.clone();
+        let mut others = Vec::from_iter(self.others.iter_mut().map(|(b, from)| (&**b, from)));
+        while self.next_key < keys.len() && !others.is_empty() && out.len() < CHUNK {
+            let (at, key) = (self.next_key, keys.index(self.next_key));
+            self.next_key += 1;
+            partners.clear();
+            for (batch, from) in &mut others {
+                let found = batch.storage.keys.seek(key, from);
+                let found = found.into_iter().flat_map(|at| updates(*batch, at));
+                partners
+                    .extend(found.map(|(val, time, diff)| (val, time.join(&self.earliest), diff)));
+            }
+            // Rows that have been retracted cancel.
+            consolidate_updates(&mut partners);
+            if partners.is_empty() {
+                continue;
+            }
+            for (val, time, diff) in updates(&self.changes, at) {
+                own.fill(&[]);
+                if !own_pattern.bind(key, val, &mut own) {
+                    continue;
+                }
+                for (other, since, count) in &partners {
+                    both.clone_from(&own);
+                    if other_pattern.bind(key, other, &mut both) {
+                        out.push((self.output.row(&both), time.join(since), diff * count));
+                    }
+                }
+            }
+        }
+        let has_output = !out.is_empty();
+        consolidate_updates(&mut out);
+        has_output.then_some(out)
+    }
+}
+
+/// The updates of the key at a position.
+fn updates<T: Timestamp + Lattice>(
+    batch: &Batch<T>,
+    key: usize,
+) -> impl Iterator<Item = (&[u8], &T, Diff)> {
+    let (vals, updates) = (&batch.storage.vals, &batch.storage.upds);
+    let range = |(start, end)| start..end;
+    range(vals.bounds(key)).flat_map(move |val| {
+        range(updates.bounds(val)).map(move |update| {
+            let (time, diff) = updates.get_abs(update);
+            (vals.get_abs(val), time, *diff)
+        })
+    })
+}
