@@ -60,7 +60,7 @@ pub struct Flows {
     at_once: Downstream,
     /// Kept views that may lag behind their tables until they are read.
     lagging: BTreeSet<RelId>,
-    /// Tables with recent changes, which no view has seen.
+    /// Tables with changes that some view does not reflect yet.
     behind: BTreeSet<RelId>,
     traces: BTreeMap<IndexId, RowTrace<Tick>>,
     /// For each arrangement, a cache of its trace's batches. `recent` has the changes not yet in the trace.
@@ -196,7 +196,7 @@ impl Flows {
         if !views.is_empty() {
             self.step(&tables, &views);
         }
-        self.catch_up_with(&many);
+        self.flush(&many);
     }
 
     fn resize(&mut self, table: RelId, rows: isize) {
@@ -219,7 +219,7 @@ impl Flows {
 
     pub(crate) fn loader(&self, rel: RelId) -> Loader {
         // A rollup stores nothing per row, and loading in parts would add merges.
-        let sums_it = |flow: &ViewFlow| flow.is_rollup && flow.reads.contains(&rel);
+        let sums_it = |flow: &ViewFlow| flow.deferral.is_some() && flow.reads.contains(&rel);
         let in_parts = self.feeds_views(rel) && !self.views.iter().any(sums_it);
         Loader::new(Arc::clone(&self.program), rel, in_parts)
     }
@@ -227,7 +227,7 @@ impl Flows {
     /// Inserts the rows of a loader and updates all views of its table.
     pub(crate) fn load(&mut self, loader: Loader) {
         let rel = loader.rel;
-        self.catch_up_with(&[rel]);
+        self.flush(&[rel]);
         if let Some(seed) = self.seeds.get(&rel) {
             loader.rows().for_each(|row| self.digest.add(*seed, row));
         }
@@ -251,7 +251,7 @@ impl Flows {
         }
         self.touched.insert(rel);
         self.behind.insert(rel);
-        self.catch_up_with(&[rel]);
+        self.flush(&[rel]);
     }
 
     /// Flushes a large write buffer or does one step of merging. Returns false if neither was needed.
@@ -259,7 +259,7 @@ impl Flows {
         let is_large = |id: &IndexId| self.recent.get(id.0).is_some_and(|r| r.rows() >= FEW_ROWS);
         let mut behind = self.behind.iter().copied();
         if let Some(rel) = behind.find(|rel| self.indexes.of(*rel).iter().any(is_large)) {
-            self.catch_up_with(&[rel]);
+            self.flush(&[rel]);
             return true;
         }
         let merged = self.tables.values_mut().find_map(TableWriter::merge_step);
@@ -324,11 +324,21 @@ impl Flows {
     /// Brings traces, and the views that lag, up to date with all tables.
     pub fn catch_up(&mut self) {
         let all: Vec<RelId> = self.behind.iter().copied().collect();
-        self.catch_up_with(&all);
+        self.flush_for_readers(&all, |_| true);
     }
 
     /// Brings the views that lag up to date with these tables.
     pub fn catch_up_with(&mut self, tables: &[RelId]) {
+        self.flush_for_readers(tables, |table| tables.contains(&table));
+    }
+
+    /// Turns the buffered changes of these tables into batches, which their views process.
+    fn flush(&mut self, tables: &[RelId]) {
+        self.flush_for_readers(tables, |_| false);
+    }
+
+    /// Like [`Flows::flush`]. A lagging rollup may defer its changes unless its table of parents `is_read`.
+    fn flush_for_readers(&mut self, tables: &[RelId], is_read: impl Fn(RelId) -> bool) {
         let mut with = BTreeSet::new();
         let mut follow = BTreeSet::new();
         for rel in tables {
@@ -343,7 +353,18 @@ impl Flows {
             return;
         }
         self.behind.retain(|rel| !with.contains(rel));
+        let flows = follow.iter().filter_map(|at| self.views.get(*at));
+        let lagging = flows.filter(|flow| lags(flow, &self.lagging));
+        let deferrals = Vec::from_iter(lagging.filter_map(|flow| flow.deferral.clone()));
+        for deferral in &deferrals {
+            deferral.is_allowed.set(!is_read(deferral.table));
+        }
         self.step(&with, &follow);
+        for deferral in deferrals {
+            deferral.is_allowed.set(false);
+            self.behind
+                .extend(deferral.has_changes.get().then_some(deferral.table));
+        }
         // Lagging views have no observers.
         let lagging = &self.lagging;
         let mut changes = self.sink.changes.borrow_mut();

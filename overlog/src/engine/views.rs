@@ -29,6 +29,7 @@ use count::TableCount;
 use differential_dataflow::AsCollection;
 use differential_dataflow::operators::iterate::Variable;
 pub use merge::{merge_rows, merge_value};
+use rollup::Deferral;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use timely::dataflow::Scope;
@@ -47,7 +48,8 @@ pub struct ViewFlow {
     pub reads: BTreeSet<RelId>,
     uppers: Vec<batches::Upper>,
     pub(crate) meter: Rc<DataflowMeter>,
-    pub(crate) is_rollup: bool,
+    /// Set for a rollup.
+    pub(crate) deferral: Option<Rc<Deferral>>,
 }
 
 impl ViewFlow {
@@ -78,6 +80,7 @@ impl ViewFlow {
             outside.remove(&rollup.closure);
             outside.insert(rollup.parents.rel);
         }
+        let deferral = rollup.as_ref().map(Deferral::new);
         let meter = Rc::<DataflowMeter>::default();
         let name = |rel: &RelId| program.relation(*rel).name.as_str();
         let names = Vec::from_iter(members.iter().map(name)).join(", ");
@@ -113,8 +116,8 @@ impl ViewFlow {
                 }
                 let mut results = Vec::new();
                 for rel in members {
-                    let rows = match &rollup {
-                        Some(rollup) => builder.rollup(rollup)?,
+                    let rows = match rollup.as_ref().zip(deferral.clone()) {
+                        Some((rollup, deferral)) => builder.rollup(rollup, deferral)?,
                         None => builder.view(*rel)?,
                     };
                     results.push((*rel, rows));
@@ -139,7 +142,7 @@ impl ViewFlow {
             reads: outside,
             uppers,
             meter,
-            is_rollup: rollup.is_some(),
+            deferral,
         })
     }
 }

@@ -23,12 +23,20 @@ const FOREST: &str =
 const TOTAL: &str = "view total(Top: int, Items: int, Size: int) kept;
     add_up: total(Top, count<*>, sum<Size>) :- below(Top, N), item(_, N, Size);";
 
-/// One that lags, one that a rule observes, and a view of each.
+/// Two that lag, and a view of both.
 const MORE: &str = "view small(Odd: int, Top: int, Rest: int) kept; view nodes(Top: int, Nodes: int) kept;
     small(sum<(S > 0 ? 0 : 1)>, Top, sum<S % 7 - 3>) :- item(I, N, S), below(Top, N), I != N, notin node(I, N);
     nodes(Top, count<*>) :- below(Top, N), node(_, N);
-    view both(Top: int, Odd: int, Nodes: int) kept; both(T, O, N) :- small(O, T), nodes(T, N);
-    event grown(Top: int); grown(T) :- total#insert(T);";
+    view both(Top: int, Odd: int, Nodes: int) kept; both(T, O, N) :- small(O, T), nodes(T, N);";
+
+/// Observes `total`, which cannot lag and makes the tables of the other rollups advance in every tick.
+const OBSERVER: &str = "event grown(Top: int); grown(T) :- total#insert(T);";
+
+/// Rules that read rollups, and another lagging view of one of their tables.
+const READERS: &str = "event ask(What: int); event answer(A: int, B: int);
+    view items(Node: int, Items: int) kept; items(N, count<*>) :- item(_, N, _);
+    answer(T, O + N) :- ask(1), both(T, O, N); answer(T, R) :- ask(2), small(_, T, R);
+    answer(N, I) :- ask(3), items(N, I);";
 
 type Input = (&'static str, Vec<i64>);
 
@@ -58,7 +66,7 @@ proptest! {
 
     #[test]
     fn rollups_agree_with_the_oracle(runs in runs()) {
-        let program = program(&format!("{FOREST} {TOTAL} {MORE}"));
+        let program = program(&format!("{FOREST} {TOTAL} {MORE} {OBSERVER}"));
         let literals = |(name, row): &Input| (name.to_string(), row.iter().map(i64::to_string).collect());
         let step = |(inputs, choice): &(Vec<Input>, u8)| match choice {
             0 => Step::Restart,
@@ -69,20 +77,48 @@ proptest! {
     }
 
     #[test]
-    fn a_lagging_rollup_is_current_when_it_is_read(runs in runs()) {
-        let text = format!("{FOREST} {TOTAL} {MORE}");
-        let (mut engine, mut oracle) = (Host::<Node>::new(&text), Host::<Oracle>::new(&text));
+    fn a_lagging_rollup_is_current_when_it_is_read(
+        runs in runs(),
+        has_total: bool,
+        recent_rows in prop::sample::select(&[1, 1_536]),
+    ) {
+        let total = if has_total { format!("{TOTAL} {OBSERVER}") } else { String::new() };
+        let text = format!("{FOREST} {total} {MORE} {READERS}");
+        let mut engine = Host::<Node>::with(&text, |options| options.recent_rows = recent_rows);
+        let mut oracle = Host::<Oracle>::new(&text);
         for (inputs, choice) in runs {
             let values = |(name, row): Input| (name, row.into_iter().map(Value::Int).collect());
-            let inputs: Vec<_> = inputs.into_iter().map(values).collect();
+            let mut inputs: Vec<_> = inputs.into_iter().map(values).collect();
+            inputs.push(("ask", row![i64::from(choice)]));
             engine.run(&inputs);
             oracle.run(&inputs);
-            if choice < 2 {
+            prop_assert_eq!(engine.seen("answer"), oracle.seen("answer"));
+            if choice == 0 {
                 prop_assert_eq!(engine.rows("small"), oracle.rows("small"));
                 prop_assert_eq!(engine.rows("both"), oracle.rows("both"));
             }
         }
     }
+}
+
+#[test]
+fn a_lagging_rollup_defers_a_bounded_number_of_nodes() {
+    let text = format!("{FOREST} {}", TOTAL.replace("<Size>", "<Size % 1000>"));
+    let mut n = Host::<Node>::with(&text, |options| options.recent_rows = 1);
+    let stored = |n: &Host<Node>| {
+        let all = n.node.dataflow_statistics();
+        all.iter().find(|flow| flow.name == "total").unwrap().rows
+    };
+    n.run(&[("put_node", row![0, 0])]);
+    for id in 0..300 {
+        n.run(&[("put_item", row![id, 0, 2])]);
+    }
+    assert_eq!(stored(&n), 0);
+    assert_eq!(n.rows("total"), ["0, 300, 600"]);
+    for id in 1..5_000 {
+        n.run(&[("put_node", row![id, 0])]);
+    }
+    assert!(stored(&n) > 4_000, "{}", stored(&n));
 }
 
 fn a_sum_beyond_64_bits_drops_only_its_group<S: Subject>() {

@@ -5,6 +5,7 @@
 
 use crate::engine::spine::Diff;
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 
 /// A count, and then sums. With 128 bits, they stay exact beyond 64 bits. Missing elements are zero.
 pub(super) type Totals = Vec<i128>;
@@ -12,13 +13,33 @@ pub(super) type Totals = Vec<i128>;
 /// Receives a node's totals, with 1 if they are new and -1 if they no longer hold.
 pub(super) type Emit<'a> = dyn FnMut(i64, &[i128], Diff) + 'a;
 
-/// The changes of one time.
+/// Changes that are applied together.
 #[derive(Default)]
 pub(super) struct Changes {
     /// What is added to the nodes themselves.
     pub own: HashMap<i64, Totals>,
     /// The multiplicity of each pair of node and parent.
     pub parents: HashMap<(i64, i64), Diff>,
+}
+
+impl Changes {
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.own.len() + self.parents.len()
+    }
+
+    /// Adds later changes.
+    pub fn append(&mut self, later: Changes) {
+        for (id, delta) in later.own {
+            match self.own.entry(id) {
+                Entry::Occupied(mut own) => add(own.get_mut(), &delta, 1),
+                Entry::Vacant(own) => drop(own.insert(delta)),
+            }
+        }
+        for (pair, diff) in later.parents.into_iter().filter(|(_, diff)| *diff != 0) {
+            *self.parents.entry(pair).or_default() += diff;
+        }
+    }
 }
 
 #[derive(Default)]

@@ -12,7 +12,7 @@ use crate::engine::statistics::count_state;
 use crate::engine::tables::Rows;
 use crate::eval::{self, Ev, Slots};
 use crate::functions::EvalError;
-use crate::ir::{Expr, HeadArg, Rule, VarId, expr_vars};
+use crate::ir::{Expr, HeadArg, RelId, Rule, VarId, expr_vars};
 use crate::packed::{self, Row};
 use crate::plan::rollup::{ParentTable, Rollup};
 use differential_dataflow::AsCollection;
@@ -24,13 +24,40 @@ use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::generic::Operator;
 
+/// A rollup defers the changes of at most this many nodes, which bounds the wait of the next reader.
+const MAX_DEFERRED: usize = 4096;
+
+/// Lets a lagging rollup collect changes until it is read. Its tables are flushed whenever their write buffers are full,
+/// and a busy node would otherwise get a new row each time.
+pub(crate) struct Deferral {
+    /// The table of parents. Every reader of the view asks to catch up with it.
+    pub(crate) table: RelId,
+    pub(crate) is_allowed: Cell<bool>,
+    /// The view lacks changes although its frontier has passed them.
+    pub(crate) has_changes: Cell<bool>,
+}
+
+impl Deferral {
+    pub(super) fn new(rollup: &Rollup<'_>) -> Rc<Deferral> {
+        Rc::new(Deferral {
+            table: rollup.parents.rel,
+            is_allowed: Cell::new(false),
+            has_changes: Cell::new(false),
+        })
+    }
+}
+
 type Updates = Vec<(Row, Tick, Diff)>;
 
 /// The changes of the times that are not complete yet.
 type Waiting = BTreeMap<Tick, Changes>;
 
 impl<'scope> Builder<'_, 'scope, Tick> {
-    pub(super) fn rollup(&mut self, rollup: &Rollup<'_>) -> Result<Rows<'scope, Tick>, Failed> {
+    pub(super) fn rollup(
+        &mut self,
+        rollup: &Rollup<'_>,
+        deferral: Rc<Deferral>,
+    ) -> Result<Rows<'scope, Tick>, Failed> {
         let (rule, table) = (rollup.rule, rollup.parents);
         let mut wanted = head_vars(rule);
         wanted.insert(rollup.node);
@@ -66,6 +93,7 @@ impl<'scope> Builder<'_, 'scope, Tick> {
             move |capability, _| {
                 let mut held = Some(capability);
                 let (mut forest, mut waiting) = (Forest::default(), Waiting::new());
+                let mut due = Changes::default();
                 move |(matches, first), (parents, second), output| {
                     matches.for_each(|_, updates| summands.add(updates, &mut waiting));
                     parents.for_each(|_, spans| {
@@ -73,29 +101,34 @@ impl<'scope> Builder<'_, 'scope, Tick> {
                             add_parents(&batch, &edge, &mut waiting);
                         }
                     });
-                    let Some(mut capability) = held.take() else {
+                    let earliest = [first, second].map(|input| input.frontier().first().copied());
+                    let Some(frontier) = earliest.into_iter().flatten().min() else {
+                        held = None;
                         return;
                     };
-                    let earliest = [first, second].map(|input| input.frontier().first().copied());
-                    let frontier = earliest.into_iter().flatten().min();
-                    let later = frontier.map(|time| waiting.split_off(&time));
-                    for (time, changes) in
-                        std::mem::replace(&mut waiting, later.unwrap_or_default())
-                    {
-                        let mut session = output.session(&capability);
+                    let Some(capability) = held.as_mut().filter(|held| *held.time() < frontier)
+                    else {
+                        return;
+                    };
+                    let later = waiting.split_off(&frontier);
+                    let complete = std::mem::replace(&mut waiting, later);
+                    complete
+                        .into_values()
+                        .for_each(|changes| due.append(changes));
+                    if !deferral.is_allowed.get() || due.len() > MAX_DEFERRED {
+                        // Only the latest complete time is ever read.
+                        let (mut session, time) = (output.session(&*capability), frontier - 1);
                         let emit: &mut Emit<'_> =
                             &mut |id, totals, diff| match row(&head, id, totals) {
                                 Ok(Some(row)) => session.give((row, time, diff)),
                                 Ok(None) => {}
                                 Err(error) => report(error, diff),
                             };
-                        forest.apply(changes, emit);
+                        forest.apply(std::mem::take(&mut due), emit);
                         size.set(forest.size());
                     }
-                    if let Some(time) = frontier {
-                        capability.downgrade(&time);
-                        held = Some(capability);
-                    }
+                    deferral.has_changes.set(due.len() > 0);
+                    capability.downgrade(&frontier);
                 }
             },
         );
