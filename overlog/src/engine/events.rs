@@ -236,6 +236,11 @@ impl EventRows {
         Some(found.0 as usize)
     }
 
+    /// The next row with the same key.
+    pub fn next(&self, index: usize, at: usize) -> Option<usize> {
+        self.after(Some(index), at)
+    }
+
     /// The next row with the same key in a hash index or, without one, the next row.
     #[inline]
     pub(crate) fn after(&self, index: Option<usize>, at: usize) -> Option<usize> {

@@ -80,7 +80,7 @@ pub(crate) fn drive(
     };
     machine.prepare(plan.slots);
     for at in from..to {
-        if !machine.bind_row(&driven.pattern, events.columns(at)) {
+        if !machine.bind_driver(&driven.pattern, events.columns(at)) {
             continue;
         }
         let outcome = machine.run(state, &driven.body, &mut |m| {

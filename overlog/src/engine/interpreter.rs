@@ -125,7 +125,13 @@ impl Machine {
     }
 
     /// Discards previous bindings and binds a row of the driving event. Returns false if it does not match.
-    pub fn bind_row(&mut self, pattern: &EventPattern, row: Columns<'_>) -> bool {
+    pub fn bind_row(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
+        self.slots.release(0);
+        self.slots.bind(cols, row)
+    }
+
+    /// Like [`Machine::bind_row`], with the planned pattern.
+    pub(crate) fn bind_driver(&mut self, pattern: &EventPattern, row: Columns<'_>) -> bool {
         self.slots.release(0);
         bind_event(&mut self.slots, pattern, None, row)
     }
@@ -211,7 +217,7 @@ impl Machine {
             Step::Assign { slot, expr, check } => Ok(self.assign(world, *slot, expr, *check)),
             Step::Each { source, cols } => {
                 if matches!(source, Source::Tick) {
-                    return Ok(self.slots.bind(cols, &world.tick(), &[]));
+                    return Ok(self.slots.bind_stored(cols, &world.tick(), &[]));
                 }
                 match self.look_up(world, source, cols, at)? {
                     Lookup::AtMostOne(found) => {
@@ -405,7 +411,7 @@ impl Machine {
             key: Some(key),
         });
         let rest = row.and_then(|(_, val)| val.get(self.scratch.len() - key..));
-        Some(rest.map(|rest| self.slots.bind(cols, rest, &[])))
+        Some(rest.map(|rest| self.slots.bind_stored(cols, rest, &[])))
     }
 
     /// Starts to read an atom. Most have at most one row, which needs no loop.
@@ -450,7 +456,7 @@ impl Machine {
                 (Iter::Rows { rows, at: 0 }, None)
             }
             Source::Tick => {
-                let matches = self.slots.bind(cols, &world.tick(), &[]);
+                let matches = self.slots.bind_stored(cols, &world.tick(), &[]);
                 return Ok(Lookup::AtMostOne(Some(matches)));
             }
         };
@@ -633,7 +639,7 @@ fn step_frame<W: World>(
                     (Source::Index { all, .. }, Some(skip)) => all.get(skip..).unwrap_or_default(),
                     _ => cols,
                 };
-                slots.bind(cols, key, val)
+                slots.bind_stored(cols, key, val)
             }
             Iter::Event { by, next } => {
                 let (Some(at), Source::Event { rel, pattern, .. }) = (*next, source) else {
@@ -650,7 +656,7 @@ fn step_frame<W: World>(
                     return Ok(false);
                 };
                 *at += 1;
-                slots.bind(cols, row.as_bytes(), &[])
+                slots.bind_stored(cols, row.as_bytes(), &[])
             }
             Iter::List { .. } => return Ok(false),
         };

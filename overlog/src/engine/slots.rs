@@ -109,6 +109,12 @@ impl Values {
         }
     }
 
+    /// Binds and checks the columns of an event's row, one by one.
+    pub fn bind(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
+        let mut all = cols.iter().enumerate();
+        all.all(|(at, col)| self.store(col, row.get(at)))
+    }
+
     /// Whether an event's row has the values that a pattern already knows.
     #[inline]
     pub(crate) fn check_event(&self, pattern: &EventPattern, row: Columns<'_>) -> bool {
@@ -143,7 +149,7 @@ impl Values {
 
     /// Binds and checks the columns of a row that is in two pieces.
     #[inline]
-    pub(crate) fn bind(&mut self, cols: &[Col], first: &[u8], second: &[u8]) -> bool {
+    pub(crate) fn bind_stored(&mut self, cols: &[Col], first: &[u8], second: &[u8]) -> bool {
         if cols.len() > FEW_COLUMNS && first.len() + second.len() <= MAX_ROW_COPY {
             return self.bind_block(cols, first, second);
         }

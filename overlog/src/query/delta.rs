@@ -139,7 +139,7 @@ impl Context {
         slots.reset(clause.names.len());
         for (row, diff) in log.iter() {
             slots.release(0);
-            if slots.bind(&cols, row, &[]) {
+            if slots.bind_stored(&cols, row, &[]) {
                 binding.clear();
                 vars.iter()
                     .for_each(|v| binding.extend_from_slice(slots.slot(v.0 as usize)));

@@ -104,7 +104,7 @@ impl Runner {
     /// Sets the given variables from a row. Returns false if the row does not match.
     pub fn bind(&mut self, cols: &[Col], row: &[u8]) -> bool {
         self.slots.release(0);
-        self.slots.bind(cols, row, &[])
+        self.slots.bind_stored(cols, row, &[])
     }
 
     fn inherit(&mut self, outer: &Values) {
@@ -317,8 +317,9 @@ impl Frame {
             .get(lookup.arrangement)
             .filter(|_| lookup.unique)
         {
-            let matched =
-                arrangement.point(version, &seek.prefix, |a, b| slots.bind(&route.cols, a, b));
+            let matched = arrangement.point(version, &seek.prefix, |a, b| {
+                slots.bind_stored(&route.cols, a, b)
+            });
             return Entered::Decided(matched == Some(true));
         }
         let limit = |limit: &Limit| {
@@ -466,7 +467,7 @@ impl Frame {
     fn bind_row(&mut self, lookup: &Lookup, slots: &mut Values) -> Next {
         let indexed = lookup.indexed.as_ref().filter(|_| self.indexed);
         let (first, second) = after(self.reader.row(), self.offset);
-        if slots.bind(&indexed.unwrap_or(&lookup.route).cols, first, second) {
+        if slots.bind_stored(&indexed.unwrap_or(&lookup.route).cols, first, second) {
             return Next::Row;
         }
         self.count_mismatches(1);
@@ -492,7 +493,7 @@ impl Frame {
                 },
                 Some(reader),
             ) => match reader.advance() {
-                Next::Row => slots.bind(cols, &reader.row, &[]),
+                Next::Row => slots.bind_stored(cols, &reader.row, &[]),
                 other => return other,
             },
             (Op::Unnest(_, cols), _) => {
@@ -503,7 +504,7 @@ impl Frame {
                 }
                 let (position, length) = packed::int_bytes(self.count as i64);
                 (self.offset, self.count) = (self.offset + element.len(), self.count + 1);
-                slots.bind(cols, position.get(..length).unwrap_or_default(), element)
+                slots.bind_stored(cols, position.get(..length).unwrap_or_default(), element)
             }
             _ => return Next::End,
         };

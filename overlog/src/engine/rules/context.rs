@@ -154,7 +154,7 @@ impl Context {
                     return Ok(());
                 };
                 rows.try_for_each(|at| {
-                    match machine.bind_row(&driven.pattern, events.columns(at)) {
+                    match machine.bind_driver(&driven.pattern, events.columns(at)) {
                         true => machine.run_part(state, steps, None, emit),
                         false => Ok(()),
                     }
