@@ -35,6 +35,16 @@ pub fn resident(pid: &str) -> u64 {
         * 1024
 }
 
+/// The CPU time of a process's current threads. Unlike the process's own total, it is not rounded to clock ticks.
+pub fn cpu_time(pid: &str) -> Duration {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
+    let times = threads.into_iter().flatten().filter_map(|thread| {
+        let statistics = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+        statistics.split_whitespace().next()?.parse().ok()
+    });
+    times.map(Duration::from_nanos).sum()
+}
+
 /// Cores, memory, processor and commit, for the head of a report.
 pub fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);

@@ -1,0 +1,120 @@
+//! The operations of a round. Each continues with the tree that the previous one has left.
+
+use anyhow::{Context, Result};
+use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
+use boomfs_wire::{Ino, Op, ReadOp};
+use std::time::{Duration, Instant};
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Step {
+    Mkdir,
+    Create,
+    Stat,
+    List,
+    Rename,
+    Delete,
+    CreateInOneDirectory,
+}
+
+impl Step {
+    pub(crate) const ALL: [Step; 7] = [
+        Step::Mkdir,
+        Step::Create,
+        Step::Stat,
+        Step::List,
+        Step::Rename,
+        Step::Delete,
+        Step::CreateInOneDirectory,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Step::Mkdir => "mkdir",
+            Step::Create => "create+close",
+            Step::Stat => "stat",
+            Step::List => "list 200",
+            Step::Rename => "rename",
+            Step::Delete => "delete",
+            Step::CreateInOneDirectory => "creates in one directory",
+        }
+    }
+}
+
+/// The directories of one round on one cluster.
+pub(crate) struct Tree {
+    in_flight: usize,
+    top: Ino,
+    /// The directories that hold the files.
+    dirs: Vec<Ino>,
+}
+
+impl Tree {
+    pub(crate) async fn create(load: &mut Load, in_flight: usize, round: usize) -> Result<Tree> {
+        Ok(Tree {
+            in_flight,
+            top: make_directory(load, Ino::ROOT, format!("bench-{in_flight}-{round}")).await?,
+            dirs: Vec::new(),
+        })
+    }
+
+    /// Returns the number of operations and their time.
+    pub(crate) async fn run(&mut self, load: &mut Load, step: Step) -> Result<(usize, Duration)> {
+        let count = match (self.in_flight, step) {
+            (1, Step::List) => 100,
+            (1, _) | (_, Step::List) => 1_000,
+            _ => 10_000,
+        };
+        let parent = match step {
+            Step::CreateInOneDirectory => make_directory(load, self.top, "one".into()).await?,
+            _ => self.top,
+        };
+        let requests = (0..count).map(|i| self.request(step, parent, i)).collect();
+        let start = Instant::now();
+        let (answers, _) = load.run(requests, self.in_flight).await?;
+        let inodes = answers.iter().map(ino);
+        match step {
+            Step::Mkdir => self.dirs = inodes.take(count / 10).collect::<Result<_>>()?,
+            // Create takes the write lease; close commits the length and gives it back.
+            Step::Create => {
+                let close = |ino| Operation::Command(Op::ReleaseLease { ino });
+                let closes = inodes.map(|ino| ino.map(close)).collect::<Result<_>>()?;
+                load.run(closes, self.in_flight).await?;
+            }
+            _ => {}
+        }
+        Ok((count, start.elapsed()))
+    }
+
+    fn request(&self, step: Step, parent: Ino, i: usize) -> Operation {
+        let dir = self.dirs.get(i % self.dirs.len().max(1));
+        let dir = dir.copied().unwrap_or(parent);
+        match step {
+            Step::Mkdir => Operation::Command(mkdir(parent, format!("d{i}"))),
+            Step::Create => Operation::Command(create(dir, format!("f{i}"))),
+            Step::Stat => Operation::Read(ReadOp::Lookup {
+                at: at(dir, format!("f{i}")),
+                follow: false,
+            }),
+            Step::List => Operation::Read(ReadOp::ReadDir {
+                ino: parent,
+                after: i as u64,
+                limit: 200,
+            }),
+            Step::Rename => Operation::Command(Op::Rename {
+                from: at(dir, format!("f{i}")),
+                to: at(dir, format!("g{i}")),
+                no_replace: false,
+                exchange: false,
+            }),
+            Step::Delete => Operation::Command(Op::Unlink {
+                at: at(dir, format!("g{i}")),
+            }),
+            Step::CreateInOneDirectory => Operation::Command(create(parent, format!("file{i}"))),
+        }
+    }
+}
+
+async fn make_directory(load: &mut Load, parent: Ino, name: String) -> Result<Ino> {
+    let request = vec![Operation::Command(mkdir(parent, name))];
+    ino(load.run(request, 1).await?.0.first().context("no answer")?)
+}
