@@ -13,6 +13,7 @@ use differential_dataflow::trace::implementations::spine_fueled::Spine;
 use differential_dataflow::trace::implementations::{BatchContainer, ContainerChunker};
 use differential_dataflow::trace::{Description, Span};
 use hashbrown::DefaultHashBuilder;
+use std::cmp::Ordering;
 use std::hash::{BuildHasher, Hasher};
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -78,7 +79,7 @@ impl Slab<true> {
         self.places.find(hash, |at| self.index(at) == key)
     }
 
-    /// Like [`Slab::find`], for keys in ascending order. `from` starts at zero, and saves work if there is no hash index.
+    /// Like [`Slab::find`], for distinct keys in ascending order. `from` starts at zero; all keys before it are smaller.
     #[inline]
     pub(crate) fn seek(&self, key: &[u8], from: &mut usize) -> Option<usize> {
         if !(self.range.0..=self.range.1).contains(&begin(key)) {
@@ -88,7 +89,14 @@ impl Slab<true> {
             *from += self.advance(*from, self.len(), |k| k < key);
             return (self.get(*from) == Some(key)).then_some(*from);
         }
-        self.places.find(hash(key), |at| self.index(at) == key)
+        // Keys that change together are often adjacent, and the next key is cached while the hash index is not.
+        let at = match self.get(*from)?.cmp(key) {
+            Ordering::Less => self.places.find(hash(key), |at| self.index(at) == key)?,
+            Ordering::Equal => *from,
+            Ordering::Greater => return None,
+        };
+        *from = at + 1;
+        Some(at)
     }
 }
 
@@ -379,5 +387,35 @@ pub(crate) fn append_batch(
             writer.insert(span, Stamp::from_elem(to - 1));
         }
         None => writer.seal(upper),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BatchContainer, Slab};
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 64,
+            rng_seed: prop::test_runner::RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn seek_agrees_with_binary_search(
+            stored in prop::collection::btree_set(0..=255_u8, 0..150),
+            sought in prop::collection::btree_set(0..=255_u8, 0..150),
+            hashed: bool,
+        ) {
+            let stored = Vec::from_iter(stored);
+            let mut slab = Slab::<true>::allocate(stored.len(), 0, hashed);
+            stored.iter().for_each(|key| slab.push_ref(&[*key]));
+            let mut from = 0;
+            for key in sought {
+                prop_assert_eq!(slab.seek(&[key], &mut from), stored.binary_search(&key).ok());
+            }
+        }
     }
 }

@@ -93,8 +93,8 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
         let keys = &self.changes.storage.keys;
         let [own_pattern, other_pattern] = &self.patterns;
         let (mut out, mut partners) = (Vec::new(), Vec::new());
-        let mut own: Values<'_> = vec![&[]; self.width];
-        let mut both = own.clone();
+        let mut both: Values<'_> = vec![&[]; self.width];
+        let mut own = [both.clone(), both.clone()];
         let mut others = Vec::from_iter(self.others.iter_mut().map(|(b, from)| (&**b, from)));
         while self.next_key < keys.len() && !others.is_empty() && out.len() < CHUNK {
             let (at, key) = (self.next_key, keys.index(self.next_key));
@@ -111,22 +111,52 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
             if partners.is_empty() {
                 continue;
             }
-            for (val, time, diff) in updates(&self.changes, at) {
-                own.fill(&[]);
-                if !own_pattern.bind(key, val, &mut own) {
-                    continue;
-                }
+            let changes = updates(&self.changes, at);
+            for_each_net_match(own_pattern, key, changes, &mut own, |own, time, diff| {
                 for (other, since, count) in &partners {
-                    both.clone_from(&own);
+                    both.clone_from(own);
                     if other_pattern.bind(key, other, &mut both) {
                         out.push((self.output.row(&both), time.join(since), diff * count));
                     }
                 }
-            }
+            });
         }
         let has_output = !out.is_empty();
         consolidate_updates(&mut out);
         has_output.then_some(out)
+    }
+}
+
+/// Binds the updates of a key, and adds up consecutive ones that bind the same values. An update of a column that the
+/// pattern ignores therefore has no match.
+fn for_each_net_match<'a, T: Timestamp>(
+    pattern: &Pattern,
+    key: &'a [u8],
+    updates: impl Iterator<Item = (&'a [u8], &'a T, Diff)>,
+    [held, next]: &mut [Values<'a>; 2],
+    mut each: impl FnMut(&Values<'a>, &T, Diff),
+) {
+    let mut pending: Option<(&T, Diff)> = None;
+    for (val, time, diff) in updates {
+        next.fill(&[]);
+        if !pattern.bind(key, val, next) {
+            continue;
+        }
+        pending = match pending {
+            Some((at, sum)) if at == time && next == held => {
+                (sum + diff != 0).then_some((at, sum + diff))
+            }
+            other => {
+                if let Some((at, sum)) = other {
+                    each(held, at, sum);
+                }
+                std::mem::swap(held, next);
+                Some((time, diff))
+            }
+        };
+    }
+    if let Some((at, sum)) = pending {
+        each(held, at, sum);
     }
 }
 

@@ -169,7 +169,7 @@ struct Summands {
 impl Summands {
     fn add(&self, updates: &mut Updates, waiting: &mut Waiting) {
         // Many matches are equal, or cancel because only a column that is not summed has changed.
-        let mut distinct = HashMap::<(&Row, &Tick), Diff>::new();
+        let mut distinct = HashMap::<(&Row, &Tick), Diff>::with_capacity(updates.len());
         for (row, time, diff) in updates.iter() {
             *distinct.entry((row, time)).or_default() += diff;
         }
