@@ -44,11 +44,12 @@ pub fn hash(columns: &[u8]) -> u64 {
 /// The first bytes of a key, in the order of keys.
 #[inline]
 fn begin(key: &[u8]) -> u64 {
-    let mut first = [0; 8];
-    for (to, from) in first.iter_mut().zip(key) {
-        *to = *from;
+    if let Some(first) = key.first_chunk() {
+        return u64::from_be_bytes(*first);
     }
-    u64::from_be_bytes(first)
+    // Copying into an array would call memcpy, and the load after it would stall.
+    let bytes = key.iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
+    bytes.unbounded_shl(8 * (8 - key.len() as u32))
 }
 
 /// Up to this many keys are searched without a hash index.
