@@ -71,17 +71,65 @@ fn for_each_update<'b, T: Timestamp + Lattice>(
     batch: &'b Batch<T>,
     mut each: impl FnMut(&'b [u8], &'b [u8], &T, Diff),
 ) {
-    let storage = &batch.storage;
-    let range = |(start, end)| start..end;
-    for key in 0..storage.keys.len() {
-        for val in range(storage.vals.bounds(key)) {
-            for update in range(storage.upds.bounds(val)) {
-                let (time, diff) = storage.upds.get_abs(update);
-                let (key, val) = (storage.keys.index(key), storage.vals.get_abs(val));
-                each(key, val, time, *diff);
-            }
-        }
+    for (at, key) in keys(batch) {
+        updates(batch, at).for_each(|(val, time, diff)| each(key, val, time, diff));
     }
+}
+
+/// Binds the updates of a key, and adds up consecutive ones that bind the same values. An update of a column that the
+/// pattern ignores therefore has no match.
+pub(super) fn for_each_net_match<'a, T: Timestamp>(
+    pattern: &Pattern,
+    key: &'a [u8],
+    updates: impl Iterator<Item = (&'a [u8], &'a T, Diff)>,
+    [held, next]: &mut [Values<'a>; 2],
+    mut each: impl FnMut(&Values<'a>, &T, Diff),
+) {
+    let mut pending: Option<(&T, Diff)> = None;
+    for (val, time, diff) in updates {
+        next.fill(&[]);
+        if !pattern.bind(key, val, next) {
+            continue;
+        }
+        pending = match pending {
+            Some((at, sum)) if at == time && next == held => {
+                (sum + diff != 0).then_some((at, sum + diff))
+            }
+            other => {
+                if let Some((at, sum)) = other {
+                    each(held, at, sum);
+                }
+                std::mem::swap(held, next);
+                Some((time, diff))
+            }
+        };
+    }
+    if let Some((at, sum)) = pending {
+        each(held, at, sum);
+    }
+}
+
+/// The keys of a batch, with their positions.
+pub(super) fn keys<T: Timestamp + Lattice>(
+    batch: &Batch<T>,
+) -> impl Iterator<Item = (usize, &[u8])> {
+    let keys = &batch.storage.keys;
+    (0..keys.len()).map(|at| (at, keys.index(at)))
+}
+
+/// The updates of the key at a position.
+pub(super) fn updates<T: Timestamp + Lattice>(
+    batch: &Batch<T>,
+    key: usize,
+) -> impl Iterator<Item = (&[u8], &T, Diff)> {
+    let (vals, updates) = (&batch.storage.vals, &batch.storage.upds);
+    let range = |(start, end)| start..end;
+    range(vals.bounds(key)).flat_map(move |val| {
+        range(updates.bounds(val)).map(move |update| {
+            let (time, diff) = updates.get_abs(update);
+            (vals.get_abs(val), time, *diff)
+        })
+    })
 }
 
 /// The time before which an arrangement of a view is complete.

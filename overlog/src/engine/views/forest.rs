@@ -5,7 +5,6 @@
 
 use crate::engine::spine::Diff;
 use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 
 /// A count, and then sums. With 128 bits, they stay exact beyond 64 bits. Missing elements are zero.
 pub(super) type Totals = Vec<i128>;
@@ -26,19 +25,6 @@ impl Changes {
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.own.len() + self.parents.len()
-    }
-
-    /// Adds later changes.
-    pub fn append(&mut self, later: Changes) {
-        for (id, delta) in later.own {
-            match self.own.entry(id) {
-                Entry::Occupied(mut own) => add(own.get_mut(), &delta, 1),
-                Entry::Vacant(own) => drop(own.insert(delta)),
-            }
-        }
-        for (pair, diff) in later.parents.into_iter().filter(|(_, diff)| *diff != 0) {
-            *self.parents.entry(pair).or_default() += diff;
-        }
     }
 }
 

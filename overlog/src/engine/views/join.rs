@@ -3,6 +3,7 @@
 //! The operator joins each new batch with the other input's batches. Its default is to merge cursors over all of them.
 //! New batches are small and tables have hash indexes, so looking up each changed key is cheaper.
 
+use super::batches::{for_each_net_match, updates};
 use super::pattern::{Pattern, Values};
 use crate::engine::spine::{Batch, Diff, RowArranged};
 use crate::engine::tables::Rows;
@@ -125,52 +126,4 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
         consolidate_updates(&mut out);
         has_output.then_some(out)
     }
-}
-
-/// Binds the updates of a key, and adds up consecutive ones that bind the same values. An update of a column that the
-/// pattern ignores therefore has no match.
-fn for_each_net_match<'a, T: Timestamp>(
-    pattern: &Pattern,
-    key: &'a [u8],
-    updates: impl Iterator<Item = (&'a [u8], &'a T, Diff)>,
-    [held, next]: &mut [Values<'a>; 2],
-    mut each: impl FnMut(&Values<'a>, &T, Diff),
-) {
-    let mut pending: Option<(&T, Diff)> = None;
-    for (val, time, diff) in updates {
-        next.fill(&[]);
-        if !pattern.bind(key, val, next) {
-            continue;
-        }
-        pending = match pending {
-            Some((at, sum)) if at == time && next == held => {
-                (sum + diff != 0).then_some((at, sum + diff))
-            }
-            other => {
-                if let Some((at, sum)) = other {
-                    each(held, at, sum);
-                }
-                std::mem::swap(held, next);
-                Some((time, diff))
-            }
-        };
-    }
-    if let Some((at, sum)) = pending {
-        each(held, at, sum);
-    }
-}
-
-/// The updates of the key at a position.
-fn updates<T: Timestamp + Lattice>(
-    batch: &Batch<T>,
-    key: usize,
-) -> impl Iterator<Item = (&[u8], &T, Diff)> {
-    let (vals, updates) = (&batch.storage.vals, &batch.storage.upds);
-    let range = |(start, end)| start..end;
-    range(vals.bounds(key)).flat_map(move |val| {
-        range(updates.bounds(val)).map(move |update| {
-            let (time, diff) = updates.get_abs(update);
-            (vals.get_abs(val), time, *diff)
-        })
-    })
 }

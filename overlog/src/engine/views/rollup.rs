@@ -1,7 +1,7 @@
 //! The dataflow of a rollup (`plan::rollup`). Ordinary joins find the matches of the body. One operator adds them up by
 //! node, without storing them, and passes the totals up the forest.
 
-use super::batches::for_each_match;
+use super::batches::{for_each_net_match, keys, updates};
 use super::body::{Bindings, Builder, Failed, Source};
 use super::forest::{Changes, Emit, Forest};
 use super::pattern::{Column, Pattern, Values, slot};
@@ -18,7 +18,7 @@ use crate::plan::rollup::{ParentTable, Rollup};
 use differential_dataflow::AsCollection;
 use hashbrown::HashMap;
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
@@ -49,8 +49,12 @@ impl Deferral {
 
 type Updates = Vec<(Row, Tick, Diff)>;
 
-/// The changes of the times that are not complete yet.
-type Waiting = BTreeMap<Tick, Changes>;
+/// The changes that have not been applied. Only the latest complete time is ever read, so all times are added up.
+#[derive(Default)]
+struct Waiting {
+    changes: Changes,
+    latest: Tick,
+}
 
 impl<'scope> Builder<'_, 'scope, Tick> {
     pub(super) fn rollup(
@@ -92,10 +96,9 @@ impl<'scope> Builder<'_, 'scope, Tick> {
             "Rollup",
             move |capability, _| {
                 let mut held = Some(capability);
-                let (mut forest, mut waiting) = (Forest::default(), Waiting::new());
-                let mut due = Changes::default();
+                let (mut forest, mut waiting) = (Forest::default(), Waiting::default());
                 move |(matches, first), (parents, second), output| {
-                    matches.for_each(|_, updates| summands.add(updates, &mut waiting));
+                    matches.for_each(|_, rows| summands.add(rows, &mut waiting));
                     parents.for_each(|_, spans| {
                         for batch in spans.drain(..).filter_map(|span| span.inner) {
                             add_parents(&batch, &edge, &mut waiting);
@@ -106,17 +109,13 @@ impl<'scope> Builder<'_, 'scope, Tick> {
                         held = None;
                         return;
                     };
-                    let Some(capability) = held.as_mut().filter(|held| *held.time() < frontier)
+                    let is_complete = |time: Tick| time.max(waiting.latest) < frontier;
+                    let Some(capability) = held.as_mut().filter(|held| is_complete(*held.time()))
                     else {
                         return;
                     };
-                    let later = waiting.split_off(&frontier);
-                    let complete = std::mem::replace(&mut waiting, later);
-                    complete
-                        .into_values()
-                        .for_each(|changes| due.append(changes));
+                    let due = &mut waiting.changes;
                     if !deferral.is_allowed.get() || due.len() > MAX_DEFERRED {
-                        // Only the latest complete time is ever read.
                         let (mut session, time) = (output.session(&*capability), frontier - 1);
                         let emit: &mut Emit<'_> =
                             &mut |id, totals, diff| match row(&head, id, totals) {
@@ -124,7 +123,7 @@ impl<'scope> Builder<'_, 'scope, Tick> {
                                 Ok(None) => {}
                                 Err(error) => report(error, diff),
                             };
-                        forest.apply(std::mem::take(&mut due), emit);
+                        forest.apply(std::mem::take(due), emit);
                         size.set(forest.size());
                     }
                     deferral.has_changes.set(due.len() > 0);
@@ -169,13 +168,14 @@ struct Summands {
 impl Summands {
     fn add(&self, updates: &mut Updates, waiting: &mut Waiting) {
         // Many matches are equal, or cancel because only a column that is not summed has changed.
-        let mut distinct = HashMap::<(&Row, &Tick), Diff>::with_capacity(updates.len());
+        let mut distinct = HashMap::<&Row, Diff>::with_capacity(updates.len());
         for (row, time, diff) in updates.iter() {
-            *distinct.entry((row, time)).or_default() += diff;
+            waiting.latest = waiting.latest.max(*time);
+            *distinct.entry(row).or_default() += diff;
         }
         let mut values: Values<'_> = vec![&[]; self.width];
         let (mut last, mut amounts) = (Vec::new(), Vec::new());
-        for ((row, time), diff) in distinct.into_iter().filter(|(_, diff)| *diff != 0) {
+        for (row, diff) in distinct.into_iter().filter(|(_, diff)| *diff != 0) {
             values.fill(&[]);
             if !self.pattern.bind(row.as_bytes(), &[], &mut values) {
                 continue;
@@ -194,9 +194,10 @@ impl Summands {
                 amounts.clear();
                 amounts.push(1);
                 amounts.extend(self.sums.iter().map(|sum| amount(sum, &values)));
+                while amounts.pop_if(|last| *last == 0).is_some() {}
             }
-            let own = &mut waiting.entry(*time).or_default().own;
-            let totals = own.entry(id).or_insert_with(|| vec![0; amounts.len()]);
+            let totals = waiting.changes.own.entry(id).or_default();
+            totals.resize(totals.len().max(amounts.len()), 0);
             for (total, amount) in totals.iter_mut().zip(&amounts) {
                 *total += i128::from(*amount) * diff as i128;
             }
@@ -215,13 +216,17 @@ fn amount(sum: &Expr, values: &Values<'_>) -> i64 {
 }
 
 fn add_parents(batch: &Batch<Tick>, edge: &Pattern, waiting: &mut Waiting) {
-    for_each_match(batch, edge, 2, |values, time, diff| {
+    let mut scratch = [vec![&[][..]; 2], vec![&[][..]; 2]];
+    let mut add = |values: &Values<'_>, time: &Tick, diff| {
         let int = |var| packed::unpack_int(values.slot(var));
         if let Some(pair) = int(0).zip(int(1)) {
-            let parents = &mut waiting.entry(*time).or_default().parents;
-            *parents.entry(pair).or_default() += diff;
+            waiting.latest = waiting.latest.max(*time);
+            *waiting.changes.parents.entry(pair).or_default() += diff;
         }
-    });
+    };
+    for (at, key) in keys(batch) {
+        for_each_net_match(edge, key, updates(batch, at), &mut scratch, &mut add);
+    }
 }
 
 /// The view's row for a node. Like any empty group, a subtree without matches has none.
