@@ -59,7 +59,7 @@ impl Forest {
         let mut pending: HashMap<i64, Pending> = own
             .map(|(id, delta)| (id, Pending { delta, children: 0 }))
             .collect();
-        let mut moves: HashMap<i64, Option<i64>> = HashMap::new();
+        let mut moves: HashMap<i64, Option<i64>> = HashMap::with_capacity(changes.parents.len());
         for ((id, parent), diff) in changes.parents {
             if diff > 0 {
                 moves.insert(id, Some(parent));
@@ -115,6 +115,10 @@ impl Forest {
         );
         if old.is_some() != new.is_some() {
             emit(id, &totals, if new.is_some() { 1 } else { -1 });
+        }
+        // A new, empty node changes no totals. A cycle that it closes is found when any of its nodes has some.
+        if old.is_none() && new.is_some() && totals.is_empty() {
+            return;
         }
         pending.entry(id).or_default();
         for (parent, sign) in [(old, -1), (new, 1)] {
