@@ -104,6 +104,9 @@ async fn round(
     number: usize,
 ) -> Result<()> {
     for Candidate { load, tree, .. } in &mut *candidates {
+        if let Some(previous) = tree {
+            previous.close_files(load).await?;
+        }
         *tree = Some(Tree::create(load, in_flight, number).await?);
     }
     for step in Step::ALL {

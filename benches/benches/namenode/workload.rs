@@ -46,6 +46,8 @@ pub(crate) struct Tree {
     top: Ino,
     /// The directories that hold the files.
     dirs: Vec<Ino>,
+    /// The files that are open for writing.
+    open: Vec<Ino>,
 }
 
 impl Tree {
@@ -54,6 +56,7 @@ impl Tree {
             in_flight,
             top: make_directory(load, Ino::ROOT, format!("bench-{in_flight}-{round}")).await?,
             dirs: Vec::new(),
+            open: Vec::new(),
         })
     }
 
@@ -76,13 +79,19 @@ impl Tree {
             Step::Mkdir => self.dirs = inodes.take(count / 10).collect::<Result<_>>()?,
             // Create takes the write lease; close commits the length and gives it back.
             Step::Create => {
-                let close = |ino| Operation::Command(Op::ReleaseLease { ino });
-                let closes = inodes.map(|ino| ino.map(close)).collect::<Result<_>>()?;
-                load.run(closes, self.in_flight).await?;
+                self.open = inodes.collect::<Result<_>>()?;
+                self.close_files(load).await?;
             }
+            Step::CreateInOneDirectory => self.open = inodes.collect::<Result<_>>()?,
             _ => {}
         }
         Ok((count, start.elapsed()))
+    }
+
+    pub(crate) async fn close_files(&mut self, load: &mut Load) -> Result<()> {
+        let close = |ino| Operation::Command(Op::ReleaseLease { ino });
+        let closes = self.open.drain(..).map(close).collect();
+        load.run(closes, self.in_flight).await.map(drop)
     }
 
     fn request(&self, step: Step, parent: Ino, i: usize) -> Operation {
