@@ -6,6 +6,7 @@
 //! Only trivial functions are `#[inline]`. Generated code calls them in thousands of places, and inlining the others
 //! multiplies its compile time.
 
+mod agenda;
 mod effects;
 mod groups;
 mod rows;
@@ -13,6 +14,7 @@ mod tables;
 mod values;
 
 pub use crate::functions::fast::{has as contains, length as size, range};
+pub use agenda::{Agenda, Stages};
 pub use effects::Effects;
 pub use groups::{Count, Distinct, Extreme, Greatest, Groups, Least, List, Set, Sum};
 pub use rows::{Index, Rows};

@@ -1,6 +1,7 @@
 //! Compiles event rules to Rust, for use in a build script. It emits one function per rule and driving event, from the
 //! dataflow engine's plans. The generated code uses the `compiled` module.
 
+mod conditions;
 mod expr;
 mod function;
 mod head;
@@ -11,10 +12,11 @@ mod types;
 use crate::api::RunError;
 use crate::ir::{Action, FnId, Program, RelId, Relation};
 use crate::plan::{EventRule, Schedule, fingerprint};
+use conditions::Conditions;
 use function::Function;
 use plans::{Plans, add};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use types::{Ty, row_type, shape_name, shape_type};
 
 /// Generates a Rust module that exports `RULES` for `overlog::node::Planned::compiled`.
@@ -67,19 +69,13 @@ impl Rules for Compiled {
             events.input(t, rel.0, rows)?;
             events.wake(rel.0 as usize);
         }
-        let mut word = 0;
-        while let Some(stages) = events.agenda.get(word) {
-            if *stages == 0 {
-                word += 1;
-                continue;
-            }
-            let stage = stages.trailing_zeros();
-            STAGES[64 * word + stage as usize](&mut events, t, out)?;
-            // Cleared afterward, because a recursive stage schedules itself.
-            events.agenda[word] &= !(1 << stage);
+        while let Some(stage) = events.agenda.pop() {
+            STAGES[stage](&mut events, t, out)?;
         }
         for rel in out.wanted() {
-            events.observe(*rel, out);
+            if events.agenda.is_filled(rel.0 as usize) {
+                events.observe(*rel, out);
+            }
         }
         Some(())
     }
@@ -214,19 +210,11 @@ fn observe_{name}<'t>(rows: &Rows<'t, {shape}>, rel: overlog::ir::RelId, out: &m
                 "
 #[derive(Default)]
 struct Events<'t> {{
-    /// The stages that are to run.
-    agenda: Agenda,
+    agenda: Agenda<WORDS, RELATIONS>,
+    examined: Examined,
 {fields}}}
 
 impl<'t> Events<'t> {{
-    /// An event has rows.
-    #[inline(never)]
-    fn wake(&mut self, rel: usize) {{
-        for (word, stages) in WAKES[rel] {{
-            self.agenda[*word] |= stages;
-        }}
-    }}
-
     fn input(&mut self, t: &'t Tables<'_>, rel: u32, rows: &'t std::collections::BTreeSet<Row>) -> Run {{
         match rel {{
 {input}            _ => return None,
@@ -245,27 +233,30 @@ impl<'t> Events<'t> {{
         );
     }
 
-    /// The condition that all of a rule's events have rows.
+    /// The condition that all of a rule's events and tables have rows.
     fn ready(plan: &EventRule) -> String {
-        let has = |rel: &RelId| format!("!e.r{}.is_empty()", rel.0);
-        let all: Vec<String> = plan.events.iter().map(has).collect();
+        let events = plan.events.iter();
+        let mut all = Vec::from_iter(events.map(|rel| format!("!e.r{}.is_empty()", rel.0)));
+        if !plan.tables.is_empty() {
+            let tables = Vec::from_iter(plan.tables.iter().map(|rel| rel.0));
+            all.push(format!("t.have_rows(&{tables:?})"));
+        }
         all.join(" && ")
     }
 
     /// Emits a tick's stages in execution order: event strata first, then rules with other effects. A stage is one rule
-    /// or a recursive component. It runs only if one of its input events has rows.
+    /// or a recursive component.
     fn order(&self, out: &mut String) {
-        let (mut stages, mut wakes) =
-            (0_usize, vec![BTreeMap::new(); self.program.relations.len()]);
-        let mut stage = |plans: &[usize], body: &str| {
+        let (mut stages, mut conditions) = (0_usize, Conditions::new(self));
+        let mut stage = |plans: &[usize], is_recursive: bool, body: &str| {
             add(
                 out,
                 format_args!("\nfn s{stages}<'t>({ARGS}) -> Run {{\n{body}    Some(())\n}}\n"),
             );
-            let plans = plans.iter().filter_map(|at| self.schedule.plans.get(*at));
-            for rel in plans.flat_map(|plan| &plan.events) {
-                if let Some(wakes) = wakes.get_mut(rel.0 as usize) {
-                    *wakes.entry(stages / 64).or_insert(0_u64) |= 1 << (stages % 64);
+            for plan in plans.iter().filter_map(|at| self.schedule.plans.get(*at)) {
+                match is_recursive {
+                    true => conditions.add_recursive(stages, plan),
+                    false => conditions.add_rule(stages, plan),
                 }
             }
             stages += 1;
@@ -276,34 +267,31 @@ impl<'t> Events<'t> {{
             if self.schedule.strata.recursive.contains(&component) {
                 let mut body = String::new();
                 self.recursive(members, plans, &mut body);
-                stage(plans, &body);
+                stage(plans, true, &body);
             } else {
-                plans.iter().for_each(|at| stage(&[*at], &self.call(*at)));
+                for at in plans {
+                    stage(&[*at], false, &self.call(*at));
+                }
             }
         }
         for (at, plan) in self.schedule.plans.iter().enumerate() {
             if self.action(plan) != Some(Action::Emit) {
-                stage(&[at], &self.call(at));
+                stage(&[at], false, &self.call(at));
             }
         }
         let all: String = (0..stages).map(|at| format!("s{at}, ")).collect();
-        let wakes: String = wakes
-            .iter()
-            .map(|wakes| format!("&{:?}, ", wakes.iter().collect::<Vec<_>>()))
-            .collect();
         let words = stages.div_ceil(64);
+        let relations = self.program.relations.len().div_ceil(64);
+        conditions.emit(out);
         add(
             out,
             format_args!(
                 "
 type Stage = for<'t, 'a, 'b> fn(&mut Events<'t>, &'t Tables<'a>, &mut Effects<'b>) -> Run;
 static STAGES: [Stage; {stages}] = [{all}];
-
-/// For each relation the stages that need it, 64 in a word.
-static WAKES: [&[(usize, u64)]; {}] = [{wakes}];
-type Agenda = [u64; {words}];
-",
-                self.program.relations.len()
+const WORDS: usize = {words};
+const RELATIONS: usize = {relations};
+"
             ),
         );
     }

@@ -12,6 +12,9 @@ use bumpalo::Bump;
 use hashbrown::DefaultHashBuilder;
 use std::cell::{Cell, OnceCell, RefCell};
 
+/// A tick seldom reads more arrangements than this.
+const USUAL_SNAPSHOTS: usize = 32;
+
 /// A bound on the column after a prefix, and whether it is exclusive.
 pub type Range<'k> = Option<(&'k [u8], bool)>;
 
@@ -48,7 +51,7 @@ impl<'s> Tables<'s> {
             hasher: DefaultHashBuilder::default(),
             tick,
             taken,
-            seen: RefCell::default(),
+            seen: RefCell::new(Vec::with_capacity(USUAL_SNAPSHOTS)),
             cursors: RefCell::default(),
             found: Cell::new(0),
             limit,
@@ -87,12 +90,22 @@ impl<'s> Tables<'s> {
         self.state.catch_up_with(&tables);
     }
 
+    /// Whether all these tables have rows.
+    pub fn have_rows(&self, tables: &[u32]) -> bool {
+        let flows = self.state.flows();
+        !tables.iter().any(|rel| flows.any_is_empty(&[RelId(*rel)]))
+    }
+
+    /// `None` for an empty table. Most tables are, and their arrangements stay out of the processor's cache.
     #[inline]
     fn snapshot(&self, index: usize) -> Option<&'s Snapshot> {
-        let taken = self.taken.get(index)?;
+        let (taken, id) = (self.taken.get(index)?, IndexId(index));
+        if taken.get().is_none() && self.state.flows().is_of_empty_table(id) {
+            return None;
+        }
         Some(taken.get_or_init(|| {
             self.seen.borrow_mut().push(index);
-            self.state.snapshot(IndexId(index))
+            self.state.snapshot(id)
         }))
     }
 
@@ -115,6 +128,13 @@ impl<'s> Tables<'s> {
         (prefix, columns): (&Key, usize),
         (low, high): (Range<'_>, Range<'_>),
     ) -> TableRows<'_, 's> {
+        let Some(snapshot) = self.snapshot(index) else {
+            return TableRows {
+                cursor: Cursor::default(),
+                snapshot: None,
+                tables: self,
+            };
+        };
         let mut cursor = self.cursors.borrow_mut().pop().unwrap_or_default();
         let seek = cursor.seek_mut();
         seek.prefix.clear();
@@ -122,13 +142,10 @@ impl<'s> Tables<'s> {
         seek.columns = columns;
         let bound = |range: Range<'_>| range.map(|(value, excluded)| (value.to_vec(), excluded));
         (seek.low, seek.high) = (bound(low), bound(high));
-        let snapshot = self.snapshot(index);
-        if let Some(snapshot) = snapshot {
-            cursor.start(snapshot, key_columns);
-        }
+        cursor.start(snapshot, key_columns);
         TableRows {
             cursor,
-            snapshot,
+            snapshot: Some(snapshot),
             tables: self,
         }
     }
@@ -193,7 +210,9 @@ impl<'t> Iterator for TableRows<'t, '_> {
 
 impl Drop for TableRows<'_, '_> {
     fn drop(&mut self) {
-        let cursor = std::mem::take(&mut self.cursor);
-        self.tables.cursors.borrow_mut().push(cursor);
+        if self.snapshot.is_some() {
+            let cursor = std::mem::take(&mut self.cursor);
+            self.tables.cursors.borrow_mut().push(cursor);
+        }
     }
 }

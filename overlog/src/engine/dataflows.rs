@@ -47,6 +47,8 @@ pub struct Flows {
     tables: BTreeMap<RelId, TableWriter>,
     /// For each relation that is a table, its number of rows.
     sizes: Vec<usize>,
+    /// For each arrangement of a table, that table.
+    owners: Vec<Option<RelId>>,
     /// The digest of all replicated tables.
     digest: Digest,
     /// The hash seed of each replicated table.
@@ -111,7 +113,9 @@ impl Flows {
         let ids_of = || tables.keys().copied();
         let at_once = downstream(&program, &views, |v| !lags(v, &lagging), ids_of());
         let downstream = downstream(&program, &views, |_| true, ids_of());
+        let owner = |id| Some(indexes.get(IndexId(id)).rel).filter(|rel| tables.contains_key(rel));
         let mut flows = Flows {
+            owners: (0..indexes.len()).map(owner).collect(),
             batches: vec![None; indexes.len()],
             recent: (0..indexes.len()).map(|_| Rc::default()).collect(),
             indexes,
@@ -210,6 +214,12 @@ impl Flows {
     pub(crate) fn any_is_empty<'t>(&self, tables: impl IntoIterator<Item = &'t RelId>) -> bool {
         let mut tables = tables.into_iter();
         tables.any(|rel| self.sizes.get(rel.0 as usize) == Some(&0))
+    }
+
+    /// Whether an arrangement belongs to a table without rows.
+    #[inline]
+    pub(crate) fn is_of_empty_table(&self, id: IndexId) -> bool {
+        self.any_is_empty(self.owners.get(id.0).into_iter().flatten())
     }
 
     fn feeds_views(&self, rel: RelId) -> bool {

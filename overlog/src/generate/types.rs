@@ -73,10 +73,15 @@ fn lifetime(relation: &Relation) -> &'static str {
     }
 }
 
+/// Packed bytes as a Rust pattern.
+pub fn pattern(bytes: &[u8]) -> String {
+    let escaped: String = bytes.iter().map(|b| format!("\\x{b:02x}")).collect();
+    format!("b\"{escaped}\"")
+}
+
 /// Packed bytes as a Rust literal.
 pub fn literal(bytes: &[u8]) -> String {
-    let escaped: String = bytes.iter().map(|b| format!("\\x{b:02x}")).collect();
-    format!("b\"{escaped}\".as_slice()")
+    pattern(bytes) + ".as_slice()"
 }
 
 pub fn constant(bytes: &[u8]) -> (String, Ty) {

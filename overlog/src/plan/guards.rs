@@ -9,6 +9,9 @@ use crate::plan::fold::folded;
 use crate::plan::order::expr_vars;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The number of conditions that schedule a compiled rule. A rule that has fewer repeats them.
+pub(crate) const CONDITIONS: usize = 3;
+
 /// The leading bytes of a value that decide its bit in a [`ValueMask`].
 const HASHED_BYTES: usize = 24;
 
@@ -39,22 +42,25 @@ pub(crate) fn value_bit(value: &[u8]) -> ValueMask {
     1 << (value.iter().take(HASHED_BYTES).fold(0, add) >> (u64::BITS - ValueMask::BITS.ilog2()))
 }
 
-/// The bits of the values for which a condition on one variable holds or fails with an error, or more.
-fn mask_of(test: &Expr, functions: &[Function]) -> ValueMask {
+/// The only packed values for which a condition on one variable can hold, if it lists them. Such a condition never fails
+/// with an error.
+fn values_of(test: &Expr, functions: &[Function]) -> Option<BTreeSet<Vec<u8>>> {
     let is_contains = |at: usize| functions.get(at).is_some_and(|f| f.name == "contains");
     match test {
-        Expr::Binary(BinaryOp::Or, a, b) => mask_of(a, functions) | mask_of(b, functions),
+        Expr::Binary(BinaryOp::Or, a, b) => {
+            Some(&values_of(a, functions)? | &values_of(b, functions)?)
+        }
         Expr::Binary(BinaryOp::Eq, a, b) => match (&**a, &**b) {
-            (Expr::Var(_), Expr::Const(value)) => value_bit(value.packed()),
-            _ => ValueMask::MAX,
+            (Expr::Var(_), Expr::Const(value)) => Some([value.packed().to_vec()].into()),
+            _ => None,
         },
         Expr::Call(id, args) if is_contains(id.0 as usize) => match args.as_slice() {
             [Expr::Const(list), Expr::Var(_)] if packed::is_list(list.packed()) => {
-                packed::list_items(list.packed()).fold(0, |mask, item| mask | value_bit(item))
+                Some(packed::list_items(list.packed()).map(Vec::from).collect())
             }
-            _ => ValueMask::MAX,
+            _ => None,
         },
-        _ => ValueMask::MAX,
+        _ => None,
     }
 }
 
@@ -68,15 +74,22 @@ impl Slots for SingleSlot<'_> {
 }
 
 impl Guard {
-    /// The bits of all values that the guard admits, or more.
-    pub(super) fn mask(&self, functions: &[Function]) -> ValueMask {
+    /// All packed values that the guard admits, or more. `None` if they cannot be listed.
+    pub(crate) fn values(&self, functions: &[Function]) -> Option<BTreeSet<Vec<u8>>> {
         match &self.wanted {
-            Wanted::Value(value) => value_bit(value),
+            Wanted::Value(value) => Some([value.clone()].into()),
             Wanted::Tests(_, tests) => {
-                let masks = tests.iter().map(|test| mask_of(test, functions));
-                masks.fold(ValueMask::MAX, |all, mask| all & mask)
+                let sets = tests.iter().filter_map(|test| values_of(test, functions));
+                sets.reduce(|all, values| &all & &values)
             }
         }
+    }
+
+    /// The bits of all values that the guard admits, or more.
+    pub(super) fn mask(&self, functions: &[Function]) -> ValueMask {
+        self.values(functions).map_or(ValueMask::MAX, |values| {
+            values.iter().fold(0, |mask, value| mask | value_bit(value))
+        })
     }
 
     /// Whether a row with this value could match. An evaluation error counts as a match, so that the rule reports it.
