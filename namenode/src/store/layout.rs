@@ -102,17 +102,20 @@ pub(crate) struct SharedDir {
 /// Allocates and zero-fills a segment, so that later writes neither run out of space nor change file metadata.
 pub(super) async fn preallocate(file: &File, path: &Path, len: u64) -> Result<(), StoreError> {
     const PIECE: u64 = 1 << 20;
+    // Linux caches a write in folios of its size, and each later sync visits every block of a dirty folio.
+    const WRITE: u64 = 16 << 10;
     file.allocate(0, len)
         .await
         .map_err(StoreError::io("allocate", path))?;
     let mut at = 0;
     while at < len {
-        let n = PIECE.min(len - at);
-        let zeros = vec![0; usize::try_from(n).unwrap_or(0)];
-        file.write_at(at, zeros)
+        let end = len.min(at + PIECE);
+        let zeros = |from: u64| vec![0; usize::try_from(WRITE.min(end - from)).unwrap_or(0)];
+        let runs = (at..end).step_by(WRITE as usize);
+        file.write_runs(runs.map(|from| (from, zeros(from))).collect())
             .await
             .map_err(StoreError::io("write", path))?;
-        at += n;
+        at = end;
     }
     file.sync_data().await.map_err(StoreError::sync(path))
 }
