@@ -219,6 +219,8 @@ pub const UNSYNCED_AGE: Duration = Duration::from_secs(7);
 pub const UNSYNCED_RETRY: Duration = Duration::from_secs(30);
 /// Maximum number of closed files tracked as unsynced. Further files are synced on close.
 pub const UNSYNCED_FILES: usize = 65_536;
+/// Small files that are synced while they are closed, after a rename had to wait for a sync.
+pub const EARLY_SYNCS: u8 = 8;
 
 /// How long block locations are cached.
 pub const LAYOUT_AGE: Duration = Duration::from_secs(3);

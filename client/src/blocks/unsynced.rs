@@ -11,6 +11,8 @@ pub type Unsynced = BTreeMap<u64, LocatedBlock>;
 #[derive(Debug, Default)]
 pub struct ClosedFiles {
     files: BTreeMap<Ino, Closed>,
+    /// How many more small files to sync while they are closed.
+    early_syncs: u8,
 }
 
 #[derive(Debug)]
@@ -24,6 +26,18 @@ impl ClosedFiles {
     /// Whether further files must be synced on close.
     pub fn is_full(&self) -> bool {
         self.files.len() >= limits::UNSYNCED_FILES
+    }
+
+    /// Records that a rename had to wait for a sync. A program that replaces one file tends to replace more.
+    pub fn note_replacement(&mut self) {
+        self.early_syncs = limits::EARLY_SYNCS;
+    }
+
+    /// Whether to sync the small file that is being closed. That overlaps with its commit, unlike a sync at its rename.
+    pub fn take_early_sync(&mut self) -> bool {
+        let left = self.early_syncs.checked_sub(1);
+        self.early_syncs = left.unwrap_or(0);
+        left.is_some()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -99,6 +99,7 @@ impl Client {
         if moved.kind != Kind::File || !concerned || self.lookup(caller, to, false).await.is_err() {
             return Ok(());
         }
+        layers.blocks.closed.lock().note_replacement();
         self.sync_file(caller, ino).await
     }
 

@@ -416,6 +416,27 @@ fn fsync_covers_blocks_whose_pipelines_are_closed() {
 }
 
 #[test]
+fn after_a_replacement_a_few_small_files_are_synced_while_they_are_closed() {
+    super::with_client(31, 3, 4096, async |fake, client| {
+        let is_synced_by_close = async |name: &str| {
+            let writer = super::create_open(&client, name).await;
+            writer.write_at(0, pattern(1, 100)).await.unwrap();
+            writer.flush().await.unwrap();
+            writer.close().await.unwrap();
+            fake.all_on_disk(writer.ino())
+        };
+        assert!(!is_synced_by_close("old").await && !is_synced_by_close("new").await);
+        let (from, to) = (super::named("new"), super::named("old"));
+        let moved = client.rename(&root(), &from, &to, false, false).await;
+        assert!(fake.all_on_disk(moved.unwrap().ino));
+        for n in 0..=crate::limits::EARLY_SYNCS {
+            let is_early = n < crate::limits::EARLY_SYNCS;
+            assert_eq!(is_synced_by_close(&n.to_string()).await, is_early, "{n}");
+        }
+    });
+}
+
+#[test]
 fn time_set_on_open_file_is_preserved() {
     writing(22, 3, 4096, async |fake, client, writer| {
         writer.write_at(0, pattern(1, 10)).await.unwrap();

@@ -42,6 +42,8 @@ impl Writer {
             let state = self.state();
             state.blocks.is_empty() && state.size <= limits::WHOLE_FILE
         };
+        let syncs_early =
+            is_whole && self.state().size > 0 && self.blocks.closed.lock().take_early_sync();
         let flags = if is_whole {
             PacketFlags::CLOSE
         } else {
@@ -54,7 +56,7 @@ impl Writer {
             _ => self.submit_commit(false).await?,
         };
         drop(pause);
-        if matches!(how, Flush::ToMemory | Flush::Before) {
+        if matches!(how, Flush::ToMemory | Flush::Before) && !syncs_early {
             drop(sender);
             return self.committed(submitted).await;
         }
