@@ -248,6 +248,12 @@ pub fn vote_value(vote: &[u8]) -> Option<&[u8]> {
     (end == [LIST_END]).then_some(value)
 }
 
+/// The slot in a row of `vote`.
+pub(crate) fn voted_slot(vote: &Row) -> Option<u64> {
+    let slot = (0..3).fold(vote.as_bytes(), |rest, _| packed::split_first(rest).1);
+    u64::try_from(packed::unpack_int(slot)?).ok()
+}
+
 /// Whether the ballot and slots in another NameNode's message are small enough for the rules' arithmetic.
 pub fn is_in_range(message: &Relation, row: &Row) -> bool {
     let mut rest = row.as_bytes();

@@ -379,6 +379,7 @@ impl Rules {
         }
         Ok(Rules {
             node,
+            vote: crate::codec::event(&program, "vote", 4)?,
             program,
             engine: rule_engine::Engine::of(planned),
             inputs,

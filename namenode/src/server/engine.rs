@@ -125,8 +125,8 @@ pub struct Engine {
     changed_ns: i64,
     /// The last cycle compacted a table, so there may be more to do.
     is_compacting: bool,
-    /// Digests of applied slots, as `state` rows that have not been fed to the rules yet.
-    digests: Vec<Row>,
+    /// Input that is not worth a run of its own, and joins the next: digests, and votes for applied slots.
+    unhurried: Vec<(RelId, Row)>,
     /// The last slot whose digest is in the log.
     digest_logged: u64,
     /// A fatal error that the rules detected.
@@ -182,7 +182,7 @@ impl Engine {
             applied,
             changed_ns: mono_ns,
             is_compacting: false,
-            digests: Vec::new(),
+            unhurried: Vec::new(),
             digest_logged: applied,
             fault: None,
             leadership: Leadership::default(),
@@ -473,7 +473,8 @@ impl Engine {
             }
         }
         let program = self.rules.program.clone();
-        let entry = self.changes(&program, &output);
+        let before = self.store.log.appended();
+        let entry = self.changes(&program, &output).unwrap_or(before);
         for (rel, row) in output.observed {
             if let Some(observation) = self.rules.observed.get(rel) {
                 self.handle_observed(observation, row);
@@ -495,10 +496,14 @@ impl Engine {
         held.own.awaits_reply = (!eager.peers.is_empty()).then(|| self.context.inbox.arrivals());
         self.context.outbox.deliver(eager);
         self.context.outbox.push(entry, held);
+        // Last, because the writer often takes this thread's processor, and the followers need longer than it does.
+        if entry > before {
+            self.store.log.wake_writer();
+        }
     }
 
-    /// Logs a run's changes to local tables. Returns the entry that must be durable before its messages are sent.
-    fn changes(&mut self, program: &Program, output: &Output) -> u64 {
+    /// Logs a run's changes to local tables. Returns their entry, if there are any.
+    fn changes(&mut self, program: &Program, output: &Output) -> Option<u64> {
         let local = |rel: RelId| {
             matches!(
                 program.relation(rel).kind,
@@ -529,7 +534,7 @@ impl Engine {
             row: Blob(c.row.as_bytes().to_vec()),
         }));
         if entry.is_empty() {
-            return self.store.log.appended();
+            return None;
         }
         // The digest accompanies an entry that is written anyway, so it costs no sync.
         if self.digest_logged < self.applied {
@@ -537,7 +542,7 @@ impl Engine {
             let (digest, rules) = (self.rules.node.digest(), self.context.peers.me().rules);
             entry.push(digest_change(self.applied, digest.sum, rules));
         }
-        self.store.log.append(entry)
+        Some(self.store.log.enqueue(entry))
     }
 
     fn address(&self, message: overlog::api::Message, mail: &mut Outgoing) {
@@ -616,7 +621,8 @@ impl Engine {
             }
         }
         let digest = self.rules.node.digest();
-        self.digests.push(input::state(slot, digest.sum));
+        let state = input::state(slot, digest.sum);
+        self.unhurried.push((self.rules.inputs.state, state));
         if self.leadership.ballot.is_some() && self.context.role.get() != Role::Leads {
             self.look_up_defaults();
         }

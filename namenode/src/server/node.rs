@@ -66,6 +66,8 @@ pub struct Rules {
     pub engine: Engine,
     /// Events that the server supplies.
     pub inputs: Inputs,
+    /// The event with a Paxos vote.
+    pub(super) vote: RelId,
     /// Messages to clients and DataNodes.
     pub outputs: Outputs,
     /// Events that the server observes.

@@ -254,16 +254,23 @@ impl Log {
 
     /// Queues an entry and returns its number. `OnDurable` is called after it is synced.
     pub fn append(&self, entry: Entry) -> u64 {
-        let number = {
-            let mut state = self.inner.lock();
-            state.appended += 1;
-            state.pending_bytes += size_of(&entry);
-            let applied = state.applied;
-            state.pending.push_back((applied, entry));
-            state.appended
-        };
-        self.inner.work.notify_one();
+        let number = self.enqueue(entry);
+        self.wake_writer();
         number
+    }
+
+    /// Like [`Log::append`], but the entry may wait for [`Log::wake_writer`].
+    pub(crate) fn enqueue(&self, entry: Entry) -> u64 {
+        let mut state = self.inner.lock();
+        state.appended += 1;
+        state.pending_bytes += size_of(&entry);
+        let applied = state.applied;
+        state.pending.push_back((applied, entry));
+        state.appended
+    }
+
+    pub(crate) fn wake_writer(&self) {
+        self.inner.work.notify_one();
     }
 
     /// Sets the applied slot, which is stored with the next group or mark.

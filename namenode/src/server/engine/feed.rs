@@ -46,7 +46,12 @@ impl Engine {
             feed.inputs
                 .push((self.rules.inputs.space, input::space(full)));
         }
-        feed.inputs.extend(self.context.inbox.take());
+        for (rel, row) in self.context.inbox.take() {
+            match self.is_late_vote(rel, &row) {
+                true => self.unhurried.push((rel, row)),
+                false => feed.inputs.push((rel, row)),
+            }
+        }
         let before = feed.inputs.len();
         // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
         // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
@@ -77,13 +82,15 @@ impl Engine {
             audit.resolve_paths(&feed.commands, self.rules.paths(&starts));
         }
         feed.inputs.extend(self.request_confirmation(time));
-        // Digests ride along with other input instead of causing a run.
         if !feed.inputs.is_empty() {
-            let state = self.rules.inputs.state;
-            let digests = self.digests.drain(..);
-            feed.inputs.extend(digests.map(|row| (state, row)));
+            feed.inputs.append(&mut self.unhurried);
         }
         feed
+    }
+
+    /// Whether a message is a vote for a slot that the others' votes have already chosen.
+    fn is_late_vote(&self, rel: RelId, row: &Row) -> bool {
+        rel == self.rules.vote && input::voted_slot(row).is_some_and(|slot| slot <= self.applied)
     }
 
     /// Reads wait for the lease or a confirmation, and commands for a free slot. On a full disk, commands wait until
