@@ -34,7 +34,11 @@ fn a_call_by_path_acts_on_the_file_that_has_the_name() -> Result<()> {
 fn a_name_that_was_cached_before_its_directory_was_delegated_is_checked() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
-    let up = Up::start(&env, &["--datanodes", "1", "-o", "attr_timeout=0,dirsync"])?;
+    let args = ["--datanodes", "1", "--partition", "/part"];
+    let up = Up::start(
+        &env,
+        &[&args[..], &["-o", "attr_timeout=0,dirsync"]].concat(),
+    )?;
     let place = env.mountpoint("cached")?.display().to_string();
     let options = "attr_timeout=600,delegate=all";
     let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
@@ -57,13 +61,15 @@ fn a_name_that_was_cached_before_its_directory_was_delegated_is_checked() -> Res
     })?;
     let read = sh("cat cached/p/a/f; : > cached/p/b/g; ls mnt/p/b mnt/p/b.1")?;
     assert_eq!(read, "new\nmnt/p/b:\nf\ng\n\nmnt/p/b.1:\nf\n");
-    // The renamed directory itself is delegated, and its parent is not.
-    let read = sh(
-        "mkdir -p mnt/q/a; echo old > mnt/q/a/f; cat cached/q/a/f; exec 7< cached/q/a
-        mv mnt/q/a mnt/q/a.1; mkdir mnt/q/a; echo new > mnt/q/a/f; sleep 1.5
-        for n in $(seq 100); do : > /proc/self/fd/7/$n; done; cat cached/q/a/f",
-    )?;
-    assert_eq!(read, "old\nnew\n");
+    // The renamed directory itself is delegated, and its parent is not. The top of a partition has a foreign number.
+    for top in ["q", "part"] {
+        let read = sh(&format!(
+            "mkdir -p mnt/{top}/a; echo old > mnt/{top}/a/f; cat cached/{top}/a/f; exec 7< cached/{top}/a
+            mv mnt/{top}/a mnt/{top}/a.1; mkdir mnt/{top}/a; echo new > mnt/{top}/a/f; sleep 1.5
+            for n in $(seq 100); do : > /proc/self/fd/7/$n; done; cat cached/{top}/a/f"
+        ))?;
+        assert_eq!(read, "old\nnew\n", "{top}");
+    }
     cached.stop(MINUTE)?;
     up.stop()
 }

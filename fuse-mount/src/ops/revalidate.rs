@@ -167,11 +167,11 @@ impl State {
     /// The names above a directory that are in or of delegated directories, each with the inode that it should lead to.
     /// The kernel may have cached them before the delegation began, so another client may have changed them since.
     fn delegated_names_above(&self, mut dir: Ino) -> Vec<(At, Ino)> {
-        let mut names = Vec::new();
+        let (mut names, partition) = (Vec::new(), dir.partition());
         while self.delegates_all
             && names.len() < MAX_DEPTH
+            && dir.partition() == partition
             && let Some(at) = self.dentries.paths(dir, |_, _| false).pop()
-            && at.base.partition() == dir.partition()
         {
             let parent = at.base;
             if !self.client.is_delegated(parent) {
