@@ -103,6 +103,12 @@ pub fn unexpected(what: impl ToString, answer: &Answer) -> Error {
     }
 }
 
+/// The error of a conditional command whose paths the NameNode that runs it cannot check.
+pub fn unchecked_paths(what: impl ToString) -> Error {
+    let why = "the expected paths cannot be checked with this command; look them up first";
+    Error::invalid(errno::ESTALE, what, why)
+}
+
 pub fn expect_attr(what: &'static str, answer: Answer) -> Result<Attr, Error> {
     match answer {
         Answer::Attr(attr) => Ok(attr),

@@ -357,6 +357,12 @@ fn restricted_certificates_work_in_a_partition_until_they_are_revoked() -> Resul
         let real = two.admin.lookup(&ROOT, &at("/up/p/f"), false).await?;
         assert!(real.uid == USER.uid && real.ino != file);
         assert_eq!(errno_of(user.getattr(&ROOT, real.ino).await), errno::ENOENT);
+        // Conditions would test names without any permission.
+        let probe = user.expecting(vec![(at("/up/missing"), file)]);
+        assert_eq!(
+            errno_of(probe.mkdir(&ROOT, &at("/x"), 0o755).await),
+            errno::EOPNOTSUPP
+        );
         assert!(
             user.partitions()
                 .await?

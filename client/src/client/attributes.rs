@@ -3,7 +3,7 @@
 use crate::blocks::layout::check_range;
 use crate::client::layer::Client;
 use crate::describe::at_inode;
-use crate::error::{Error, expect_attr, expect_done, unexpected};
+use crate::error::{Error, expect_attr, expect_done, unchecked_paths, unexpected};
 use crate::files::opens::LeasePeriod;
 use crate::files::table::Slot;
 use crate::files::tasks::run_detached;
@@ -79,6 +79,9 @@ impl Client {
         let deadline = self.own.meta.deadline();
         loop {
             if let Some(writer) = slot.current().filter(|writer| writer.has_lease()) {
+                if !self.expected.is_empty() {
+                    return Err(unchecked_paths("set attributes"));
+                }
                 let (ino, caller, change) = (writer.ino, caller.clone(), set.clone());
                 let work = async move { writer.set_attr(&caller, &change).await };
                 // A truncation takes several steps and must not be canceled between them.

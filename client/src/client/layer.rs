@@ -6,7 +6,7 @@ use crate::files::tasks::{flush_many, force_close};
 use crate::partitions::layer::{Layers, Router};
 use crate::traffic::Traffic;
 use boomfs_io::{Boxed, Io};
-use boomfs_wire::{Answer, Caller, ClusterId, Op, ReadOp, SessionId};
+use boomfs_wire::{Answer, At, Caller, ClusterId, Ino, Op, ReadOp, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -22,6 +22,8 @@ pub struct Client {
     pub(crate) own: Layers,
     /// The number of the partition that was selected.
     pub(crate) selected: Option<u32>,
+    /// The conditions of every command; see [`Client::expecting`].
+    pub(crate) expected: Vec<(At, Ino)>,
 }
 
 impl Client {
@@ -45,6 +47,7 @@ impl Client {
                 own: router.first.clone(),
                 router,
                 selected: None,
+                expected: Vec::new(),
             })
         })
     }
@@ -94,7 +97,22 @@ impl Client {
     /// run.
     #[doc(hidden)]
     pub async fn command(&self, caller: &Caller, op: Op) -> Result<Answer, Error> {
-        boomfs_io::boxed(self.router.command(&self.own, caller, op)).await
+        let (router, own) = (&self.router, &self.own);
+        match self.expected.as_slice() {
+            [] => boomfs_io::boxed(router.command(own, caller, op)).await,
+            expected => boomfs_io::boxed(router.command_if(own, caller, op, expected)).await,
+        }
+    }
+
+    /// A client that changes entries and attributes only if each path leads to its inode, which saves a lookup of the
+    /// paths. Otherwise, or if the NameNode cannot check them, the change fails with ESTALE or EOPNOTSUPP.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expecting(&self, expected: Vec<(At, Ino)>) -> Client {
+        Client {
+            expected,
+            ..self.clone()
+        }
     }
 
     /// Sends a read request.

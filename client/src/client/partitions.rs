@@ -24,6 +24,7 @@ impl Client {
             own: self.router.administered(number).await?.into_owned(),
             router: Arc::clone(&self.router),
             selected: Some(number),
+            expected: Vec::new(),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::describe::{Subject, at_inode};
-use crate::error::{Error, unexpected};
+use crate::error::{Error, unchecked_paths, unexpected};
 use crate::limits;
 use crate::metadata::cache::Cache;
 use crate::metadata::local_ops::Local;
@@ -13,7 +13,8 @@ use crate::session::state::State;
 use boomfs_io::trust::Principal;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{
-    Answer, Attr, Caller, Failure, Ino, LocatedBlock, Op, Partition, ReadOp, StatFs, errno, role,
+    Answer, At, Attr, Caller, Failure, Ino, LocatedBlock, Op, Partition, ReadOp, StatFs, errno,
+    role,
 };
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -125,6 +126,27 @@ impl Metadata {
         epoch: Option<u64>,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
+        self.run_command(caller, op, &[], epoch, deadline).await
+    }
+
+    /// Runs a command only if the NameNode finds that the paths lead to their inodes.
+    pub fn command_if<'a>(
+        &'a self,
+        caller: &'a Caller,
+        op: Op,
+        expected: &'a [(At, Ino)],
+    ) -> Boxed<'a, Result<Answer, Error>> {
+        Box::pin(self.run_command(caller, op, expected, None, self.deadline()))
+    }
+
+    async fn run_command(
+        &self,
+        caller: &Caller,
+        op: Op,
+        expected: &[(At, Ino)],
+        epoch: Option<u64>,
+        deadline: Deadline,
+    ) -> Result<Answer, Error> {
         let losses = self.state().hooks.closes.losses;
         if self.may_load() {
             self.state()
@@ -134,7 +156,11 @@ impl Metadata {
                 .note_change(self.io.mono_ns());
             self.prepare_command(&op, deadline).await;
         }
-        if let Some(answer) = self
+        if !expected.is_empty() {
+            if self.state().hooks.delegations.concerns(&op) {
+                return Err(unchecked_paths(Subject::of(&op)));
+            }
+        } else if let Some(answer) = self
             .apply_locally(caller, &op, epoch, losses, deadline)
             .await
         {
@@ -153,7 +179,8 @@ impl Metadata {
         let subject = Subject::of(&op);
         let mut pause = Backoff::for_conflict();
         loop {
-            let command = Command::new(caller, op.clone(), epoch);
+            let mut command = Command::new(caller, op.clone(), epoch);
+            command.expected = expected.to_vec();
             let check = |cache: &Cache| cache.check_losses(&op, losses);
             let pending = self
                 .session
@@ -327,7 +354,7 @@ impl Metadata {
     }
 
     /// The cached directory that has this name.
-    pub fn directory_at(&self, at: &boomfs_wire::At) -> Option<Ino> {
+    pub fn directory_at(&self, at: &At) -> Option<Ino> {
         self.state().hooks.delegations.directory_at(at)
     }
 

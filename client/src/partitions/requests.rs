@@ -1,7 +1,7 @@
 //! Routes commands and read requests, and follows paths from one partition into another.
 
 use crate::describe::{Subject, at_inode};
-use crate::error::Error;
+use crate::error::{Error, unchecked_paths};
 use crate::limits;
 use crate::partitions::layer::{Layers, Router};
 use crate::partitions::targets::{self, Reach, Target, Targets};
@@ -72,6 +72,31 @@ impl Router {
                 return result;
             }
         }
+    }
+
+    /// Like [`Router::command`], but only if the paths lead to their inodes. They must be in the command's partition.
+    pub async fn command_if(
+        &self,
+        own: &Layers,
+        caller: &Caller,
+        mut op: Op,
+        expected: &[(At, Ino)],
+    ) -> Result<Answer, Error> {
+        let subject = Subject::of(&op);
+        let targets = targets::of_command(&mut op);
+        let is_local = |layers: &Cow<'_, Layers>| {
+            let mut bases = expected.iter().map(|(at, _)| self.known(at.base));
+            bases.all(|other| Arc::ptr_eq(&other.meta, &layers.meta))
+        };
+        let routed = self.route(own, caller, targets, false).await;
+        let Some(layers) = routed.ok().filter(is_local) else {
+            return Err(unchecked_paths(subject));
+        };
+        let result = layers.meta.command_if(caller, op, expected).await;
+        if is_remote(&result) || result.is_err() && layers.meta.session.is_detached() {
+            return Err(unchecked_paths(subject));
+        }
+        result
     }
 
     /// Like [`Router::command`], for a read request.

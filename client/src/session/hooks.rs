@@ -1,7 +1,7 @@
 //! Commands, and the interface through which the layer above observes them.
 
 use boomfs_wire::frame::{FrameError, encode_message};
-use boomfs_wire::{Answer, Caller, Failure, FromNameNode, Op, ToNameNode};
+use boomfs_wire::{Answer, At, Caller, Failure, FromNameNode, Ino, Op, ToNameNode};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -21,6 +21,8 @@ pub enum Outcome {
 pub struct Command<T> {
     pub caller: Caller,
     pub op: Op,
+    /// Paths that must lead to their inodes for the command to run.
+    pub expected: Vec<(At, Ino)>,
     /// The session that the command must run in; `None` allows any.
     pub epoch: Option<u64>,
     /// `None` if success was already reported to the caller.
@@ -37,6 +39,7 @@ impl<T: Default> Command<T> {
         Command {
             caller: caller.clone(),
             op,
+            expected: Vec::new(),
             epoch,
             reply: None,
             at_ns: None,
@@ -51,7 +54,10 @@ impl<T: Default> Command<T> {
             seq,
             ack,
             caller: self.caller.clone(),
-            op: self.op.clone(),
+            op: match self.expected.is_empty() {
+                true => self.op.clone(),
+                false => self.op.if_paths(self.expected.clone())?,
+            },
             at_ns: self.at_ns,
         };
         encode_message(&command, 0)

@@ -6,7 +6,9 @@ use super::conn_id::ConnId;
 use super::errno;
 use super::operations::Call;
 use super::packer::{LIST, LIST_END, Packer, bounded};
-use boomfs_wire::{Caller, DiskState, Failure, Ino, Kind, Op, ReadOp, ReplicaInfo};
+use boomfs_wire::{
+    At, Caller, DiskState, Failure, Ino, Kind, MAX_EXPECTED_NAMES, Op, ReadOp, ReplicaInfo,
+};
 use overlog::ir::Relation;
 use overlog::{Row, Value, packed};
 
@@ -98,6 +100,28 @@ pub fn refused(numbers: Numbers, failure: &Failure) -> Result<Row, Failure> {
         .text(failure.message.as_bytes())
         .close();
     p.row()
+}
+
+/// The conditions of an [`Op::IfPaths`] as the event `expected_paths`, and their cost in rule steps.
+pub(crate) fn expected_paths(arrival: u64, paths: &[(At, Ino)]) -> Result<(Row, usize), Failure> {
+    let names: usize = paths.iter().map(|(at, _)| at.path.len().max(1)).sum();
+    if names > MAX_EXPECTED_NAMES {
+        let why = format!(
+            "the expected paths have {names} components; the limit is {MAX_EXPECTED_NAMES}"
+        );
+        return Err(errno::failure(errno::EINVAL, why));
+    }
+    let mut p = Packer::new();
+    p.uint(arrival).open();
+    for (at, ino) in paths {
+        p.open().uint(at.base.0).open();
+        for name in &at.path {
+            p.text(name);
+        }
+        p.close().uint(ino.0).close();
+    }
+    p.close();
+    Ok((bounded(p)?, names))
 }
 
 /// A read request as the event `ask`.

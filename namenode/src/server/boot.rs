@@ -127,6 +127,7 @@ pub async fn boot(
         background: background.clone(),
         metrics: metrics.clone(),
         events: Events {
+            expected_paths: crate::codec::event(&rules.program, "expected_paths", 2).ok(),
             inputs,
             peers: rules.peer_events.clone(),
             program: rules.program.clone(),

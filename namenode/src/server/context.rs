@@ -18,7 +18,7 @@ use boomfs_io::trust::Authority;
 use boomfs_io::{Io, watch};
 use boomfs_wire::FromNameNode;
 use overlog::api::Time;
-use overlog::ir::Program;
+use overlog::ir::{Program, RelId};
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
@@ -44,6 +44,8 @@ pub enum Role {
 #[derive(Debug)]
 pub struct Events {
     pub inputs: Inputs,
+    /// The conditions of a command. A server can run other rules than the filesystem's, which lack them.
+    pub(super) expected_paths: Option<RelId>,
     /// Messages of other NameNodes.
     pub peers: PeerEvents,
     /// The rules' declarations.

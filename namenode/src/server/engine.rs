@@ -35,6 +35,8 @@ use tokio::task::JoinHandle;
 struct Feed {
     inputs: Vec<(RelId, Row)>,
     commands: Vec<(ConnId, u64)>,
+    /// The conditions of commands.
+    expected: Vec<(RelId, Row)>,
     /// How many of the commands have a waiting caller.
     awaited: usize,
     reads: Vec<(ConnId, i64)>,
@@ -373,18 +375,21 @@ impl Engine {
     }
 
     /// Runs the rules and dispatches their output. If the run fails, bisects the input to isolate the offending event.
-    fn run_feed(&mut self, feed: Feed) {
+    fn run_feed(&mut self, mut feed: Feed) {
+        // Every attempt gets all conditions. They have no effect without their command, which must not run without them.
+        let expected = std::mem::take(&mut feed.expected);
         let time = now(&self.io);
         let started = self.io.mono_ns();
         let mut left = vec![feed];
         while let Some(Feed {
-            inputs,
+            mut inputs,
             commands,
             reads,
             ..
         }) = left.pop()
         {
             let copy = inputs.clone();
+            inputs.extend(expected.iter().cloned());
             match self.rules.run(inputs, time) {
                 Ok(output) => self.dispatch(output),
                 Err(e) => {

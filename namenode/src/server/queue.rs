@@ -52,6 +52,8 @@ pub enum Payload {
         /// Estimated cost in rule steps.
         steps: usize,
         row: Row,
+        /// Its conditions, as a row of `expected_paths`.
+        expected: Option<(RelId, Row)>,
     },
     /// A read request, as a row of `ask`.
     Read {
@@ -99,10 +101,13 @@ impl Payload {
     /// Approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
-            Payload::Command { row, .. }
-            | Payload::Read { row, .. }
-            | Payload::Event(_, row)
-            | Payload::Register(_, row) => row.as_bytes().len() + 64,
+            Payload::Command { row, expected, .. } => {
+                let rows = expected.iter().map(|(_, row)| row).chain([row]);
+                rows.map(|row| row.as_bytes().len() + 64).sum()
+            }
+            Payload::Read { row, .. } | Payload::Event(_, row) | Payload::Register(_, row) => {
+                row.as_bytes().len() + 64
+            }
             Payload::Query { request, .. } => query_size(request) + 64,
             Payload::Backup(_) => 64,
             Payload::Cancel { .. }

@@ -1,6 +1,7 @@
 //! Reads messages from a connection and queues them as events for the engine.
 
 mod backup;
+mod command;
 mod error;
 mod load;
 mod namenode;
@@ -19,8 +20,8 @@ use boomfs_io::trust::Principal;
 use boomfs_io::{Io, PeerAuth, ReadHalf, watch};
 use boomfs_wire::frame::{UnknownRequest, read_prefix, read_request_after};
 use boomfs_wire::{
-    Answer, Caller, Failure, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Op,
-    Peer, ReadOp, ReplicaInfo, SessionId, ToNameNode, role,
+    Answer, Caller, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Peer, ReadOp,
+    ReplicaInfo, SessionId, ToNameNode, role,
 };
 use overlog::Row;
 use overlog::ir::RelId;
@@ -511,54 +512,6 @@ impl Reader {
             role: self.met.badge().map_or("", |badge| &badge.part),
             restriction: self.conn.restriction(),
         }
-    }
-
-    async fn command(
-        &mut self,
-        numbers: Numbers,
-        mut caller: Caller,
-        op: &Op,
-        at_ns: Option<i64>,
-    ) -> Result<(), Disconnect> {
-        let principal = self.requester();
-        // Only delegated work carries its own time, and restricted clients get no delegations.
-        let at_ns = at_ns.filter(|_| principal.restriction.is_none());
-        let call = principal.command(op);
-        let allowed = call.as_ref().map_err(Failure::clone).and_then(|call| {
-            principal.authorize(call, &mut caller)?;
-            Ok((call.request(numbers, &caller, at_ns)?, call.cost()))
-        });
-        let is_allowed = allowed.is_ok();
-        let queued = allowed.or_else(|why| input::refused(numbers, &why).map(|row| (row, 0)));
-        if let (Some(audit), Ok((row, _))) = (&self.context.audit, &queued) {
-            // A denied command is recorded as requested, a malformed one as `refuse`.
-            let call = call.as_ref().ok();
-            let asked = call.and_then(|call| call.request(numbers, &caller, at_ns).ok());
-            let (row, call) = asked.as_ref().map_or((row, None), |asked| (asked, call));
-            let (badge, now_ns) = (self.met.badge(), self.context.io.now_ns());
-            audit.begin_command(self.conn.id, &self.from, badge, row, call, now_ns);
-        }
-        if is_allowed && let Op::AddNameNode { addr, nonce, .. } = op {
-            self.probe(numbers.arrival, *nonce, addr).await?;
-        }
-        let (seq, is_delegated) = (numbers.seq, at_ns.is_some());
-        match queued {
-            Ok((row, steps)) => {
-                self.queue(Payload::Command {
-                    seq,
-                    is_delegated,
-                    steps,
-                    row,
-                })
-                .await?
-            }
-            Err(failure) => {
-                let result = Err(failure);
-                self.conn
-                    .push(Item::message(FromNameNode::Answered { seq, result }));
-            }
-        }
-        Ok(())
     }
 
     /// Translates the client's inode numbers to real ones.

@@ -5,6 +5,7 @@
 )]
 
 mod checkpoints;
+mod conditions;
 mod corruption;
 mod faults;
 mod queries;

@@ -545,7 +545,18 @@ pub enum Op {
         /// The block.
         block: BlockId,
     },
+    /// Runs a command only if each path leads to its inode through directories that are not delegated, and otherwise
+    /// fails with ESTALE. A restricted certificate gets EOPNOTSUPP. Answer: that of the command.
+    IfPaths {
+        /// Paths without symbolic links, with at most [`MAX_EXPECTED_NAMES`] components in all.
+        paths: Vec<(At, Ino)>,
+        /// The encoded command.
+        command: Vec<u8>,
+    },
 }
+
+/// The most path components in an [`Op::IfPaths`].
+pub const MAX_EXPECTED_NAMES: usize = 512;
 
 impl Op {
     /// Wraps this command in [`Op::Once`]. It is nested as bytes, so that decoding a message never recurses.
@@ -553,14 +564,27 @@ impl Op {
     /// # Errors
     /// The command is too large for a message.
     pub fn once(&self, key: Vec<u8>) -> Result<Op, FrameError> {
-        let command = codec().serialize(self).map_err(|e| FrameError::Encode {
-            kind: 0,
-            why: e.to_string(),
-        })?;
+        let command = self.to_bytes()?;
         Ok(Op::Once { key, command })
     }
 
-    /// Decodes the command in [`Op::Once`]; `None` if it is malformed.
+    /// Wraps this command in [`Op::IfPaths`].
+    ///
+    /// # Errors
+    /// The command is too large for a message.
+    pub fn if_paths(&self, paths: Vec<(At, Ino)>) -> Result<Op, FrameError> {
+        let command = self.to_bytes()?;
+        Ok(Op::IfPaths { paths, command })
+    }
+
+    fn to_bytes(&self) -> Result<Vec<u8>, FrameError> {
+        codec().serialize(self).map_err(|e| FrameError::Encode {
+            kind: 0,
+            why: e.to_string(),
+        })
+    }
+
+    /// Decodes the command in [`Op::Once`] or [`Op::IfPaths`]; `None` if it is malformed.
     pub fn from_bytes(command: &[u8]) -> Option<Op> {
         codec().deserialize(command).ok()
     }

@@ -109,7 +109,8 @@ impl Engine {
             }
             Payload::Register(..) if self.leadership.full && !self.leadership.refuses => is_leader,
             Payload::Command { .. } | Payload::Register(..) => {
-                is_leader && self.leadership.room <= 0
+                let is_unconfirmed = !leads && self.needs_leadership(&queued.payload);
+                is_leader && (self.leadership.room <= 0 || is_unconfirmed)
             }
             payload => is_leader && !leads && self.needs_leadership(payload),
         }
@@ -122,6 +123,7 @@ impl Engine {
         match payload {
             Payload::Read { stale, .. } | Payload::Query { stale, .. } => !stale,
             Payload::Backup(_) => true,
+            Payload::Command { expected, .. } => expected.is_some(),
             Payload::Event(event, _) => {
                 [inputs.hello_client, inputs.hello_newcomer, inputs.renew].contains(event)
             }
@@ -189,9 +191,11 @@ impl Engine {
                 seq,
                 is_delegated,
                 row,
+                expected,
                 ..
             } => {
                 Metrics::add(&self.metrics.commands, 1);
+                feed.expected.extend(expected);
                 feed.awaited += usize::from(!is_delegated);
                 feed.inputs.push((inputs.request, row));
                 feed.commands.push((conn, seq));

@@ -2,9 +2,8 @@
 
 use super::Reader;
 use super::error::{Disconnect, failure};
-use crate::codec::input::{self, Numbers};
+use crate::codec::input::Numbers;
 use crate::server::conn::Item;
-use crate::server::queue::Payload;
 use boomfs_wire::FromNameNode;
 use boomfs_wire::frame::UnknownRequest;
 
@@ -35,7 +34,6 @@ impl Reader {
         Ok(())
     }
 
-    /// The refusal goes through the log, so that the session's sequence has no gap.
     async fn decline_command(&mut self, seq: u64, ack: u64) -> Result<(), Disconnect> {
         let session = self.session;
         let numbers = Numbers {
@@ -45,13 +43,6 @@ impl Reader {
             seq,
             ack,
         };
-        let row = input::refused(numbers, &failure("operation")).map_err(Disconnect::Refused)?;
-        self.queue(Payload::Command {
-            seq,
-            is_delegated: false,
-            steps: 0,
-            row,
-        })
-        .await
+        self.refuse_command(numbers, &failure("operation")).await
     }
 }

@@ -4,9 +4,9 @@ use super::*;
 use crate::codec::errno;
 
 /// A world with NameNodes on the hosts `nn1`, `nn2`, ..
-struct Group {
+pub(super) struct Group {
     world: World,
-    servers: Vec<Option<Server>>,
+    pub(super) servers: Vec<Option<Server>>,
 }
 
 fn host(number: usize) -> String {
@@ -19,7 +19,7 @@ fn addr(number: usize) -> String {
 
 impl Group {
     /// One that founds its cluster and has admitted the others.
-    async fn start(world: &World, count: usize) -> Group {
+    pub(super) async fn start(world: &World, count: usize) -> Group {
         let mut group = Group {
             world: world.clone(),
             servers: (0..count).map(|_| None).collect(),
@@ -77,7 +77,7 @@ impl Group {
         self.servers[number - 1] = Some(Server::start_local(io, config).await.unwrap());
     }
 
-    fn crash(&mut self, number: usize) {
+    pub(super) fn crash(&mut self, number: usize) {
         self.world.crash_with(&host(number), Unsynced::Random);
         self.servers[number - 1] = None;
     }
@@ -159,7 +159,7 @@ impl Group {
     }
 
     /// Waits until one of them leads.
-    async fn leader(&self) -> usize {
+    pub(super) async fn leader(&self) -> usize {
         for _ in 0..400 {
             for number in 1..=self.servers.len() {
                 if self.servers[number - 1].is_some()
@@ -173,7 +173,7 @@ impl Group {
         panic!("nobody leads\n{}", self.show().await);
     }
 
-    async fn client(&self, session: Option<u64>) -> Raw {
+    pub(super) async fn client(&self, session: Option<u64>) -> Raw {
         let leader = self.leader().await;
         Raw::client(&self.io(), &addr(leader), session).await
     }
