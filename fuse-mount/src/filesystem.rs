@@ -112,7 +112,7 @@ macro_rules! answer {
         $self.serve($ticket.call, async move {
             let mut work = pin!(async {
                 $ticket.predecessors().await;
-                $state.admit(&$ticket).await?;
+                $state.admit(&$ticket).await;
                 $work.await
             });
             match $ticket.run(work.as_mut()).await {
@@ -233,12 +233,8 @@ impl Filesystem for FuseHandler {
         let by_handle =
             handle.is_some_and(|handle| self.file(handle).is_ok_and(|file| file.opened.write));
         let ticket = self.begin(Call::Setattr, request, number);
-        answer!(self, ticket, reply, |state| async {
-            if !by_handle {
-                state.check_change(&ticket, ino(number), size.is_some()).await?;
-            }
-            state.setattr(&requester, ino(number), change, by_handle, kill_set_id).await
-        }, attr => reply.attr(&state.ttl, &attr));
+        answer!(self, ticket, reply, |state| state.setattr(&ticket, &requester, ino(number), change, by_handle, kill_set_id),
+            attr => reply.attr(&state.ttl, &attr));
     }
 
     fn readlink(&self, request: &Request, number: INodeNo, reply: ReplyData) {
@@ -262,7 +258,7 @@ impl Filesystem for FuseHandler {
         let requester = Requester::of(request);
         let caller = self.state.creator(&requester, ino(parent), mode);
         let ticket = self.begin(Call::Mknod, request, parent);
-        answer!(self, ticket, reply, |state| state.mknod(caller, at, kind, new_mode(mode, umask), rdev),
+        answer!(self, ticket, reply, |state| state.mknod(&ticket, caller, at, kind, new_mode(mode, umask), rdev),
             attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
@@ -280,7 +276,7 @@ impl Filesystem for FuseHandler {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Mkdir, request, parent);
-        answer!(self, ticket, reply, |state| state.mkdir(caller, at, new_mode(mode, umask)),
+        answer!(self, ticket, reply, |state| state.mkdir(&ticket, caller, at, new_mode(mode, umask)),
             attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
@@ -289,14 +285,14 @@ impl Filesystem for FuseHandler {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Unlink, request, parent);
-        answer!(self, ticket, reply, |state| state.unlink(caller, at), () => reply.ok());
+        answer!(self, ticket, reply, |state| state.unlink(&ticket, caller, at), () => reply.ok());
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Rmdir, request, parent);
-        answer!(self, ticket, reply, |state| state.rmdir(caller, at), () => reply.ok());
+        answer!(self, ticket, reply, |state| state.rmdir(&ticket, caller, at), () => reply.ok());
     }
 
     fn symlink(
@@ -312,7 +308,7 @@ impl Filesystem for FuseHandler {
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let target = target.as_os_str().as_bytes().to_vec();
         let ticket = self.begin(Call::Symlink, request, parent);
-        answer!(self, ticket, reply, |state| state.symlink(caller, at, target),
+        answer!(self, ticket, reply, |state| state.symlink(&ticket, caller, at, target),
             attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
@@ -336,7 +332,7 @@ impl Filesystem for FuseHandler {
         let requester = Requester::of(request);
         let caller = self.state.caller_in(&requester, &[from.base, to.base]);
         let ticket = self.begin(Call::Rename, request, parent).and(new_parent);
-        answer!(self, ticket, reply, |state| state.rename(caller, from, to, how, whiteout), () => reply.ok());
+        answer!(self, ticket, reply, |state| state.rename(&ticket, caller, from, to, how, whiteout), () => reply.ok());
     }
 
     fn link(
@@ -350,7 +346,7 @@ impl Filesystem for FuseHandler {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Link, request, parent).and(number);
-        answer!(self, ticket, reply, |state| state.link(caller, ino(number), at),
+        answer!(self, ticket, reply, |state| state.link(&ticket, caller, ino(number), at),
             attr => reply_entry(reply, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
@@ -388,7 +384,7 @@ impl Filesystem for FuseHandler {
         let requester = Requester::of(request);
         let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Create, request, parent);
-        answer!(self, ticket, reply, |state| state.create(&requester, at, new_mode(mode, umask), opened),
+        answer!(self, ticket, reply, |state| state.create(&ticket, &requester, at, new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
             else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }
@@ -408,7 +404,7 @@ impl Filesystem for FuseHandler {
         let caller = self.state.creator(&requester, ino(parent), mode);
         let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Tmpfile, request, parent);
-        answer!(self, ticket, reply, |state| state.tmpfile(caller, ino(parent), new_mode(mode, umask), opened),
+        answer!(self, ticket, reply, |state| state.tmpfile(&ticket, caller, ino(parent), new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
             else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }

@@ -46,6 +46,8 @@ pub(crate) struct State {
     pub listings: Listings,
     prefetched: std::sync::Mutex<Prefetched>,
     scans: std::sync::Mutex<Scans>,
+    /// When the NameNode last refused the conditions of a command although they held.
+    conditions_refused: std::sync::Mutex<Option<Instant>>,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
     pub retries: Retries,
@@ -76,6 +78,7 @@ impl State {
             listings: Listings::default(),
             prefetched: std::sync::Mutex::default(),
             scans: std::sync::Mutex::default(),
+            conditions_refused: std::sync::Mutex::default(),
             unreleased: Unreleased::default(),
             requests: Arc::default(),
             retries: Retries::default(),
@@ -124,6 +127,12 @@ impl State {
 
     pub(crate) fn scans(&self) -> MutexGuard<'_, Scans> {
         self.scans.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn conditions_refused(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.conditions_refused
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Invalidates the attributes in buffered and prefetched directory pages.

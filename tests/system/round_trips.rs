@@ -42,14 +42,14 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
         Ok(serde_json::from_str::<Value>(&row)?["N"].as_u64().unwrap())
     };
     let costs = [
-        ("create_file $D/empty", [2, 2]),
-        ("chmod_file $D/empty", [1, 1]),
-        ("rename_file $D/empty $D/moved", [1, 2]),
-        ("unlink_file $D/moved", [1, 1]),
-        ("write_file $D/full", [4, 2]),
+        ("create_file $D/empty", [2, 1]),
+        ("chmod_file $D/empty", [1, 0]),
+        ("rename_file $D/empty $D/moved", [1, 1]),
+        ("unlink_file $D/moved", [1, 0]),
+        ("write_file $D/full", [4, 1]),
         // After a file with contents, `Create` also allocates a block.
-        ("write_file $D/next", [3, 2]),
-        ("create_file $D/unused", [2, 2]),
+        ("write_file $D/next", [3, 1]),
+        ("create_file $D/unused", [2, 1]),
     ];
     for (name, expected) in costs {
         let (before, received) = (requests(&up.mount)?, logged()?);

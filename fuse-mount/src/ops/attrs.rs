@@ -2,8 +2,9 @@
 
 use super::set_id::CAPABILITY;
 use crate::caller::Requester;
+use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, inode_at};
-use boomfs_client::{Attr, Caller, Error, Ino, SetAttr, StatFs};
+use boomfs_client::{Attr, Caller, Client, Error, Ino, SetAttr, StatFs};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 
@@ -13,6 +14,7 @@ impl State {
     /// `by_handle` means that the request uses an open file, whose permissions were checked at open.
     pub(crate) async fn setattr(
         &self,
+        ticket: &Ticket,
         requester: &Requester,
         ino: Ino,
         mut change: SetAttr,
@@ -21,6 +23,10 @@ impl State {
     ) -> Result<FileAttr, Errno> {
         let caller = requester.caller(false);
         let (resizes, chowns) = (change.size.is_some(), change.uid.or(change.gid).is_some());
+        let is_one_command = !by_handle && !resizes && !chowns && change != SetAttr::default();
+        if !by_handle && !is_one_command {
+            self.check_change(ticket, ino, resizes).await?;
+        }
         let mut restore = None;
         if change == SetAttr::default() {
             self.empty_setattr(requester, ino).await?;
@@ -34,9 +40,11 @@ impl State {
                 self.prepare_chown(requester, ino, &mut change).await?;
             }
         }
-        let result = self
-            .setattr_in_parts(&caller, ino, &mut change, by_handle)
-            .await;
+        let set = |client| self.setattr_in_parts(client, &caller, ino, change.clone(), by_handle);
+        let result = match is_one_command {
+            true => self.change_attributes(ticket, ino, set).await?,
+            false => set(self.client.clone()).await,
+        };
         self.changed();
         let attr = result.map_err(|error| failed_inode("setattr", &error))?;
         let shown = self.present(attr, false);
@@ -49,14 +57,15 @@ impl State {
 
     async fn setattr_in_parts(
         &self,
+        client: Client,
         caller: &Caller,
         ino: Ino,
-        change: &mut SetAttr,
+        mut change: SetAttr,
         by_handle: bool,
     ) -> Result<Attr, Error> {
         if let Some(size) = change.size.take_if(|_| by_handle) {
             let attr = self.set_size(&Caller::CHECKED, ino, size).await?;
-            if *change == SetAttr::default() {
+            if change == SetAttr::default() {
                 return Ok(attr);
             }
         }
@@ -64,13 +73,9 @@ impl State {
             // The kernel truncates its cache, but the remaining pages belong to an earlier version.
             self.inodes.forget_version(ino);
         }
-        match self
-            .client
-            .setattr(caller, &inode_at(ino), change.clone())
-            .await
-        {
+        match client.setattr(caller, &inode_at(ino), change.clone()).await {
             Err(error) if error.errno() == Number::PERM.raw_os_error() => {
-                self.strip_set_id(ino, change).await?.ok_or(error)
+                self.strip_set_id(ino, &change).await?.ok_or(error)
             }
             result => result,
         }

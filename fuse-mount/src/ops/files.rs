@@ -12,7 +12,7 @@ use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use boomfs_client::{
-    At, Attr, Caller, CopySource, CreateFile, Error, FileWriter, HasMoreParts, Ino, Kind,
+    At, Attr, Caller, Client, CopySource, CreateFile, Error, FileWriter, HasMoreParts, Ino, Kind,
     LeasePeriod, Mode, Seek, WriteOutcome, errno,
 };
 use bytes::Bytes;
@@ -189,6 +189,7 @@ impl State {
     /// Creates and opens a file. A writer acquires its lease in the same command.
     pub(crate) async fn create(
         &self,
+        ticket: &Ticket,
         requester: &Requester,
         at: At,
         mode: Mode,
@@ -202,10 +203,12 @@ impl State {
         // The kernel has authorized a new file, not the opening of one that another mount has just created.
         let mut caller = self.creator(requester, at.base, mode.bits);
         let only_new = caller.is_authorized() && !opened.exclusive;
-        let mut made = self
-            .client
-            .create(&caller, &at, what(opened.exclusive || only_new))
-            .await;
+        let mut made = {
+            let (caller, at, what) = (&caller, &at, &what(opened.exclusive || only_new));
+            let change =
+                |client: Client| async move { client.create(caller, at, what.clone()).await };
+            self.change_entries(ticket, change).await?
+        };
         let is = |made: &Result<Attr, Error>, number| {
             made.as_ref().is_err_and(|error| error.errno() == number)
         };
@@ -232,16 +235,19 @@ impl State {
     /// Creates and opens an unnamed file (`O_TMPFILE`).
     pub(crate) async fn tmpfile(
         &self,
+        ticket: &Ticket,
         caller: Caller,
         dir: Ino,
         mode: Mode,
         opened: OpenMode,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
-        let made = self.client.tmpfile(&caller, dir, mode).await;
+        let caller = &caller;
+        let change = |client: Client| async move { client.tmpfile(caller, dir, mode).await };
+        let made = self.change_entries(ticket, change).await?;
         self.changed();
         let attr = made.map_err(|error| failed("open with O_TMPFILE", &error))?;
         let ino = attr.ino;
-        let made = self.open_created(&caller, attr, opened).await?;
+        let made = self.open_created(caller, attr, opened).await?;
         if self.inodes.has_no_permissions(dir) {
             self.inodes.mark_copy_up(ino);
         }

@@ -4,7 +4,7 @@ use crate::convert::{file_attr, is_checked_later};
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use crate::system_call::{Purpose, SystemCall};
-use boomfs_client::{At, Attr, Caller, CreateFile, Ino, Kind, Mode};
+use boomfs_client::{At, Attr, Caller, Client, CreateFile, Ino, Kind, Mode};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 use std::ffi::OsString;
@@ -87,17 +87,21 @@ impl State {
 
     pub(crate) async fn mkdir(
         &self,
+        ticket: &Ticket,
         caller: Caller,
         at: At,
         mode: Mode,
     ) -> Result<FileAttr, Errno> {
-        let made = self.client.mkdir(&caller, &at, mode).await;
+        let (caller, at) = (&caller, &at);
+        let change = |client: Client| async move { client.mkdir(caller, at, mode).await };
+        let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(&at, made.map_err(|error| failed("mkdir", &error))?))
+        Ok(self.present_entry(at, made.map_err(|error| failed("mkdir", &error))?))
     }
 
     pub(crate) async fn mknod(
         &self,
+        ticket: &Ticket,
         caller: Caller,
         at: At,
         kind: Kind,
@@ -111,20 +115,25 @@ impl State {
             lease: false,
             ..CreateFile::file(mode)
         };
-        let made = self.client.create(&caller, &at, what).await;
+        let (caller, at, what) = (&caller, &at, &what);
+        let change = |client: Client| async move { client.create(caller, at, what.clone()).await };
+        let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(&at, made.map_err(|error| failed("mknod", &error))?))
+        Ok(self.present_entry(at, made.map_err(|error| failed("mknod", &error))?))
     }
 
     pub(crate) async fn symlink(
         &self,
+        ticket: &Ticket,
         caller: Caller,
         at: At,
         target: Vec<u8>,
     ) -> Result<FileAttr, Errno> {
-        let made = self.client.symlink(&caller, &at, &target).await;
+        let (caller, at, target) = (&caller, &at, &target);
+        let change = |client: Client| async move { client.symlink(caller, at, target).await };
+        let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(&at, made.map_err(|error| failed("symlink", &error))?))
+        Ok(self.present_entry(at, made.map_err(|error| failed("symlink", &error))?))
     }
 
     pub(crate) async fn readlink(&self, ino: Ino) -> Result<OsString, Errno> {
@@ -136,53 +145,68 @@ impl State {
         Ok(OsString::from_vec(target))
     }
 
-    pub(crate) async fn link(&self, caller: Caller, ino: Ino, at: At) -> Result<FileAttr, Errno> {
-        let made = self.client.link(&caller, ino, &at).await;
+    pub(crate) async fn link(
+        &self,
+        ticket: &Ticket,
+        caller: Caller,
+        ino: Ino,
+        at: At,
+    ) -> Result<FileAttr, Errno> {
+        let (caller, at) = (&caller, &at);
+        let change = |client: Client| async move { client.link(caller, ino, at).await };
+        let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(&at, made.map_err(|error| failed("link", &error))?))
+        Ok(self.present_entry(at, made.map_err(|error| failed("link", &error))?))
     }
 
-    pub(crate) async fn unlink(&self, caller: Caller, at: At) -> Result<(), Errno> {
-        let done = self.client.unlink(&caller, &at).await;
+    pub(crate) async fn unlink(
+        &self,
+        ticket: &Ticket,
+        caller: Caller,
+        at: At,
+    ) -> Result<(), Errno> {
+        let (caller, at) = (&caller, &at);
+        let change = |client: Client| async move { client.unlink(caller, at).await };
+        let done = self.change_entries(ticket, change).await?;
         self.changed();
         done.map_err(|error| failed("unlink", &error))?;
-        self.dentries.removed(&at);
+        self.dentries.removed(at);
         Ok(())
     }
 
-    pub(crate) async fn rmdir(&self, caller: Caller, at: At) -> Result<(), Errno> {
-        let done = self.client.rmdir(&caller, &at).await;
+    pub(crate) async fn rmdir(&self, ticket: &Ticket, caller: Caller, at: At) -> Result<(), Errno> {
+        let (caller, at) = (&caller, &at);
+        let change = |client: Client| async move { client.rmdir(caller, at).await };
+        let done = self.change_entries(ticket, change).await?;
         self.changed();
         done.map_err(|error| failed("rmdir", &error))?;
-        self.dentries.removed(&at);
+        self.dentries.removed(at);
         Ok(())
     }
 
     pub(crate) async fn rename(
         &self,
+        ticket: &Ticket,
         caller: Caller,
         from: At,
         to: At,
         (no_replace, exchange): (bool, bool),
         whiteout: bool,
     ) -> Result<(), Errno> {
-        let client = &self.client;
-        let done = match (whiteout, exchange) {
-            (true, true) => return Err(Errno::EINVAL),
-            (true, false) => {
-                client
-                    .rename_whiteout(&caller, &from, &to, no_replace)
-                    .await
-            }
-            (false, _) => {
-                client
-                    .rename(&caller, &from, &to, no_replace, exchange)
-                    .await
+        if whiteout && exchange {
+            return Err(Errno::EINVAL);
+        }
+        let (caller, from, to) = (&caller, &from, &to);
+        let change = |client: Client| async move {
+            match whiteout {
+                true => client.rename_whiteout(caller, from, to, no_replace).await,
+                false => client.rename(caller, from, to, no_replace, exchange).await,
             }
         };
+        let done = self.change_entries(ticket, change).await?;
         self.changed();
         done.map_err(|error| failed("rename", &error))?;
-        self.dentries.renamed(&from, &to, exchange);
+        self.dentries.renamed(from, to, exchange);
         Ok(())
     }
 

@@ -49,7 +49,7 @@ fn is_retry_for(ticket: &Ticket, ino: Ino) -> bool {
     retry.is_some_and(|retry| retry.has_found(ino) || retry.was_refused(ino))
 }
 
-fn is_retry(ticket: &Ticket) -> bool {
+pub(super) fn is_retry(ticket: &Ticket) -> bool {
     let mut inodes = ticket.inodes.into_iter().flatten();
     inodes.any(|ino| is_retry_for(ticket, ino))
 }
@@ -61,27 +61,24 @@ async fn may_be_bind(ticket: &Ticket) -> bool {
 }
 
 impl State {
-    /// Notes in the ticket whether its request completes a retry, and checks the names before a change of entries.
-    pub(crate) async fn admit(&self, ticket: &Ticket) -> Result<(), Errno> {
+    /// Notes in the ticket whether its request completes a retry.
+    pub(crate) async fn admit(&self, ticket: &Ticket) {
         if is_operation(ticket.call)
             && let Some(retry) = self.retry_of(ticket).await
         {
             let _ = ticket.retry.set(retry);
         }
+    }
+
+    /// Whether the names must be checked for a change of entries.
+    pub(super) fn must_check_entry_change(&self, ticket: &Ticket) -> bool {
         // A retry does not record its directories if the name in them is missing, so the call alone identifies it.
         let is_same_call = ticket.retry.get().is_some_and(|retry| retry.call.is_some());
         let mut inodes = ticket.inodes.into_iter().flatten();
-        if !changes_entries(ticket.call)
-            || is_same_call
-            || !self.delegates_all && inodes.all(|ino| self.client.is_delegated(ino))
-        {
-            return Ok(());
-        }
-        // Boxed, because every request's future would otherwise have room for two lookups.
-        Box::pin(self.check_entry_change(ticket)).await
+        !is_same_call && (self.delegates_all || !inodes.all(|ino| self.client.is_delegated(ino)))
     }
 
-    async fn check_entry_change(&self, ticket: &Ticket) -> Result<(), Errno> {
+    pub(super) async fn check_entry_change(&self, ticket: &Ticket) -> Result<(), Errno> {
         let [first, second] = ticket.inodes;
         let check = async |ino: Option<Ino>| match ino {
             Some(ino) => self.check_names(ticket, ino).await.map(drop),
@@ -186,7 +183,8 @@ impl State {
         names
     }
 
-    async fn verify(&self, ino: Ino) -> Result<Verdict, Errno> {
+    /// The paths that must still lead to their inodes for a call to reach this one.
+    pub(super) fn expected_paths(&self, ino: Ino) -> Vec<(At, Ino)> {
         let paths = self.paths_to_check(ino);
         let own = self.client.is_delegated(ino).then_some(ino);
         let tops = paths.iter().map(|at| at.base).chain(own);
@@ -194,8 +192,12 @@ impl State {
             .flat_map(|dir| self.delegated_names_above(dir))
             .collect();
         let own = paths.into_iter().map(|at| (at, ino));
+        own.chain(above).collect()
+    }
+
+    async fn verify(&self, ino: Ino) -> Result<Verdict, Errno> {
         let mut verdict = Verdict::Unchecked;
-        for (at, expected) in own.chain(above) {
+        for (at, expected) in self.expected_paths(ino) {
             match self.client.lookup(&Caller::CHECKED, &at, false).await {
                 Ok(attr) if attr.ino != expected => return Ok(Verdict::Outdated),
                 Ok(attr) if expected == ino => verdict = Verdict::Current(attr),
@@ -244,6 +246,16 @@ impl State {
         Ok(attr)
     }
 
+    /// Whether the names must be checked for a change of attributes, as far as that is known without delay.
+    pub(super) fn must_check_change(&self, ticket: &Ticket, ino: Ino) -> bool {
+        // Under a delegation, the check costs less than reading the call.
+        let is_descriptor_call = || {
+            let is_other = |call: SystemCall| call.purpose() == Purpose::Other;
+            self.check_is_remote(ino) && SystemCall::peek(ticket.thread).is_some_and(is_other)
+        };
+        !(is_retry_for(ticket, ino) || self.inodes.opens(ino) > 0 && is_descriptor_call())
+    }
+
     /// Checks the names before a change of attributes, unless it is made through a descriptor. `resizes`: the request
     /// would carry a handle in that case.
     pub(crate) async fn check_change(
@@ -252,16 +264,20 @@ impl State {
         ino: Ino,
         resizes: bool,
     ) -> Result<(), Errno> {
+        match self.must_check_change(ticket, ino) {
+            true => self.verify_change(ticket, ino, resizes).await,
+            false => Ok(()),
+        }
+    }
+
+    pub(super) async fn verify_change(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+        resizes: bool,
+    ) -> Result<(), Errno> {
         let thread = ticket.thread;
-        // Under a delegation, the check costs less than reading the call.
-        let is_descriptor_call = || {
-            self.check_is_remote(ino)
-                && SystemCall::peek(thread).is_some_and(|call| call.purpose() == Purpose::Other)
-        };
-        if is_retry_for(ticket, ino)
-            || self.inodes.opens(ino) > 0 && is_descriptor_call()
-            || !matches!(self.verify(ino).await?, Verdict::Outdated)
-        {
+        if !matches!(self.verify(ino).await?, Verdict::Outdated) {
             return Ok(());
         }
         let is_by_path = match SystemCall::of(thread).await.map(|call| call.purpose()) {

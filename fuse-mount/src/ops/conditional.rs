@@ -1,0 +1,105 @@
+//! Sends the check of cached names (`revalidate.rs`) with the command, which saves a round trip.
+//!
+//! The NameNode confirms only the plain case. If it does not, the command has had no effect, and the mount checks the
+//! names itself and sends the command again.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a mount uses the real kernel and clock"
+)]
+
+use super::revalidate::is_retry;
+use crate::requests::Ticket;
+use crate::state::State;
+use boomfs_client::{At, Client, Error, Ino, errno};
+use fuser::Errno;
+use std::time::{Duration, Instant};
+
+/// A refusal costs a log entry, and its cause may last: an earlier release, or another mount's delegation. After one for
+/// names that were current, commands have no conditions for this long.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The error of the check, or else the result of the change.
+type Checked<T> = Result<Result<T, Error>, Errno>;
+
+impl State {
+    /// Adds, removes or renames an entry, if the names that led to the request's inodes are current. `change` must send
+    /// a single command, with the client that it is given.
+    pub(super) async fn change_entries<T, F>(
+        &self,
+        ticket: &Ticket,
+        change: impl Fn(Client) -> F,
+    ) -> Checked<T>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let must_check = self.must_check_entry_change(ticket);
+        // Boxed, because every request's future would otherwise have room for two lookups.
+        let check = || Box::pin(self.check_entry_change(ticket));
+        self.change_checked(ticket, must_check.then_some(check), change)
+            .await
+    }
+
+    /// Like [`State::change_entries`], for attributes other than the size.
+    pub(super) async fn change_attributes<T, F>(
+        &self,
+        ticket: &Ticket,
+        ino: Ino,
+        change: impl Fn(Client) -> F,
+    ) -> Checked<T>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let must_check = self.must_check_change(ticket, ino);
+        let check = || Box::pin(self.verify_change(ticket, ino, false));
+        self.change_checked(ticket, must_check.then_some(check), change)
+            .await
+    }
+
+    async fn change_checked<T, C, F>(
+        &self,
+        ticket: &Ticket,
+        check: Option<impl FnOnce() -> C>,
+        change: impl Fn(Client) -> F,
+    ) -> Checked<T>
+    where
+        C: Future<Output = Result<(), Errno>>,
+        F: Future<Output = Result<T, Error>>,
+    {
+        if let Some(check) = check {
+            let mut was_refused = false;
+            if let Some(paths) = self.conditions(ticket) {
+                match change(self.client.expecting(paths)).await {
+                    Err(error) if matches!(error.errno(), errno::ESTALE | errno::EOPNOTSUPP) => {
+                        was_refused = matches!(error, Error::Refused(_));
+                    }
+                    result => return Ok(result),
+                }
+            }
+            check().await?;
+            if was_refused {
+                *self.conditions_refused() = Some(Instant::now());
+            }
+        }
+        Ok(change(self.client.clone()).await)
+    }
+
+    /// The paths to send with the command, if there are any and the NameNode is likely to confirm them.
+    fn conditions(&self, ticket: &Ticket) -> Option<Vec<(At, Ino)>> {
+        let is_paused = self
+            .conditions_refused()
+            .is_some_and(|at| at.elapsed() < PAUSE);
+        let [first, second] = ticket.inodes;
+        let inodes = first.into_iter().chain(second.filter(|_| second != first));
+        let is_delegated = |dir| self.client.is_delegated(dir);
+        if is_paused
+            || is_retry(ticket)
+            || self.client.is_restricted()
+            || inodes.clone().any(is_delegated)
+        {
+            return None;
+        }
+        let paths = Vec::from_iter(inodes.flat_map(|ino| self.expected_paths(ino)));
+        let is_local = paths.iter().any(|(at, _)| is_delegated(at.base));
+        (!paths.is_empty() && !is_local).then_some(paths)
+    }
+}
