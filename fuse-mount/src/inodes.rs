@@ -152,6 +152,11 @@ impl Inodes {
         });
     }
 
+    /// Whether the kernel holds a reference to an inode.
+    pub(crate) fn is_known(&self, ino: Ino) -> bool {
+        self.with(|table| table.contains_key(&ino))
+    }
+
     /// Whether the kernel may know attributes that are newer than those requested at this time.
     pub(crate) fn has_newer(&self, ino: Ino, than: Instant) -> bool {
         self.with(|table| {

@@ -4,18 +4,21 @@
 //! The kernel takes attributes only from the first part of a listing.
 //!
 //! **Invariant:** an entry is used only within the attribute timeout after its request was sent, and only if this mount
-//! has changed nothing since. The kernel gets the remaining time.
+//! has made no change since that can affect it. The kernel gets the remaining time.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount uses the real kernel and clock"
 )]
 
-use boomfs_client::{Attr, Entry, Ino, Kind};
+use boomfs_client::{At, Attr, Entry, Ino, Kind};
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
 /// Maximum entries and directories kept.
 const CAPACITY: usize = 65_536;
+/// Maximum names and inodes whose changes are remembered. Beyond that, all entries are dropped.
+const MAX_TOUCHED: usize = 16_384;
 /// Pages are read ahead from this many lookups on, if they are at most `BURST_GAP` apart.
 const BURST: u32 = 4;
 const BURST_GAP: Duration = Duration::from_millis(50);
@@ -42,6 +45,19 @@ impl Fetched {
     }
 }
 
+/// Something that a change has affected.
+#[derive(Clone, Copy, Hash)]
+pub(crate) enum Touched<'a> {
+    Name(Ino, &'a [u8]),
+    Inode(Ino),
+}
+
+impl Touched<'_> {
+    pub(crate) fn name(at: &At) -> Touched<'_> {
+        Touched::Name(at.base, at.path.first().map_or(&[], Vec::as_slice))
+    }
+}
+
 #[derive(Debug, Default)]
 struct Dir {
     files: HashMap<Vec<u8>, (Attr, Fetched)>,
@@ -56,6 +72,10 @@ pub(crate) struct Prefetched {
     dirs: HashMap<Ino, Dir>,
     /// Entries and directories added since the cache was last emptied.
     added: usize,
+    /// The change counter after the last change that may have affected anything.
+    valid_from: u64,
+    /// The same for later changes, by the hash of what they touched. It also covers the pages that are in flight.
+    touched: HashMap<u64, u64>,
     credit: i32,
     /// The number of lookups in the current burst, and the time of the last.
     burst: (u32, Option<Instant>),
@@ -80,6 +100,35 @@ impl Prefetched {
         self.dirs.entry(dir).or_default()
     }
 
+    /// Records the change with this number. Without a list of what it has touched, no entry remains valid.
+    pub(crate) fn invalidate(&mut self, touched: Option<&[Touched<'_>]>, change: u64) {
+        match touched.filter(|_| self.touched.len() < MAX_TOUCHED) {
+            Some(touched) => {
+                for one in touched {
+                    self.touched
+                        .insert(self.touched.hasher().hash_one(one), change);
+                }
+            }
+            None => {
+                self.valid_from = change;
+                self.touched = HashMap::new();
+            }
+        }
+    }
+
+    /// The number of the last change that may have affected an entry.
+    fn last_change(&self, dir: Ino, name: &[u8], attr: &Attr, now: Fetched) -> u64 {
+        if attr.nlink > 1 {
+            // A rename does not tell which file it has replaced.
+            return now.changes;
+        }
+        let touched = [Touched::Name(dir, name), Touched::Inode(attr.ino)];
+        let changes = touched
+            .iter()
+            .filter_map(|one| self.touched.get(&self.touched.hasher().hash_one(one)));
+        changes.fold(self.valid_from, |last, change| last.max(*change))
+    }
+
     /// Takes the attributes of a name, with the time at which they were requested.
     pub(crate) fn take(
         &mut self,
@@ -89,7 +138,8 @@ impl Prefetched {
         ttl: Duration,
     ) -> Option<(Attr, Instant)> {
         let (attr, fetched) = self.dirs.get_mut(&dir)?.files.remove(name)?;
-        fetched.is_valid(now, ttl).then(|| {
+        let changes = self.last_change(dir, name, &attr, now).max(fetched.changes);
+        fetched.is_valid(Fetched { changes, ..now }, ttl).then(|| {
             self.credit = (self.credit + ROUND_TRIP).min(MAX_CREDIT);
             self.burst.1 = Some(now.at);
             (attr, fetched.at)
@@ -202,16 +252,36 @@ mod tests {
     }
 
     #[test]
-    fn entries_end_with_the_timeout_and_with_a_change() {
-        let at = Instant::now();
-        for (age, changes, is_used) in [(TTL / 2, 0, true), (TTL, 0, false), (TTL / 2, 1, false)] {
-            let mut cache = Prefetched::default();
-            cache.keep(DIR, &[entry(1)], Fetched { at, changes: 0 });
-            let now = Fetched {
-                at: at + age,
-                changes,
-            };
-            assert_eq!(cache.take(DIR, &entry(1).name, now, TTL).is_some(), is_used);
+    fn an_entry_ends_with_the_timeout_and_with_a_change_that_can_affect_it() {
+        let (at, own, other) = (Instant::now(), entry(1), entry(2));
+        let mut linked = own.clone();
+        linked.attr.nlink = 2;
+        let unrelated = [
+            Touched::Name(DIR, &other.name),
+            Touched::Name(Ino(7), &own.name),
+            Touched::Inode(other.attr.ino),
+        ];
+        let cases: [(_, _, Option<&[Touched<'_>]>, _); 6] = [
+            (&own, TTL / 2, Some(&unrelated), true),
+            (&own, TTL, Some(&unrelated), false),
+            (&linked, TTL / 2, Some(&unrelated), false),
+            (&own, TTL / 2, Some(&[Touched::Name(DIR, &own.name)]), false),
+            (&own, TTL / 2, Some(&[Touched::Inode(own.attr.ino)]), false),
+            (&own, TTL / 2, None, false),
+        ];
+        for (number, (entry, age, touched, is_used)) in cases.into_iter().enumerate() {
+            // The page arrives after the change, and was requested before or after it.
+            for (changes, is_used) in [(0, is_used), (1, age < TTL)] {
+                let mut cache = Prefetched::default();
+                cache.invalidate(touched, 1);
+                cache.keep(DIR, std::slice::from_ref(entry), Fetched { at, changes });
+                let now = Fetched {
+                    at: at + age,
+                    changes: 1,
+                };
+                let taken = cache.take(DIR, &entry.name, now, TTL);
+                assert_eq!(taken.is_some(), is_used, "case {number}, {changes}");
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
 use crate::notify::Notify;
-use crate::prefetch::{Fetched, Prefetched};
+use crate::prefetch::{Fetched, Prefetched, Touched};
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::scans::Scans;
@@ -137,7 +137,14 @@ impl State {
 
     /// Invalidates the attributes in buffered and prefetched directory pages.
     pub(crate) fn changed(&self) {
-        self.changes.fetch_add(1, Ordering::SeqCst);
+        self.changed_only(None);
+    }
+
+    /// Like [`State::changed`]. If everything that the change has touched is known, other prefetched entries stay.
+    pub(crate) fn changed_only(&self, touched: Option<&[Touched<'_>]>) {
+        let mut prefetched = self.prefetched();
+        let changes = self.changes.fetch_add(1, Ordering::SeqCst) + 1;
+        prefetched.invalidate(touched, changes);
     }
 
     /// Applies uncommitted local writes to `attr`, since the kernel rereads the size right after a write. Returns this

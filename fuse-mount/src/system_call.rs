@@ -38,6 +38,8 @@ pub(crate) enum Purpose {
     Bind,
     /// Changes attributes.
     Change,
+    /// Removes a name, or renames it and replaces any file that has the new name.
+    Remove,
     /// Any operation of an `io_uring`.
     Unknown,
     /// Everything else, including all calls on descriptors.
@@ -121,6 +123,8 @@ impl SystemCall {
                 Purpose::Add
             }
             libc::SYS_bind => Purpose::Bind,
+            libc::SYS_unlinkat => Purpose::Remove,
+            libc::SYS_renameat2 if self.argument(4) == 0 => Purpose::Remove,
             libc::SYS_fchmodat
             | FCHMODAT2
             | libc::SYS_fchownat
@@ -146,6 +150,7 @@ impl SystemCall {
             }
             libc::SYS_open if !self.has_flag(1, libc::O_EXCL) => Purpose::Open,
             libc::SYS_mkdir | libc::SYS_mknod | libc::SYS_symlink | libc::SYS_link => Purpose::Add,
+            libc::SYS_unlink | libc::SYS_rename | libc::SYS_renameat => Purpose::Remove,
             libc::SYS_chmod
             | libc::SYS_chown
             | libc::SYS_lchown
@@ -175,6 +180,16 @@ mod tests {
             (libc::SYS_utimensat, "0x3 0x0 0x0", Purpose::Other),
             (SETXATTRAT, "0x3 0x7f00 0x1000", Purpose::Other),
             (libc::SYS_fchmod, "0x3 0x1a4", Purpose::Other),
+            (
+                libc::SYS_renameat2,
+                "0x3 0x7f00 0x3 0x7f10 0x0",
+                Purpose::Remove,
+            ),
+            (
+                libc::SYS_renameat2,
+                "0x3 0x7f00 0x3 0x7f10 0x1",
+                Purpose::Other,
+            ),
         ] {
             let call = SystemCall::parse(&format!("{number} {arguments}\n")).unwrap();
             assert_eq!(call.purpose(), purpose, "{call:?}");

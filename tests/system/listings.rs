@@ -73,6 +73,34 @@ fn prefetched_attributes_do_not_hide_a_closed_file() -> Result<()> {
     mounts.stop()
 }
 
+/// S13. The kernel takes only the first names of a listing, so later lookups are served from the prefetched page.
+#[test]
+fn prefetched_attributes_do_not_hide_the_changes_of_their_own_mount() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(
+        &env,
+        &["--datanodes", "1", "-o", "attr_timeout=3600,dirsync"],
+    )?;
+    let place = env.mountpoint("cached")?.display().to_string();
+    let options = "attr_timeout=3600";
+    let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
+    cached.ready(MINUTE)?;
+    let prepare = "mkdir d; cd d; touch $(seq 600); echo moved > moved
+        for f in changed removed replaced; do touch $f $f.alone; ln $f $f.link; done";
+    let change = "cd d; ls -f > /dev/null; chmod 600 changed changed.alone; unlink removed; unlink removed.alone
+        mv moved replaced; mv 600 replaced.alone
+        names=; for f in changed removed replaced; do for end in '' .link .alone; do names=\"$names $f$end\"; done; done
+        for f in $names moved 600; do stat -c '%n %a %h %s' $f 2> /dev/null || echo $f is missing; done";
+    fs::create_dir(env.path("local"))?;
+    env.sh(&env.path("local"), prepare)?;
+    env.sh(&up.mount, prepare)?;
+    let expected = env.sh(&env.path("local"), change)?;
+    assert_eq!(env.sh(&env.path("cached"), change)?, expected);
+    cached.stop(MINUTE)?;
+    up.stop()
+}
+
 #[test]
 fn bench_covers_new_and_existing_directories_and_cleans_up() -> Result<()> {
     require_fuse!();

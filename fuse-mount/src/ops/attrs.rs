@@ -2,6 +2,7 @@
 
 use super::set_id::CAPABILITY;
 use crate::caller::Requester;
+use crate::prefetch::Touched;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, inode_at};
 use boomfs_client::{Attr, Caller, Client, Error, Ino, SetAttr, StatFs};
@@ -45,7 +46,7 @@ impl State {
             true => self.change_attributes(ticket, ino, set).await?,
             false => set(self.client.clone()).await,
         };
-        self.changed();
+        self.changed_only(Some(&[Touched::Inode(ino)]));
         let attr = result.map_err(|error| failed_inode("setattr", &error))?;
         let shown = self.present(attr, false);
         if restore.is_some() {

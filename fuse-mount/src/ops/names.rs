@@ -1,6 +1,7 @@
 //! Namespace operations.
 
 use crate::convert::{file_attr, is_checked_later};
+use crate::prefetch::Touched;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode};
 use crate::system_call::{Purpose, SystemCall};
@@ -69,6 +70,10 @@ impl State {
         let tolerates = |call: SystemCall| match call.purpose() {
             Purpose::Inspect => true,
             Purpose::Open | Purpose::Change => is_checked_later(&file_attr(&attr)),
+            // A rename between two names of one inode would succeed without a request.
+            Purpose::Remove => {
+                is_checked_later(&file_attr(&attr)) && !self.inodes.is_known(attr.ino)
+            }
             _ => false,
         };
         if self.inodes.has_newer(attr.ino, fetched)
@@ -168,7 +173,10 @@ impl State {
         let (caller, at) = (&caller, &at);
         let change = |client: Client| async move { client.unlink(caller, at).await };
         let done = self.change_entries(ticket, change).await?;
-        self.changed();
+        let touched = done
+            .as_ref()
+            .map(|attr| [Touched::name(at), Touched::Inode(attr.ino)]);
+        self.changed_only(touched.as_ref().ok().map(|all| all.as_slice()));
         done.map_err(|error| failed("unlink", &error))?;
         self.dentries.removed(at);
         Ok(())
@@ -178,7 +186,7 @@ impl State {
         let (caller, at) = (&caller, &at);
         let change = |client: Client| async move { client.rmdir(caller, at).await };
         let done = self.change_entries(ticket, change).await?;
-        self.changed();
+        self.changed_only(Some(&[Touched::name(at)]));
         done.map_err(|error| failed("rmdir", &error))?;
         self.dentries.removed(at);
         Ok(())
@@ -204,7 +212,14 @@ impl State {
             }
         };
         let done = self.change_entries(ticket, change).await?;
-        self.changed();
+        let touched = done.as_ref().map(|attr| {
+            [
+                Touched::name(from),
+                Touched::name(to),
+                Touched::Inode(attr.ino),
+            ]
+        });
+        self.changed_only(touched.as_ref().ok().map(|all| all.as_slice()));
         done.map_err(|error| failed("rename", &error))?;
         self.dentries.renamed(from, to, exchange);
         Ok(())
