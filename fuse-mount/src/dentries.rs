@@ -63,6 +63,15 @@ impl Table {
         Some((ino, names.remove(at)))
     }
 
+    /// Starts the grace period of a name. It keeps its place, because a directory may have been given a newer one.
+    fn displace(&mut self, key: &Key, now: Instant) -> Option<Ino> {
+        let ino = self.targets.remove(key)?;
+        let mut names = self.names.get_mut(&ino)?.iter_mut();
+        let dentry = names.find(|known| known.key == *key)?;
+        (dentry.since, dentry.lifetime) = (now, GRACE);
+        Some(ino)
+    }
+
     fn insert(&mut self, ino: Ino, dentry: Dentry) {
         self.targets.insert(dentry.key.clone(), ino);
         self.attach(ino, dentry);
@@ -122,12 +131,8 @@ impl Dentries {
         }
         let (key, since) = ((dir, name.to_vec()), Instant::now());
         let mut table = self.table();
-        let displaced = table.detach(&key).filter(|(old, _)| Some(*old) != target);
-        let displaced = displaced.map(|(old, mut dentry)| {
-            (dentry.since, dentry.lifetime) = (since, GRACE);
-            table.attach(old, dentry);
-            old
-        });
+        let is_same = table.targets.get(&key) == target.as_ref();
+        let displaced = (!is_same).then(|| table.displace(&key, since)).flatten();
         if let Some(ino) = target {
             let lifetime = self.ttl.saturating_add(GRACE);
             let dentry = Dentry {

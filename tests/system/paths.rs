@@ -73,3 +73,20 @@ fn a_name_that_was_cached_before_its_directory_was_delegated_is_checked() -> Res
     cached.stop(MINUTE)?;
     up.stop()
 }
+
+/// S44.
+#[test]
+fn directories_that_exchange_their_names_are_not_mixed_up() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "dirsync"])?;
+    let place = env.mountpoint("cached")?.display().to_string();
+    let options = "attr_timeout=600";
+    let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
+    cached.ready(MINUTE)?;
+    let script = "mkdir mnt/a mnt/b; printf A > mnt/a/f; printf B > mnt/b/f
+        for n in 1 2 3 4; do cat cached/a/f cached/b/f; mv mnt/a mnt/t; mv mnt/b mnt/a; mv mnt/t mnt/b; done";
+    assert_eq!(env.sh(&env.path("."), script)?, "ABBAABBA");
+    cached.stop(MINUTE)?;
+    up.stop()
+}
