@@ -1,6 +1,7 @@
 //! Filesystem operations, as methods of [`State`](crate::state::State). Their errnos go directly to applications.
 
 mod attrs;
+mod cached_paths;
 mod conditional;
 mod export;
 mod files;

@@ -90,3 +90,21 @@ fn directories_that_exchange_their_names_are_not_mixed_up() -> Result<()> {
     cached.stop(MINUTE)?;
     up.stop()
 }
+
+/// S44. The third change in quick succession obtains the delegation of its directory.
+#[test]
+fn the_change_that_obtains_a_delegation_checks_its_whole_path() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "attr_timeout=0,dirsync"])?;
+    let place = env.mountpoint("cached")?.display().to_string();
+    let options = "attr_timeout=600,delegate=all";
+    let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
+    cached.ready(MINUTE)?;
+    let script = "mkdir -p mnt/a/sub mnt/b; ls cached/a/sub; mv mnt/a mnt/old; mkdir -p mnt/a/sub
+        mkdir cached/b/1 cached/b/2 cached/a/sub/new; ls mnt/a/sub mnt/old/sub";
+    let listed = env.sh(&env.path("."), script)?;
+    assert_eq!(listed, "mnt/a/sub:\nnew\n\nmnt/old/sub:\n");
+    cached.stop(MINUTE)?;
+    up.stop()
+}

@@ -7,6 +7,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use super::cached_paths::CachedPaths;
 use super::revalidate::is_retry;
 use crate::requests::Ticket;
 use crate::state::State;
@@ -32,11 +33,10 @@ impl State {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let must_check = self.must_check_entry_change(ticket);
+        let paths = self.paths_of_entry_change(ticket);
         // Boxed, because every request's future would otherwise have room for two lookups.
-        let check = || Box::pin(self.check_entry_change(ticket));
-        self.change_checked(ticket, must_check.then_some(check), change)
-            .await
+        let check = || Box::pin(self.check_entry_change(ticket, &paths));
+        self.change_checked(ticket, &paths, check, change).await
     }
 
     /// Like [`State::change_entries`], for attributes other than the size.
@@ -49,26 +49,29 @@ impl State {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let must_check = self.must_check_change(ticket, ino);
-        let check = || Box::pin(self.verify_change(ticket, ino, false));
-        self.change_checked(ticket, must_check.then_some(check), change)
-            .await
+        if !self.must_check_change(ticket, ino) {
+            return Ok(change(self.client.clone()).await);
+        }
+        let paths = [self.cached_paths(ino)];
+        let check = || Box::pin(self.verify_change(ticket, &paths[0], false));
+        self.change_checked(ticket, &paths, check, change).await
     }
 
     async fn change_checked<T, C, F>(
         &self,
         ticket: &Ticket,
-        check: Option<impl FnOnce() -> C>,
+        paths: &[CachedPaths],
+        check: impl FnOnce() -> C,
         change: impl Fn(Client) -> F,
     ) -> Checked<T>
     where
         C: Future<Output = Result<(), Errno>>,
         F: Future<Output = Result<T, Error>>,
     {
-        if let Some(check) = check {
+        if !paths.is_empty() {
             let mut was_refused = false;
-            if let Some(paths) = self.conditions(ticket) {
-                match change(self.client.expecting(paths)).await {
+            if let Some(expected) = self.conditions(ticket, paths) {
+                match change(self.client.expecting(expected)).await {
                     Err(error) if matches!(error.errno(), errno::ESTALE | errno::EOPNOTSUPP) => {
                         was_refused = matches!(error, Error::Refused(_));
                     }
@@ -84,22 +87,20 @@ impl State {
     }
 
     /// The paths to send with the command, if there are any and the NameNode is likely to confirm them.
-    fn conditions(&self, ticket: &Ticket) -> Option<Vec<(At, Ino)>> {
+    fn conditions(&self, ticket: &Ticket, paths: &[CachedPaths]) -> Option<Vec<(At, Ino)>> {
         let is_paused = self
             .conditions_refused()
             .is_some_and(|at| at.elapsed() < PAUSE);
-        let [first, second] = ticket.inodes;
-        let inodes = first.into_iter().chain(second.filter(|_| second != first));
         let is_delegated = |dir| self.client.is_delegated(dir);
         if is_paused
             || is_retry(ticket)
             || self.client.is_restricted()
-            || inodes.clone().any(is_delegated)
+            || ticket.inodes.into_iter().flatten().any(is_delegated)
         {
             return None;
         }
-        let paths = Vec::from_iter(inodes.flat_map(|ino| self.expected_paths(ino)));
-        let is_local = paths.iter().any(|(at, _)| is_delegated(at.base));
-        (!paths.is_empty() && !is_local).then_some(paths)
+        let expected = Vec::from_iter(paths.iter().flat_map(|one| one.expected.clone()));
+        let is_local = expected.iter().any(|(at, _)| is_delegated(at.base));
+        (!expected.is_empty() && !is_local).then_some(expected)
     }
 }

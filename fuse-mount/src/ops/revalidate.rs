@@ -3,8 +3,8 @@
 //! Such a request fails with ESTALE, and the kernel resolves the path again. Calls on descriptors are not retried, so
 //! they must not be refused.
 
+use super::cached_paths::{CachedPaths, Verdict};
 use crate::counters::Call;
-use crate::dentries::MAX_DEPTH;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::retries::Retry;
@@ -13,14 +13,6 @@ use crate::system_call::{Purpose, SystemCall};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
 use fuser::{Errno, FileAttr, FileType};
 use std::time::Duration;
-
-enum Verdict {
-    /// The names lead to the inode, which has these attributes.
-    Current(Attr),
-    Outdated,
-    /// There is no name to check.
-    Unchecked,
-}
 
 /// Whether a request adds or removes a name.
 fn changes_entries(call: Call) -> bool {
@@ -70,22 +62,31 @@ impl State {
         }
     }
 
-    /// Whether the names must be checked for a change of entries.
-    pub(super) fn must_check_entry_change(&self, ticket: &Ticket) -> bool {
+    /// The paths that must be checked for a change of entries.
+    pub(super) fn paths_of_entry_change(&self, ticket: &Ticket) -> Vec<CachedPaths> {
+        let [first, second] = ticket.inodes;
+        let inodes = first.into_iter().chain(second.filter(|_| second != first));
         // A retry does not record its directories if the name in them is missing, so the call alone identifies it.
         let is_same_call = ticket.retry.get().is_some_and(|retry| retry.call.is_some());
-        let mut inodes = ticket.inodes.into_iter().flatten();
-        !is_same_call && (self.delegates_all || !inodes.all(|ino| self.client.is_delegated(ino)))
+        let is_needed = |ino: &Ino| {
+            !is_same_call
+                && !is_retry_for(ticket, *ino)
+                && (self.delegates_all || !self.client.is_delegated(*ino))
+        };
+        let inodes = inodes.filter(is_needed);
+        inodes.map(|ino| self.cached_paths(ino)).collect()
     }
 
-    pub(super) async fn check_entry_change(&self, ticket: &Ticket) -> Result<(), Errno> {
-        let [first, second] = ticket.inodes;
-        let check = async |ino: Option<Ino>| match ino {
-            Some(ino) => self.check_names(ticket, ino).await.map(drop),
+    pub(super) async fn check_entry_change(
+        &self,
+        ticket: &Ticket,
+        paths: &[CachedPaths],
+    ) -> Result<(), Errno> {
+        let check = async |paths: Option<&CachedPaths>| match paths {
+            Some(paths) => self.check_paths(ticket, paths).await.map(drop),
             None => Ok(()),
         };
-        let second = second.filter(|_| second != first);
-        match tokio::try_join!(check(first), check(second)) {
+        match tokio::try_join!(check(paths.first()), check(paths.get(1))) {
             Err(Errno::ESTALE) if may_be_bind(ticket).await => Ok(()),
             checked => checked.map(drop),
         }
@@ -137,82 +138,6 @@ impl State {
         }
     }
 
-    /// The cached paths to check. None leads above a delegated directory, where operations must stay local, or out of
-    /// a partition. The inode numbers of a restricted certificate do not show their partition.
-    fn paths_to_check(&self, ino: Ino) -> Vec<At> {
-        let is_delegated = |dir| self.client.is_delegated(dir);
-        if is_delegated(ino) {
-            return Vec::new();
-        }
-        let extends = !self.client.is_restricted();
-        self.dentries.paths(ino, |dir, parent| {
-            // An inode is numbered by the partition that holds its name.
-            extends
-                && dir.partition() == ino.partition()
-                && !is_delegated(dir)
-                && !is_delegated(parent)
-        })
-    }
-
-    /// Whether checking the names of an inode takes a request to the NameNode.
-    pub(super) fn check_is_remote(&self, ino: Ino) -> bool {
-        let is_delegated = |dir| self.client.is_delegated(dir);
-        let mut names = self.dentries.paths(ino, |_, _| false).into_iter();
-        !is_delegated(ino) && names.any(|at| !is_delegated(at.base))
-    }
-
-    /// The names above a directory that are in or of delegated directories, each with the inode that it should lead to.
-    /// The kernel may have cached them before the delegation began, so another client may have changed them since.
-    fn delegated_names_above(&self, mut dir: Ino) -> Vec<(At, Ino)> {
-        let (mut names, partition) = (Vec::new(), dir.partition());
-        while self.delegates_all
-            && names.len() < MAX_DEPTH
-            && dir.partition() == partition
-            && let Some(at) = self.dentries.paths(dir, |_, _| false).pop()
-        {
-            let parent = at.base;
-            if !self.client.is_delegated(parent) {
-                // The topmost delegated directory may have been renamed too. The delegation usually tells.
-                if self.client.is_delegated(dir) && !self.client.is_delegated_at(dir, &at) {
-                    names.push((at, dir));
-                }
-                break;
-            }
-            names.push((at, std::mem::replace(&mut dir, parent)));
-        }
-        names
-    }
-
-    /// The paths that must still lead to their inodes for a call to reach this one.
-    pub(super) fn expected_paths(&self, ino: Ino) -> Vec<(At, Ino)> {
-        let paths = self.paths_to_check(ino);
-        let own = self.client.is_delegated(ino).then_some(ino);
-        let tops = paths.iter().map(|at| at.base).chain(own);
-        let above: Vec<_> = tops
-            .flat_map(|dir| self.delegated_names_above(dir))
-            .collect();
-        let own = paths.into_iter().map(|at| (at, ino));
-        own.chain(above).collect()
-    }
-
-    async fn verify(&self, ino: Ino) -> Result<Verdict, Errno> {
-        let mut verdict = Verdict::Unchecked;
-        for (at, expected) in self.expected_paths(ino) {
-            match self.client.lookup(&Caller::CHECKED, &at, false).await {
-                Ok(attr) if attr.ino != expected => return Ok(Verdict::Outdated),
-                Ok(attr) if expected == ino => verdict = Verdict::Current(attr),
-                Ok(_) => {}
-                Err(error) => match error.errno() {
-                    errno::ENOENT | errno::ENOTDIR | errno::ELOOP => return Ok(Verdict::Outdated),
-                    // A restricted certificate may have lost access to the directory.
-                    errno::EACCES | errno::EPERM => {}
-                    _ => return Err(failed("lookup", &error)),
-                },
-            }
-        }
-        Ok(verdict)
-    }
-
     /// Checks the names for a call that the kernel retries however it reached the inode. Returns the
     /// attributes if it has read them.
     pub(super) async fn check_names(
@@ -223,7 +148,15 @@ impl State {
         if is_retry_for(ticket, ino) {
             return Ok(None);
         }
-        match self.verify(ino).await? {
+        self.check_paths(ticket, &self.cached_paths(ino)).await
+    }
+
+    async fn check_paths(
+        &self,
+        ticket: &Ticket,
+        paths: &CachedPaths,
+    ) -> Result<Option<Attr>, Errno> {
+        match self.verify(paths).await? {
             Verdict::Current(attr) => Ok(Some(attr)),
             // The NFS server uses file handles.
             Verdict::Outdated if !procfs::is_kernel_thread(ticket.thread) => Err(Errno::ESTALE),
@@ -264,20 +197,21 @@ impl State {
         ino: Ino,
         resizes: bool,
     ) -> Result<(), Errno> {
-        match self.must_check_change(ticket, ino) {
-            true => self.verify_change(ticket, ino, resizes).await,
-            false => Ok(()),
+        if !self.must_check_change(ticket, ino) {
+            return Ok(());
         }
+        let paths = self.cached_paths(ino);
+        self.verify_change(ticket, &paths, resizes).await
     }
 
     pub(super) async fn verify_change(
         &self,
         ticket: &Ticket,
-        ino: Ino,
+        paths: &CachedPaths,
         resizes: bool,
     ) -> Result<(), Errno> {
-        let thread = ticket.thread;
-        if !matches!(self.verify(ino).await?, Verdict::Outdated) {
+        let (thread, ino) = (ticket.thread, paths.ino);
+        if !matches!(self.verify(paths).await?, Verdict::Outdated) {
             return Ok(());
         }
         let is_by_path = match SystemCall::of(thread).await.map(|call| call.purpose()) {
