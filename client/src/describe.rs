@@ -64,7 +64,7 @@ impl Subject {
 
     pub fn of_read(op: &ReadOp) -> Subject {
         match op {
-            ReadOp::Lookup { at, .. } => Subject::at("look up", at),
+            ReadOp::Lookup { at, .. } | ReadOp::LookupVia { at, .. } => Subject::at("look up", at),
             ReadOp::ReadDir { ino, .. } | ReadOp::NextCookie { ino } => {
                 Subject::ino("read directory", *ino)
             }

@@ -479,6 +479,8 @@ fn to_name_node(book: &mut Book) {
     book.read("xattrs", ReadOp::Xattrs { ino: Ino(17) });
     book.read("read_link", ReadOp::ReadLink { ino: Ino(17) });
     book.read("stat_fs", ReadOp::StatFs);
+    let (name, via) = (at("f"), at("d"));
+    book.read("lookup_via", ReadOp::LookupVia { at: name, via });
     book.read("cluster_time", ReadOp::ClusterTime);
     book.answer("time", Answer::Time(17));
     book.read(

@@ -18,6 +18,27 @@ impl Client {
             at: at.clone(),
             follow,
         };
+        self.find(caller, op).await
+    }
+
+    /// Looks up one name, in a directory that the caller knows under the path `via`.
+    ///
+    /// # Errors
+    /// For a missing name, ENOENT if `via` is known to lead to the directory, and ESTALE otherwise. EOPNOTSUPP from an
+    /// earlier release.
+    #[doc(hidden)]
+    pub async fn lookup_via(&self, caller: &Caller, at: &At, via: At) -> Result<Attr, Error> {
+        let [own, other] = [at.base, via.base].map(|dir| self.router.known(dir));
+        let at = at.clone();
+        let op = match Arc::ptr_eq(&own.meta, &other.meta) {
+            true => ReadOp::LookupVia { at, via },
+            // The top directory of a partition keeps its path.
+            false => ReadOp::Lookup { at, follow: false },
+        };
+        self.find(caller, op).await
+    }
+
+    async fn find(&self, caller: &Caller, op: ReadOp) -> Result<Attr, Error> {
         let ask = async || {
             let recalled = self.recalled();
             let attr = expect_attr("look up", self.read(caller, op.clone()).await?)?;

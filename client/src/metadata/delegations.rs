@@ -353,7 +353,9 @@ impl Delegations {
             {
                 Some(&dir.changed)
             }
-            ReadOp::Lookup { at, .. } if at.path.len() <= 1 => self.changing.get(&at.base),
+            ReadOp::Lookup { at, .. } | ReadOp::LookupVia { at, .. } if at.path.len() <= 1 => {
+                self.changing.get(&at.base)
+            }
             ReadOp::ReadDir { ino, .. }
             | ReadOp::NextCookie { ino }
             | ReadOp::ReadLink { ino }

@@ -71,7 +71,9 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
 pub fn of_read(op: &mut ReadOp) -> Targets<'_> {
     let target = match op {
         ReadOp::Lookup { at, follow: true } => Target::Path(at, Reach::Followed),
-        ReadOp::Lookup { at, follow: false } => Target::Path(at, Reach::Inode),
+        ReadOp::Lookup { at, follow: false } | ReadOp::LookupVia { at, .. } => {
+            Target::Path(at, Reach::Inode)
+        }
         ReadOp::ReadDir { ino, .. }
         | ReadOp::ReadLink { ino }
         | ReadOp::Xattrs { ino }

@@ -154,4 +154,12 @@ pub enum ReadOp {
     ClusterTime,
     /// Like [`ReadOp::StatFs`], from a writer that has found no space. The trash gives way to it.
     ReclaimSpace,
+    /// Like [`ReadOp::Lookup`] of one name, without following it. A missing name gives ESTALE instead of ENOENT, unless
+    /// `via` is known to lead to its directory. Not for restricted certificates.
+    LookupVia {
+        /// The directory and the name.
+        at: At,
+        /// The path under which the client has cached the directory.
+        via: At,
+    },
 }

@@ -1,4 +1,4 @@
-//! Commands that depend on paths (`Op::IfPaths`).
+//! Requests that depend on paths (`Op::IfPaths`, `ReadOp::LookupVia`).
 
 use super::replication::Group;
 use super::*;
@@ -167,6 +167,38 @@ fn a_leader_without_a_lease_does_not_check_paths() {
             raw.command(seq, op).await;
             raw.io.sleep(Duration::from_millis(100)).await;
             assert_eq!(metrics.commands.load(Ordering::Relaxed) - before, proposed);
+        }
+    });
+}
+
+#[test]
+fn a_name_is_missing_only_if_the_path_leads_to_its_directory() {
+    let world = World::new(5);
+    world.run(async {
+        let group = Group::start(&world, 1).await;
+        let mut raw = group.client(None).await;
+        let from_root = |names| path(Ino::ROOT, names);
+        let a = ino(raw.call(1, mkdir(from_root("a"), false)).await);
+        let b = ino(raw.call(2, mkdir(from_root("a/b"), false)).await);
+        let c = ino(raw.call(3, mkdir(from_root("a/b/c"), false)).await);
+        ino(raw.call(4, mkdir(from_root("lent"), true)).await);
+        let below = ino(raw.call(5, mkdir(from_root("lent/d"), false)).await);
+        let cases = [
+            (path(b, "c"), from_root("missing"), Ok(c)),
+            (path(b, "x"), from_root("a/b"), Err(errno::ENOENT)),
+            (path(b, "x"), path(a, "b"), Err(errno::ENOENT)),
+            (path(b, "x"), from_root("a"), Err(errno::ESTALE)),
+            (path(b, "x"), from_root("a/b/c"), Err(errno::ESTALE)),
+            (path(b, "x"), from_root("missing/b"), Err(errno::ESTALE)),
+            (path(below, "x"), from_root("lent/d"), Err(errno::ESTALE)),
+        ];
+        for (req, (at, via, expected)) in (1..).zip(cases) {
+            let op = ReadOp::LookupVia { at, via };
+            let found = match raw.read(req, op.clone()).await {
+                Err(why) => Err(why.errno),
+                found => Ok(ino(found)),
+            };
+            assert_eq!(found, expected, "{op:?}");
         }
     });
 }
