@@ -84,6 +84,19 @@ impl Table {
             .map(|name| &name.key)
     }
 
+    /// The kernel has one name for a directory, the newest. A call may have used the others if that is recent, for
+    /// example a rename whose second path has led to the new name.
+    fn of_directory(&self, dir: Ino, now: Instant) -> Vec<Key> {
+        let names = self.names.get(&dir).into_iter().flatten();
+        let mut live = names.filter(|name| name.is_live(now));
+        let Some(newest) = live.next_back() else {
+            return Vec::new();
+        };
+        let is_recent = now.saturating_duration_since(newest.since) < GRACE;
+        let names = live.filter(|_| is_recent).chain([newest]);
+        names.map(|name| name.key.clone()).collect()
+    }
+
     fn sweep(&mut self, now: Instant) {
         if self.targets.len().max(self.names.len()) < self.sweep_at {
             return;
@@ -146,6 +159,11 @@ impl Dentries {
         displaced
     }
 
+    /// What the kernel was told last about a name.
+    pub(crate) fn target(&self, at: &At) -> Option<Ino> {
+        self.table().targets.get(&key(at)).copied()
+    }
+
     /// Records that this mount has removed a name, which the kernel then drops.
     pub(crate) fn removed(&self, at: &At) {
         self.table().detach(&key(at));
@@ -164,26 +182,32 @@ impl Dentries {
         }
     }
 
-    /// The cached paths that may have led to an inode. Each is extended upward through cached names for as long as
-    /// `extend(directory, its parent)` holds.
+    /// The cached paths that may have led to an inode, the newest last. Each is extended upward through cached names for
+    /// as long as `extend(directory, its parent)` holds.
     pub(crate) fn paths(&self, ino: Ino, extend: impl Fn(Ino, Ino) -> bool) -> Vec<At> {
         let now = Instant::now();
         let last: Vec<Key> = self.table().live(ino, now).cloned().collect();
-        let path = |(mut base, name): Key| {
+        let (mut paths, mut spare) = (Vec::new(), MAX_NAMES.saturating_sub(last.len()));
+        for (mut base, name) in last {
             let mut path = vec![name];
             while path.len() < MAX_DEPTH {
-                // A directory has one cached name, the newest. `extend` runs without the lock.
-                let above = self.table().live(base, now).last().cloned();
-                let Some((parent, name)) = above.filter(|(parent, _)| extend(base, *parent)) else {
+                // `extend` runs without the lock.
+                let mut names = self.table().of_directory(base, now);
+                let newest = names.pop().filter(|(parent, _)| extend(base, *parent));
+                let Some((parent, name)) = newest else {
                     break;
                 };
-                path.push(name);
+                for (base, name) in names.into_iter().rev().take(spare) {
+                    let path = [&[name], path.as_slice()].concat();
+                    paths.push(At { base, path });
+                    spare -= 1;
+                }
+                path.insert(0, name);
                 base = parent;
             }
-            path.reverse();
-            At { base, path }
-        };
-        last.into_iter().map(path).collect()
+            paths.push(At { base, path });
+        }
+        paths
     }
 
     /// Whether a cached name may have led to an inode.
@@ -218,6 +242,18 @@ mod tests {
         dentries.record_reply(DIR, b".", Some(DIR));
         assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
         assert_eq!(dentries.paths(OLD, |_, _| true), [at(Ino::ROOT, "d/f")]);
+    }
+
+    #[test]
+    fn a_directory_that_was_just_found_elsewhere_has_both_paths() {
+        let dentries = Dentries::new(TTL);
+        dentries.record_reply(Ino::ROOT, b"d", Some(DIR));
+        dentries.record_reply(DIR, b"f", Some(OLD));
+        dentries.record_reply(Ino::ROOT, b"e", Some(DIR));
+        let both = [at(Ino::ROOT, "d/f"), at(Ino::ROOT, "e/f")];
+        assert_eq!(dentries.paths(OLD, |_, _| true), both);
+        let later = dentries.table().of_directory(DIR, Instant::now() + GRACE);
+        assert_eq!(later, [(Ino::ROOT, b"e".to_vec())]);
     }
 
     #[test]

@@ -88,6 +88,11 @@ impl FuseHandler {
         self.state.requests.begin(call, request, inode)
     }
 
+    /// For the requests of a permission check, which are the only ones that can name a substitute.
+    fn resolve(&self, number: INodeNo) -> INodeNo {
+        INodeNo(self.state.substitutes.resolve(ino(number)).0)
+    }
+
     fn file(&self, handle: FileHandle) -> Result<Arc<OpenFile>, Errno> {
         self.state.files.get(handle.0).ok_or(Errno::EBADF)
     }
@@ -171,7 +176,7 @@ impl Filesystem for FuseHandler {
     }
 
     fn forget(&self, _request: &Request, number: INodeNo, lookups: u64) {
-        self.state.inodes.forget(ino(number), lookups);
+        self.state.forget(ino(number), lookups);
     }
 
     fn getattr(
@@ -181,6 +186,7 @@ impl Filesystem for FuseHandler {
         _handle: Option<FileHandle>,
         reply: ReplyAttr,
     ) {
+        let number = self.resolve(number);
         let ticket = self.begin(Call::Getattr, request, number);
         answer!(self, ticket, reply, |state| state.getattr_for(&ticket, ino(number)), (attr, ttl) => reply.attr(&ttl, &attr));
     }
@@ -714,7 +720,7 @@ impl Filesystem for FuseHandler {
             let _serving = self.state.running.enter(Call::Getxattr);
             return reply_xattr(reply, &self.state.stats(), size);
         }
-        let name = name.as_bytes().to_vec();
+        let (name, number) = (name.as_bytes().to_vec(), self.resolve(number));
         let ticket = self.begin(Call::Getxattr, request, number);
         answer!(self, ticket, reply, |state| state.getxattr(ino(number), &name), value => reply_xattr(reply, &value, size));
     }

@@ -9,6 +9,7 @@
 )]
 
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
+use fuser::{FileAttr, FileType};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -49,6 +50,8 @@ struct Inode {
     /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
     /// needed for `fstat` after a removal.
     last: Option<Box<Attr>>,
+    /// The directory in which the kernel has its entry for this directory; 0 if unknown.
+    parent: Ino,
     /// When the inode was last seen without extended attributes.
     plain: Option<Instant>,
     /// When its attributes were last read from the NameNode, or it was last open.
@@ -150,6 +153,30 @@ impl Inodes {
                 inode.plain = inode.plain.and(Some(at));
             }
         });
+    }
+
+    /// Records that the kernel is told of an entry in `parent`.
+    pub(crate) fn placed(&self, attr: &FileAttr, parent: Ino) {
+        if attr.kind == FileType::Directory {
+            self.moved(Ino(attr.ino.0), None, parent);
+        }
+    }
+
+    /// Records that the kernel moves a directory to `to`; with `from`, only if it has its entry there.
+    pub(crate) fn moved(&self, dir: Ino, from: Option<Ino>, to: Ino) {
+        self.with(|table| {
+            let inode = table.get_mut(&dir);
+            if let Some(inode) = inode.filter(|inode| from.is_none_or(|from| from == inode.parent))
+            {
+                inode.parent = to;
+            }
+        });
+    }
+
+    /// Whether the kernel has its entry for a directory in another parent than this one.
+    pub(crate) fn is_elsewhere(&self, dir: Ino, parent: Ino) -> bool {
+        let known = self.with(|table| table.get(&dir).map(|inode| inode.parent));
+        known.is_some_and(|known| known != Ino::default() && known != parent)
     }
 
     /// Whether the kernel holds a reference to an inode.

@@ -34,6 +34,7 @@ mod retries;
 mod scans;
 mod state;
 mod stats;
+mod substitutes;
 mod system_call;
 mod unreleased;
 

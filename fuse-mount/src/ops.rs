@@ -5,6 +5,7 @@ mod cached_paths;
 mod conditional;
 mod export;
 mod files;
+mod final_lookups;
 mod listing;
 pub(crate) mod locks;
 mod names;

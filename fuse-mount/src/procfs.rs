@@ -160,6 +160,24 @@ pub(crate) fn system_call_line(thread: u32) -> Option<String> {
     })
 }
 
+/// The path at this address of a thread's memory. The kernel has just read it, so its pages need no request.
+pub(crate) fn path_at(thread: u32, mut address: u64) -> Option<Vec<u8>> {
+    const BLOCK: u64 = 256;
+    let (memory, mut text) = (File::open(path(thread, "mem")?).ok()?, Vec::new());
+    while text.len() < libc::PATH_MAX as usize {
+        // An aligned block never reaches into a later page, which could be a mapping of a file on this mount.
+        let mut block = vec![0; usize::try_from(BLOCK - address % BLOCK).ok()?];
+        memory.read_exact_at(&mut block, address).ok()?;
+        let end = block.iter().position(|byte| *byte == 0);
+        text.extend(block.iter().take(end.unwrap_or(usize::MAX)));
+        if end.is_some() {
+            return Some(text);
+        }
+        address += block.len() as u64;
+    }
+    None
+}
+
 /// The system call that a thread sleeps in; `None` if it is running or not visible.
 fn system_call(thread: u32) -> Option<i64> {
     let text = system_call_line(thread)?;

@@ -8,7 +8,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::system_call::SystemCall;
+use crate::system_call::{Paths, SystemCall, Target};
 use boomfs_client::Ino;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,15 +28,24 @@ pub(crate) struct Retry {
     since: Instant,
     /// The call that failed, if its thread is visible.
     pub call: Option<SystemCall>,
+    /// Programs reuse their buffers, so equal arguments do not mean equal paths.
+    pub paths: Paths,
     refused: Subject,
     /// What the retry has looked up. `None` if the thread's lookups may belong to a later call.
     found: Option<Vec<Ino>>,
+    /// Only a repetition of the last lookup can follow.
+    has_ended: bool,
 }
 
 impl Retry {
     /// Whether the retry has just looked the inode up.
     pub(crate) fn has_found(&self, ino: Ino) -> bool {
         self.found.iter().flatten().any(|found| *found == ino)
+    }
+
+    /// Whether the thread's lookups still belong to the retry.
+    pub(crate) fn is_resolving(&self) -> bool {
+        self.found.is_some()
     }
 
     /// Whether the first attempt was refused for this inode.
@@ -68,13 +77,16 @@ impl Retries {
         call: Option<SystemCall>,
         follow: bool,
     ) {
+        let paths = call.as_ref().map(|call| call.paths(thread));
         let mut table = self.table();
         table.retain(|_, retry| retry.since.elapsed() < EXPIRY);
         let retry = Retry {
             since: Instant::now(),
             call,
+            paths: paths.unwrap_or_default(),
             refused,
             found: follow.then(Vec::new),
+            has_ended: false,
         };
         table.insert(key(thread, refused), retry);
     }
@@ -99,11 +111,34 @@ impl Retries {
         }
     }
 
+    /// Notes if the kernel ends a retry after this lookup. The thread's next call would otherwise pass unchecked if
+    /// it has the same arguments. `is_repeated`: the lookup contradicts a cached entry, so the kernel sends it again.
+    pub(crate) fn end_at(&self, thread: u32, name: &[u8], exists: bool, is_repeated: bool) {
+        let (mut table, key) = (self.table(), key(thread, [None; 2]));
+        let ends = |Retry { call, paths, .. }: &Retry| match (
+            call.as_ref().map(SystemCall::target),
+            exists,
+        ) {
+            (None, _) => false,
+            (Some(target), true) => {
+                target == Target::New && paths.is_target(name) && paths.is_unique(name)
+            }
+            (Some(Target::Existing), false) => true,
+            (Some(_), false) => paths.contains(name) && !paths.is_target(name),
+        };
+        if let Some(retry) = table.get_mut(&key).filter(|retry| ends(retry)) {
+            retry.has_ended = true;
+            if !is_repeated {
+                table.remove(&key);
+            }
+        }
+    }
+
     /// The retry that a request may belong to. With `last`, it ends there.
     pub(crate) fn get(&self, thread: u32, subject: Subject, last: bool) -> Option<Retry> {
         let (mut table, key) = (self.table(), key(thread, subject));
         let retry = match last {
-            true => table.remove(&key),
+            true => table.remove(&key).filter(|retry| !retry.has_ended),
             false => table.get(&key).cloned(),
         };
         retry.filter(|retry| retry.since.elapsed() < EXPIRY)

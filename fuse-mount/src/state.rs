@@ -15,6 +15,7 @@ use crate::prefetch::{Fetched, Prefetched, Touched};
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::scans::Scans;
+use crate::substitutes::Substitutes;
 use crate::unreleased::Unreleased;
 use boomfs_client::{At, Attr, Client, Ino, Kind, LeasePeriod};
 use fuser::{Errno, FileAttr};
@@ -40,6 +41,7 @@ pub(crate) struct State {
     pub delegates_all: bool,
     pub inodes: Inodes,
     pub dentries: Dentries,
+    pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
     pub releasing: Releasing,
     pub dirs: Handles<OpenDir>,
@@ -72,6 +74,7 @@ impl State {
             delegates_all: false,
             inodes: Inodes::default(),
             dentries: Dentries::new(ttl),
+            substitutes: Substitutes::default(),
             files: Handles::default(),
             releasing: Releasing::default(),
             dirs: Handles::default(),
@@ -175,7 +178,9 @@ impl State {
         if let Some(name) = at.path.first() {
             self.dentries.record_reply(at.base, name, Some(attr.ino));
         }
-        self.present(attr, true)
+        let shown = self.present(attr, true);
+        self.inodes.placed(&shown, at.base);
+        shown
     }
 
     /// As [`State::present`], for a lookup of attributes that were requested earlier. Returns their remaining timeout.
@@ -221,6 +226,11 @@ pub(crate) fn name_at(parent: Ino, name: &OsStr) -> Result<At, Errno> {
         base: parent,
         path: vec![name.as_bytes().to_vec()],
     })
+}
+
+/// The name of such a place.
+pub(crate) fn name_of(at: &At) -> &[u8] {
+    at.path.first().map_or(&[], Vec::as_slice)
 }
 
 /// The inode itself.

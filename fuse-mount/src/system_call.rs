@@ -24,6 +24,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const FCHMODAT2: c_long = 452;
 const SETXATTRAT: c_long = 463;
 const REMOVEXATTRAT: c_long = 466;
+// The C library of these architectures uses this call for a rename without flags. Newer ones do not have it.
+#[cfg(target_arch = "x86_64")]
+const RENAMEAT: c_long = libc::SYS_renameat;
+#[cfg(target_arch = "aarch64")]
+const RENAMEAT: c_long = 38;
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+const RENAMEAT: c_long = c_long::MIN;
 
 /// What a system call does with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +51,53 @@ pub(crate) enum Purpose {
     Unknown,
     /// Everything else, including all calls on descriptors.
     Other,
+}
+
+/// What a system call requires of the last name of its last path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    /// The kernel returns EEXIST if its lookup finds the name.
+    New,
+    /// The kernel returns ENOENT if it does not.
+    Existing,
+    Any,
+}
+
+/// The path arguments of a system call. A new name is in the last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Paths(Vec<Vec<u8>>);
+
+/// The components of a path, last first.
+fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let names = path.rsplit(|byte| *byte == b'/');
+    names.filter(|name| !name.is_empty())
+}
+
+impl Paths {
+    /// Whether this is the last name of the last path.
+    pub(crate) fn is_target(&self, name: &[u8]) -> bool {
+        self.0.last().and_then(|path| names(path).next()) == Some(name)
+    }
+
+    /// Whether any path has this component.
+    pub(crate) fn contains(&self, name: &[u8]) -> bool {
+        self.0
+            .iter()
+            .flat_map(|path| names(path))
+            .any(|one| one == name)
+    }
+
+    /// Whether exactly one component has this name.
+    pub(crate) fn is_unique(&self, name: &[u8]) -> bool {
+        let all = self.0.iter().flat_map(|path| names(path));
+        all.filter(|one| *one == name).count() == 1
+    }
+
+    /// Whether the name ends a path, and no path leads through it.
+    pub(crate) fn is_only_last(&self, name: &[u8]) -> bool {
+        let mut passed = self.0.iter().flat_map(|path| names(path).skip(1));
+        self.contains(name) && !passed.any(|one| one == name)
+    }
 }
 
 /// One invocation: the number, the arguments, the stack pointer and the program counter.
@@ -141,6 +195,66 @@ impl SystemCall {
         }
     }
 
+    /// The positions of the paths among the arguments of a call that can change entries, and what it does to the last.
+    fn path_arguments(&self) -> (&'static [usize], Target) {
+        let open = |flags| match (
+            self.has_flag(flags, libc::O_CREAT),
+            self.has_flag(flags, libc::O_EXCL),
+        ) {
+            (true, true) => Target::New,
+            (true, false) => Target::Any,
+            (false, _) => Target::Existing,
+        };
+        let replaces = !self.has_flag(4, libc::RENAME_NOREPLACE.cast_signed());
+        match self.number {
+            libc::SYS_openat => (&[1], open(2)),
+            libc::SYS_mkdirat | libc::SYS_mknodat => (&[1], Target::New),
+            libc::SYS_symlinkat => (&[2], Target::New),
+            libc::SYS_unlinkat => (&[1], Target::Existing),
+            libc::SYS_renameat2 if replaces => (&[1, 3], Target::Any),
+            libc::SYS_linkat | libc::SYS_renameat2 => (&[1, 3], Target::New),
+            RENAMEAT => (&[1, 3], Target::Any),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_open => (&[0], open(1)),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_mkdir | libc::SYS_mknod => (&[0], Target::New),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_symlink => (&[1], Target::New),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_link => (&[0, 1], Target::New),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_creat => (&[0], Target::Any),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_rename => (&[0, 1], Target::Any),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_unlink | libc::SYS_rmdir => (&[0], Target::Existing),
+            _ => (&[], Target::Any),
+        }
+    }
+
+    /// What the call requires of its last name.
+    pub(crate) fn target(&self) -> Target {
+        match self.purpose() {
+            Purpose::Inspect | Purpose::Change => Target::Existing,
+            _ => self.path_arguments().1,
+        }
+    }
+
+    pub(crate) fn renames(&self) -> bool {
+        self.purpose() != Purpose::Add && self.has_two_paths()
+    }
+
+    pub(crate) fn has_two_paths(&self) -> bool {
+        self.path_arguments().0.len() == 2
+    }
+
+    /// The paths of a call that can change entries; none for other calls, or if the thread's memory cannot be read.
+    pub(crate) fn paths(&self, thread: u32) -> Paths {
+        let read = |at: &usize| procfs::path_at(thread, self.argument(*at));
+        let paths: Option<_> = self.path_arguments().0.iter().map(read).collect();
+        Paths(paths.unwrap_or_default())
+    }
+
     /// The calls that newer architectures have only in their `at` form.
     #[cfg(target_arch = "x86_64")]
     fn legacy_purpose(&self) -> Purpose {
@@ -195,5 +309,20 @@ mod tests {
             assert_eq!(call.purpose(), purpose, "{call:?}");
         }
         assert_eq!(SystemCall::parse("running\n"), None);
+    }
+
+    #[test]
+    fn a_name_is_located_in_the_paths() {
+        let paths = Paths(vec![b"/a/b//c".to_vec(), b"../c/b/d/".to_vec()]);
+        let roles = |name| {
+            (
+                paths.contains(name),
+                paths.is_only_last(name),
+                paths.is_target(name),
+            )
+        };
+        assert_eq!(roles(b"c"), (true, false, false));
+        assert_eq!(roles(b"d"), (true, true, true));
+        assert_eq!(roles(b"e"), (false, false, false));
     }
 }

@@ -199,6 +199,53 @@ static void replaced_directory(int call, enum former former) {
     CHECK(count_entries(THERE("")) == entries);
 }
 
+/* A directory has taken the place of a renamed one, and has other names. */
+static void name_in_successor(int call) {
+    snprintf(name, sizeof name, "successor-%d", call);
+    CHECK(!mkdir(THERE(""), 0755) && !mkdir(THERE("/d"), 0755) && !access(HERE("/d"), F_OK));
+    CHECK(!put(THERE("/d/gone"), O_CREAT, "old"));
+    if (call >= 9) CHECK(!chdir(HERE("")));
+    CHECK(!rename(THERE(""), THERE(".old")) && !mkdir(THERE(""), 0755) && !mkdir(THERE("/d"), 0755));
+    CHECK(!put(THERE("/d/f"), O_CREAT, "new") && !mkdir(THERE("/d/sub"), 0755));
+    switch (call) {
+    case 0: CHECK(holds(HERE("/d/f"), "new")); break;
+    case 1: CHECK(!chmod(HERE("/d/f"), 0600)); break;
+    case 2: CHECK(!rename(HERE("/d/f"), HERE("/d/g")) && holds(THERE("/d/g"), "new")); break;
+    case 3: CHECK(!unlink(HERE("/d/f")) && count_entries(THERE("/d")) == 1); break;
+    case 4: CHECK(!mkdir(HERE("/d/sub/g"), 0755) && count_entries(THERE("/d/sub")) == 1); break;
+    case 5: CHECK(!link(HERE("/d/f"), HERE(".link")) && holds(THERE(".link"), "new")); break;
+    case 6: FAILS(mkdir(HERE("/d/sub/"), 0755), EEXIST); break;
+    case 7: CHECK(!put(HERE("/d/gone"), O_CREAT | O_EXCL, "own") && holds(THERE("/d/gone"), "own")); break;
+    case 8: CHECK(!mkdir(HERE("/d/gone"), 0755) && count_entries(THERE("/d/gone")) == 0); break;
+    /* A relative path stays in the renamed directory. */
+    case 9: FAILS(open("d/f", O_RDONLY), ENOENT); FAILS(mkdir("d/sub/g", 0755), ENOENT); break;
+    case 10: CHECK(!put("d/f", O_CREAT, "own") && holds(THERE(".old/d/f"), "own") && holds(THERE("/d/f"), "new")); break;
+    case 11: FAILS(put("d/gone", O_CREAT | O_EXCL, ""), EEXIST); FAILS(mkdir("d/gone", 0755), EEXIST); break;
+    default: CHECK(!mkdir("d/sub", 0755) && count_entries(THERE(".old/d")) == 2);
+    }
+}
+
+/* The kernel has the directory in one parent, and the other mount has moved it to another. */
+static void moved_directory(int call) {
+    snprintf(name, sizeof name, "moved-%d", call);
+    CHECK(!mkdir(THERE(".a"), 0777) && !mkdir(THERE(".b"), 0777) && !mkdir(THERE(".c"), 0777));
+    CHECK(!mkdir(THERE(".a/d"), 0777) && !put(THERE(".a/d/f"), O_CREAT, "f"));
+    int held = open(HERE(".a/d"), O_RDONLY);
+    CHECK(held >= 0 && holds(HERE(".a/d/f"), "f") && !rename(THERE(".a/d"), THERE(".b/d")));
+    const char *to = call == 0 ? ".a/d" : ".c/d", *file = call == 0 ? ".a/d/f" : ".c/d/f";
+    if (call == 2) CHECK(!mkdir(THERE(to), 0755));
+    /* A user without capabilities makes the kernel read the directory's attributes and ACL. */
+    if (call == 3) CHECK(!chdir(HERE(".b")) && !seteuid(7));
+    if (call == 2) CHECK(!renameat2(AT_FDCWD, HERE(to), AT_FDCWD, HERE(".b/d"), RENAME_EXCHANGE));
+    else if (call == 3) CHECK(!rename("d", "../moved-3.c/d"));
+    else CHECK(!rename(HERE(".b/d"), HERE(to)));
+    CHECK(!faccessat(held, "f", F_OK, 0));
+    CHECK(!seteuid(0) && !chdir("/"));
+    struct stat own;
+    CHECK(holds(HERE(file), "f") && holds(THERE(file), "f") && !put(HERE(file), O_APPEND, "+"));
+    CHECK(!fstat(held, &own) && status(HERE(to)).st_ino == own.st_ino && !close(held));
+}
+
 static void removed_working_directory(void) {
     strcpy(name, "working");
     CHECK(!mkdir(THERE(""), 0755) && !chdir(HERE("")));
@@ -264,6 +311,9 @@ int main(int count, char **words) {
     umask(0);
     each(CALLS, changed_files);
     each(17, replaced_directories);
+    if (!unseen) each(13, name_in_successor);
+    /* The kernel cannot move an entry while another process renames (S29). */
+    for (int call = 0; call <= 3 && !unseen; call++) moved_directory(call);
     descriptors_keep_their_file();
     programs_and_pipes_are_current();
     removed_working_directory();

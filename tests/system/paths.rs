@@ -3,8 +3,11 @@
 use crate::kernel::mount_unseen_with;
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Up, eventually};
+use boomfs_tests::{Numbers, Up, eventually};
 use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 /// S44. The scenarios are in `paths.c`.
 #[test]
@@ -17,7 +20,7 @@ fn a_call_by_path_acts_on_the_file_that_has_the_name() -> Result<()> {
     let args = ["--datanodes", "1", "--partition", "/part"];
     let up = Up::start(&env, &[&args[..], &["-o", "attr_timeout=0"]].concat())?;
     let place = env.mountpoint("cached")?.display().to_string();
-    let options = "attr_timeout=600,delegate=all";
+    let options = "attr_timeout=600,delegate=all,allow_other";
     let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
     cached.ready(MINUTE)?;
     let _unseen = mount_unseen_with(&env, &["-o", "attr_timeout=600"])?;
@@ -105,6 +108,60 @@ fn the_change_that_obtains_a_delegation_checks_its_whole_path() -> Result<()> {
         mkdir cached/b/1 cached/b/2 cached/a/sub/new; ls mnt/a/sub mnt/old/sub";
     let listed = env.sh(&env.path("."), script)?;
     assert_eq!(listed, "mnt/a/sub:\nnew\n\nmnt/old/sub:\n");
+    cached.stop(MINUTE)?;
+    up.stop()
+}
+
+/// A call that `two_mounts_agree_with_a_local_directory` makes below a root, and what it returns.
+fn random_call(seed: u64, root: &Path) -> io::Result<Vec<u8>> {
+    let mut numbers = Numbers(seed);
+    let mut directory = || root.join(format!("a{}/b{}", numbers.below(2), numbers.below(2)));
+    let (mut first, mut second) = (directory(), directory());
+    let mut file = |dir: &Path| dir.join(format!("f{}", numbers.below(4)));
+    let (from, to) = (file(&first), file(&second));
+    match numbers.below(8) {
+        0 => fs::set_permissions(from, fs::Permissions::from_mode(0o600))?,
+        1 => fs::remove_file(from)?,
+        2 => fs::rename(from, to)?,
+        3 => fs::File::create_new(from)?.write_all(&seed.to_le_bytes())?,
+        4 => fs::write(from, seed.to_le_bytes())?,
+        5 => return fs::read(from),
+        swap => {
+            if swap == 6 {
+                first.pop();
+                second.pop();
+            }
+            let aside = root.join("aside");
+            fs::rename(&first, &aside)?;
+            if first != second {
+                fs::rename(&second, &first)?;
+            }
+            fs::rename(&aside, &second)?;
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// S44. Both mounts keep exchanging the directories that the other has cached.
+#[test]
+fn two_mounts_agree_with_a_local_directory() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let options = "attr_timeout=600,dirsync";
+    let up = Up::start(&env, &["--datanodes", "1", "-o", options])?;
+    let place = env.mountpoint("cached")?.display().to_string();
+    let mut cached = env.start(&["mount", &place, "--data", "data", "-o", options])?;
+    cached.ready(MINUTE)?;
+    let script = "for r in local mnt; do mkdir -p $r/a0/b0 $r/a0/b1 $r/a1/b0 $r/a1/b1; done";
+    env.sh(&env.path("."), script)?;
+    let mut numbers = Numbers(1);
+    for step in 0..1500 {
+        let (seed, mount) = (numbers.draw(), numbers.below(2));
+        let mount = if mount == 0 { "mnt" } else { "cached" };
+        let [expected, got] = ["local", mount]
+            .map(|root| random_call(seed, &env.path(root)).map_err(|error| error.raw_os_error()));
+        assert_eq!(got, expected, "step {step} on {mount}");
+    }
     cached.stop(MINUTE)?;
     up.stop()
 }

@@ -10,6 +10,7 @@ use std::cell::RefCell;
 /// delegated, and the call itself may obtain a delegation, so each request selects them only once.
 pub(super) struct CachedPaths {
     pub ino: Ino,
+    /// The paths of `ino` itself come first, the newest last.
     pub expected: Vec<(At, Ino)>,
 }
 
@@ -28,6 +29,11 @@ struct Delegated<'a> {
 }
 
 impl Delegated<'_> {
+    fn new(client: &Client) -> Delegated<'_> {
+        let known = RefCell::default();
+        Delegated { client, known }
+    }
+
     fn has(&self, dir: Ino) -> bool {
         let mut known = self.known.borrow_mut();
         if let Some((_, answer)) = known.iter().find(|(ino, _)| *ino == dir) {
@@ -41,10 +47,7 @@ impl Delegated<'_> {
 
 impl State {
     pub(super) fn cached_paths(&self, ino: Ino) -> CachedPaths {
-        let delegated = Delegated {
-            client: &self.client,
-            known: RefCell::default(),
-        };
+        let delegated = Delegated::new(&self.client);
         let paths = self.undelegated_paths(&delegated, ino);
         let own = delegated.has(ino).then_some(ino);
         let tops = paths.iter().map(|at| at.base).chain(own);
@@ -54,6 +57,13 @@ impl State {
         let own = paths.into_iter().map(|at| (at, ino));
         let expected = own.chain(above).collect();
         CachedPaths { ino, expected }
+    }
+
+    /// The cached path of a directory, if it has only one and the NameNode can check it.
+    pub(super) fn remote_path(&self, dir: Ino) -> Option<At> {
+        let delegated = Delegated::new(&self.client);
+        let [only] = self.undelegated_paths(&delegated, dir).try_into().ok()?;
+        Some(only).filter(|at: &At| !delegated.has(at.base))
     }
 
     /// None of these leads above a delegated directory, where operations must stay local, or out of a partition. The

@@ -80,21 +80,26 @@ impl State {
             }
             check().await?;
             if was_refused {
-                *self.conditions_refused() = Some(Instant::now());
+                self.pause_conditions();
             }
         }
         Ok(change(self.client.clone()).await)
     }
 
+    pub(super) fn pause_conditions(&self) {
+        *self.conditions_refused() = Some(Instant::now());
+    }
+
+    pub(super) fn sends_conditions(&self) -> bool {
+        let refused = *self.conditions_refused();
+        refused.is_none_or(|at| at.elapsed() >= PAUSE) && !self.client.is_restricted()
+    }
+
     /// The paths to send with the command, if there are any and the NameNode is likely to confirm them.
     fn conditions(&self, ticket: &Ticket, paths: &[CachedPaths]) -> Option<Vec<(At, Ino)>> {
-        let is_paused = self
-            .conditions_refused()
-            .is_some_and(|at| at.elapsed() < PAUSE);
         let is_delegated = |dir| self.client.is_delegated(dir);
-        if is_paused
+        if !self.sends_conditions()
             || is_retry(ticket)
-            || self.client.is_restricted()
             || ticket.inodes.into_iter().flatten().any(is_delegated)
         {
             return None;

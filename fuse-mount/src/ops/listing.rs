@@ -258,6 +258,7 @@ impl State {
         let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
         self.dentries
             .record_reply(dir, row.name.as_bytes(), Some(row.attr.ino));
+        self.inodes.placed(&attr, dir);
         let ttl = if is_outdated {
             Duration::ZERO
         } else {

@@ -1,12 +1,13 @@
 //! Namespace operations.
 
+use super::final_lookups::Found;
 use crate::convert::{file_attr, is_checked_later};
 use crate::prefetch::Touched;
 use crate::requests::Ticket;
-use crate::state::{State, failed, failed_inode};
+use crate::state::{State, failed, failed_inode, name_of};
 use crate::system_call::{Purpose, SystemCall};
 use boomfs_client::{At, Attr, Caller, Client, CreateFile, Ino, Kind, Mode};
-use fuser::{Errno, FileAttr};
+use fuser::{Errno, FileAttr, FileType};
 use rustix::io::Errno as Number;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -19,15 +20,41 @@ impl State {
         ticket: &Ticket,
         at: At,
     ) -> Result<(FileAttr, Duration), Errno> {
-        let name = at.path.first().map(Vec::as_slice).unwrap_or_default();
-        let result = self.find(ticket, &at, name).await;
+        let name = name_of(&at);
+        let mut result = self.find(ticket, &at, name).await;
         let found = result.as_ref().ok().map(|(attr, _)| Ino(attr.ino.0));
+        let mut kept = found;
+        if let Ok((attr, ttl)) = &mut result
+            && !matches!(name, b"." | b"..")
+        {
+            if self.needs_substitute(ticket.thread, &at, attr).await {
+                attr.ino.0 = self.substitutes.issue(Ino(attr.ino.0)).0;
+                (*ttl, kept) = (Duration::ZERO, None);
+            } else {
+                self.inodes.placed(attr, at.base);
+            }
+        }
         let displaced = match result {
-            Ok(_) | Err(Errno::ENOENT) => self.dentries.record_reply(at.base, name, found),
+            Ok(_) | Err(Errno::ENOENT) => self.dentries.record_reply(at.base, name, kept),
             Err(_) => None,
         };
         self.retries.looked_up(ticket.thread, found, displaced);
+        if result.as_ref().err() != Some(&Errno::ESTALE) {
+            let (exists, is_repeated) = (found.is_some(), displaced.is_some());
+            self.retries
+                .end_at(ticket.thread, name, exists, is_repeated);
+        }
         result
+    }
+
+    /// Whether the kernel could not move its entry for a directory here, because the caller is renaming it.
+    async fn needs_substitute(&self, thread: u32, at: &At, attr: &FileAttr) -> bool {
+        if attr.kind != FileType::Directory || !self.inodes.is_elsewhere(Ino(attr.ino.0), at.base) {
+            return false;
+        }
+        let call = SystemCall::of(thread).await.filter(SystemCall::renames);
+        // Only the last components are looked up with the locks held.
+        call.is_some_and(|call| call.paths(thread).is_only_last(name_of(at)))
     }
 
     async fn find(
@@ -43,13 +70,11 @@ impl State {
                 if let Some((attr, fetched)) = self.take_prefetched(ticket.thread, at.base, name) {
                     return Ok(self.present_fetched(attr, fetched));
                 }
-                let attr = match self.client.lookup(&Caller::CHECKED, at, false).await {
-                    Ok(attr) => attr,
-                    Err(error) if error.errno() == Number::NOENT.raw_os_error() => {
-                        let attr = self.find_in_replacement(ticket, at, &error).await?;
+                let attr = match self.find_entry(ticket, at).await? {
+                    Found::Entry(attr) => attr,
+                    Found::InReplacement(attr) => {
                         return Ok((self.present(attr, true), Duration::ZERO));
                     }
-                    Err(error) => return Err(failed("lookup", &error)),
                 };
                 if attr.kind != Kind::Dir
                     && ticket.thread != 0
@@ -85,9 +110,13 @@ impl State {
         Some((attr, fetched))
     }
 
+    pub(crate) fn forget(&self, id: Ino, lookups: u64) {
+        self.inodes.forget(self.substitutes.release(id), lookups);
+    }
+
     /// Undoes the lookup count of an abandoned request.
     pub(crate) fn discard_entry(&self, attr: &FileAttr) {
-        self.inodes.forget(Ino(attr.ino.0), 1);
+        self.forget(Ino(attr.ino.0), 1);
     }
 
     pub(crate) async fn mkdir(
@@ -220,8 +249,21 @@ impl State {
             ]
         });
         self.changed_only(touched.as_ref().ok().map(|all| all.as_slice()));
-        done.map_err(|error| failed("rename", &error))?;
+        let moved = done.map_err(|error| failed("rename", &error))?;
+        // The kernel moves the entries that it has cached, which may be outdated.
+        let (source, mut target) = (self.dentries.target(from), self.dentries.target(to));
         self.dentries.renamed(from, to, exchange);
+        let source = source.unwrap_or(moved.ino);
+        self.inodes.moved(source, Some(from.base), to.base);
+        if exchange && from.base != to.base {
+            if target.is_none() {
+                let found = Box::pin(self.client.lookup(&Caller::CHECKED, from, false)).await;
+                target = found.ok().map(|attr| attr.ino);
+            }
+            if let Some(target) = target {
+                self.inodes.moved(target, Some(to.base), from.base);
+            }
+        }
         Ok(())
     }
 

@@ -8,9 +8,9 @@ use crate::counters::Call;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::retries::Retry;
-use crate::state::{State, failed, failed_inode};
+use crate::state::{State, failed_inode};
 use crate::system_call::{Purpose, SystemCall};
-use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
+use boomfs_client::{Attr, Caller, Ino, errno};
 use fuser::{Errno, FileAttr, FileType};
 use std::time::Duration;
 
@@ -92,10 +92,15 @@ impl State {
         }
     }
 
-    async fn retry_of(&self, ticket: &Ticket) -> Option<Retry> {
+    pub(super) async fn retry_of(&self, ticket: &Ticket) -> Option<Retry> {
         let (thread, last) = (ticket.thread, is_operation(ticket.call));
         let retry = self.retries.get(thread, ticket.inodes, last)?;
-        (retry.call.is_none() || retry.call == SystemCall::of(thread).await).then_some(retry)
+        let Some(call) = &retry.call else {
+            return Some(retry);
+        };
+        let is_same =
+            retry.call == SystemCall::of(thread).await && retry.paths == call.paths(thread);
+        is_same.then_some(retry)
     }
 
     /// The errno to reply with. Prepares for the kernel's retry after ESTALE.
@@ -131,7 +136,7 @@ impl State {
         false
     }
 
-    async fn is_removed(&self, ino: Ino) -> bool {
+    pub(super) async fn is_removed(&self, ino: Ino) -> bool {
         match self.client.getattr(&Caller::CHECKED, ino).await {
             Ok(attr) => attr.nlink == 0,
             Err(error) => error.errno() == errno::ENOENT,
@@ -250,57 +255,5 @@ impl State {
             Some(files) => files.contains(&ino),
             None => self.inodes.may_be_open(ino),
         }
-    }
-
-    /// Answers a lookup that failed with ENOENT, which is wrong if a cached name has led to a removed directory.
-    pub(super) async fn find_in_replacement(
-        &self,
-        ticket: &Ticket,
-        at: &At,
-        error: &Error,
-    ) -> Result<Attr, Errno> {
-        let (thread, dir) = (ticket.thread, at.base);
-        // The usual message saves a request; any other is checked.
-        let has_no_entry =
-            matches!(error, Error::Refused(why) if why.message.ends_with(": no such entry"));
-        if has_no_entry || !self.dentries.has_name(dir) || !self.is_removed(dir).await {
-            return Err(Errno::ENOENT);
-        }
-        let purpose = SystemCall::of(thread).await.map(|call| call.purpose());
-        let adds = matches!(purpose, Some(Purpose::Add | Purpose::Bind));
-        let retry = self.retry_of(ticket).await;
-        if procfs::can_start_at(thread, dir) {
-            let is_final = adds || retry.is_some_and(|retry| retry.was_refused(dir));
-            return Err(if is_final {
-                Errno::ENOENT
-            } else {
-                Errno::ESTALE
-            });
-        }
-        let cannot_retry = adds || retry.is_some_and(|retry| retry.has_found(dir));
-        if !cannot_retry && purpose.is_some_and(|purpose| purpose != Purpose::Unknown) {
-            return Err(Errno::ESTALE);
-        }
-        // If the name is missing there too, a request that creates it follows and can be refused.
-        let found = self.lookup_by_cached_path(at).await?;
-        cannot_retry.then_some(found).ok_or(Errno::ESTALE)
-    }
-
-    /// Looks a name up in the directory that has the cached path of `at.base` now.
-    async fn lookup_by_cached_path(&self, at: &At) -> Result<Attr, Errno> {
-        let way = self.dentries.paths(at.base, |_, _| true).pop();
-        let At { mut base, path } = way.ok_or(Errno::ENOENT)?;
-        let fail = |error: Error| failed("lookup", &error);
-        for name in path {
-            let path = vec![name];
-            let step = At { base, path };
-            let found = self.client.lookup(&Caller::CHECKED, &step, false).await;
-            let dir = Some(found.map_err(fail)?).filter(|found| found.kind == Kind::Dir);
-            base = dir.ok_or(Errno::ENOENT)?.ino;
-        }
-        let path = at.path.clone();
-        let last = At { base, path };
-        let found = self.client.lookup(&Caller::CHECKED, &last, false).await;
-        found.map_err(fail)
     }
 }

@@ -1,0 +1,173 @@
+//! Checks the lookups after which the kernel fails a call with ENOENT or EEXIST, without a request that could be refused.
+//! A cached name may have led to the wrong directory (S44).
+
+use super::cached_paths::Verdict;
+use crate::procfs;
+use crate::requests::Ticket;
+use crate::state::{State, failed, name_of};
+use crate::system_call::{Purpose, SystemCall, Target};
+use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
+use fuser::Errno;
+
+/// The result of a lookup.
+pub(super) enum Found {
+    Entry(Attr),
+    /// The directory was removed, and the one that has its name now has this entry.
+    InReplacement(Attr),
+}
+
+impl State {
+    pub(super) async fn find_entry(&self, ticket: &Ticket, at: &At) -> Result<Found, Errno> {
+        let (error, is_confirmed) = match self.lookup_confirming_path(at).await {
+            (Ok(_), _) if self.may_prevent_creation(ticket, at).await? => {
+                return Err(Errno::ENOENT);
+            }
+            (Ok(attr), _) => return Ok(Found::Entry(attr)),
+            (Err(error), is_confirmed) => (error, is_confirmed),
+        };
+        if error.errno() != errno::ENOENT {
+            return Err(failed("lookup", &error));
+        }
+        if !self.dentries.has_name(at.base) {
+            return Err(Errno::ENOENT);
+        }
+        // The usual message saves a request; any other is checked.
+        let has_no_entry =
+            matches!(error, Error::Refused(why) if why.message.ends_with(": no such entry"));
+        if !has_no_entry && self.is_removed(at.base).await {
+            let found = Box::pin(self.find_in_replacement(ticket, at)).await;
+            return found.map(Found::InReplacement);
+        }
+        let unconfirmed = if is_confirmed { 0 } else { usize::MAX };
+        if (self.delegates_all || !is_confirmed)
+            && Box::pin(self.was_renamed(at.base, unconfirmed)).await?
+        {
+            Box::pin(self.refuse_if_in_successor(ticket, at)).await?;
+        }
+        Err(Errno::ENOENT)
+    }
+
+    /// Whether the caller wants to create this name, and may mean another directory. The name is then hidden, so that the
+    /// kernel sends the request that creates it, which is checked.
+    async fn may_prevent_creation(&self, ticket: &Ticket, at: &At) -> Result<bool, Errno> {
+        let creates = |call: SystemCall| {
+            call.target() == Target::New && {
+                let paths = call.paths(ticket.thread);
+                paths.is_target(name_of(at)) && paths.is_unique(name_of(at))
+            }
+        };
+        Ok((self.delegates_all || self.check_is_remote(at.base))
+            && SystemCall::peek(ticket.thread).is_some_and(creates)
+            && self.retry_of(ticket).await.is_none()
+            && Box::pin(self.was_renamed(at.base, 1)).await?)
+    }
+
+    /// Also tells whether the NameNode has found that the directory of a missing name still has its cached path.
+    async fn lookup_confirming_path(&self, at: &At) -> (Result<Attr, Error>, bool) {
+        if let Some(via) = self
+            .remote_path(at.base)
+            .filter(|_| self.sends_conditions())
+        {
+            match self.client.lookup_via(&Caller::CHECKED, at, via).await {
+                Err(error) if error.errno() == errno::EOPNOTSUPP => self.pause_conditions(),
+                Err(Error::Refused(mut why)) if why.errno == errno::ESTALE => {
+                    why.errno = errno::ENOENT;
+                    return (Err(Error::Refused(why)), false);
+                }
+                result => return (result, true),
+            }
+        }
+        let result = self.client.lookup(&Caller::CHECKED, at, false).await;
+        (result, false)
+    }
+
+    /// Whether a directory or one above it has lost its cached name. Of its own paths, the newest `count` are checked.
+    async fn was_renamed(&self, dir: Ino, count: usize) -> Result<bool, Errno> {
+        if self.client.is_restricted() {
+            return Ok(false);
+        }
+        let mut paths = self.cached_paths(dir);
+        let own = paths.expected.iter().filter(|(_, ino)| *ino == dir).count();
+        paths.expected.drain(..own.saturating_sub(count));
+        Ok(matches!(self.verify(&paths).await?, Verdict::Outdated))
+    }
+
+    /// Fails with ESTALE if the name exists in the directory that has taken the place of a renamed one, and the kernel
+    /// will resolve the path again. Only that shows which of the two the caller means.
+    async fn refuse_if_in_successor(&self, ticket: &Ticket, at: &At) -> Result<(), Errno> {
+        let Some(call) = SystemCall::of(ticket.thread).await else {
+            return Ok(());
+        };
+        let is_retried = match call.purpose() {
+            Purpose::Inspect | Purpose::Bind | Purpose::Unknown => false,
+            // A request that creates the name follows, and is checked.
+            Purpose::Add => {
+                let paths = call.paths(ticket.thread);
+                paths.contains(name_of(at)) && !paths.is_target(name_of(at))
+            }
+            _ => true,
+        };
+        // The kernel ignores ESTALE when it checks a cached entry, and looks the name up again in the same directory. So
+        // only the lookup of the directory shows that the retry has begun.
+        let retry = self.retry_of(ticket).await;
+        let is_retry = retry.is_some_and(|retry| retry.has_found(at.base) || !retry.is_resolving());
+        let thread = ticket.thread;
+        if !is_retried
+            || is_retry
+            || procfs::is_kernel_thread(thread)
+            || procfs::can_start_at(thread, at.base)
+        {
+            return Ok(());
+        }
+        let ways = self.dentries.paths(at.base, |_, _| true);
+        // Resolving a second path may have given the directory of the first a new name.
+        let count = if call.has_two_paths() { ways.len() } else { 1 };
+        for way in ways.into_iter().rev().take(count) {
+            if self.lookup_by_path(way, at).await.err() != Some(Errno::ENOENT) {
+                return Err(Errno::ESTALE);
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a lookup in a removed directory.
+    async fn find_in_replacement(&self, ticket: &Ticket, at: &At) -> Result<Attr, Errno> {
+        let (thread, dir) = (ticket.thread, at.base);
+        let purpose = SystemCall::of(thread).await.map(|call| call.purpose());
+        let adds = matches!(purpose, Some(Purpose::Add | Purpose::Bind));
+        let retry = self.retry_of(ticket).await;
+        if procfs::can_start_at(thread, dir) {
+            let is_final = adds || retry.is_some_and(|retry| retry.was_refused(dir));
+            return Err(if is_final {
+                Errno::ENOENT
+            } else {
+                Errno::ESTALE
+            });
+        }
+        let cannot_retry = adds || retry.is_some_and(|retry| retry.has_found(dir));
+        if !cannot_retry && purpose.is_some_and(|purpose| purpose != Purpose::Unknown) {
+            return Err(Errno::ESTALE);
+        }
+        // If the name is missing there too, a request that creates it follows and can be refused.
+        let way = self.dentries.paths(dir, |_, _| true).pop();
+        let found = self.lookup_by_path(way.ok_or(Errno::ENOENT)?, at).await?;
+        cannot_retry.then_some(found).ok_or(Errno::ESTALE)
+    }
+
+    /// Looks the name of `at` up in the directory that has the path `way` now.
+    async fn lookup_by_path(&self, way: At, at: &At) -> Result<Attr, Errno> {
+        let At { mut base, path } = way;
+        let fail = |error: Error| failed("lookup", &error);
+        for name in path {
+            let path = vec![name];
+            let step = At { base, path };
+            let found = self.client.lookup(&Caller::CHECKED, &step, false).await;
+            let dir = Some(found.map_err(fail)?).filter(|found| found.kind == Kind::Dir);
+            base = dir.ok_or(Errno::ENOENT)?.ino;
+        }
+        let path = at.path.clone();
+        let last = At { base, path };
+        let found = self.client.lookup(&Caller::CHECKED, &last, false).await;
+        found.map_err(fail)
+    }
+}
