@@ -65,6 +65,7 @@ impl Record {
         head.extend_from_slice(&lsn.to_le_bytes());
         head.extend_from_slice(&durable.to_le_bytes());
         let start = out.len();
+        out.reserve((RECORD_HEADER + len).next_multiple_of(8));
         out.extend_from_slice(&head);
         out.extend_from_slice(&[0; 8]);
         let flags = [
