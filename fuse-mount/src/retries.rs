@@ -74,10 +74,10 @@ impl Retries {
         &self,
         thread: u32,
         refused: Subject,
-        call: Option<SystemCall>,
+        call: Option<(SystemCall, Paths)>,
         follow: bool,
     ) {
-        let paths = call.as_ref().map(|call| call.paths(thread));
+        let (call, paths) = call.unzip();
         let mut table = self.table();
         table.retain(|_, retry| retry.since.elapsed() < EXPIRY);
         let retry = Retry {

@@ -133,6 +133,15 @@ impl SystemCall {
         None
     }
 
+    /// Whether the thread is visible, and its call passes the test or is not known yet.
+    pub(crate) fn may_match(thread: u32, test: impl Fn(&SystemCall) -> bool) -> bool {
+        match read(thread) {
+            Reading::Sleeping(call) => test(&call),
+            Reading::Running => true,
+            Reading::Invisible => false,
+        }
+    }
+
     /// The call of a thread that waits for a reply; `None` if the thread is not visible.
     pub(crate) async fn of(thread: u32) -> Option<SystemCall> {
         for _ in 0..POLLS {
@@ -249,9 +258,20 @@ impl SystemCall {
     }
 
     /// The paths of a call that can change entries; none for other calls, or if the thread's memory cannot be read.
-    pub(crate) fn paths(&self, thread: u32) -> Paths {
-        let read = |at: &usize| procfs::path_at(thread, self.argument(*at));
-        let paths: Option<_> = self.path_arguments().0.iter().map(read).collect();
+    pub(crate) async fn paths(&self, thread: u32) -> Paths {
+        let positions = self.path_arguments().0.iter();
+        let addresses = Vec::from_iter(positions.map(|at| self.argument(*at)));
+        if addresses.is_empty() {
+            return Paths::default();
+        }
+        let read = move || {
+            addresses
+                .iter()
+                .map(|at| procfs::path_at(thread, *at))
+                .collect()
+        };
+        // The read waits for the process's memory map, whose holder may be waiting for a reply from this mount.
+        let paths: Option<_> = tokio::task::spawn_blocking(read).await.ok().flatten();
         Paths(paths.unwrap_or_default())
     }
 

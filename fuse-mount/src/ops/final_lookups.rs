@@ -50,16 +50,25 @@ impl State {
     /// Whether the caller wants to create this name, and may mean another directory. The name is then hidden, so that the
     /// kernel sends the request that creates it, which is checked.
     async fn may_prevent_creation(&self, ticket: &Ticket, at: &At) -> Result<bool, Errno> {
-        let creates = |call: SystemCall| {
-            call.target() == Target::New && {
-                let paths = call.paths(ticket.thread);
-                paths.is_target(name_of(at)) && paths.is_unique(name_of(at))
-            }
+        let (thread, creates) = (ticket.thread, |call: &SystemCall| {
+            call.target() == Target::New
+        });
+        // Under a delegation, the check costs less than reading the call.
+        let must_check = match self.check_is_remote(at.base) {
+            true => SystemCall::may_match(thread, creates),
+            false => self.delegates_all,
         };
-        Ok((self.delegates_all || self.check_is_remote(at.base))
-            && SystemCall::peek(ticket.thread).is_some_and(creates)
-            && self.retry_of(ticket).await.is_none()
-            && Box::pin(self.was_renamed(at.base, 1)).await?)
+        if !must_check
+            || self.retry_of(ticket).await.is_some()
+            || !Box::pin(self.was_renamed(at.base, 1)).await?
+        {
+            return Ok(false);
+        }
+        let Some(call) = SystemCall::of(thread).await.filter(creates) else {
+            return Ok(false);
+        };
+        let paths = call.paths(thread).await;
+        Ok(paths.is_target(name_of(at)) && paths.is_unique(name_of(at)))
     }
 
     /// Also tells whether the NameNode has found that the directory of a missing name still has its cached path.
@@ -102,7 +111,7 @@ impl State {
             Purpose::Inspect | Purpose::Bind | Purpose::Unknown => false,
             // A request that creates the name follows, and is checked.
             Purpose::Add => {
-                let paths = call.paths(ticket.thread);
+                let paths = call.paths(ticket.thread).await;
                 paths.contains(name_of(at)) && !paths.is_target(name_of(at))
             }
             _ => true,

@@ -52,9 +52,11 @@ impl State {
         if attr.kind != FileType::Directory || !self.inodes.is_elsewhere(Ino(attr.ino.0), at.base) {
             return false;
         }
-        let call = SystemCall::of(thread).await.filter(SystemCall::renames);
-        // Only the last components are looked up with the locks held.
-        call.is_some_and(|call| call.paths(thread).is_only_last(name_of(at)))
+        match SystemCall::of(thread).await.filter(SystemCall::renames) {
+            // Only the last components are looked up with the locks held.
+            Some(call) => call.paths(thread).await.is_only_last(name_of(at)),
+            None => false,
+        }
     }
 
     async fn find(

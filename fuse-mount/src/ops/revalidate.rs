@@ -99,7 +99,7 @@ impl State {
             return Some(retry);
         };
         let is_same =
-            retry.call == SystemCall::of(thread).await && retry.paths == call.paths(thread);
+            retry.call == SystemCall::of(thread).await && retry.paths == call.paths(thread).await;
         is_same.then_some(retry)
     }
 
@@ -114,7 +114,10 @@ impl State {
         // The repeated lookup must not find the same inode among prefetched ones.
         self.changed();
         if (is_operation(ticket.call) || resolves(ticket.call)) && !is_retry(ticket) {
-            let call = SystemCall::of(ticket.thread).await;
+            let call = match SystemCall::of(ticket.thread).await {
+                Some(call) => Some((call.clone(), call.paths(ticket.thread).await)),
+                None => None,
+            };
             let follow = is_operation(ticket.call) || call.is_some();
             self.retries
                 .expect(ticket.thread, ticket.inodes, call, follow);
