@@ -37,6 +37,11 @@ impl Client {
         self.router.known(dir).meta.directory_at(at) == Some(dir)
     }
 
+    /// Whether a delegation shows that this name leads to the inode.
+    pub fn has_cached_entry(&self, at: &At, ino: Ino) -> bool {
+        self.router.known(at.base).meta.cached_entry(at) == Some(ino)
+    }
+
     /// Returns all delegations as if `dir` had been recalled. Has no effect unless `dir` is delegated.
     pub async fn return_delegations(&self, dir: Ino) {
         let layers = self.router.known(dir);

@@ -358,6 +358,13 @@ impl Metadata {
         self.state().hooks.delegations.directory_at(at)
     }
 
+    /// The inode that has a name, if a valid delegation tells.
+    pub fn cached_entry(&self, at: &At) -> Option<Ino> {
+        let state = self.state();
+        let (ino, _) = state.hooks.delegations.entry(at)??;
+        state.renewals.is_alive(self.io.mono_ns()).then_some(ino)
+    }
+
     /// The attributes of an inode that is cached under a valid delegation.
     pub fn cached_attr(&self, ino: Ino) -> Option<Attr> {
         let state = self.state();

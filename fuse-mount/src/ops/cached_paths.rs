@@ -18,8 +18,8 @@ pub(super) enum Verdict {
     /// The names lead to the inode, which has these attributes.
     Current(Attr),
     Outdated,
-    /// There is no name to check.
-    Unchecked,
+    /// No name is outdated, and the check has read no attributes.
+    Accepted,
 }
 
 /// Gives the same answer for a directory each time, although a delegation can begin or end at any moment.
@@ -112,8 +112,11 @@ impl State {
     }
 
     pub(super) async fn verify(&self, paths: &CachedPaths) -> Result<Verdict, Errno> {
-        let mut verdict = Verdict::Unchecked;
+        let mut verdict = Verdict::Accepted;
         for (at, expected) in &paths.expected {
+            if self.client.has_cached_entry(at, *expected) {
+                continue;
+            }
             match self.client.lookup(&Caller::CHECKED, at, false).await {
                 Ok(attr) if attr.ino != *expected => return Ok(Verdict::Outdated),
                 Ok(attr) if attr.ino == paths.ino => verdict = Verdict::Current(attr),

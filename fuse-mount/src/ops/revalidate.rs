@@ -168,7 +168,7 @@ impl State {
             Verdict::Current(attr) => Ok(Some(attr)),
             // The NFS server uses file handles.
             Verdict::Outdated if !procfs::is_kernel_thread(ticket.thread) => Err(Errno::ESTALE),
-            Verdict::Outdated | Verdict::Unchecked => Ok(None),
+            Verdict::Outdated | Verdict::Accepted => Ok(None),
         }
     }
 
