@@ -14,6 +14,7 @@ mod first_blocks;
 mod flushes;
 pub mod layer;
 mod leases;
+mod listing;
 mod loading;
 mod local_ops;
 mod policy;

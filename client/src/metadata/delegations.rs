@@ -61,6 +61,8 @@ pub struct Delegations {
     tickets: u64,
     /// The last ticket at the time of the last eviction. The cache can no longer supply the effects of earlier ones.
     pub(super) evicted: u64,
+    /// Counts evictions, and commands whose effect is not predicted.
+    pub(super) evictions: u64,
     /// The tickets of uncommitted commands.
     undecided: BTreeSet<u64>,
     /// For each inode, the last uncommitted ticket that changes it.
@@ -211,6 +213,7 @@ impl Delegations {
     /// Evicts what a command may change.
     fn evict(&mut self, touch: Touch) {
         self.races.note(&touch);
+        self.evictions += 1;
         match touch {
             Touch::Inode(dir) if self.dirs.contains_key(&dir) => self.evict_directory(dir),
             // A file is evicted with every directory that links to it.
@@ -235,7 +238,7 @@ impl Delegations {
         let Some(dir) = self.remove_directory(ino) else {
             return;
         };
-        self.evicted = self.tickets;
+        (self.evicted, self.evictions) = (self.tickets, self.evictions + 1);
         for file in dir.files() {
             self.drop_inode(file);
         }
@@ -246,7 +249,7 @@ impl Delegations {
 
     pub fn evict_all(&mut self) {
         self.races.note(&Touch::Everything);
-        self.evicted = self.tickets;
+        (self.evicted, self.evictions) = (self.tickets, self.evictions + 1);
         self.dirs.clear();
         self.inodes.clear();
         self.places.clear();

@@ -1,6 +1,6 @@
 //! The cached entries of one delegated directory. No I/O.
 
-use boomfs_wire::{Ino, Kind, Name};
+use boomfs_wire::{Attr, Ino, Kind, Name};
 use std::collections::HashMap;
 
 /// The inode that a name refers to, or `None` if the name does not exist.
@@ -13,6 +13,16 @@ pub enum Quota {
     Root(Option<Ino>),
     /// The same as that of this directory, which was not cached.
     SameAs(Ino),
+}
+
+/// All entries of a directory, in cookie order (`listing.rs`).
+#[derive(Debug)]
+pub struct Listing {
+    /// The name, cookie and inode, and the attributes of a subdirectory.
+    pub entries: Vec<(Name, u64, Ino, Option<Box<Attr>>)>,
+    /// Those attributes are used until the cache's count of evictions differs from this, or until this monotonic time.
+    pub evictions: u64,
+    pub until_ns: u64,
 }
 
 #[derive(Debug)]
@@ -30,6 +40,8 @@ pub struct Dir {
     pub is_pristine: bool,
     /// Subdirectories that have not been requested ahead of use.
     pub subdirs: Vec<Ino>,
+    /// Only the NameNode assigns cookies, so any change of an entry drops this.
+    pub listing: Option<Listing>,
 }
 
 impl Dir {
@@ -52,6 +64,7 @@ impl Dir {
             changed: 0,
             is_pristine: true,
             subdirs: Vec::new(),
+            listing: None,
         }
     }
 
@@ -62,6 +75,7 @@ impl Dir {
     }
 
     pub fn set(&mut self, name: &Name, target: Target) {
+        self.listing = None;
         match (target, self.loaded) {
             (None, None) => self.names.remove(name),
             _ => self.names.insert(name.clone(), target),

@@ -190,6 +190,9 @@ impl Metadata {
             if delegations.is_paused(now_ns) || !delegations.load(&page, name, after, &touched) {
                 return None;
             }
+            if name.is_empty() && after == 0 && page.end {
+                delegations.keep_listing(&page, &touched, now_ns);
+            }
             delegations.request_ahead(dir, now_ns)
         };
         if let Some(op) = ahead {

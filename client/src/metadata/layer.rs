@@ -232,6 +232,17 @@ impl Metadata {
                     // By number, the request does not depend on queued changes to the directory.
                     *at = at_inode(ino);
                 }
+                if let ReadOp::ReadDir {
+                    ino,
+                    after: 0,
+                    limit,
+                } = op
+                    && is_alive
+                    && *caller == Caller::CHECKED
+                    && let Some(entries) = delegations.list(ino, limit, now_ns)
+                {
+                    return Ok(entries);
+                }
                 let loads = matches!(op, ReadOp::ReadDir { ino, .. }
                     if *caller == Caller::CHECKED && delegations.wants_entries(ino, now_ns));
                 (delegations.dependency(caller, &op), loads)

@@ -8,9 +8,10 @@ use crate::session::hooks::{Command, Outcome};
 use crate::session::state::Effect;
 use boomfs_wire::frame::read_message;
 use boomfs_wire::{
-    Answer, At, Attr, BlockId, Caller, FromNameNode, Generation, Ino, Kind, LocatedBlock, Op,
-    SessionId, SetTime, ToNameNode, errno,
+    Answer, At, Attr, BlockId, Caller, DelegatedPage, Entry, FromNameNode, Generation, Ino, Kind,
+    LocatedBlock, Op, SessionId, SetTime, ToNameNode, errno,
 };
+use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -367,4 +368,59 @@ fn a_command_with_unlisted_effects_evicts_the_cache() {
         state.hooks.delegations.is_delegated(Ino(70)),
         "it must still be returned"
     );
+}
+
+/// A session that holds these directories, and has loaded 70 with the file 71 and the directory 72.
+fn loaded(held: &[Ino]) -> State {
+    let (mut state, _) = before_mkdir();
+    state.renewals.note_renewal(0);
+    state.receive(FromNameNode::Renewed, 0);
+    let entry = |name: &str, cookie, kind| Entry {
+        name: name.into(),
+        cookie,
+        attr: attr(cookie, kind),
+    };
+    let page = DelegatedPage {
+        dir: attr(70, Kind::Dir),
+        place: Some((Ino(1), "d".into())),
+        quota_root: None,
+        entries: vec![entry("f", 71, Kind::File), entry("sub", 72, Kind::Dir)],
+        end: true,
+        shared: Vec::new(),
+    };
+    let (delegations, touched) = (&mut state.hooks.delegations, HashSet::new());
+    delegations.granted(held, 1_000, 0, 0);
+    assert!(delegations.load(&page, &Vec::new(), 0, &touched));
+    delegations.keep_listing(&page, &touched, 0);
+    state
+}
+
+#[test]
+fn a_loaded_directory_is_listed_locally_while_its_entries_are_certain() {
+    let modes = |state: &State, mono_ns| match state.hooks.delegations.list(Ino(70), 9, mono_ns)? {
+        Answer::Entries { entries, .. } => {
+            Some(Vec::from_iter(entries.iter().map(|entry| entry.attr.mode)))
+        }
+        other => panic!("{other:?}"),
+    };
+    let chmod = |ino| Op::SetAttr {
+        at: crate::describe::at_inode(Ino(ino)),
+        mode: Some(0o700),
+        uid: None,
+        gid: None,
+        size: None,
+        atime: None,
+        mtime: None,
+    };
+    assert_eq!(modes(&loaded(&[Ino(70)]), 0), None, "72 is not held");
+    let both = [Ino(70), Ino(72)];
+    let mut state = loaded(&both);
+    apply(&mut state, &chmod(71), 0);
+    assert_eq!(modes(&state, 0), Some(vec![0o700, 0o755]));
+    assert_eq!(modes(&state, nanos(limits::BURST_GAP)), None);
+    let _remote = enqueue(&mut state, chmod(72));
+    assert_eq!(modes(&state, 0), None);
+    let (mut state, at) = (loaded(&both), named(70, "f"));
+    apply(&mut state, &Op::Unlink { at }, 0);
+    assert_eq!(modes(&state, 0), None);
 }
