@@ -65,9 +65,12 @@ impl Subject {
     pub fn of_read(op: &ReadOp) -> Subject {
         match op {
             ReadOp::Lookup { at, .. } | ReadOp::LookupVia { at, .. } => Subject::at("look up", at),
-            ReadOp::ReadDir { ino, .. } | ReadOp::NextCookie { ino } => {
-                Subject::ino("read directory", *ino)
+            ReadOp::ReadDir { ino, .. }
+            | ReadOp::ReadDirVia {
+                dir: At { base: ino, .. },
+                ..
             }
+            | ReadOp::NextCookie { ino } => Subject::ino("read directory", *ino),
             ReadOp::ReadLink { ino } => Subject::ino("read link", *ino),
             ReadOp::Xattrs { ino } => Subject::ino("read extended attributes", *ino),
             ReadOp::StatFs => Subject::bare("statfs"),

@@ -1,4 +1,4 @@
-//! The requests that a system call costs in a directory that is not delegated.
+//! The requests that system calls cost in existing directories.
 
 use crate::kernel::build_calls;
 use crate::{MINUTE, test_env};
@@ -60,5 +60,64 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
     }
     let blocks = up.boomfs(&["query", "--json", "? block(Block);"])?;
     assert_eq!(blocks.lines().count(), 2, "{blocks}");
+    up.stop()
+}
+
+/// Creates 3 trees of 14 directories with 3 files each, on the first mount and in `local`.
+const TREE: &str = "for r in mnt local; do mkdir -p $r/t; (cd $r/t
+    for a in 1 2 3; do for b in $(seq 13); do mkdir -p $a/$b; touch $a/$b/f $a/$b/g $a/$b/h; done; done); done";
+const DIRECTORIES: u64 = 43;
+
+#[test]
+fn a_walk_costs_one_read_request_per_directory() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "dirsync"])?;
+    let sh = |script: &str| env.sh(&env.path("."), script);
+    sh(TREE)?;
+    let place = env.mountpoint("walker")?;
+    // The kernel looks a directory up again after its mode has changed. The files need no lookup, because a change
+    // leaves the prefetched attributes of the others in place.
+    for (walk, each) in [("find walker/t -type f", 1), ("chmod -R g+w walker/t", 2)] {
+        let (at, options) = (place.display().to_string(), "attr_timeout=3600");
+        let mut walker = env.start(&["mount", &at, "--data", "data", "-o", options])?;
+        walker.ready(MINUTE)?;
+        let [_, before] = requests(&place)?;
+        sh(walk)?;
+        let reads = requests(&place)?[1] - before;
+        assert!(reads <= each * DIRECTORIES + 5, "{walk}: {reads}");
+        walker.stop(MINUTE)?;
+    }
+    up.stop()
+}
+
+#[test]
+fn a_listing_from_a_delegation_shows_every_change() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "dirsync"])?;
+    let sh = |script: &str| env.sh(&env.path("."), script);
+    sh(TREE)?;
+    let place = env.mountpoint("walker")?.display().to_string();
+    let options = "attr_timeout=3600,delegate=all";
+    let mut walker = env.start(&["mount", &place, "--data", "data", "-o", options])?;
+    walker.ready(MINUTE)?;
+    let changes = [
+        "chmod -R o-r .",
+        "chmod 700 1/2 2/3/f",
+        "echo text > 1/4/g; ln 1/4/g 3/4/link",
+        "mkdir 1/5/new; rm 2/6/h",
+        "mv 2/7 3/7/moved",
+        "chown 7 3/8 3/8/f; truncate -s 9 3/8/g",
+        "rm -r 1/9",
+    ];
+    for change in changes {
+        let [expected, listed] = ["local", "walker"].map(|root| {
+            let list = "find . -printf '%p %m %U %n' -type f -printf ' %s' , -printf '\\n' | sort";
+            sh(&format!("cd {root}/t; {change}; {list}"))
+        });
+        assert_eq!(listed?, expected?, "{change}");
+    }
+    walker.stop(MINUTE)?;
     up.stop()
 }

@@ -481,6 +481,9 @@ fn to_name_node(book: &mut Book) {
     book.read("stat_fs", ReadOp::StatFs);
     let (name, via) = (at("f"), at("d"));
     book.read("lookup_via", ReadOp::LookupVia { at: name, via });
+    let (base, path) = (Ino(17), Vec::new());
+    let (dir, limit, via) = (At { base, path }, 100, at("d"));
+    book.read("read_dir_via", ReadOp::ReadDirVia { dir, limit, via });
     book.read("cluster_time", ReadOp::ClusterTime);
     book.answer("time", Answer::Time(17));
     book.read(

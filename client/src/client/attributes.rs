@@ -28,14 +28,18 @@ impl Client {
     /// earlier release.
     #[doc(hidden)]
     pub async fn lookup_via(&self, caller: &Caller, at: &At, via: At) -> Result<Attr, Error> {
-        let [own, other] = [at.base, via.base].map(|dir| self.router.known(dir));
         let at = at.clone();
-        let op = match Arc::ptr_eq(&own.meta, &other.meta) {
+        let op = match self.can_be_outdated(&via, at.base) {
             true => ReadOp::LookupVia { at, via },
-            // The top directory of a partition keeps its path.
             false => ReadOp::Lookup { at, follow: false },
         };
         self.find(caller, op).await
+    }
+
+    /// False for the top directory of a partition, which keeps its path.
+    pub(super) fn can_be_outdated(&self, via: &At, dir: Ino) -> bool {
+        let [own, other] = [dir, via.base].map(|dir| self.router.known(dir));
+        Arc::ptr_eq(&own.meta, &other.meta)
     }
 
     async fn find(&self, caller: &Caller, op: ReadOp) -> Result<Attr, Error> {

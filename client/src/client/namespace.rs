@@ -1,6 +1,7 @@
 //! Creating, listing and removing directory entries.
 
 use crate::client::layer::Client;
+use crate::describe::at_inode;
 use crate::error::{Error, expect_attr, expect_done, unexpected};
 use boomfs_wire::{Answer, At, Attr, Caller, Entry, Ino, Kind, Mode, Name, Op, ReadOp, StatFs};
 
@@ -124,6 +125,30 @@ impl Client {
         limit: u32,
     ) -> Result<(Ino, Vec<Entry>, bool), Error> {
         let op = ReadOp::ReadDir { ino, after, limit };
+        self.entries(caller, op).await
+    }
+
+    /// The first page of a directory that the caller knows under the path `via`.
+    ///
+    /// # Errors
+    /// ESTALE unless `via` is known to lead to the directory; EOPNOTSUPP from an earlier release.
+    #[doc(hidden)]
+    pub async fn readdir_via(
+        &self,
+        caller: &Caller,
+        ino: Ino,
+        limit: u32,
+        via: At,
+    ) -> Result<(Ino, Vec<Entry>, bool), Error> {
+        if !self.can_be_outdated(&via, ino) {
+            return self.readdir(caller, ino, 0, limit).await;
+        }
+        let dir = at_inode(ino);
+        self.entries(caller, ReadOp::ReadDirVia { dir, limit, via })
+            .await
+    }
+
+    async fn entries(&self, caller: &Caller, op: ReadOp) -> Result<(Ino, Vec<Entry>, bool), Error> {
         match self.read(caller, op).await? {
             Answer::Entries {
                 parent,

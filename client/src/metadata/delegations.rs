@@ -360,6 +360,10 @@ impl Delegations {
                 self.changing.get(&at.base)
             }
             ReadOp::ReadDir { ino, .. }
+            | ReadOp::ReadDirVia {
+                dir: At { base: ino, .. },
+                ..
+            }
             | ReadOp::NextCookie { ino }
             | ReadOp::ReadLink { ino }
             | ReadOp::Xattrs { ino }

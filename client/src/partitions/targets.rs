@@ -75,6 +75,10 @@ pub fn of_read(op: &mut ReadOp) -> Targets<'_> {
             Target::Path(at, Reach::Inode)
         }
         ReadOp::ReadDir { ino, .. }
+        | ReadOp::ReadDirVia {
+            dir: At { base: ino, .. },
+            ..
+        }
         | ReadOp::ReadLink { ino }
         | ReadOp::Xattrs { ino }
         | ReadOp::Locate { ino, .. }

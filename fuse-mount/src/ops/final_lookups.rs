@@ -25,15 +25,15 @@ impl State {
             (Ok(attr), _) => return Ok(Found::Entry(attr)),
             (Err(error), is_confirmed) => (error, is_confirmed),
         };
-        if error.errno() != errno::ENOENT {
+        if !matches!(error.errno(), errno::ENOENT | errno::ESTALE) {
             return Err(failed("lookup", &error));
         }
         if !self.dentries.has_name(at.base) {
             return Err(Errno::ENOENT);
         }
         // The usual message saves a request; any other is checked.
-        let has_no_entry =
-            matches!(error, Error::Refused(why) if why.message.ends_with(": no such entry"));
+        let has_no_entry = error.errno() == errno::ESTALE
+            || matches!(error, Error::Refused(why) if why.message.ends_with(": no such entry"));
         if !has_no_entry && self.is_removed(at.base).await {
             let found = Box::pin(self.find_in_replacement(ticket, at)).await;
             return found.map(Found::InReplacement);
@@ -79,10 +79,7 @@ impl State {
         {
             match self.client.lookup_via(&Caller::CHECKED, at, via).await {
                 Err(error) if error.errno() == errno::EOPNOTSUPP => self.pause_conditions(),
-                Err(Error::Refused(mut why)) if why.errno == errno::ESTALE => {
-                    why.errno = errno::ENOENT;
-                    return (Err(Error::Refused(why)), false);
-                }
+                Err(error) if error.errno() == errno::ESTALE => return (Err(error), false),
                 result => return (result, true),
             }
         }

@@ -10,7 +10,7 @@ use crate::dirs::{
 };
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
-use boomfs_client::{Attr, Caller, Entry, Error, Ino, Kind, errno};
+use boomfs_client::{At, Attr, Caller, Entry, Error, Ino, Kind, errno};
 use fuser::{Errno, FileAttr, FileType};
 use std::ffi::OsStr;
 use std::ops::Range;
@@ -106,8 +106,8 @@ fn dots(ino: Ino, parent: Ino, position: Position) -> Vec<(&'static str, u64, At
 }
 
 impl State {
-    /// Returns a handle. If the caller is about to list the directory, the first page is read while the name is
-    /// checked, so that the check adds no round trip.
+    /// Returns a handle. If the caller is about to list the directory, the first page is read with the check
+    /// of its name, so that the check adds no round trip.
     pub(crate) async fn opendir(
         &self,
         ticket: &Ticket,
@@ -116,6 +116,9 @@ impl State {
     ) -> Result<u64, Errno> {
         let dir = OpenDir::new(ino);
         let waits = self.check_is_remote(ino);
+        if will_list && waits && self.preload_checked(&dir).await {
+            return Ok(self.dirs.add(dir));
+        }
         let preload = async {
             if will_list && waits && self.list(&dir, 0, false).await.is_ok() {
                 dir.page.lock().await.preloaded = Some(Instant::now());
@@ -123,6 +126,24 @@ impl State {
         };
         let (checked, ()) = tokio::join!(self.check_names(ticket, ino), preload);
         checked.map(|_| self.dirs.add(dir))
+    }
+
+    /// Reads the first page with one request that also confirms the directory's cached path, if that is possible.
+    async fn preload_checked(&self, dir: &OpenDir) -> bool {
+        let paths = self.cached_paths(dir.ino);
+        let [(via, _)] = paths.expected.as_slice() else {
+            return false;
+        };
+        if !self.sends_conditions() || self.client.is_delegated(via.base) {
+            return false;
+        }
+        let mut page = dir.page.lock().await;
+        match self.fetch(dir.ino, &mut page, 0, true, Some(via)).await {
+            Ok(true) => page.preloaded = Some(Instant::now()),
+            Err(error) if error.errno() == errno::EOPNOTSUPP => self.pause_conditions(),
+            Ok(false) | Err(_) => {}
+        }
+        page.preloaded.is_some()
     }
 
     /// Returns the rows from `offset`, or none at the end. With `attributes`, they reflect this mount's last change.
@@ -151,12 +172,16 @@ impl State {
             if let Some(rest) = rest {
                 break rest;
             }
-            match self.fetch(dir.ino, &mut page, cookie, start_over).await {
+            match self
+                .fetch(dir.ino, &mut page, cookie, start_over, None)
+                .await
+            {
                 // A directory that was removed while open is empty.
                 Err(error) if error.errno() == errno::ENOENT => {
                     page.fill(cookie, dir.ino, Vec::new(), true, self.now())
                 }
-                fetched => fetched.map_err(|error| failed_inode("readdir", &error))?,
+                Err(error) => return Err(failed_inode("readdir", &error)),
+                Ok(_) => {}
             }
             tries += 1;
             // The last attempt ignores concurrent changes, to guarantee progress.
@@ -173,27 +198,38 @@ impl State {
         })
     }
 
+    /// Fills the page. Fails or returns false if `via` may not lead to the directory.
     async fn fetch(
         &self,
         dir: Ino,
         page: &mut Page,
         cookie: u64,
         from_start: bool,
-    ) -> Result<(), Error> {
+        mut via: Option<&At>,
+    ) -> Result<bool, Error> {
         let (client, caller, now) = (&self.client, &Caller::CHECKED, self.now());
         let mut version = None;
         if from_start && self.listings.is_repeated(dir, now.at, self.ttl) {
-            version = Some(DirVersion::of(&client.getattr(caller, dir).await?));
+            let attr = match via.take() {
+                Some(via) => client.lookup(caller, via, false).await?,
+                None => client.getattr(caller, dir).await?,
+            };
+            if attr.ino != dir {
+                return Ok(false);
+            }
+            version = Some(DirVersion::of(&attr));
             if let Some((known, listing)) = self.listings.get(dir, self.now(), self.ttl)
                 && Some(known) == version
             {
                 *page = listing;
-                return Ok(());
+                return Ok(true);
             }
         }
-        let (parent, mut entries, mut end) = client
-            .readdir(caller, dir, cookie, page.next_limit(from_start))
-            .await?;
+        let limit = page.next_limit(from_start);
+        let (parent, mut entries, mut end) = match via {
+            Some(via) => client.readdir_via(caller, dir, limit, via.clone()).await?,
+            None => client.readdir(caller, dir, cookie, limit).await?,
+        };
         if from_start || page.stop.is_none() {
             page.stop = Some(match end {
                 true => entries
@@ -222,7 +258,7 @@ impl State {
         if let Some(version) = version.filter(|_| end) {
             self.listings.remember(dir, version, page);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Reads a page of a directory after a lookup in it, if more lookups are likely to follow.

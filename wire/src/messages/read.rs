@@ -162,4 +162,14 @@ pub enum ReadOp {
         /// The path under which the client has cached the directory.
         via: At,
     },
+    /// The first page of [`ReadOp::ReadDir`], or ESTALE unless `via` is known to lead to the directory. Not for restricted
+    /// certificates.
+    ReadDirVia {
+        /// The directory, with an empty path.
+        dir: At,
+        /// At most this many entries (at most 1,024).
+        limit: u32,
+        /// The path under which the client has cached the directory.
+        via: At,
+    },
 }

@@ -1,4 +1,4 @@
-//! Requests that depend on paths (`Op::IfPaths`, `ReadOp::LookupVia`).
+//! Requests that depend on paths (`Op::IfPaths`, `ReadOp::LookupVia`, `ReadOp::ReadDirVia`).
 
 use super::replication::Group;
 use super::*;
@@ -172,7 +172,7 @@ fn a_leader_without_a_lease_does_not_check_paths() {
 }
 
 #[test]
-fn a_name_is_missing_only_if_the_path_leads_to_its_directory() {
+fn a_read_request_confirms_the_path_of_its_directory() {
     let world = World::new(5);
     world.run(async {
         let group = Group::start(&world, 1).await;
@@ -199,6 +199,15 @@ fn a_name_is_missing_only_if_the_path_leads_to_its_directory() {
                 found => Ok(ino(found)),
             };
             assert_eq!(found, expected, "{op:?}");
+        }
+        for (req, (via, expected)) in (10..).zip([("a/b", Ok(1)), ("a", Err(errno::ESTALE))]) {
+            let (base, path) = (b, Vec::new());
+            let (dir, limit, via) = (At { base, path }, 10, from_root(via));
+            let listed = match raw.read(req, ReadOp::ReadDirVia { dir, limit, via }).await {
+                Ok(Answer::Entries { entries, .. }) => Ok(entries.len()),
+                other => Err(other.unwrap_err().errno),
+            };
+            assert_eq!(listed, expected);
         }
     });
 }
