@@ -121,3 +121,25 @@ fn a_listing_from_a_delegation_shows_every_change() -> Result<()> {
     walker.stop(MINUTE)?;
     up.stop()
 }
+
+#[test]
+fn lookups_stay_local_below_a_directory_that_has_left_the_cache() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    // A change of extended attributes evicts the directory.
+    let up = Up::start(
+        &env,
+        &["--datanodes", "1", "-o", "attr_timeout=1,delegate=all"],
+    )?;
+    let script = "mkdir -p top/a/b; (cd top/a/b; touch $(seq 100)); sync .
+        python3 -c 'import os; os.setxattr(\"top\", \"user.a\", b\"\")'; sleep 1.1";
+    env.sh(&up.mount, script)?;
+    let [_, before] = requests(&up.mount)?;
+    env.sh(
+        &up.mount,
+        "cd top/a/b; ls -d $(seq 100); for n in $(seq 100); do test ! -e x$n; done",
+    )?;
+    let reads = requests(&up.mount)?[1] - before;
+    assert!(reads < 50, "{reads}");
+    up.stop()
+}

@@ -37,9 +37,9 @@ impl Client {
         self.router.known(dir).meta.directory_at(at) == Some(dir)
     }
 
-    /// Whether a delegation shows that this name leads to the inode.
-    pub fn has_cached_entry(&self, at: &At, ino: Ino) -> bool {
-        self.router.known(at.base).meta.cached_entry(at) == Some(ino)
+    /// The inode that has a name, or `Some(None)` if there is none. `None` if that takes a read request.
+    pub fn cached_entry(&self, at: &At) -> Option<Option<Ino>> {
+        self.router.known(at.base).meta.cached_entry(at)
     }
 
     /// Returns all delegations as if `dir` had been recalled. Has no effect unless `dir` is delegated.

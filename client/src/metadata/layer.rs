@@ -369,11 +369,11 @@ impl Metadata {
         self.state().hooks.delegations.directory_at(at)
     }
 
-    /// The inode that has a name, if a valid delegation tells.
-    pub fn cached_entry(&self, at: &At) -> Option<Ino> {
+    /// The inode that has a name, or `Some(None)` if there is none. `None` unless a valid delegation tells.
+    pub fn cached_entry(&self, at: &At) -> Option<Option<Ino>> {
         let state = self.state();
-        let (ino, _) = state.hooks.delegations.entry(at)??;
-        state.renewals.is_alive(self.io.mono_ns()).then_some(ino)
+        let target = state.hooks.delegations.entry(at)?.map(|(ino, _)| ino);
+        state.renewals.is_alive(self.io.mono_ns()).then_some(target)
     }
 
     /// The attributes of an inode that is cached under a valid delegation.

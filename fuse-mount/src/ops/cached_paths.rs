@@ -114,7 +114,7 @@ impl State {
     pub(super) async fn verify(&self, paths: &CachedPaths) -> Result<Verdict, Errno> {
         let mut verdict = Verdict::Accepted;
         for (at, expected) in &paths.expected {
-            if self.client.has_cached_entry(at, *expected) {
+            if self.client.cached_entry(at) == Some(Some(*expected)) {
                 continue;
             }
             match self.client.lookup(&Caller::CHECKED, at, false).await {

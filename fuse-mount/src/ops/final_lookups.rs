@@ -95,6 +95,13 @@ impl State {
         let mut paths = self.cached_paths(dir);
         let own = paths.expected.iter().filter(|(_, ino)| *ino == dir).count();
         paths.expected.drain(..own.saturating_sub(count));
+        // Lookups below a delegated directory must stay local, also if one above it has been evicted from the cache.
+        paths.expected.retain(|(at, ino)| {
+            self.client.cached_entry(at).is_some()
+                || *ino == dir
+                    && !self.client.is_delegated(dir)
+                    && !self.client.is_delegated(at.base)
+        });
         Ok(matches!(self.verify(&paths).await?, Verdict::Outdated))
     }
 
