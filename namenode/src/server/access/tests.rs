@@ -252,3 +252,27 @@ fn a_guest_creates_no_devices_except_whiteouts() {
         assert_eq!(errno(&device.replace("\"rdev\":5", "\"rdev\":0")), None);
     }
 }
+
+/// The check of a path ignores permissions.
+#[test]
+fn a_restricted_client_cannot_have_a_path_checked() {
+    let all = restricted(AllowedUsers::Everybody, 0, false);
+    let at = |path: &[&str]| At {
+        base: Ino(1),
+        path: path.iter().map(|name| name.as_bytes().to_vec()).collect(),
+    };
+    let (dir, limit, via) = (at(&[]), 10, at(&["secret"]));
+    let list = ReadOp::ReadDirVia { dir, limit, via };
+    let (at, via) = (at(&["f"]), at(&["secret"]));
+    let (name, follow) = (at.clone(), false);
+    let cases = [
+        (ReadOp::Lookup { at: name, follow }, true),
+        (ReadOp::LookupVia { at, via }, false),
+        (list, false),
+    ];
+    for (op, is_allowed) in cases {
+        let json = serde_json::to_string(&op).unwrap();
+        let sent = send(guest(&all), Caller::default(), &json);
+        assert_eq!(sent.is_ok(), is_allowed, "{json}");
+    }
+}
