@@ -73,6 +73,10 @@ pub const DELEGATED_ENTRIES: u64 = 100_000;
 pub const DELEGATED_LINKS: u32 = 8;
 /// Entries per read of a delegated directory.
 pub const PAGE_ENTRIES: u32 = 1024;
+/// A tree walk reads the first entries of this many further delegated directories with each one that it enters.
+pub const DIRECTORIES_AHEAD: usize = 32;
+/// Entries that are read of each of them. The call that enters a directory waits for them all.
+pub const ENTRIES_AHEAD: u32 = 128;
 /// After a directory is evicted, this many operations go to the NameNode before it is read again, and one more for every
 /// 32 evicted entries.
 pub const RELOAD_DELAY: usize = 4;

@@ -13,7 +13,7 @@ use crate::metadata::policy::Policy;
 use crate::metadata::races::{Races, Touch};
 use crate::retry::nanos;
 use boomfs_wire::{Answer, At, Attr, Caller, Ino, Kind, Name, Op, ReadOp, SetTime};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
 
 /// Bytes that an entry adds to a directory's size.
@@ -48,6 +48,8 @@ pub struct Delegations {
     /// The delegations that the session holds, cached or not, each with the operations that must pass before it is read
     /// back into the cache.
     pub(super) held: HashMap<Ino, usize>,
+    /// Delegated directories that were not read yet, in the order of their grants.
+    pub(super) unread: VecDeque<Ino>,
     /// How often all delegations were returned.
     pub(super) returns: u64,
     /// Reserved inode numbers.
@@ -268,6 +270,7 @@ impl Delegations {
     fn forget_delegations(&mut self) {
         self.evict_all();
         self.held.clear();
+        self.unread.clear();
         self.covers_files = false;
         self.returns += 1;
     }

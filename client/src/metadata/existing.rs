@@ -7,6 +7,7 @@ use crate::metadata::loading::Need;
 use crate::metadata::races::Touch;
 use crate::retry::Deadline;
 use boomfs_wire::{Answer, At, Caller, DelegatedPage, Ino, Name, Op, ReadOp};
+use futures_util::future::{join, join_all};
 use std::sync::Arc;
 
 /// A rename may need a delegation, a page and an entry for each of its directories.
@@ -156,8 +157,27 @@ impl Metadata {
             .is_some()
     }
 
-    /// Reads entries of a delegated directory into the cache. Returns them, unless they could not be cached.
+    /// Reads entries of a delegated directory into the cache. Returns them, unless they could not be cached. A first
+    /// page shares its round trip with those of the directories that were delegated ahead of a tree walk.
     pub(super) async fn read_delegated(
+        &self,
+        dir: Ino,
+        name: &Name,
+        after: u64,
+        limit: u32,
+        deadline: Deadline,
+    ) -> Option<Box<DelegatedPage>> {
+        let unread = match name.is_empty() && after == 0 {
+            true => self.state().hooks.delegations.take_unread(dir),
+            false => Vec::new(),
+        };
+        let read_ahead = |dir| self.read_page(dir, name, 0, limits::ENTRIES_AHEAD, deadline);
+        let ahead = join_all(unread.into_iter().map(read_ahead));
+        let wanted = self.read_page(dir, name, after, limit, deadline);
+        join(wanted, ahead).await.0
+    }
+
+    async fn read_page(
         &self,
         dir: Ino,
         name: &Name,

@@ -131,9 +131,24 @@ impl Delegations {
         if returns == self.returns {
             self.covers_files = true;
             for dir in dirs {
-                self.held.entry(*dir).or_default();
+                if !self.held.contains_key(dir) {
+                    self.held.insert(*dir, 0);
+                    self.unread.push_back(*dir);
+                }
             }
         }
+    }
+
+    /// The directories to read together with the first page of `dir`. Each is returned only once.
+    pub fn take_unread(&mut self, dir: Ino) -> Vec<Ino> {
+        let mut taken = Vec::new();
+        while taken.len() < limits::DIRECTORIES_AHEAD
+            && let Some(next) = self.unread.pop_front()
+        {
+            let is_wanted = self.held.get(&next) == Some(&0) && !self.dirs.contains_key(&next);
+            taken.extend((is_wanted && next != dir).then_some(next));
+        }
+        taken
     }
 
     /// Caches the reply to a read of `name`, or of the page after a cookie if `name` is empty. Returns false if the

@@ -396,6 +396,18 @@ fn loaded(held: &[Ino]) -> State {
 }
 
 #[test]
+fn directories_delegated_ahead_are_read_once_in_bounded_groups() {
+    let ahead = u64::try_from(limits::DIRECTORIES_AHEAD).unwrap();
+    let held: Vec<Ino> = (70..75 + ahead).map(Ino).collect();
+    let delegations = &mut loaded(&held).hooks.delegations;
+    // 70 is cached, and the caller reads 71.
+    assert_eq!(delegations.take_unread(Ino(71)), held[2..held.len() - 3]);
+    delegations.granted(&held, 1_000, 0, 0);
+    assert_eq!(delegations.take_unread(Ino(71)), held[held.len() - 3..]);
+    assert_eq!(delegations.take_unread(Ino(71)), []);
+}
+
+#[test]
 fn a_loaded_directory_is_listed_locally_while_its_entries_are_certain() {
     let modes = |state: &State, mono_ns| match state.hooks.delegations.list(Ino(70), 9, mono_ns)? {
         Answer::Entries { entries, .. } => {
