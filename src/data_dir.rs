@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 /// Subdirectories of a NameNode's data directory that contain users' file names.
 pub const NAMENODE_PRIVATE: [&str; 3] = ["checkpoints", "local", "log"];
 /// Subdirectories of a DataNode's data directory that contain users' file data.
-pub const DATANODE_PRIVATE: [&str; 4] = ["blocks", "copy", "quarantine", "trash"];
+pub const DATANODE_PRIVATE: [&str; 5] = ["blocks", "copy", "quarantine", "segments", "trash"];
 
 /// The locked data directory of `boomfs up`.
 pub struct DataDir {

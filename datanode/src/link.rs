@@ -443,6 +443,14 @@ async fn read_orders(
                 number,
                 cluster,
             } => (ballot, LeaderMessage::Discard(number, cluster)),
+            FromNameNode::UpgradeFormat { format } if is_root => {
+                let store = context.store.clone();
+                let upgraded = detached(async move { Ok(store.upgrade_format(format).await) });
+                if let Ok(Err(e)) = upgraded.await {
+                    tracing::warn!("cannot upgrade the data directory: {e}");
+                }
+                continue;
+            }
             other => {
                 if !learn(&context, &namenode, &other) && is_root {
                     context.namenodes.receive(&namenode, &other);

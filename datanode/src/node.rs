@@ -142,6 +142,11 @@ impl DataNode {
             stop.subscribe(),
             async |context: &Context| context.store.recheck().await,
         )));
+        tasks.spawn(boomfs_io::boxed(every_second(
+            context.clone(),
+            stop.subscribe(),
+            async |context: &Context| context.store.tidy_segments().await,
+        )));
         tasks.spawn(boomfs_io::boxed(quarantine::expire(
             context.io.clone(),
             context.store.shared().names.quarantine(),

@@ -1,4 +1,4 @@
-//! The block store: the replicas, journal and trash in one data directory.
+//! The block store: the replicas, segments, journal and trash in one data directory.
 //!
 //! **Architecture invariant:** disk updates always run to completion. Callers that can be cancelled by a timeout or
 //! disconnect use [`detached`]. Cancellation would release a lock while a write is still in flight.
@@ -6,12 +6,15 @@
 mod checkpoint;
 mod flush;
 mod identity;
+mod index;
 mod journal;
 mod layout;
 mod new_blocks;
+mod packing;
 mod recheck;
 mod recover;
 mod replica;
+mod segments;
 mod shared;
 mod space;
 mod sparse;
@@ -23,7 +26,7 @@ mod undelete;
 pub(crate) use identity::Identity;
 pub use identity::{FORMAT, cluster_of};
 pub(crate) use new_blocks::BlockWithData;
-use replica::{Place, bad_replica_info};
+use replica::Place;
 pub(crate) use replica::{Replica, packet_matches};
 pub(crate) use shared::Shared;
 
@@ -31,7 +34,7 @@ use crate::errno::{EINVAL, EIO, ENOENT, Res, disk, fail};
 use crate::error::Error;
 use crate::metrics::count;
 use crate::mutex::lock;
-use boomfs_wire::{BlockId, ClusterId, Generation, NodeId, ReplicaInfo, ToNameNode};
+use boomfs_wire::{BlockId, ClusterId, Generation, NodeId, ToNameNode};
 use journal::Record;
 use layout::{CHUNK64, Header, Layout};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +54,12 @@ pub(crate) struct Options {
 /// An open data directory.
 pub(crate) struct Store {
     shared: Arc<Shared>,
+    /// All replicas but the packed ones that are not in use.
     index: Mutex<BTreeMap<BlockId, Arc<Replica>>>,
+    /// The packed replicas to drop from `index` when they are no longer in use.
+    loaded_packed: Mutex<Vec<BlockId>>,
+    /// Small replica files that wait to be packed.
+    small_files: Mutex<BTreeSet<BlockId>>,
     /// Striped locks that serialize the creation, replacement and deletion of a replica. Each guards its stripe's
     /// unfinished deletions.
     stripes: Vec<tokio::sync::Mutex<Retired>>,
@@ -70,8 +78,8 @@ pub(crate) struct Store {
     opened_lsn: u64,
 }
 
-/// Deletions that could not be journaled yet, with the replicas' sizes. The next delete command retries them.
-type Retired = Vec<(Record, u64)>;
+/// Deletions that could not be journaled yet. The next delete command retries them.
+type Retired = Vec<(Record, Arc<Replica>)>;
 
 /// Write access to a replica.
 #[derive(Clone)]
@@ -119,6 +127,8 @@ impl Store {
             opened_lsn,
             shared,
             index: Mutex::new(index),
+            loaded_packed: Mutex::default(),
+            small_files: Mutex::default(),
             stripes: (0..16)
                 .map(|_| tokio::sync::Mutex::new(Retired::new()))
                 .collect(),
@@ -211,51 +221,6 @@ impl Store {
             .unwrap_or(0)
     }
 
-    /// The replica of a block.
-    pub fn get(&self, block: BlockId) -> Res<Arc<Replica>> {
-        let found = lock(&self.index).get(&block).cloned();
-        found.ok_or_else(|| {
-            fail(
-                ENOENT,
-                format!("block {block}: no replica on this DataNode"),
-            )
-        })
-    }
-
-    /// The full block report, including bad replicas.
-    pub fn report(&self) -> Vec<ReplicaInfo> {
-        let index = lock(&self.index);
-        let unreadable = self.unreadable.iter().filter(|b| !index.contains_key(b));
-        let known = index.values().filter_map(|r| r.reported_info());
-        known
-            .chain(unreadable.map(|b| bad_replica_info(*b)))
-            .collect()
-    }
-
-    /// The first good replica with an ID of at least `block`.
-    pub fn next_from(&self, block: BlockId) -> Option<Arc<Replica>> {
-        let index = lock(&self.index);
-        let mut later = index.range(block..).map(|(_, replica)| replica);
-        later.find(|replica| replica.info().is_some()).cloned()
-    }
-
-    /// Up to `max` blocks of a partition that have a replica here, good or bad.
-    pub fn blocks_of(&self, partition: u32, max: usize) -> Vec<BlockId> {
-        let index = lock(&self.index);
-        let later = index.range(BlockId::first_of(partition)..);
-        let blocks = later.map(|(block, _)| *block);
-        let own = blocks.take_while(|block| block.partition() == partition);
-        own.take(max).collect()
-    }
-
-    /// The number of replicas and their total bytes.
-    pub fn size(&self) -> (u64, u64) {
-        (
-            lock(&self.index).len() as u64,
-            self.shared.disk_space.used(),
-        )
-    }
-
     fn stripe_of(&self, block: BlockId) -> usize {
         usize::try_from(block.0).unwrap_or(0) % self.stripes.len().max(1)
     }
@@ -277,7 +242,7 @@ impl Store {
     ) -> Res<Writer> {
         self.shared.check()?;
         let _turn = self.turn(block).await;
-        let found = lock(&self.index).get(&block).cloned();
+        let found = self.get(block).ok();
         if let Some(replica) = found {
             if existing.is_some() || replica.bad().is_none() {
                 let token = replica.adopt(generation, existing, block_size).await?;
@@ -300,7 +265,7 @@ impl Store {
     /// Creates an empty replica. Its name and header need not be durable until its first sync.
     async fn make(&self, block: BlockId, generation: Generation, block_size: u64) -> Res<Replica> {
         let header = new_header(block, generation, block_size)?;
-        self.shared.disk_space.take(CHUNK64, block).await?;
+        self.shared.take_space(CHUNK64, block).await?;
         let failed = |e: io::Error| disk("cannot create the replica", block, &e);
         let made = self.make_file(block, &header).await;
         if made.is_err() {
@@ -350,10 +315,12 @@ impl Store {
     /// Quarantines a bad replica. The caller holds the stripe lock.
     async fn move_aside(&self, replica: &Arc<Replica>) -> Res<()> {
         let block = replica.block;
+        let aside = self.shared.aside(block, replica.generation());
+        let copied = self.shared.segments.quarantine(block, &aside).await;
+        copied.map_err(|e| disk("cannot quarantine the bad replica", block, &e))?;
         let Some(record) = replica.retire().await else {
             return Ok(());
         };
-        let aside = self.shared.aside(block, record.generation);
         self.shared.commit(&record).await?;
         lock(&self.index).remove(&block);
         self.shared.disk_space.give(replica.footprint());
@@ -362,7 +329,7 @@ impl Store {
             self.shared.io.create_dir_all(&quarantine).await?;
             let from = self.shared.names.replica(block);
             match self.shared.io.rename(&from, &aside).await {
-                // The replica is bad because its file is missing.
+                // The replica was packed, or is bad because its file is missing.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
                 moved => moved?,
             }
@@ -416,7 +383,7 @@ impl Store {
             }
             if let Some(record) = replica.retire().await {
                 lock(&self.index).remove(block);
-                retired.push((record, replica.footprint()));
+                retired.push((record, replica));
             }
         }
         if retired.is_empty() {
@@ -424,14 +391,19 @@ impl Store {
         }
         let records: Vec<Record> = retired.iter().map(|(r, _)| r.clone()).collect();
         let lsn = self.shared.append_all(&records).await?;
-        for (record, bytes) in retired.drain(..) {
-            self.trash(&record, bytes).await;
+        for (record, replica) in retired.drain(..) {
+            self.trash(&record, &replica).await;
             gone.push(record.block);
         }
         Ok(Some(lsn))
     }
 
-    async fn trash(&self, record: &Record, bytes: u64) {
+    async fn trash(&self, record: &Record, replica: &Replica) {
+        let bytes = replica.footprint();
+        if replica.is_packed() {
+            // Its segment has a trash of its own.
+            return self.shared.disk_space.give(bytes);
+        }
         let from = self.shared.names.replica(record.block);
         if let Err(e) = self.shared.disk_space.throw(&from, record, bytes).await {
             tracing::warn!(
@@ -459,7 +431,7 @@ impl Store {
             return Err(fail(crate::errno::ESTALE, why));
         }
         let header = new_header(block, generation, block_size)?;
-        self.shared.disk_space.take(CHUNK64, block).await?;
+        self.shared.take_space(CHUNK64, block).await?;
         let number = self.copies.fetch_add(1, Ordering::Relaxed);
         let directory = self.shared.names.copies();
         let path = directory.join(format!("{:016x}.{}.{number}", block.0, generation.0));
@@ -524,7 +496,7 @@ impl Store {
             } else if let Some(record) = there.retire().await {
                 lock(&self.index).remove(&block);
                 self.shared.commit(&record).await?;
-                self.trash(&record, there.footprint()).await;
+                self.trash(&record, &there).await;
             }
         }
         let io = &self.shared.io;

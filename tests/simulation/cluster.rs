@@ -174,7 +174,7 @@ pub async fn until(
 ) -> Result<()> {
     let deadline = io.mono_ns() + u64::try_from(TIMEOUT.as_nanos())?;
     loop {
-        let rows = client.query(query, 10).await?.rows;
+        let rows = client.query(query, 1000).await?.rows;
         if wanted(&rows) {
             return Ok(());
         }

@@ -64,6 +64,8 @@ impl Store {
         self.shared.disk_space.refresh().await;
         let now = self.shared.io.mono_ns();
         self.flush_since(now.saturating_sub(ns(MAX_UNSYNCED))).await;
+        self.unload_packed();
+        self.shared.segments.close_excess();
         let bytes = self.shared.journal.bytes();
         // The lock is held while a checkpoint runs.
         let due = self.flushing.try_lock();
@@ -91,7 +93,7 @@ impl Store {
         let mut running = JoinSet::new();
         let mut failure = None;
         for block in blocks {
-            let replica = self.get(block).ok();
+            let replica = self.loaded(block);
             match replica.as_ref().map(|r| r.dirty_since()) {
                 Some(Some(since)) if since > before => continue,
                 Some(Some(_)) => {}
@@ -159,7 +161,7 @@ impl Store {
         }
     }
 
-    /// Applies the journal to the replica files, syncs them, and removes the journal.
+    /// Applies the journal to the segments and replica files, syncs them, and removes the journal.
     pub async fn checkpoint(&self) -> Res<()> {
         let mut pending = self.flushing.lock().await;
         pending.unfinished = true;
@@ -176,6 +178,10 @@ impl Store {
         };
         // New blocks are journaled before they are indexed. Wait until they are in the index.
         self.wait_for_stripes().await;
+        // First, so that no block gets a second record while its first one still counts.
+        self.save_packed_states().await?;
+        let packed = self.pack_journaled(&old.blocks).await;
+        packed.map_err(|e| crate::errno::disk("cannot write to a segment", 0, &e))?;
         let (brought, outcome) = self.checkpoint_replicas(&old.blocks).await?;
         // Replicas being deleted were skipped. Their files must move before the directory syncs below.
         self.wait_for_stripes().await;
@@ -193,15 +199,24 @@ impl Store {
         }
         brought.iter().for_each(|replica| replica.named());
         outcome?;
+        // Again, for the changes that were in progress.
+        self.save_packed_states().await?;
         // In order and without exception: a journal that outlived its successors would be replayed over newer data.
         for number in &old.numbers {
             let removed = self.shared.journal.remove(*number).await;
             removed.map_err(|e| crate::errno::disk("cannot remove an old journal", 0, &e))?;
         }
+        self.convert_later(&old.blocks);
+        self.unload_packed();
         pending.old = None;
         pending.unfinished = false;
         pending.finished_ns = self.shared.io.mono_ns();
         Ok(())
+    }
+
+    async fn save_packed_states(&self) -> Res<()> {
+        let saved = self.shared.segments.save_states().await;
+        saved.map_err(|e| crate::errno::disk("cannot write to a segment", 0, &e))
     }
 
     /// Waits for the replica creations, replacements and deletions in progress.
@@ -219,7 +234,7 @@ impl Store {
         let mut replicas: Vec<Arc<Replica>> = Vec::new();
         let mut last = 0;
         for block in blocks {
-            if let Ok(replica) = self.get(*block)
+            if let Some(replica) = self.loaded(*block)
                 && let Some(lsn) = replica.checkpoint_record().await?
             {
                 replicas.push(replica);

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The latest supported data directory format.
-pub const FORMAT: u64 = 1;
+pub const FORMAT: u64 = 2;
+/// The format of a new directory, which every release opens. It has no segments.
+pub(super) const BASE_FORMAT: u64 = 1;
 
 const IDENTITY_KIND: u16 = 0x200;
 const BALLOT_KIND: u16 = 0x201;
@@ -29,6 +31,12 @@ pub(crate) struct Identity {
     pub incarnation: u64,
     /// Chosen at random when the directory was initialized.
     pub nonce: u64,
+}
+
+impl Identity {
+    pub fn has_segments(&self) -> bool {
+        self.format > BASE_FORMAT
+    }
 }
 
 fn corrupt(path: &Path, error: &FrameError) -> Error {

@@ -91,14 +91,14 @@ pub(crate) enum Parsed {
     Bad(&'static str),
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
+pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes
         .get(at..at + 4)
         .and_then(|b| b.try_into().ok())
         .map_or(0, u32::from_le_bytes)
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
+pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes
         .get(at..at + 8)
         .and_then(|b| b.try_into().ok())
@@ -186,6 +186,21 @@ impl Paths {
     /// The data directory.
     pub fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// The directory of the segments.
+    pub fn segments(&self) -> PathBuf {
+        self.root.join("segments")
+    }
+
+    /// A segment file.
+    pub fn segment(&self, number: u32) -> PathBuf {
+        self.segments().join(format!("{number:08x}"))
+    }
+
+    /// The index of a segment.
+    pub fn segment_index(&self, number: u32) -> PathBuf {
+        self.segments().join(format!("{number:08x}.index"))
     }
 
     /// The lock file.

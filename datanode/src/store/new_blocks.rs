@@ -1,7 +1,7 @@
 //! Batched creation of complete blocks.
 //!
-//! Small blocks share one journal write and are served from memory. Their files are created at the next checkpoint, so
-//! a block deleted before then never needs one.
+//! Small blocks share one journal write and are served from memory. The next checkpoint stores them, so a block
+//! that is deleted before then is written only once.
 
 use super::journal::Record;
 use super::layout::chunks_of;
@@ -78,7 +78,7 @@ impl Store {
                     return Err(fail(EEXIST, why));
                 }
                 let header = new_header(new.block, new.generation, new.block_size)?;
-                self.shared.disk_space.take(footprint, new.block).await?;
+                self.shared.take_space(footprint, new.block).await?;
                 Ok(header)
             };
             match begun.await {
@@ -118,14 +118,7 @@ impl Store {
         };
         let behind = |at: usize| last - (records.len() - 1 - at) as u64;
         for (at, ((header, new, _), record)) in made.into_iter().zip(&records).enumerate() {
-            let images = record.images.iter().zip(new.checksums);
-            let pieces: Vec<Piece> = images
-                .map(|(image, crc)| Piece {
-                    chunk: image.chunk,
-                    data: image.data.clone(),
-                    crc,
-                })
-                .collect();
+            let pieces = Piece::of_images(&record.images, new.checksums);
             let shared = &self.shared;
             // Its block size was checked above.
             let Some(replica) =

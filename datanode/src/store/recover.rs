@@ -7,14 +7,16 @@
 //! journaled chunks without a sync, and the journals are kept until the first checkpoint.
 
 mod deferred;
+mod packed;
 mod plan;
 pub(super) mod tail;
 
 use super::checkpoint::OldJournals;
-use super::identity::{self, FORMAT, Identity};
+use super::identity::{self, BASE_FORMAT, Identity};
 use super::journal::{Contents, Journal, ParsedJournal, Record, Tail, parse};
 use super::layout::{HEADER_LEN, Header, Layout, Parsed, Paths, REPLICA_VERSION};
 use super::replica::{Place, Replica};
+use super::segments::Segments;
 use super::shared::Shared;
 use super::space::DiskSpace;
 use super::sparse::{Holes, write_chunks};
@@ -30,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tail::{Repair, check_tail, open_replica, rewrite, shorten};
 use tokio::task::JoinSet;
 
@@ -107,6 +110,8 @@ impl Store {
         let ballot = identity::load_ballot(io, &names, 0).await?;
         let mut journals = read_journals(io, &names).await?;
         let found = scan(io, &names).await?;
+        // A checkpoint starts a new journal file, and removes the older ones last.
+        let (segments, unindexed) = Segments::load(io, &names, journals.numbers.len() > 1).await?;
         // Modifications start here. The records must be durable before anything depends on them.
         if let Some(tail) = &journals.tail {
             let secured = tail.secure(io, &names).await;
@@ -115,7 +120,8 @@ impl Store {
                 &names.journal(tail.number),
             ))?;
         }
-        let disk_space = DiskSpace::open(io, &names, options.capacity, options.reserve).await?;
+        let (capacity, reserve) = (options.capacity, options.reserve);
+        let disk_space = DiskSpace::open(io, &names, capacity, reserve, segments.waste()).await?;
         // Empty the trash if needed, so that a full disk does not prevent startup.
         disk_space.tidy().await;
         let identity = start_identity(io, &names, known).await?;
@@ -128,15 +134,25 @@ impl Store {
             metrics,
             reporter,
             disk_space,
+            segments,
             failure,
             guard,
         );
+        shared
+            .packs
+            .store(identity.has_segments(), Ordering::Relaxed);
         let shared = Arc::new(shared);
         make_dirs(&shared).await?;
         let blocks: BTreeSet<BlockId> = journals.plans.keys().copied().collect();
+        let is_readable = |file: &ReplicaFile| matches!(file.parsed, Parsed::Good(_));
+        let files = found
+            .iter()
+            .map(|(block, file)| (*block, is_readable(file)));
+        packed::reconcile(&shared, &mut journals.plans, &files.collect());
         let recovered = recover(&shared, found, journals.plans).await?;
+        shared.segments.rebuild_indexes(&unindexed).await;
         let mut old = None;
-        if recovered.carried {
+        if recovered.carried || shared.segments.has_unsaved() {
             old = Some(OldJournals {
                 numbers: journals.numbers,
                 blocks,
@@ -149,11 +165,11 @@ impl Store {
             }
         }
         let replicas = recovered.replicas;
-        shared
-            .disk_space
-            .count(replicas.iter().map(Replica::footprint).sum());
+        let in_files: u64 = replicas.iter().map(Replica::footprint).sum();
+        let used = in_files + shared.segments.live_bytes();
+        shared.disk_space.count(used);
         let unreadable = recovered.unreadable;
-        Ok(Store::assemble(
+        let store = Store::assemble(
             shared,
             replicas,
             identity,
@@ -161,7 +177,9 @@ impl Store {
             old,
             unreadable,
             journals.next_lsn,
-        ))
+        );
+        store.start_packing(&identity);
+        Ok(store)
     }
 }
 
@@ -171,7 +189,7 @@ async fn start_identity(
     known: Option<Identity>,
 ) -> Result<Identity, Error> {
     let mut identity = known.unwrap_or_else(|| Identity {
-        format: FORMAT,
+        format: BASE_FORMAT,
         cluster: ClusterId(0),
         node: NodeId(0),
         incarnation: 0,
@@ -424,6 +442,13 @@ async fn recover(
 ) -> Result<Recovered, Error> {
     let mut out = Vec::new();
     let mut repairs = Vec::new();
+    // A checkpoint packs these, so they need no files.
+    let stays_in_journal = |block: &BlockId, plan: &mut Plan| {
+        shared.packs() && plan.is_small_and_whole() && !found.contains_key(block)
+    };
+    for (_, plan) in plans.extract_if(.., stays_in_journal) {
+        out.extend(deferred::from_journal(shared, &plan));
+    }
     let planned: Vec<_> = plans
         .iter()
         .map(|(block, plan)| (*block, found.remove(block), plan.clone()))

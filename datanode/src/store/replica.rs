@@ -1,4 +1,5 @@
-//! A replica: a file of checksummed chunks, overlaid with journaled chunks that are not yet written in place.
+//! A replica: a file of checksummed chunks, overlaid with journaled chunks that are not yet written in place. A small
+//! replica can instead be only in the journal, or packed in a segment.
 //!
 //! `gate` is a reader-writer lock on the chunks. `syncing`, taken before `gate`, serializes syncs, checkpoints,
 //! truncations and deletion.
@@ -7,6 +8,7 @@
 //! after the change is durable in the journal. Chunks from `floor` on may be lost in a crash.
 
 mod change;
+mod packed;
 mod reinstate;
 mod sync;
 mod truncate;
@@ -23,6 +25,7 @@ use super::journal::{Image, Record};
 use super::layout::{
     CHUNK64, HEADER_LEN, Header, Layout, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
 };
+use super::segments::{State, record_size};
 use super::shared::Shared;
 use super::sparse::{Holes, Piece, is_zero};
 use crate::errno::{EINVAL, EIO, ENOENT, ESTALE, Res, disk, fail};
@@ -89,8 +92,9 @@ struct Meta {
     lsn: u64,
     /// The header that is on disk.
     header: Option<Header>,
-    /// If false, all chunks are in `pending`.
+    /// If false, all chunks are in `pending` or in a segment.
     has_file: bool,
+    is_packed: bool,
     /// The file's directory entry is durable.
     named: bool,
     /// Why it is out of service.
@@ -104,7 +108,10 @@ struct Meta {
 
 impl Meta {
     fn footprint(&self) -> u64 {
-        self.holes.footprint(self.length)
+        match self.is_packed {
+            true => record_size(self.length),
+            false => self.holes.footprint(self.length),
+        }
     }
 
     /// Whether the next process, which will not have `writeback`, must distrust the file.
@@ -209,6 +216,7 @@ impl Replica {
                 lsn: 0,
                 header: (!new).then_some(found),
                 has_file: true,
+                is_packed: false,
                 named: !new,
                 bad: found
                     .bad
@@ -433,6 +441,9 @@ impl Replica {
                 return;
             }
             m.bad = Some(reason.to_owned());
+            if m.is_packed {
+                self.shared.segments.set_state(self.block, State::Bad);
+            }
             m.token = self.shared.token();
         }
         tracing::error!("block {}: replica marked bad: {reason}", self.block);
@@ -461,6 +472,9 @@ impl Replica {
 
     /// Reads chunks `first..end` without verifying them. The gate is held.
     async fn fetch(&self, first: u32, end: u32, length: u64) -> io::Result<(Vec<u8>, Vec<u32>)> {
+        if self.is_packed() {
+            return self.fetch_packed(first, end).await;
+        }
         let wanted = chunk_start(end)
             .min(length)
             .saturating_sub(chunk_start(first));
@@ -483,6 +497,9 @@ impl Replica {
 
     /// The checksums of chunks `first..end`, 0 for those that do not exist. The gate is held.
     async fn checksums(&self, first: u32, end: u32) -> io::Result<Vec<u32>> {
+        if self.is_packed() {
+            return Ok(self.fetch_packed(first, end).await?.1);
+        }
         let count = end.saturating_sub(first);
         let mut slots = Vec::new();
         if lock(&self.meta).has_file {
@@ -676,7 +693,9 @@ impl Replica {
     }
 
     async fn forget_cached(&self, first: u32, bytes: u64) {
-        if lock(&self.meta).has_file
+        if self.is_packed() {
+            self.shared.segments.forget_cached(self.block).await;
+        } else if lock(&self.meta).has_file
             && let Ok(file) = self.file().await
         {
             file.forget_cached(self.layout.chunk_at(first), bytes).await;
@@ -723,17 +742,25 @@ impl Replica {
         }
         m.deleted = true;
         m.token = self.shared.token();
-        let bytes: usize = m.pending.values().map(|p| p.data.len()).sum();
-        m.pending.clear();
+        self.release_memory(&mut m);
+        if m.is_packed {
+            self.shared.segments.set_state(self.block, State::Trashed);
+        }
+        let mut record = self.record(&m);
+        record.deleted = true;
+        Some(record)
+    }
+
+    /// Drops the journaled chunks and the file handle.
+    fn release_memory(&self, m: &mut Meta) {
+        let pending = std::mem::take(&mut m.pending);
+        let bytes: usize = pending.values().map(|p| p.data.len()).sum();
         self.shared
             .pending
             .fetch_sub(bytes as u64, Ordering::Relaxed);
         if m.file.take().is_some() {
             self.shared.handles.fetch_sub(1, Ordering::Relaxed);
         }
-        let mut record = self.record(&m);
-        record.deleted = true;
-        Some(record)
     }
 
     fn expected_len(&self, chunk: u32, length: u64) -> usize {
@@ -743,7 +770,9 @@ impl Replica {
 
 impl Drop for Replica {
     fn drop(&mut self) {
-        if lock(&self.meta).file.take().is_some() {
+        let mut m = lock(&self.meta);
+        self.set_packed(&mut m, false);
+        if m.file.take().is_some() {
             self.shared.handles.fetch_sub(1, Ordering::Relaxed);
         }
     }

@@ -3,6 +3,7 @@
 use super::journal::{Journal, Record, STEP};
 use super::layout::Paths;
 use super::recheck::Recheck;
+use super::segments::{Pressure, Segments};
 use super::space::DiskSpace;
 use crate::errno::{self, Res, fail};
 use crate::error::Error;
@@ -14,7 +15,7 @@ use boomfs_wire::{BlockId, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The handle cache holds at most `MAX_HANDLES` files, and one per `DESCRIPTORS_EACH` of the descriptor limit.
@@ -28,6 +29,11 @@ pub(crate) struct Shared {
     pub metrics: Arc<Metrics>,
     pub reporter: Arc<Reporter>,
     pub disk_space: DiskSpace,
+    pub segments: Segments,
+    /// The directory's format has segments.
+    pub packs: AtomicBool,
+    /// The number of packed replicas that are also in the store's index.
+    pub loaded_packed: AtomicU64,
     /// The number of cached file handles.
     pub handles: AtomicU64,
     /// Bytes of chunks that are in the journal and not yet in place.
@@ -52,6 +58,7 @@ impl Shared {
         metrics: Arc<Metrics>,
         reporter: Arc<Reporter>,
         disk_space: DiskSpace,
+        segments: Segments,
         failure: watch::Sender<Option<Arc<Error>>>,
         guard: LockGuard,
     ) -> Shared {
@@ -62,6 +69,9 @@ impl Shared {
             metrics,
             reporter,
             disk_space,
+            segments,
+            packs: AtomicBool::new(false),
+            loaded_packed: AtomicU64::new(0),
             handles: AtomicU64::new(0),
             pending: AtomicU64::new(0),
             dirty: Mutex::new(BTreeSet::new()),
@@ -75,6 +85,26 @@ impl Shared {
     /// Unlocks the data directory.
     pub fn release(&self) {
         drop(lock(&self.directory).take());
+    }
+
+    /// Whether small replicas are stored in segments.
+    pub fn packs(&self) -> bool {
+        self.packs.load(Ordering::Relaxed)
+    }
+
+    /// [`DiskSpace::take`], compacting segments if necessary.
+    pub async fn take_space(&self, bytes: u64, block: BlockId) -> Res<()> {
+        loop {
+            let taken = self.disk_space.take(bytes, block).await;
+            if taken.is_ok() || !self.segments.compact(Pressure::Full).await {
+                return taken;
+            }
+        }
+    }
+
+    /// Frees space after ENOSPC, regardless of the reported free space. Returns whether anything was removed.
+    pub async fn reclaim(&self, bytes: u64) -> bool {
+        self.disk_space.reclaim(bytes).await || self.segments.compact(Pressure::Full).await
     }
 
     /// How many replica files may stay open between operations.
@@ -124,7 +154,7 @@ impl Shared {
     /// Appends records, purging the trash if the disk is full.
     pub async fn append_all(&self, records: &[Record]) -> Res<u64> {
         let mut written = self.journal.append(records).await;
-        if written.as_ref().is_err_and(boomfs_io::is_full) && self.disk_space.reclaim(STEP).await {
+        if written.as_ref().is_err_and(boomfs_io::is_full) && self.reclaim(STEP).await {
             written = self.journal.append(records).await;
         }
         let block = records.first().map_or(BlockId(0), |r| r.block);
@@ -148,7 +178,7 @@ impl Shared {
         let attempt = || async {
             let outcome = operation().await;
             if outcome.as_ref().is_err_and(boomfs_io::is_full) {
-                self.disk_space.reclaim(STEP).await;
+                self.reclaim(STEP).await;
             }
             outcome
         };

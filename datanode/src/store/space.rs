@@ -1,13 +1,15 @@
 //! Disk space accounting and the trash.
 //!
 //! Deleted replicas stay in the trash for ten minutes, as a safeguard against mistakes. They count as free space,
-//! because the oldest are purged whenever space is needed.
+//! because the oldest are purged whenever space is needed. So do the bytes that a compaction of segments can free.
 //!
 //! A disk can have free bytes but no inodes or quota left. Small blocks then stay in the journal, and the DataNode
 //! reports little free space, so that NameNodes place blocks elsewhere.
 
-use super::journal::Record;
+use super::checkpoint::ns;
+use super::journal::{Record, STEP};
 use super::layout::{CHUNK64, Paths};
+use super::segments::Pressure;
 use crate::errno::{ENOSPC, Res, fail};
 use crate::error::Error;
 use crate::mutex::lock;
@@ -16,7 +18,8 @@ use boomfs_wire::{BlockId, DiskState, Generation};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Trash retention, on the monotonic clock. It starts over when the DataNode restarts.
@@ -114,6 +117,8 @@ pub(crate) struct DiskSpace {
     /// Bytes kept free for the journal and other processes.
     reserve: u64,
     level: Mutex<Level>,
+    /// Bytes of deleted replicas and garbage in segments.
+    waste: Arc<AtomicU64>,
     /// Held while purging the trash.
     emptying: tokio::sync::Mutex<()>,
 }
@@ -125,6 +130,7 @@ impl DiskSpace {
         names: &Paths,
         limit: u64,
         reserve: u64,
+        waste: Arc<AtomicU64>,
     ) -> Result<DiskSpace, Error> {
         let trash = names.trash();
         let items = match io.read_dir(&trash).await {
@@ -147,6 +153,7 @@ impl DiskSpace {
                 thrown,
                 ..Level::default()
             }),
+            waste,
             emptying: tokio::sync::Mutex::new(()),
         };
         let measured = disk_space.measure().await;
@@ -177,9 +184,10 @@ impl DiskSpace {
     /// The space to offer while files cannot be created; `None` if they can.
     fn allowance(&self, level: &mut Level) -> Option<u64> {
         let in_trash = level.thrown.len() as u64;
+        let can_compact = self.waste.load(Ordering::Relaxed) > STEP;
         let lacks = match level.inodes {
             Some(free) if free.saturating_add(in_trash) <= RESERVED_INODES => "inodes",
-            _ if level.stalled && in_trash == 0 => "space or quota",
+            _ if level.stalled && in_trash == 0 && !can_compact => "space or quota",
             _ => {
                 level.exhausted_at = None;
                 return None;
@@ -223,13 +231,34 @@ impl DiskSpace {
         Ok(())
     }
 
+    /// Bytes that purging the trash and compacting the segments would free.
+    fn reclaimable(&self, level: &Level) -> u64 {
+        let waste = self.waste.load(Ordering::Relaxed);
+        level.thrown_bytes.saturating_add(waste)
+    }
+
+    /// How urgently the segments must give space back.
+    pub fn pressure(&self) -> Pressure {
+        let level = lock(&self.level);
+        match (level.stalled, self.ready(&level) < self.wanted(&level)) {
+            (true, _) => Pressure::Full,
+            (false, true) => Pressure::Low,
+            (false, false) => Pressure::None,
+        }
+    }
+
+    /// The time by which a replica must have been deleted for its retention to be over, in monotonic ns.
+    pub fn expired_before(&self) -> Option<u64> {
+        self.io.mono_ns().checked_sub(ns(KEPT))
+    }
+
     /// Bytes available without purging the trash.
     fn ready(&self, level: &Level) -> u64 {
         let free = level.disk.free.saturating_sub(self.reserve);
         if self.limit == 0 {
             return free;
         }
-        let taken = level.used.saturating_add(level.thrown_bytes);
+        let taken = level.used.saturating_add(self.reclaimable(level));
         free.min(self.limit.saturating_sub(taken))
     }
 
@@ -248,7 +277,7 @@ impl DiskSpace {
     /// Capacity and free space for replicas, bytes.
     pub fn report(&self) -> (u64, u64) {
         let mut level = lock(&self.level);
-        let free = self.ready(&level).saturating_add(level.thrown_bytes);
+        let free = self.ready(&level).saturating_add(self.reclaimable(&level));
         let capacity = self.capacity(&level);
         let max = self.allowance(&mut level).unwrap_or(capacity);
         (capacity, free.min(max))
@@ -261,7 +290,7 @@ impl DiskSpace {
             disk: level.disk.disk,
             capacity: level.disk.capacity,
             free: level.disk.free.saturating_sub(self.reserve),
-            trash: level.thrown_bytes,
+            trash: self.reclaimable(&level),
             ..DiskState::default()
         }
     }
@@ -406,9 +435,9 @@ impl DiskSpace {
 
     /// Purges expired entries and restores the headroom. Runs every second.
     pub async fn tidy(&self) {
-        let now_ns = self.io.mono_ns();
+        let expired_before = self.expired_before();
         self.empty(|disk_space, level, since_ns| {
-            Duration::from_nanos(now_ns.saturating_sub(since_ns)) >= KEPT
+            Some(since_ns) <= expired_before
                 || disk_space.ready(level) < disk_space.wanted(level)
                 || level.stalled
                 || !level.has_inodes_beyond(2 * RESERVED_INODES)

@@ -1,5 +1,6 @@
 //! Sparse replica files: a chunk of zeros has a checksum slot but no data on disk.
 
+use super::journal::Image;
 use super::layout::{CHUNK64, Layout, chunks_of, encode_slots};
 use boomfs_io::File;
 use boomfs_wire::CHUNK;
@@ -17,6 +18,15 @@ impl Piece {
     pub fn new(chunk: u32, data: Bytes) -> Piece {
         let crc = crc32c::crc32c(&data);
         Piece { chunk, data, crc }
+    }
+
+    pub fn of_images(images: &[Image], crcs: Vec<u32>) -> Vec<Piece> {
+        let piece = |(image, crc): (&Image, u32)| Piece {
+            chunk: image.chunk,
+            data: image.data.clone(),
+            crc,
+        };
+        images.iter().zip(crcs).map(piece).collect()
     }
 
     fn is_followed_by(&self, next: &Piece) -> bool {

@@ -4,14 +4,17 @@ mod basic;
 mod crash;
 mod holes;
 mod new_blocks;
+mod packing;
 mod shortage;
 
+use super::replica::bad_replica_info;
+use super::segments::Pressure;
 use super::*;
 use crate::metrics::Metrics;
 use crate::reporter::Reporter;
 use boomfs_io::sim::World;
 use boomfs_io::{Io, watch};
-use boomfs_wire::{CHUNK, NewBlock};
+use boomfs_wire::{CHUNK, NewBlock, ReplicaInfo};
 use bytes::Bytes;
 use std::path::Path;
 
@@ -117,6 +120,15 @@ async fn read_all(store: &Arc<Store>, block: u64) -> Res<Vec<u8>> {
     );
     assert_eq!(chunks.data.len() as u64, chunks.length);
     Ok(chunks.data)
+}
+
+/// Checks the running totals against the replicas themselves.
+fn assert_accounts_agree(store: &Store) {
+    let blocks = store.blocks_of(0, usize::MAX);
+    let before = store.size();
+    let bytes = blocks.iter().map(|b| store.get(*b).unwrap().footprint());
+    let expected = (blocks.len() as u64, bytes.sum());
+    assert_eq!((before, store.size()), (expected, expected));
 }
 
 fn pattern(len: usize, seed: u8) -> Vec<u8> {

@@ -1,16 +1,21 @@
 //! Recovery of deleted replicas from the trash.
 
-use super::Store;
 use super::layout::{HEADER_LEN, Header, Layout, Parsed};
 use super::recover::tail::verify_tail;
-use super::replica::{Place, Replica};
+use super::replica::{Place, Replica, packet_matches};
+use super::segments::Entry;
 use super::space::Withdrawn;
 use super::sparse::Holes;
+use super::{Store, Writer};
 use crate::errno::{EIO, Res, disk, fail};
 use boomfs_io::Open;
 use boomfs_wire::{BlockId, Failure, ReplicaInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
+
+/// The most packed replicas that are in memory at once.
+const PACKED_BATCH: usize = 1024;
 
 impl Store {
     /// Returns replicas with at least these generations and lengths from the trash to service. Returns the blocks that
@@ -44,7 +49,83 @@ impl Store {
             }
             disk_space.put_back(entry);
         }
+        let is_missing = |block| !recovered.contains(&block);
+        let missing = wanted.values().filter(|least| is_missing(least.block));
+        let missing: Vec<ReplicaInfo> = missing.copied().collect();
+        for some in missing.chunks(PACKED_BATCH) {
+            for (block, outcome) in self.undelete_packed(some).await {
+                match outcome {
+                    Ok(true) => {
+                        recovered.insert(block);
+                        failed.remove(&block);
+                    }
+                    Ok(false) => {}
+                    Err(failure) => drop(failed.insert(block, failure)),
+                }
+            }
+        }
         (Vec::from_iter(recovered), Vec::from_iter(failed))
+    }
+
+    /// Installs copies of deleted packed replicas. `wanted` is in block order. The outcome is false for a block that has
+    /// a replica that is as good.
+    async fn undelete_packed(&self, wanted: &[ReplicaInfo]) -> Vec<(BlockId, Res<bool>)> {
+        let is_wanted = |block, entry: &Entry| {
+            let at = wanted.binary_search_by_key(&block, |least| least.block);
+            at.ok().and_then(|at| wanted.get(at)).is_some_and(|least| {
+                entry.generation >= least.generation && u64::from(entry.length) >= least.length
+            })
+        };
+        let mut found = BTreeMap::new();
+        let appender = self.shared.segments.appender().await;
+        for (block, entry) in appender.trashed(is_wanted) {
+            if matches!(found.get(&block), Some(Ok(_))) {
+                continue;
+            }
+            let read = appender.read(block, &entry).await;
+            let verified = read.and_then(|(data, crcs)| match packet_matches(0, &data, &crcs) {
+                true => Ok((entry, data, crcs)),
+                false => Err(io::Error::other("it does not match its checksums")),
+            });
+            found.insert(block, verified);
+        }
+        drop(appender);
+        let mut outcomes = Vec::new();
+        for (block, verified) in found {
+            let outcome = match verified {
+                Ok((entry, data, crcs)) => self.install_data(block, &entry, data, &crcs).await,
+                Err(e) => Err(disk("cannot use the deleted replica", block, &e)),
+            };
+            outcomes.push((block, outcome));
+        }
+        outcomes
+    }
+
+    async fn install_data(
+        &self,
+        block: BlockId,
+        entry: &Entry,
+        data: Vec<u8>,
+        crcs: &[u32],
+    ) -> Res<bool> {
+        let is_as_good = |there: Arc<Replica>| {
+            there.bad().is_none() && there.is_as_good(entry.generation, entry.length.into())
+        };
+        if self.get(block).is_ok_and(is_as_good) {
+            return Ok(false);
+        }
+        let copy = self.open_copy(block, entry.generation, entry.block_size());
+        let Writer { replica, token } = copy.await?;
+        let installed = async {
+            replica.write(token, 0, data.into(), crcs).await?;
+            self.finish_copy(&replica).await
+        };
+        let installed = installed.await;
+        self.drop_copy(&replica).await;
+        if let Some(info) = installed?.info() {
+            self.shared.reporter.changed_now(info);
+        }
+        Ok(true)
     }
 
     /// Verifies a file where it is, and moves it into place. Returns false if the block has a replica that is as good.

@@ -50,6 +50,8 @@ pub enum Sent {
     Partitions,
     /// Delete the replicas of a removed partition.
     DiscardPartition,
+    /// Raise the format of the data directory.
+    UpgradeFormat,
 }
 
 /// The events that are sent to connections.
@@ -83,6 +85,7 @@ impl Outputs {
         let optional = [
             ("tell_partitions", 3, Sent::Partitions),
             ("order_discard", 3, Sent::DiscardPartition),
+            ("allow_datanode_format", 2, Sent::UpgradeFormat),
         ];
         all.into_iter()
             .map(one)
@@ -248,6 +251,9 @@ pub(crate) fn message_for(
             ballot: cluster.ballot,
             number: decode(number)?,
             cluster: decode(group)?,
+        },
+        (Sent::UpgradeFormat, [_, format]) => FromNameNode::UpgradeFormat {
+            format: decode(format)?,
         },
         _ => return Err(bad("the columns of a message", row.as_bytes())),
     })

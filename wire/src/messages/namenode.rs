@@ -455,6 +455,11 @@ pub enum FromNameNode {
         /// The ID of its group.
         cluster: ClusterId,
     },
+    /// Lets a DataNode raise the format of its data directory, because the cluster can no longer be rolled back.
+    UpgradeFormat {
+        /// The highest format that the active rule level allows.
+        format: u64,
+    },
 }
 
 /// An order from the leader to a DataNode. Orders are idempotent.

@@ -49,6 +49,10 @@ pub fn messages(book: &mut Book) {
             cluster,
         },
     );
+    book.add(
+        "from_namenode.upgrade_format",
+        &FromNameNode::UpgradeFormat { format: 2 },
+    );
     book.read("partitions", ReadOp::Partitions);
     book.read("reclaim_space", ReadOp::ReclaimSpace);
     book.read(

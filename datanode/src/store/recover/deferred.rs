@@ -1,7 +1,7 @@
-//! Recovery of a replica on a disk without free blocks or inodes.
+//! Recovery of a small replica that is only in the journal, and of any replica on a disk without free blocks or inodes.
 //!
 //! The journaled chunks stay in memory and the journals stay on disk. The replica is served as usual, and the first
-//! checkpoint that finds space completes its file.
+//! checkpoint that finds space stores it.
 
 use super::plan::Plan;
 use super::tail::{note_verdict, open_replica, rewrite, shorten, verify_tail};
@@ -11,6 +11,13 @@ use crate::store::shared::Shared;
 use crate::store::sparse::{Holes, Piece};
 use std::io;
 use std::sync::Arc;
+
+/// Loads a replica that has no file, and whose images are all of its synced length.
+pub(super) fn from_journal(shared: &Arc<Shared>, plan: &Plan) -> Option<Replica> {
+    let header = plan.header();
+    let replica = Replica::in_journal(shared, header, header.synced, 0, &plan.pieces())?;
+    Some(replica.deferred(header.synced, None, None))
+}
 
 /// Loads a replica from its file, if it has one, and the journal, without allocating anything on disk.
 pub(super) async fn load(shared: &Arc<Shared>, mut plan: Plan) -> io::Result<Option<Replica>> {

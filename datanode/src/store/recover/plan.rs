@@ -2,6 +2,7 @@
 
 use crate::store::journal::Record;
 use crate::store::layout::{Header, chunk_len, chunks_of};
+use crate::store::segments::MAX_PACKED;
 use crate::store::sparse::Piece;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -48,6 +49,13 @@ impl Plan {
                     .get(&c)
                     .is_some_and(|i| i.len() >= chunk_len(c, synced))
             })
+    }
+
+    /// Whether the images alone are a good replica that a segment can hold.
+    pub(super) fn is_small_and_whole(&self) -> bool {
+        let is_plain = !self.state.deleted && !self.state.bad && self.cut.is_none();
+        let length: u64 = self.images.values().map(|data| data.len() as u64).sum();
+        is_plain && self.is_whole() && length == self.state.synced && length <= MAX_PACKED
     }
 
     pub(super) fn pieces(&self) -> Vec<Piece> {

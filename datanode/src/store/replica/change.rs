@@ -68,7 +68,7 @@ impl Replica {
         let mut written = self.write_alone(token, offset, &data, crcs).await;
         // Another process may have used the free space. The write can be retried after emptying the trash.
         if written.as_ref().is_err_and(|e| e.errno == ENOSPC)
-            && self.shared.disk_space.reclaim(data.len() as u64).await
+            && self.shared.reclaim(data.len() as u64).await
         {
             written = self.write_alone(token, offset, &data, crcs).await;
         }
@@ -101,7 +101,7 @@ impl Replica {
             return Ok(());
         }
         let (charged, more) = (self.footprint(), self.growth(offset, data));
-        self.shared.disk_space.take(more, self.block).await?;
+        self.shared.take_space(more, self.block).await?;
         let put = self.put_at(before, offset, data, crcs).await;
         self.shared
             .disk_space
@@ -130,11 +130,12 @@ impl Replica {
             && offset <= before
             && chunks_of(end) <= MAX_JOURNALED
             && self.shared.pending.load(Ordering::Relaxed) <= MAX_PENDING;
-        let file = if fits_journal && !self.shared.disk_space.has_inode().await {
-            None
-        } else {
-            Some(self.open_for_change().await?)
-        };
+        let file =
+            if fits_journal && (self.shared.packs() || !self.shared.disk_space.has_inode().await) {
+                None
+            } else {
+                Some(self.open_for_change().await?)
+            };
         if offset > before
             && let Some(file) = &file
         {
@@ -348,6 +349,7 @@ impl Replica {
             m.token = self.shared.token();
             (wanted, m.length, m.token)
         };
+        self.unpack().await?;
         if wanted < length {
             self.cut(generation, wanted).await?;
         } else {
@@ -479,9 +481,7 @@ impl Replica {
                 io.rename(&path, &aside).await?;
                 made = io.make(&path, header, len).await;
             }
-            (Err(e), _)
-                if boomfs_io::is_full(e) && self.shared.disk_space.reclaim(CHUNK64).await =>
-            {
+            (Err(e), _) if boomfs_io::is_full(e) && self.shared.reclaim(CHUNK64).await => {
                 made = io.make(&path, header, len).await;
             }
             _ => {}

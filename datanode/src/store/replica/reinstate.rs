@@ -5,6 +5,7 @@ use crate::errno::{EIO, Res, disk, fail};
 use crate::mutex::lock;
 use crate::store::layout::{chunk_start, chunks_of};
 use crate::store::recover::tail::{rewrite, shorten, verify_tail};
+use crate::store::segments::State;
 use crate::store::sparse::Holes;
 use boomfs_io::File;
 use std::collections::BTreeMap;
@@ -39,9 +40,14 @@ impl Replica {
         };
         self.shared.sync_journal(self.block, lsn).await?;
         self.finish_truncation().await?;
-        let restored = self.restore_file().await;
-        let (length, holes) =
-            restored.map_err(|e| disk("the replica stays out of service", self.block, &e))?;
+        let (length, holes) = if self.is_packed() {
+            let length = lock(&self.meta).length;
+            self.verify_packed(length).await?;
+            (length, Holes::default())
+        } else {
+            let restored = self.restore_file().await;
+            restored.map_err(|e| disk("the replica stays out of service", self.block, &e))?
+        };
         let mut record = self.record(&lock(&self.meta));
         (record.synced, record.applied, record.bad) = (length, true, false);
         let lsn = self.shared.append(record).await?;
@@ -51,6 +57,9 @@ impl Replica {
             let charged = m.footprint();
             (m.length, m.synced, m.logged) = (length, length, length);
             (m.floor, m.holes, m.lsn, m.bad) = (chunks_of(length), holes, lsn, None);
+            if m.is_packed {
+                self.shared.segments.set_state(self.block, State::Live);
+            }
             self.shared.disk_space.adjust(charged, m.footprint());
         }
         tracing::warn!(

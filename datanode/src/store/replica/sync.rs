@@ -1,6 +1,6 @@
 //! Syncs and checkpoints of a replica.
 
-use super::{Replica, image};
+use super::{Meta, Replica, image};
 use crate::errno::{EIO, Res, disk};
 use crate::mutex::lock;
 use crate::store::layout::{chunk_start, chunks_of};
@@ -197,6 +197,12 @@ impl Replica {
         m.dirty_since
     }
 
+    /// Whether the file alone is durable and current.
+    pub(super) fn is_checkpointed(&self, m: &Meta) -> bool {
+        let in_place = m.header == Some(self.header_of(m)) && !m.unsynced && m.named;
+        in_place && m.pending.is_empty() && m.cut_from.is_none()
+    }
+
     /// Checkpoint, phase 1: journals a record that can rebuild a torn header, and returns its LSN. Returns `None` if
     /// the file is already current.
     pub async fn checkpoint_record(&self) -> Res<Option<u64>> {
@@ -206,8 +212,7 @@ impl Replica {
         let _alone = self.gate.write().await;
         let record = {
             let m = lock(&self.meta);
-            let in_place = m.header == Some(self.header_of(&m)) && !m.unsynced && m.named;
-            if m.deleted || (in_place && m.pending.is_empty() && m.cut_from.is_none()) {
+            if m.deleted || m.is_packed || self.is_checkpointed(&m) {
                 return Ok(None);
             }
             // A checkpoint that is retried every second must not fill the journal.
@@ -226,7 +231,7 @@ impl Replica {
     /// for many replicas.
     pub async fn checkpoint(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
-        if lock(&self.meta).deleted {
+        if lock(&self.meta).deleted || self.is_packed() {
             return Ok(());
         }
         let alone = self.gate.write().await;

@@ -31,6 +31,10 @@ enum Op {
     /// A new generation; `Some` brings the replica to a length.
     Adopt(Option<u64>),
     Checkpoint,
+    /// Closes the pipeline and checkpoints, which lets a small replica be packed.
+    Close,
+    /// Converts small files and compacts a segment.
+    Tidy,
     Delete,
     Sleep(u64),
 }
@@ -54,6 +58,8 @@ fn op() -> impl Strategy<Value = Op> {
         2 => Just(Op::Sync),
         2 => proptest::option::of(prop_oneof![0..SIZE, 0..10_000u64]).prop_map(Op::Adopt),
         1 => Just(Op::Checkpoint),
+        4 => Just(Op::Close),
+        3 => Just(Op::Tidy),
         1 => Just(Op::Delete),
         2 => (1..4000u64).prop_map(Op::Sleep),
     ]
@@ -239,6 +245,20 @@ async fn run_ops(io: Io, store: Arc<Store>, models: Models, block: u64, ops: Vec
             writer = None;
             continue;
         }
+        if let Op::Close | Op::Tidy = op {
+            writer = None;
+            if let Op::Close = op {
+                store.checkpoint().await.unwrap();
+            } else {
+                store.tidy_segments().await;
+                store.shared.segments.compact(Pressure::Full).await;
+            }
+            if with(&models, block, |m| m.there) {
+                let read = read_all(&store, block).await.unwrap();
+                assert!(with(&models, block, |m| read == m.now), "block {block}");
+            }
+            continue;
+        }
         if writer.is_none() {
             let (there, generation, len) =
                 with(&models, block, |m| (m.there, m.generation + 1, m.now.len()));
@@ -318,7 +338,7 @@ async fn run_ops(io: Io, store: Arc<Store>, models: Models, block: u64, ops: Vec
                 });
                 writer = Some(opened);
             }
-            Op::Put { .. } | Op::Copy { .. } => {}
+            Op::Put { .. } | Op::Copy { .. } | Op::Close | Op::Tidy => {}
             Op::Checkpoint => store.checkpoint().await.unwrap(),
             Op::Delete => {
                 with(&models, block, |m| m.going = true);
@@ -350,10 +370,11 @@ async fn tick(io: Io, store: Arc<Store>) {
     }
 }
 
-fn simulate(seed: u64, rounds: Vec<Round>) {
+/// The directory gets format 2 at the start of round `packs_from`.
+fn simulate(seed: u64, rounds: Vec<Round>, packs_from: usize) {
     let world = World::new(seed);
     let models: Models = Arc::new(Mutex::new(vec![Model::default(); BLOCKS as usize]));
-    for round in rounds {
+    for (number, round) in rounds.into_iter().enumerate() {
         let (world_in, models_in) = (world.clone(), models.clone());
         world.run(async move {
             let io = world_in.node("dn");
@@ -367,6 +388,10 @@ fn simulate(seed: u64, rounds: Vec<Round>) {
                     }
                 };
                 with(&models_in, block, |m| m.check(block, found));
+            }
+            assert_accounts_agree(&store);
+            if number == packs_from {
+                store.upgrade_format(FORMAT).await.unwrap();
             }
             tokio::spawn(tick(io.clone(), store.clone()));
             let mut tasks = tokio::task::JoinSet::new();
@@ -503,7 +528,8 @@ proptest! {
     fn synced_data_survives_crashes_and_no_data_is_invented(
         seed in any::<u64>(),
         rounds in proptest::collection::vec(round(), 1..6),
+        packs_from in prop_oneof![2 => Just(0), 1 => 1..6usize],
     ) {
-        simulate(seed, rounds);
+        simulate(seed, rounds, packs_from);
     }
 }
