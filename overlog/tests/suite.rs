@@ -11,6 +11,7 @@ mod suite {
     #[macro_use]
     mod harness;
     mod adapters;
+    mod by_key;
     mod compare;
     mod dataflows;
     mod declarations;

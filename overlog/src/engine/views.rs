@@ -5,6 +5,7 @@ mod aggregate;
 mod batches;
 mod binding;
 mod body;
+mod by_key;
 mod count;
 mod forest;
 mod join;
@@ -25,6 +26,7 @@ use crate::plan::graph::reads;
 use crate::plan::rollup::Rollup;
 use crate::plan::{IndexId, Indexes};
 use body::{Builder, rules_of};
+use by_key::ByKey;
 use count::TableCount;
 use differential_dataflow::AsCollection;
 use differential_dataflow::operators::iterate::Variable;
@@ -118,7 +120,10 @@ impl ViewFlow {
                 for rel in members {
                     let rows = match rollup.as_ref().zip(deferral.clone()) {
                         Some((rollup, deferral)) => builder.rollup(rollup, deferral)?,
-                        None => builder.view(*rel)?,
+                        None => match ByKey::of(program, indexes, members) {
+                            Some(plan) => builder.by_key(plan)?,
+                            None => builder.view(*rel)?,
+                        },
                     };
                     results.push((*rel, rows));
                 }
