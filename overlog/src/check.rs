@@ -234,9 +234,13 @@ impl<'a> Checker<'a> {
             );
             return None;
         }
-        if self.additions.is_some() && matches!(base.kind, RelKind::View { kept: false, .. }) {
+        let is_helper = self
+            .additions
+            .as_ref()
+            .is_some_and(|additions| base.span.source as usize >= additions.host_sources.start);
+        if is_helper {
             let message = format!(
-                "{} is computed on demand, so {name} does not exist",
+                "{} is a helper of this query, so {name} does not exist",
                 base.name
             );
             let hint = format!("subscribe to the changes of ? {}(..); instead", base.name);

@@ -62,7 +62,8 @@ impl Executor<'_> {
         } else {
             sources
         };
-        let context = self.context(query, &sources, limits, incremental)?;
+        let maintains_views = incremental || !sources.view_edges.is_empty();
+        let context = self.context(query, &sources, limits, maintains_views)?;
         let (feed, rule) = (
             Feed::new(sources, &context.meter, self.runs),
             query.rule.clone(),

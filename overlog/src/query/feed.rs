@@ -171,7 +171,8 @@ impl Feeds {
     /// Records the events of a tick, before its changes are applied.
     pub(crate) fn tick(&self, state: &State, events: &[(RelId, Row)], run: u64) {
         for feed in self.of_events() {
-            if !feed.sources.edges.is_empty() {
+            let has_view_edges = !feed.sources.view_edges.is_empty();
+            if has_view_edges || !feed.sources.edges.is_empty() {
                 feed.sources.catch_up(state);
             }
             for wanted in feed.sources.derived_events() {
@@ -183,7 +184,8 @@ impl Feeds {
                 .borrow()
                 .values()
                 .any(|log| log.iter().any(|(_, diff)| diff > 0));
-            if occurred {
+            // Only the subscription can tell whether an on-demand view has changed.
+            if occurred || (has_view_edges && feed.backlog.get() > 0) {
                 feed.sources
                     .tick
                     .iter()

@@ -22,6 +22,8 @@ pub(super) struct Sources {
     pub events: BTreeSet<RelId>,
     /// Each edge with its relation, and 1 for insertions or -1 for deletions.
     pub edges: Vec<(RelId, RelId, i64)>,
+    /// The same for the edges of on-demand views, which the subscription must maintain itself.
+    pub view_edges: Vec<(RelId, RelId, i64)>,
     /// `sys_tick`, if it is read.
     pub tick: Option<RelId>,
     /// The branches of the tree, if paths are read. Their changes do not matter.
@@ -51,8 +53,14 @@ impl Sources {
                 RelKind::View { .. } => left.extend(reads.remove(&rel).unwrap_or_default()),
                 RelKind::Event { .. } => sources.events.extend([rel]),
                 RelKind::Edge { of, insert } => {
-                    if sources.events.insert(rel) {
-                        sources.edges.push((rel, of, if insert { 1 } else { -1 }));
+                    let edge = (rel, of, if insert { 1 } else { -1 });
+                    match (sources.events.insert(rel), &program.relation(of).kind) {
+                        (false, _) => {}
+                        (true, RelKind::View { kept: false, .. }) => {
+                            sources.view_edges.push(edge);
+                            left.insert(of);
+                        }
+                        (true, _) => sources.edges.push(edge),
                     }
                 }
                 RelKind::Tick => sources.tick = Some(rel),
@@ -83,10 +91,12 @@ impl Sources {
 
     /// The events that are not edges.
     pub fn derived_events(&self) -> impl Iterator<Item = RelId> {
-        self.events
-            .iter()
-            .copied()
-            .filter(|rel| self.edges.iter().all(|(edge, ..)| edge != rel))
+        self.events.iter().copied().filter(|rel| {
+            self.edges
+                .iter()
+                .chain(&self.view_edges)
+                .all(|(edge, ..)| edge != rel)
+        })
     }
 
     pub fn catch_up(&self, state: &State) {

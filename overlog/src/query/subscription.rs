@@ -10,7 +10,7 @@ use super::feed::Feed;
 use super::maintain::Component;
 use super::table::Table;
 use crate::ir::RelId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 impl Context {
@@ -35,19 +35,11 @@ impl Context {
             .await?;
         }
         self.strict.set(false);
-        let is_read =
-            |rel| relations(&clause.body).contains(&rel) || components.iter().any(|c| c.reads(rel));
-        let paths = self.paths.as_ref().filter(|paths| is_read(paths.rel));
         loop {
             let moment = feed.next().await;
             let mut changes = self.advance(moment.snapshots, moment.changes).await;
-            self.refresh_plans();
-            if let Some(paths) = paths {
-                changes.extend(paths.changes().await.map(|log| (paths.rel, log)));
-            }
-            for component in &mut components {
-                component.update(self, &mut changes).await?;
-            }
+            self.update_views(&[&clause], &mut components, &mut changes)
+                .await?;
             let net = self.net_delta(&clause, &changes).await?;
             // Removals come first, so that a consumer that stores rows by key sees a replacement in order.
             for added in [false, true] {
@@ -60,6 +52,29 @@ impl Context {
             }
             self.commit().await;
         }
+    }
+
+    /// Maintains the views that [`Context::load_views`] has loaded for some clauses, and adds their changes.
+    async fn update_views(
+        &self,
+        clauses: &[&Clause],
+        components: &mut [Component],
+        changes: &mut Changes,
+    ) -> Result<(), String> {
+        self.refresh_plans();
+        let is_read = |rel| {
+            clauses
+                .iter()
+                .any(|clause| relations(&clause.body).contains(&rel))
+                || components.iter().any(|c| c.reads(rel))
+        };
+        if let Some(paths) = self.paths.as_ref().filter(|paths| is_read(paths.rel)) {
+            changes.extend(paths.changes().await.map(|log| (paths.rel, log)));
+        }
+        for component in components {
+            component.update(self, changes).await?;
+        }
+        Ok(())
     }
 
     /// Evaluates the views that a clause reads, each after those that it reads. `own` is the clause's component.
@@ -95,12 +110,35 @@ impl Context {
         clause: Rc<Clause>,
         feed: &Feed,
     ) -> Result<(), String> {
+        let view_edges = &feed.sources.view_edges;
+        let copy = |(_, view, _): &(RelId, RelId, i64)| {
+            Clause::copy_of(*view, self.catalog.program.relation(*view).columns.len())
+        };
+        let copies = Vec::from_iter(view_edges.iter().map(copy));
+        let (mut maintained, mut components) = (Vec::from_iter(&copies), Vec::new());
+        maintained.extend((!copies.is_empty()).then_some(&*clause));
+        for clause in &maintained {
+            self.load_views(clause, &[], &mut components).await?;
+        }
+        let lasting: BTreeSet<RelId> = self.tables.borrow().keys().copied().collect();
         self.strict.set(false);
         loop {
             let moment = feed.next().await;
-            self.advance(moment.snapshots, moment.changes).await;
+            let mut changes = self.advance(moment.snapshots, moment.changes).await;
+            let mut events = moment.events;
+            self.update_views(&maintained, &mut components, &mut changes)
+                .await?;
+            for (edge, view, sign) in view_edges {
+                if let Some((rows, log)) = events.get_mut(edge).zip(changes.get(view)) {
+                    for (row, diff) in log.iter() {
+                        rows.push(row, diff * sign);
+                        self.meter.tick(1).await;
+                    }
+                }
+            }
+            drop(changes);
             self.commit().await;
-            for (rel, rows) in moment.events {
+            for (rel, rows) in events {
                 let table = Table::derived(&self.meter);
                 for (row, diff) in rows.iter() {
                     table.add(row, diff);
@@ -115,7 +153,7 @@ impl Context {
             .await?;
             self.tables
                 .borrow_mut()
-                .retain(|_, table| !table.arrangements.is_empty());
+                .retain(|rel, table| lasting.contains(rel) || !table.arrangements.is_empty());
             self.demanded.take();
         }
     }

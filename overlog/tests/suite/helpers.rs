@@ -172,7 +172,7 @@ fn invalid_helpers_have_diagnostics() {
         ("table t(A: int); ? t(A);", "read-only"),
         ("sys_target(1); ? link(A);", "reserved"),
         ("view v(A: int);", "must be a query"),
-        ("? source#insert(A);", "computed on demand"),
+        ("a(X) :- link(X); ? a#insert(A);", "helper of this query"),
         ("SELECT * FROM link;", "not SQL"),
         ("? link(A) and A > 1;", "a comma means"),
         ("? link(A), !source(A);", "not source(..)"),

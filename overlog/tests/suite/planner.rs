@@ -475,3 +475,30 @@ fn events_are_joined_with_the_state_of_their_tick() {
     });
     assert_eq!(seen, [[r#""/d1/brief""#; 2], [r#""/d1", "brief""#; 2]]);
 }
+
+#[test]
+fn change_events_of_an_on_demand_view_match_its_results() {
+    let mut fs = Fs::new(Model::default(), 512);
+    let rows = |fs: &mut Fs| {
+        let found = fs.measure("? file(P, I, S);", &Selection::default(), LIMITS);
+        BTreeSet::from_iter(found.unwrap().0.iter().map(show))
+    };
+    let texts = ["? file#insert(P, I, S);", "? file#delete(P, I, S);"];
+    let mut streams = texts.map(|text| fs.node.follow(&fs.prepare(text), true, LIMITS).unwrap());
+    let (mut seed, mut events) = (1_i64, 0);
+    let mut below = |n: i64| {
+        seed = seed * 48_271 % 2_147_483_647;
+        seed % n
+    };
+    for _ in 0..300 {
+        let before = rows(&mut fs);
+        fs.change(|model| model.mutate(&mut below));
+        let after = rows(&mut fs);
+        let seen = streams.each_mut().map(|stream| {
+            BTreeSet::from_iter(drain(&mut fs.node, stream).unwrap().iter().map(show))
+        });
+        assert_eq!(seen, [&after - &before, &before - &after]);
+        events += seen.iter().map(BTreeSet::len).sum::<usize>();
+    }
+    assert!(events > 20, "{events}");
+}
