@@ -160,11 +160,15 @@ impl Authorizer {
                 ..
             } => need(block, *generation, Access::Write, grant),
             // An empty request would be forwarded without any token being checked.
-            ToDataNode::Store { blocks, .. } if blocks.is_empty() => Err(fail(
-                EINVAL,
-                "a Store request must contain at least one block",
-            )),
-            ToDataNode::Store { blocks, .. } => blocks
+            ToDataNode::Store { blocks, .. } | ToDataNode::StoreCopies { blocks, .. }
+                if blocks.is_empty() =>
+            {
+                Err(fail(
+                    EINVAL,
+                    "a Store request must contain at least one block",
+                ))
+            }
+            ToDataNode::Store { blocks, .. } | ToDataNode::StoreCopies { blocks, .. } => blocks
                 .iter()
                 .try_for_each(|new| need(&new.block, new.generation, Access::Write, &new.grant)),
             ToDataNode::Scrub { .. } if !visit.is(role::ADMIN) => Err(fail(
@@ -193,7 +197,9 @@ impl Authorizer {
             | ToDataNode::Copy { grant, .. }
             | ToDataNode::Suspect { grant, .. }
             | ToDataNode::OpenPipeline { grant, .. } => grant.is_some(),
-            ToDataNode::Store { blocks, .. } => blocks.iter().any(|new| new.grant.is_some()),
+            ToDataNode::Store { blocks, .. } | ToDataNode::StoreCopies { blocks, .. } => {
+                blocks.iter().any(|new| new.grant.is_some())
+            }
             ToDataNode::Scrub { .. }
             | ToDataNode::Recover { .. }
             | ToDataNode::Packet { .. }

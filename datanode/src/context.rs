@@ -1,20 +1,25 @@
 //! State shared by a DataNode's tasks.
 
 use crate::block_tokens::Authorizer;
-use crate::downstream::IdlePool;
-use crate::errno::{EAGAIN, EINVAL, Res, fail};
+use crate::downstream::{Downstream, IdlePool};
+use crate::errno::{EAGAIN, EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
 use crate::metrics::Metrics;
 use crate::mutex::lock;
 use crate::namenodes::NameNodes;
+use crate::pacer::Pacer;
 use crate::partitions::Partitions;
 use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
 use crate::scrub::{self, Scrubber};
 use crate::store::Store;
 use boomfs_io::{Io, PeerAuth, watch};
-use boomfs_wire::{BlockId, ClusterId, DiskState, NodeAddr, NodeId};
+use boomfs_wire::{BlockId, ClusterId, DiskState, FromDataNode, NodeAddr, NodeId, ToDataNode};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Bytes per second that a DataNode sends as copies, unless it is told otherwise.
+const DEFAULT_COPY_RATE: u64 = 128 << 20;
 
 /// Maximum suspect replicas awaiting verification.
 const MAX_SUSPECTS: usize = 64;
@@ -62,6 +67,8 @@ pub(crate) struct Context {
     suspects: Mutex<BTreeSet<BlockId>>,
     /// Pooled connections to other DataNodes.
     pub idle: IdlePool,
+    /// Limits the bandwidth of re-replication, drains and balancing.
+    pub copy_pacer: Pacer,
 }
 
 impl Context {
@@ -80,6 +87,7 @@ impl Context {
             reporter,
             scrubber,
             reads: ReadRates::default(),
+            copy_pacer: Pacer::new(DEFAULT_COPY_RATE),
             namenodes: NameNodes::default(),
             partitions: Partitions::default(),
             executing: tokio::sync::Mutex::new(()),
@@ -99,6 +107,33 @@ impl Context {
             PeerAuth::InClear => self.clear_data,
             PeerAuth::Stranger => false,
         }
+    }
+
+    /// Sends an idempotent request to another DataNode, on a pooled connection if there is one.
+    pub async fn ask_peer(
+        &self,
+        peer: &NodeAddr,
+        message: &ToDataNode,
+        body: &[u8],
+        left: Duration,
+    ) -> Res<FromDataNode> {
+        let io = &self.io;
+        let mut answer = Err(fail(EHOSTUNREACH, "no idle connection is available"));
+        let mut kept = self.idle.take(io, peer);
+        if let Some(downstream) = &mut kept {
+            answer = downstream.ask(io, message, body, left).await;
+        }
+        // The pooled connection may be dead.
+        if matches!(&answer, Err(e) if e.errno == EHOSTUNREACH) {
+            let mut new = Downstream::connect(&self.outward(), peer, left).await?;
+            answer = new.ask(io, message, body, left).await;
+            kept = Some(new);
+        }
+        let is_of_use = !matches!(&answer, Err(e) if matches!(e.errno, EHOSTUNREACH | ETIMEDOUT));
+        if let Some(downstream) = kept.filter(|_| is_of_use) {
+            self.idle.keep(io, downstream);
+        }
+        answer
     }
 
     /// The [`Io`] for connecting to other DataNodes.

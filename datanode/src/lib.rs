@@ -28,6 +28,7 @@ mod metrics;
 mod mutex;
 mod namenodes;
 mod node;
+mod pacer;
 mod partition_links;
 mod partitions;
 mod quarantine;

@@ -14,7 +14,7 @@ use boomfs_wire::frame::{FrameError, read_known_message, write_message};
 use boomfs_wire::{
     BlockId, ClusterId, FromNameNode, Order, PartitionAddresses, Peer, Site, ToNameNode, role,
 };
-use copy::Copier;
+use copy::{Copier, Job};
 use ended::LinkEnd;
 use fence::Fence;
 use std::sync::Arc;
@@ -551,7 +551,13 @@ impl Orders {
                 length,
                 target,
                 grant,
-            } => self.copier.start(block, generation, length, target, grant),
+            } => self.copier.start(Job {
+                block,
+                generation,
+                length,
+                target,
+                grant,
+            }),
             Order::Delete { blocks } => {
                 let store = self.context.store.clone();
                 let done = detached(async move { store.delete(&blocks).await }).await;

@@ -178,6 +178,12 @@ impl DataNode {
         move || Vec::from_iter(known.get().addresses())
     }
 
+    /// Limits the bytes per second that the node sends for re-replication, drains and balancing; 0 means unlimited. The
+    /// default is 128 MiB.
+    pub fn set_copy_rate(&self, rate: u64) {
+        self.context.copy_pacer.set_rate(rate);
+    }
+
     /// The node's counters.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.context.metrics.clone()

@@ -276,9 +276,11 @@ impl Connection {
                 None => Err(no_pipeline()),
             },
             open @ ToDataNode::OpenPipeline { .. } => self.open(open).await.map(plain),
-            store @ ToDataNode::Store { .. } => new_blocks::store(&self.context, store, body)
-                .await
-                .map(plain),
+            store @ (ToDataNode::Store { .. } | ToDataNode::StoreCopies { .. }) => {
+                new_blocks::store(&self.context, store, body)
+                    .await
+                    .map(plain)
+            }
             ToDataNode::Sync { cluster, replicas } => self.sync(cluster, replicas).await.map(plain),
             ToDataNode::CountHoles {
                 cluster,

@@ -28,6 +28,7 @@ pub use identity::{FORMAT, cluster_of};
 pub(crate) use new_blocks::BlockWithData;
 use replica::Place;
 pub(crate) use replica::{Replica, packet_matches};
+pub(crate) use segments::MAX_PACKED;
 pub(crate) use shared::Shared;
 
 use crate::errno::{EINVAL, EIO, ENOENT, Res, disk, fail};

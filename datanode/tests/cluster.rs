@@ -7,6 +7,8 @@
     clippy::indexing_slicing
 )]
 
+#[path = "cluster/batches.rs"]
+mod batches;
 #[path = "cluster/generations.rs"]
 mod generations;
 #[path = "cluster/peers.rs"]

@@ -58,6 +58,9 @@ struct Run {
     /// Maximum bytes per second read by background checksum verification; 0 disables it
     #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = parse::bytes)]
     scrub_rate: u64,
+    /// Maximum bytes per second sent to other DataNodes for re-replication, drains and balancing; 0 means unlimited
+    #[arg(long, value_name = "BYTES", default_value = "128MiB", value_parser = parse::bytes)]
+    copy_rate: u64,
     /// Comma-separated addresses of NameNodes, as host or host:port; the others are learned from them
     #[arg(long, value_name = "ADDR", value_delimiter = ',', required = true, value_parser = parse::namenode)]
     namenodes: Vec<String>,
@@ -185,6 +188,7 @@ async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     let own = vec![config.data.join(CERTIFICATE)];
     let data = config.data.clone();
     let node = DataNode::start(io.clone(), config).await?;
+    node.set_copy_rate(args.copy_rate);
     credentials::spawn_renewal(&io, own, node.namenodes_source());
     let serving = async {
         let web = endpoint.start(&data, metrics::datanode(&node)).await?;

@@ -240,6 +240,9 @@ impl State {
             ToDataNode::Recover { .. } => {
                 FromDataNode::Failed(failed(errno::EINVAL, "this node has no trash"))
             }
+            ToDataNode::StoreCopies { .. } => {
+                FromDataNode::Failed(failed(errno::EINVAL, "only DataNodes send copies"))
+            }
             ToDataNode::CountHoles { .. } => FromDataNode::Holes { bytes: 0 },
             ToDataNode::Seek { what, offset, .. } => FromDataNode::Found {
                 // The fake does not track holes.

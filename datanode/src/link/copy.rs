@@ -1,85 +1,103 @@
-//! Re-replication: copying a replica to another DataNode on a NameNode's command.
+//! Re-replication: copying a replica to another DataNode on a NameNode's command. Small replicas travel in batches,
+//! and any other through a pipeline of its own.
 
 use crate::context::Context;
 use crate::downstream::Downstream;
-use crate::errno::{EAGAIN, EBUSY, EIO, Res, fail};
+use crate::errno::{EAGAIN, EBUSY, EIO, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::mutex::lock;
+use crate::store::{MAX_PACKED, Replica};
 use boomfs_wire::{
-    BlockId, BlockToken, FromDataNode, Generation, MAX_READ, NodeAddr, NodeId, PacketRange,
-    ToDataNode,
+    BlockId, BlockToken, FromDataNode, Generation, MAX_READ, MAX_STORED, NewBlock, NodeAddr,
+    NodeId, PacketRange, ToDataNode,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Maximum concurrent copies.
+/// Maximum concurrent pipelines and batches.
 const PARALLEL: usize = 4;
 /// Maximum queued copies. Further commands are dropped; the NameNode repeats them.
-const MAX_WAITING: usize = 1024;
+const MAX_WAITING: usize = 8192;
 const OPEN: Duration = Duration::from_secs(5);
 const PACKET: Duration = Duration::from_secs(10);
 const CLOSE: Duration = Duration::from_secs(35);
 
+/// The contents of [`boomfs_wire::Order::Copy`].
+pub(crate) struct Job {
+    pub block: BlockId,
+    pub generation: Generation,
+    pub length: u64,
+    pub target: NodeAddr,
+    pub grant: Option<BlockToken>,
+}
+
 /// Copies replicas to other DataNodes.
 pub(crate) struct Copier {
     context: Arc<Context>,
-    running: Arc<Semaphore>,
+    running: Semaphore,
     known: Mutex<BTreeSet<(BlockId, NodeId)>>,
+    /// The small copies that wait for the next batch to each target. A target is listed while a task sends its batches.
+    batches: Mutex<BTreeMap<NodeId, VecDeque<Job>>>,
 }
 
 impl Copier {
     pub fn new(context: Arc<Context>) -> Copier {
         Copier {
             context,
-            running: Arc::new(Semaphore::new(PARALLEL)),
-            known: Mutex::new(BTreeSet::new()),
+            running: Semaphore::new(PARALLEL),
+            known: Mutex::default(),
+            batches: Mutex::default(),
         }
     }
 
     /// Starts a copy in the background, unless the same copy is already pending.
-    pub fn start(
-        self: &Arc<Self>,
-        block: BlockId,
-        generation: Generation,
-        length: u64,
-        target: NodeAddr,
-        grant: Option<BlockToken>,
-    ) {
-        let key = (block, target.node);
+    pub fn start(self: &Arc<Self>, job: Job) {
+        let target = job.target.node;
         {
             let mut known = lock(&self.known);
-            if known.len() >= MAX_WAITING || !known.insert(key) {
+            if known.len() >= MAX_WAITING || !known.insert((job.block, target)) {
                 return;
             }
         }
+        // Before the cluster allows packing, the target may run a release without batches.
+        if !(1..=MAX_PACKED).contains(&job.length) || !self.context.store.shared().packs() {
+            return self.start_pipeline(job);
+        }
+        let mut batches = lock(&self.batches);
+        if !batches.contains_key(&target) {
+            boomfs_io::spawn(self.clone().send_batches(target));
+        }
+        batches.entry(target).or_default().push_back(job);
+    }
+
+    fn start_pipeline(self: &Arc<Self>, job: Job) {
         let copier = self.clone();
         boomfs_io::spawn(async move {
-            if let Ok(_place) = copier.running.clone().acquire_owned().await {
-                match copier.copy(block, generation, length, &target, grant).await {
-                    Ok(()) => count(&copier.context.metrics.copies_sent),
-                    Err(e) => {
-                        tracing::warn!(
-                            "cannot replicate block {block} to DataNode {}: {e}",
-                            target.node
-                        )
-                    }
-                }
-            }
-            lock(&copier.known).remove(&key);
+            let _place = copier.running.acquire().await;
+            let outcome = copier.copy(&job).await;
+            copier.finish(&job, outcome);
         });
     }
 
-    async fn copy(
-        &self,
-        block: BlockId,
-        generation: Generation,
-        length: u64,
-        target: &NodeAddr,
-        grant: Option<BlockToken>,
-    ) -> Res<()> {
-        let io = &self.context.io;
+    fn finish(&self, Job { block, target, .. }: &Job, outcome: Res<()>) {
+        let node = target.node;
+        match outcome {
+            Ok(()) => count(&self.context.metrics.copies_sent),
+            Err(e) => tracing::warn!("cannot replicate block {block} to DataNode {node}: {e}"),
+        }
+        lock(&self.known).remove(&(*block, node));
+    }
+
+    /// The replica to copy, and its present generation.
+    fn source(&self, job: &Job) -> Res<(Arc<Replica>, Generation)> {
+        let Job {
+            block,
+            generation,
+            length,
+            ..
+        } = *job;
         let replica = self.context.store.get(block)?;
         let info = replica
             .info()
@@ -93,6 +111,106 @@ impl Copier {
             );
             return Err(fail(EAGAIN, why));
         }
+        Ok((replica, info.generation))
+    }
+
+    async fn send_batches(self: Arc<Self>, target: NodeId) {
+        loop {
+            let _place = self.running.acquire().await;
+            let jobs = self.next_batch(target);
+            if jobs.is_empty() {
+                return;
+            }
+            self.send_batch(jobs).await;
+        }
+    }
+
+    /// Takes the copies that fit into one message. If there are none, the target's task must end.
+    fn next_batch(&self, target: NodeId) -> Vec<Job> {
+        let (mut batches, mut jobs, mut bytes) = (lock(&self.batches), Vec::new(), 0);
+        let waiting = batches.entry(target).or_default();
+        // A replica that is longer than its block is read to the end of a chunk.
+        let size = |job: &Job| job.length.next_multiple_of(boomfs_wire::CHUNK as u64);
+        while jobs.len() < MAX_STORED
+            && let Some(job) = waiting.pop_front_if(|job| bytes + size(job) <= MAX_READ)
+        {
+            bytes += size(&job);
+            jobs.push(job);
+        }
+        if jobs.is_empty() {
+            batches.remove(&target);
+        }
+        jobs
+    }
+
+    async fn read_whole(&self, job: &Job) -> Res<(NewBlock, Vec<u8>)> {
+        let (replica, generation) = self.source(job)?;
+        let chunks = replica.read(job.generation, 0, job.length).await?;
+        check_unchanged(&replica, generation)?;
+        let new = NewBlock {
+            block: job.block,
+            generation: job.generation,
+            block_size: replica.layout.block_size,
+            length: chunks.data.len() as u64,
+            checksums: chunks.crcs,
+            grant: job.grant.clone(),
+        };
+        Ok((new, chunks.data))
+    }
+
+    /// What the target does not store is sent again through a pipeline, which can replace a stale or bad replica.
+    async fn send_batch(self: &Arc<Self>, jobs: Vec<Job>) {
+        let (mut sent, mut blocks, mut body) = (Vec::new(), Vec::new(), Vec::new());
+        for job in jobs {
+            match self.read_whole(&job).await {
+                Ok((new, mut data)) => {
+                    blocks.push(new);
+                    body.append(&mut data);
+                    sent.push(job);
+                }
+                Err(failure) => self.finish(&job, Err(failure)),
+            }
+        }
+        let Some(target) = sent.last().map(|job| job.target.clone()) else {
+            return;
+        };
+        let context = &self.context;
+        let message = ToDataNode::StoreCopies {
+            cluster: context.store.identity().await.cluster,
+            node: target.node,
+            blocks,
+        };
+        context.copy_pacer.admit(&context.io, body.len()).await;
+        let refused: BTreeSet<BlockId> =
+            match context.ask_peer(&target, &message, &body, PACKET).await {
+                Ok(FromDataNode::Stored { failed }) => {
+                    failed.iter().map(|(block, ..)| *block).collect()
+                }
+                // Each pipeline would wait as long, while other targets have work.
+                Err(failure) if failure.errno == ETIMEDOUT => {
+                    return sent
+                        .iter()
+                        .for_each(|job| self.finish(job, Err(failure.clone())));
+                }
+                _ => sent.iter().map(|job| job.block).collect(),
+            };
+        for job in sent {
+            match refused.contains(&job.block) {
+                true => self.start_pipeline(job),
+                false => self.finish(&job, Ok(())),
+            }
+        }
+    }
+
+    async fn copy(&self, job: &Job) -> Res<()> {
+        let (io, target) = (&self.context.io, &job.target);
+        let Job {
+            block,
+            generation,
+            length,
+            ..
+        } = *job;
+        let (replica, found) = self.source(job)?;
         let mut downstream = Downstream::connect(&self.context.outward(), target, OPEN).await?;
         let open = ToDataNode::OpenPipeline {
             cluster: self.context.store.identity().await.cluster,
@@ -103,7 +221,7 @@ impl Copier {
             node: target.node,
             rest: Vec::new(),
             copy: true,
-            grant,
+            grant: job.grant.clone(),
         };
         downstream.ask(io, &open, &[], OPEN).await?;
         let mut offset = 0;
@@ -127,22 +245,26 @@ impl Copier {
                 parts: vec![part],
                 sync: false,
             };
+            self.context.copy_pacer.admit(io, chunks.data.len()).await;
             written(downstream.ask(io, &packet, &chunks.data, PACKET).await?)?;
         }
-        let now = replica.info().map(|i| i.generation);
-        if now != Some(info.generation) {
-            // Disconnecting without ClosePipeline makes the target discard the copy.
-            return Err(fail(
-                EBUSY,
-                format!("block {block}: a write pipeline was opened during replication"),
-            ));
-        }
+        // Disconnecting without ClosePipeline makes the target discard the copy.
+        check_unchanged(&replica, found)?;
         written(
             downstream
                 .ask(io, &ToDataNode::ClosePipeline, &[], CLOSE)
                 .await?,
         )
     }
+}
+
+fn check_unchanged(replica: &Replica, generation: Generation) -> Res<()> {
+    if replica.info().map(|now| now.generation) == Some(generation) {
+        return Ok(());
+    }
+    let block = replica.block;
+    let why = format!("block {block}: a write pipeline was opened during replication");
+    Err(fail(EBUSY, why))
 }
 
 fn written(answer: FromDataNode) -> Res<()> {

@@ -1,9 +1,8 @@
-//! Store requests: complete new blocks, written locally and forwarded downstream concurrently.
+//! Store requests: complete new blocks, written locally and forwarded downstream concurrently, and batches of copies.
 
 use super::pipeline::{PACKET, check_packet, unexpected, within};
 use crate::context::Context;
-use crate::downstream::Downstream;
-use crate::errno::{EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
+use crate::errno::{EINVAL, Res, fail};
 use crate::metrics::add;
 use crate::store::{BlockWithData, detached};
 use boomfs_wire::{
@@ -73,15 +72,21 @@ pub(crate) async fn store(
     store: ToDataNode,
     body: Bytes,
 ) -> Res<FromDataNode> {
-    let ToDataNode::Store {
-        cluster,
-        node,
-        rest,
-        blocks,
-        sync,
-    } = store
-    else {
-        return Err(fail(EINVAL, "expected a Store request"));
+    let is_copy = matches!(store, ToDataNode::StoreCopies { .. });
+    let (cluster, node, rest, blocks, sync) = match store {
+        ToDataNode::Store {
+            cluster,
+            node,
+            rest,
+            blocks,
+            sync,
+        } => (cluster, node, rest, blocks, sync),
+        ToDataNode::StoreCopies {
+            cluster,
+            node,
+            blocks,
+        } => (cluster, node, Vec::new(), blocks, true),
+        _ => return Err(fail(EINVAL, "expected a Store request")),
     };
     let me = context.check_node(cluster, node, &rest).await?;
     let request = Request {
@@ -92,7 +97,7 @@ pub(crate) async fn store(
     };
     let filled = request.filled(context)?;
     let deadline = within(PACKET, Duration::from_secs(2), rest.len());
-    let here = detached(make(context.clone(), filled, sync));
+    let here = detached(make(context.clone(), filled, sync, is_copy));
     let here = context.io.timeout(deadline, here);
     let behind = forward(context, &request, &rest, deadline);
     let (here, mut failed) = tokio::join!(biased; here, behind);
@@ -116,10 +121,19 @@ async fn make(
     context: Arc<Context>,
     filled: Vec<BlockWithData>,
     sync: bool,
+    is_copy: bool,
 ) -> Res<Vec<(BlockId, Failure)>> {
-    let blocks: Vec<BlockId> = filled.iter().map(|(new, _)| new.block).collect();
+    let mut blocks: Vec<BlockId> = filled.iter().map(|(new, _)| new.block).collect();
     add(&context.metrics.pipelines, blocks.len() as u64);
-    let failed = context.store.put_new(filled, sync).await;
+    let failed = if is_copy {
+        let failed = context.store.put_copies(filled).await;
+        // A report would end the copy for the NameNode, although the sender repeats it through a pipeline.
+        blocks.retain(|block| failed.iter().all(|(other, _)| other != block));
+        add(&context.metrics.copies_received, blocks.len() as u64);
+        failed
+    } else {
+        context.store.put_new(filled, sync).await
+    };
     let made = blocks
         .iter()
         .filter_map(|block| context.store.get(*block).ok()?.info());
@@ -168,7 +182,6 @@ async fn forward_to(
     others: &[NodeAddr],
     left: Duration,
 ) -> Res<Failed> {
-    let io = &context.io;
     let message = ToDataNode::Store {
         cluster: request.cluster,
         node: next.node,
@@ -176,22 +189,10 @@ async fn forward_to(
         blocks: request.blocks.clone(),
         sync: request.sync,
     };
-    let mut answer = Err(fail(EHOSTUNREACH, "no idle connection is available"));
-    let mut kept = context.idle.take(io, next);
-    if let Some(downstream) = &mut kept {
-        answer = downstream.ask(io, &message, &request.body, left).await;
-    }
-    // The pooled connection may be dead. Store is idempotent, so retrying is safe.
-    if matches!(&answer, Err(e) if e.errno == EHOSTUNREACH) {
-        let mut new = Downstream::connect(&context.outward(), next, left).await?;
-        answer = new.ask(io, &message, &request.body, left).await;
-        kept = Some(new);
-    }
-    let is_of_use = !matches!(&answer, Err(e) if matches!(e.errno, EHOSTUNREACH | ETIMEDOUT));
-    if let Some(downstream) = kept.filter(|_| is_of_use) {
-        context.idle.keep(io, downstream);
-    }
-    match answer? {
+    match context
+        .ask_peer(next, &message, &request.body, left)
+        .await?
+    {
         FromDataNode::Stored { failed } => Ok(failed),
         other => Err(unexpected(next, &other)),
     }

@@ -5,7 +5,7 @@ use super::checkpoint::{OldJournals, ns};
 use super::recheck::Recheck;
 use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
 use crate::mutex::lock;
-use crate::store::replica::Replica;
+use crate::store::replica::{MAX_PENDING, Replica};
 use boomfs_wire::{BlockId, Failure, ReplicaInfo};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,7 +69,10 @@ impl Store {
         let bytes = self.shared.journal.bytes();
         // The lock is held while a checkpoint runs.
         let due = self.flushing.try_lock();
-        if due.is_ok_and(|mut pending| pending.is_due(bytes, now)) {
+        // Beyond `MAX_PENDING`, small blocks would get files of their own.
+        let is_crowded =
+            self.shared.packs() && self.shared.pending.load(Ordering::Relaxed) > MAX_PENDING / 4;
+        if due.is_ok_and(|mut pending| pending.is_due(bytes, now) || is_crowded) {
             let store = self.clone();
             boomfs_io::spawn(async move { store.checkpoint_or_warn().await });
         }

@@ -8,7 +8,7 @@ use super::layout::chunks_of;
 use super::replica::{MAX_JOURNALED, MAX_PENDING, Replica, images_of};
 use super::sparse::{Piece, footprint_of};
 use super::{Retired, Store, new_header};
-use crate::errno::{EEXIST, Res, fail};
+use crate::errno::{EAGAIN, EEXIST, Res, fail};
 use crate::metrics::{add, count};
 use crate::mutex::lock;
 use boomfs_wire::{BlockId, Failure, NewBlock};
@@ -23,17 +23,7 @@ pub(crate) type BlockWithData = (NewBlock, Bytes);
 impl Store {
     /// Creates replicas, durably if `sync` is set. Returns the failures.
     pub async fn put_new(&self, new: Vec<BlockWithData>, sync: bool) -> Vec<(BlockId, Failure)> {
-        let pressed = self.shared.pending.load(Ordering::Relaxed) > MAX_PENDING;
-        let mut named = BTreeSet::new();
-        // A duplicate within the batch is handled as an existing block.
-        let is_small = |(new, _): &BlockWithData| {
-            !pressed
-                && chunks_of(new.length) <= MAX_JOURNALED
-                && self.get(new.block).is_err()
-                && named.insert(new.block)
-        };
-        let (small, others): (Vec<BlockWithData>, Vec<BlockWithData>) =
-            new.into_iter().partition(is_small);
+        let (small, others) = self.split_for_journal(new);
         let mut failed = self.put_in_journal(small, sync).await;
         for (new, data) in others {
             let block = new.block;
@@ -42,6 +32,33 @@ impl Store {
             }
         }
         failed
+    }
+
+    /// Durably creates replicas of small blocks that have none here. Returns the failures.
+    pub async fn put_copies(&self, copies: Vec<BlockWithData>) -> Vec<(BlockId, Failure)> {
+        let (small, others) = self.split_for_journal(copies);
+        let mut failed = self.put_in_journal(small, true).await;
+        failed.extend(others.into_iter().map(|(NewBlock { block, .. }, _)| {
+            let why = format!("block {block}: the copy must be sent through a pipeline");
+            (block, fail(EAGAIN, why))
+        }));
+        failed
+    }
+
+    /// Separates the blocks that the journal can take from the others.
+    fn split_for_journal(
+        &self,
+        new: Vec<BlockWithData>,
+    ) -> (Vec<BlockWithData>, Vec<BlockWithData>) {
+        let pressed = self.shared.pending.load(Ordering::Relaxed) > MAX_PENDING;
+        let mut named = BTreeSet::new();
+        // A duplicate within the batch is handled as an existing block.
+        new.into_iter().partition(|(new, _)| {
+            !pressed
+                && chunks_of(new.length) <= MAX_JOURNALED
+                && self.get(new.block).is_err()
+                && named.insert(new.block)
+        })
     }
 
     async fn put_in_place(&self, new: NewBlock, data: Bytes, sync: bool) -> Res<()> {

@@ -16,4 +16,5 @@ mod load;
 pub(super) use append::{Appender, NewRecord};
 pub(super) use catalog::Pressure;
 pub(super) use files::Segments;
-pub(super) use format::{Entry, MAX_PACKED, State, encode_body, record_size};
+pub(crate) use format::MAX_PACKED;
+pub(super) use format::{Entry, State, encode_body, record_size};

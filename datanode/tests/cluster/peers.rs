@@ -24,7 +24,7 @@ pub struct Known {
     pub replicas: BTreeMap<NodeId, BTreeMap<BlockId, (u64, u64)>>,
     pub reports: BTreeMap<NodeId, usize>,
     pub heartbeats: BTreeMap<NodeId, usize>,
-    pub orders: BTreeMap<NodeId, mpsc::UnboundedSender<(u64, Order)>>,
+    pub orders: BTreeMap<NodeId, mpsc::UnboundedSender<FromNameNode>>,
     pub nonces: Vec<u64>,
 }
 
@@ -96,9 +96,8 @@ impl NameNode {
         };
         write_message(&mut writer, &welcome, &[]).await.unwrap();
         tokio::spawn(async move {
-            while let Some((ballot, order)) = orders.recv().await {
-                let _ =
-                    write_message(&mut writer, &FromNameNode::Order { ballot, order }, &[]).await;
+            while let Some(message) = orders.recv().await {
+                let _ = write_message(&mut writer, &message, &[]).await;
             }
         });
         while let Ok(Some((message, _))) = read_message::<ToNameNode, _>(&mut reader).await {
@@ -157,8 +156,12 @@ impl NameNode {
     }
 
     pub fn order(&self, node: u64, ballot: u64, order: Order) {
+        self.send(node, FromNameNode::Order { ballot, order });
+    }
+
+    pub fn send(&self, node: u64, message: FromNameNode) {
         self.known.lock().unwrap().orders[&NodeId(node)]
-            .send((ballot, order))
+            .send(message)
             .unwrap();
     }
 }

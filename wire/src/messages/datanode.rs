@@ -141,6 +141,16 @@ pub enum ToDataNode {
         /// The blocks, each with the least generation and length that is of use; at most [`MAX_SYNCED`].
         replicas: Vec<ReplicaInfo>,
     },
+    /// Stores copies of small blocks durably, except where the DataNode has a replica. The body has their bytes, in
+    /// order. Answered by [`FromDataNode::Stored`].
+    StoreCopies {
+        /// Must match the DataNode's cluster.
+        cluster: ClusterId,
+        /// Must match the DataNode's ID.
+        node: NodeId,
+        /// The blocks; at most [`MAX_STORED`].
+        blocks: Vec<NewBlock>,
+    },
 }
 
 /// The target of a seek. An all-zero chunk counts as a hole even if it was written.

@@ -55,6 +55,12 @@ pub fn messages(book: &mut Book) {
         }],
     };
     book.add("recover", &recover);
+    let copies = ToDataNode::StoreCopies {
+        cluster: ClusterId(1),
+        node: boomfs_wire::NodeId(2),
+        blocks: Vec::new(),
+    };
+    book.add("store_copies", &copies);
     let recovered = FromDataNode::Recovered {
         blocks: vec![BlockId(6)],
         failed: Vec::new(),
