@@ -40,6 +40,8 @@ mod order;
 #[path = "suite/sessions.rs"]
 mod sessions;
 
+#[path = "suite/block_views.rs"]
+mod block_views;
 #[path = "suite/blocks.rs"]
 mod blocks;
 

@@ -66,15 +66,20 @@ fn execute_orders(c: &mut Driver, a: &Client, nodes: &Nodes, seconds: i64) -> us
     for _ in 0..seconds {
         c.sent.clear();
         pass(c, a, nodes, 1);
-        let (copies, deletions) = (c.copies(), c.deletions());
-        orders += copies.len() + deletions.len();
-        for (conn, node) in nodes {
-            let here = copies.iter().filter(|copy| copy.4 == *node);
-            let came = Vec::from_iter(here.map(|copy| (copy.1, copy.2, copy.3)));
-            let here = deletions.iter().filter(|deletion| deletion.0 == *conn);
-            let gone = Vec::from_iter(here.map(|deletion| deletion.1));
-            if came.len() + gone.len() > 0 {
-                c.received(conn, *node, &came, &gone);
+        // A finished copy starts further ones.
+        while let (copies, deletions) = (c.copies(), c.deletions())
+            && copies.len() + deletions.len() > 0
+        {
+            orders += copies.len() + deletions.len();
+            c.sent.clear();
+            for (conn, node) in nodes {
+                let here = copies.iter().filter(|copy| copy.4 == *node);
+                let came = Vec::from_iter(here.map(|copy| (copy.1, copy.2, copy.3)));
+                let here = deletions.iter().filter(|deletion| deletion.0 == *conn);
+                let gone = Vec::from_iter(here.map(|deletion| deletion.1));
+                if came.len() + gone.len() > 0 {
+                    c.received(conn, *node, &came, &gone);
+                }
             }
         }
     }
