@@ -1,0 +1,221 @@
+"""Measures a cluster that holds many small files: memory, disk, restarts and repair.
+
+    cargo build --release
+    python3 benches/small_files.py 100000 target/release/boomfs [OTHER_BINARY...]
+
+Each binary in turn gets one NameNode, three DataNodes and a mount. A fourth DataNode
+joins for the repair. Needs root, to mount and to drop the page cache.
+"""
+
+import argparse
+import json
+import os
+import random
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path.append(str(ROOT / "gateway/tests"))
+
+from clusters import Boomfs
+
+SIZE = 1000
+PER_DIRECTORY = 1000
+DATANODES = ["dn0", "dn1", "dn2"]
+# Longer than the delay of the last journal checkpoint.
+SETTLE_SECONDS = 15
+TRASH_SECONDS = 600
+DEADLINE_SECONDS = 3600
+
+
+def contents(number: int) -> bytes:
+    return random.Random(number).randbytes(SIZE)
+
+
+def wait_until(condition: Callable[[], object], interval: float) -> float:
+    """Returns the seconds that it took."""
+    start = time.monotonic()
+    while not condition():
+        if time.monotonic() - start > DEADLINE_SECONDS:
+            raise TimeoutError
+        time.sleep(interval)
+    return time.monotonic() - start
+
+
+def show(name: str, value: str) -> None:
+    print(f"  {name:52}{value}", flush=True)
+
+
+class Cluster(Boomfs):
+    """A cluster, its mount and the numbers of its files."""
+
+    def __init__(self, cleanup: ExitStack, binary: Path) -> None:
+        super().__init__(cleanup, 1, 0, "--plaintext-data", binary=binary)
+        self.root = self.directory / "mnt"
+        self.commands["mount"] = [binary, "mount", self.root, self.find]
+        self.commands["mount"].append("--plaintext-data")
+        self.mount()
+        self.files: list[int] = []
+        self.empty = {name: self.memory(name) for name in ["nn0", *DATANODES]}
+
+    def path(self, number: int) -> Path:
+        return self.root / f"d{number // PER_DIRECTORY}/f{number}"
+
+    def unmount(self) -> None:
+        self.run("umount", self.root)
+        self.running["mount"].wait()
+
+    def number(self, query: str) -> int:
+        """The sum of a query's column N."""
+        rows = self.run(self.binary, "query", "--json", query, self.find)
+        return sum(json.loads(row)["N"] for row in rows.splitlines())
+
+    def under_replicated(self) -> int:
+        return self.number("? r(Have, N) :- under_replicated_count(Have, N);")
+
+    def write(self, files: int) -> None:
+        rates = []
+        for part in range(4):
+            numbers = range(part * files // 4, (part + 1) * files // 4)
+            start = time.perf_counter()
+            for number in numbers:
+                if number % PER_DIRECTORY == 0:
+                    self.path(number).parent.mkdir()
+                self.path(number).write_bytes(contents(number))
+            descriptor = os.open(self.root, os.O_RDONLY)
+            os.fsync(descriptor)
+            os.close(descriptor)
+            rates.append(f"{len(numbers) / (time.perf_counter() - start):.0f}")
+            self.files += numbers
+        show("files written per second, by quarter", ", ".join(rates))
+
+    def verify(self) -> None:
+        for number in random.sample(self.files, min(len(self.files), 1000)):
+            if self.path(number).read_bytes() != contents(number):
+                raise RuntimeError(f"{self.path(number)} has the wrong contents")
+
+    def show_memory(self, when: str) -> None:
+        def per_file(name: str) -> float:
+            return (self.memory(name) - self.empty[name]) / len(self.files)
+
+        show(f"NameNode bytes per file, {when}", f"{per_file('nn0'):.0f}")
+        most = max(map(per_file, DATANODES))
+        show(f"DataNode bytes per replica, {when}", f"{most:.0f}")
+
+    def show_disk(self, when: str) -> None:
+        used = int(self.run("du", "-s", "--block-size=1", "dn0").split()[0])
+        show(
+            f"DataNode disk use / data, {when}", f"{used / SIZE / len(self.files):.2f}"
+        )
+
+    def restart(
+        self, how: str, stop: Callable[[subprocess.Popen[bytes]], None]
+    ) -> None:
+        """Starts all servers at once with a cold page cache, and waits for the reports."""
+        self.unmount()
+        servers = [*DATANODES, "nn0"]
+        for name in servers:
+            stop(self.running[name])
+            self.running[name].wait()
+        os.sync()
+        Path("/proc/sys/vm/drop_caches").write_text("3")
+        start = time.perf_counter()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self.start, servers))
+        reported = "? r(N) :- N := count<Node> { node(Node, Reported: true) };"
+        wait_until(lambda: self.number(reported) == len(DATANODES), 0.05)
+        missing = self.under_replicated()
+        show(f"seconds to start after {how}", f"{time.perf_counter() - start:.1f}")
+        if missing:
+            raise RuntimeError(f"{missing} blocks lack replicas after {how}")
+        self.mount()
+        self.verify()
+
+    @contextmanager
+    def other_client(self, during: str) -> Iterator[None]:
+        """Measures the latency of a client that changes a file's mode every 10 ms."""
+        probe, stop = self.root / "probe", threading.Event()
+        probe.touch()
+        times: list[float] = []
+
+        def change() -> None:
+            while not stop.wait(0.01):
+                start = time.perf_counter()
+                probe.chmod(0o600 + len(times) % 2 * 0o40)
+                times.append(1000 * (time.perf_counter() - start))
+
+        with ThreadPoolExecutor() as pool:
+            changing = pool.submit(change)
+            try:
+                yield
+            finally:
+                stop.set()
+            changing.result()
+        times.sort()
+        figures = f"{times[len(times) * 99 // 100]:.0f}, {times[-1]:.0f}"
+        show(f"ms per chmod during {during}, 99th percentile, max", figures)
+
+    def repair(self, limit_seconds: float) -> None:
+        """Counts from the kill of a DataNode, less the 10 s until it is declared dead."""
+        own = ["--data=dn3", f"--listen={self.address()}", "--plaintext-data"]
+        self.start("dn3", self.binary, "datanode", self.find, *own)
+        self.kill("dn1")
+        wait_until(self.under_replicated, 0.1)
+        start = time.perf_counter()
+        dead = "? r(N) :- N := count<Node> { datanode(Node), notin up(Node) };"
+
+        def is_over() -> bool:
+            is_late = time.perf_counter() - start > limit_seconds
+            return self.number(dead) == 1 and (is_late or not self.under_replicated())
+
+        with self.other_client("repair"):
+            seconds = wait_until(is_over, 0.5)
+        copied = len(self.files) - self.under_replicated()
+        show("blocks repaired per second", f"{copied / seconds:.0f}")
+        self.verify()
+
+    def delete_most(self) -> None:
+        random.shuffle(self.files)
+        kept = len(self.files) // 10
+        for number in sorted(self.files[kept:]):
+            self.path(number).unlink()
+        del self.files[kept:]
+        stored = "? r(Node, N) :- unknown_replicas(Node, N);"
+        wait_until(lambda: self.number(stored) == 0, 5)
+        time.sleep(TRASH_SECONDS + SETTLE_SECONDS)
+        self.show_disk("after deleting 90%")
+        self.verify()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("files", type=int)
+    parser.add_argument("binaries", type=Path, nargs="+")
+    parser.add_argument("--repair-seconds", type=float, default=300, help="at most")
+    parser.add_argument("--delete", action="store_true", help="takes over 10 minutes")
+    args = parser.parse_args()
+    for binary in args.binaries:
+        print(f"{binary}, {args.files} files of {SIZE} bytes")
+        with ExitStack() as cleanup:
+            cluster = Cluster(cleanup, binary.resolve())
+            cluster.write(args.files)
+            time.sleep(SETTLE_SECONDS)
+            cluster.show_memory("as written")
+            cluster.show_disk("as written")
+            cluster.restart("kill -9", subprocess.Popen.kill)
+            cluster.restart("a clean stop", subprocess.Popen.terminate)
+            time.sleep(SETTLE_SECONDS)
+            cluster.show_memory("after a restart")
+            cluster.repair(args.repair_seconds)
+            if args.delete:
+                cluster.delete_most()
+
+
+if __name__ == "__main__":
+    main()
