@@ -183,7 +183,8 @@ fn a_replica_that_missed_an_overwrite_is_not_read() -> Result<()> {
             }
         };
         let mut missed = 0;
-        for moment in 0..40 {
+        // The close takes 35 to 60 ms.
+        for moment in (0..80).step_by(2) {
             let name = format!("f{moment}");
             let (old, new) = (pattern(moment, 2_000), pattern(moment + 100, 2_000));
             user.create(&name).await?;
