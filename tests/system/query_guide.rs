@@ -182,7 +182,7 @@ fn the_guide_matches_the_catalog() -> Result<()> {
     for query in [
         "sys_key('dentry', 1, 'Name'), not sys_key('dentry', 2)",
         "sys_rule('detect_under_replicated_block', 'under_replicated', 'derive', S, T), glob(S, 'blocks/*:*'), ends_with(T, 'Have < Want;')",
-        "sys_depends('replica_of_deleted_block_is_garbage', 'garbage', 'block', 'negated'), sys_depends(_, 'du', 'fqpath', Use)",
+        "sys_depends('detect_replica_without_block', 'unknown_replica', 'block', 'negated'), sys_depends(_, 'du', 'fqpath', Use)",
         "sys_stratum('fqpath', A, true), sys_stratum('file', B, false), A < B",
         "sys_relation('loan', Stable: true, Description: 'Alias of delegation.'), sys_column('realm', 1, 'Of')",
         "governing(Ballot), active_leader(Ballot), session(Badge: Id), session(CertId: Id)",

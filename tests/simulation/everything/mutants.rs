@@ -90,8 +90,8 @@ fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
                 "Length := Committed + 0 * Stored",
             ),
             (
-                "Length >= Own },\n    Others == 0",
-                "Length >= Own },\n    Others < 0",
+                "Other != Node }, Others == 0",
+                "Other != Node }, Others < 0",
             ),
         ],
         fault: "restore-twice",
