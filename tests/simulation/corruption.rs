@@ -1,27 +1,17 @@
 //! Disk corruption. It spares the last good copy: at most one NameNode and one replica of each block are affected.
 
 use super::Group;
+use super::replica_files::{Closed, Found, Stored, contents, find};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::sim::Unsynced;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-/// Offset of the generation in a replica file (docs/FORMATS.md).
-const GENERATION_AT: usize = 24;
-/// Offset of the checksums.
-const SUMS_AT: usize = 128;
-/// Offset of the data, for the simulation's block size.
-const DATA_AT: usize = 4096;
-/// Bytes per checksum.
-const CHUNK: usize = 4096;
 /// Minimum age of NameNode data before it is corrupted. By then a later log entry records that it was synced; otherwise
 /// corruption would look like a torn write.
 const AGE: Duration = Duration::from_millis(150);
-
-/// The path and contents of a file.
-type Stored = (PathBuf, Vec<u8>);
 
 /// The corruption injected so far.
 #[derive(Default)]
@@ -29,9 +19,6 @@ pub struct Corruption {
     namenode: Option<usize>,
     blocks: BTreeSet<u64>,
 }
-
-/// A block of a closed file: its number, its generation and its length.
-type Closed = (u64, u64, usize);
 
 /// The length without trailing zeros.
 fn used(bytes: &[u8]) -> usize {
@@ -54,25 +41,6 @@ fn bit(which: &mut u64) -> u8 {
 
 fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|end| end == "log")
-}
-
-/// Where a DataNode keeps a replica.
-fn replica(block: u64) -> PathBuf {
-    let (upper, lower) = (block >> 24, block >> 12 & 0xfff);
-    PathBuf::from(format!(
-        "/datanode/blocks/{upper:x}/{lower:03x}/{block:016x}"
-    ))
-}
-
-/// The checksums and data of a replica, if it is complete and current.
-fn contents<'a>(disk: &'a [Stored], closed: &Closed) -> Option<(&'a [u8], &'a [u8])> {
-    let (block, generation, length) = closed;
-    let path = replica(*block);
-    let (_, bytes) = disk.iter().find(|(file, _)| *file == path)?;
-    let told = bytes.get(GENERATION_AT..GENERATION_AT + 8)?;
-    let sums = bytes.get(SUMS_AT..SUMS_AT + 4 * length.div_ceil(CHUNK))?;
-    let data = bytes.get(DATA_AT..DATA_AT + length)?;
-    (told == generation.to_le_bytes()).then_some((sums, data))
 }
 
 impl Group {
@@ -141,25 +109,29 @@ impl Group {
         for closed in closed {
             let here = contents(&mine, &closed);
             let is_there = |disk: &Vec<Stored>| contents(disk, &closed) == here;
-            if here.is_some() && others.iter().any(is_there) && one_of(&mut which, 2) == 0 {
-                self.corrupt_replica(at, closed, &mut which);
+            if let Some(found) = find(&mine, &closed)
+                && others.iter().any(is_there)
+                && one_of(&mut which, 2) == 0
+            {
+                self.corrupt_replica(at, closed.0, &found, &mut which);
             }
         }
     }
 
-    fn corrupt_replica(&self, at: usize, (block, _, length): Closed, which: &mut u64) {
-        let path = replica(block);
+    fn corrupt_replica(&self, at: usize, block: u64, found: &Found<'_>, which: &mut u64) {
+        let path = &found.file.0;
         // Headers and checksums are small: they are hit as often as the data.
-        let offset = match one_of(which, 4) {
-            0 => one_of(which, SUMS_AT),
-            1 => SUMS_AT + one_of(which, 4 * length.div_ceil(CHUNK)),
-            _ => DATA_AT + one_of(which, length),
+        let part = match one_of(which, 4) {
+            0 => &found.header,
+            1 => &found.sums,
+            _ => &found.data,
         };
+        let offset = part.start + one_of(which, part.len());
         // At most one replica per block.
         if self.corruption.borrow_mut().blocks.insert(block)
             && let Err(why) = self
                 .world
-                .corrupt(&self.host(at), &path, offset as u64, bit(which))
+                .corrupt(&self.host(at), path, offset as u64, bit(which))
         {
             self.world.note(&format!("{}: {why}", path.display()));
         }
@@ -177,7 +149,7 @@ impl Group {
             let differs = |block: &&Closed| {
                 let mut all = disks.iter().filter_map(|disk| contents(disk, block));
                 let first = all.next();
-                all.any(|other| Some(other) != first)
+                all.any(|other| Some(&other) != first.as_ref())
             };
             let mut left = closed.iter().filter(|block| corruption.contains(&block.0));
             let Some(block) = left.find(differs) else {

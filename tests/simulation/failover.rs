@@ -200,6 +200,7 @@ const WORTH_SEEING: &[&str] = &[
     "rot /namenode/checkpoints",
     "rot /namenode/local",
     "rot /datanode/blocks",
+    "rot /datanode/segments",
     " refuses: ",
 ];
 

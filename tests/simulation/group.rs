@@ -2,6 +2,8 @@
 
 #[path = "corruption.rs"]
 mod corruption;
+#[path = "replica_files.rs"]
+mod replica_files;
 
 use crate::cluster::bootstrap_once;
 use crate::faults::Fault;
