@@ -152,7 +152,9 @@ function releasePanel(report) {
 function detailPanels() {
   /** @type {(row: Row) => void} */
   const why = ({ Path }) =>
-    openProof(`? fqpath(${literal(Path)}, Ino), fileblock(Ino, _, Block), under_replicated(Block, Have, Want);`);
+    openProof(
+      `? fqpath(${literal(Path)}, Ino), fileblock(Ino, _, Block), under_replicated(Block), replicas(Block, Have, Want);`,
+    );
   return [
     tablePanel("Quotas", named("quotas"), "No directory has a quota.", [
       ["Directory", (row) => fileLink(row.Path), "name"],
