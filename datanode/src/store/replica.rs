@@ -9,6 +9,7 @@
 
 mod change;
 mod packed;
+mod read;
 mod reinstate;
 mod sync;
 mod truncate;
@@ -22,17 +23,15 @@ pub(crate) use change::packet_matches;
 pub(crate) use change::piece_lengths;
 
 use super::journal::{Image, Record};
-use super::layout::{
-    CHUNK64, HEADER_LEN, Header, Layout, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
-};
+use super::layout::{Header, Layout, chunk_len, chunks_of};
 use super::segments::{State, record_size};
 use super::shared::Shared;
 use super::sparse::{Holes, Piece, is_zero};
-use crate::errno::{EINVAL, EIO, ENOENT, ESTALE, Res, disk, fail};
-use crate::metrics::{add, count};
+use crate::errno::{EIO, ENOENT, Res, fail};
+use crate::metrics::count;
 use crate::mutex::lock;
 use boomfs_io::{File, Open};
-use boomfs_wire::{BlockId, CHUNK, Generation, MAX_READ, ReplicaInfo, Seek};
+use boomfs_wire::{BlockId, CHUNK, Generation, ReplicaInfo};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
@@ -135,44 +134,12 @@ pub(crate) struct Replica {
     meta: Mutex<Meta>,
 }
 
-/// Whole chunks of a replica.
-pub(crate) struct Chunks {
-    /// Where they start in the block, bytes.
-    pub start: u64,
-    pub data: Vec<u8>,
-    /// CRC-32C of each.
-    pub crcs: Vec<u32>,
-    /// Length of the replica, bytes.
-    pub length: u64,
-}
-
-pub(crate) struct Verified {
-    /// The next chunk to verify; `None` at the end.
-    pub next: Option<u32>,
-    /// Bytes that were read.
-    pub bytes: u64,
-}
-
-/// Whether an error comes from a resource shortage or shutdown rather than from the disk.
-fn is_transient(e: &io::Error) -> bool {
-    boomfs_io::is_shortage(e) || e.kind() == io::ErrorKind::Other
-}
-
 pub(crate) fn bad_replica_info(block: BlockId) -> ReplicaInfo {
     ReplicaInfo {
         block,
         generation: Generation(0),
         length: 0,
     }
-}
-
-/// The first chunk that does not match its checksum.
-fn first_mismatch(first: u32, data: &[u8], crcs: &[u32]) -> Option<u32> {
-    let wrong = data
-        .chunks(CHUNK)
-        .zip(crcs)
-        .position(|(bytes, crc)| crc32c::crc32c(bytes) != *crc)?;
-    Some(first + u32::try_from(wrong).unwrap_or(0))
 }
 
 impl Replica {
@@ -470,268 +437,6 @@ impl Replica {
         }
     }
 
-    /// Reads chunks `first..end` without verifying them. The gate is held.
-    async fn fetch(&self, first: u32, end: u32, length: u64) -> io::Result<(Vec<u8>, Vec<u32>)> {
-        if self.is_packed() {
-            return self.fetch_packed(first, end).await;
-        }
-        let wanted = chunk_start(end)
-            .min(length)
-            .saturating_sub(chunk_start(first));
-        let wanted = usize::try_from(wanted).map_err(io::Error::other)?;
-        let mut data = Vec::new();
-        if lock(&self.meta).has_file {
-            let file = self.file().await?;
-            data = file.read_at(self.layout.chunk_at(first), wanted).await?;
-        }
-        data.resize(wanted, 0);
-        let crcs = self.checksums(first, end).await?;
-        for (chunk, pending) in lock(&self.meta).pending.range(first..end) {
-            let from = (chunk - first) as usize * CHUNK;
-            if let Some(place) = data.get_mut(from..from + pending.data.len()) {
-                place.copy_from_slice(&pending.data);
-            }
-        }
-        Ok((data, crcs))
-    }
-
-    /// The checksums of chunks `first..end`, 0 for those that do not exist. The gate is held.
-    async fn checksums(&self, first: u32, end: u32) -> io::Result<Vec<u32>> {
-        if self.is_packed() {
-            return Ok(self.fetch_packed(first, end).await?.1);
-        }
-        let count = end.saturating_sub(first);
-        let mut slots = Vec::new();
-        if lock(&self.meta).has_file {
-            let file = self.file().await?;
-            let length = 4 * count as usize;
-            slots = file.read_at(self.layout.slot_at(first), length).await?;
-        }
-        let mut crcs = decode_slots(&slots, count);
-        for (chunk, pending) in lock(&self.meta).pending.range(first..end) {
-            if let Some(crc) = crcs.get_mut((chunk - first) as usize) {
-                *crc = pending.crc;
-            }
-        }
-        Ok(crcs)
-    }
-
-    /// Reads and verifies chunks. Marks the replica bad if two attempts fail. The gate is held.
-    async fn fetch_verified(&self, first: u32, end: u32, length: u64) -> Res<(Vec<u8>, Vec<u32>)> {
-        let mut reason = String::new();
-        for _ in 0..2 {
-            reason = match self.fetch(first, end, length).await {
-                Ok((data, crcs)) => match first_mismatch(first, &data, &crcs) {
-                    None => return Ok((data, crcs)),
-                    Some(chunk) => format!(
-                        "the chunk at byte {} does not match its checksum",
-                        chunk_start(chunk)
-                    ),
-                },
-                Err(e) if is_transient(&e) => {
-                    return Err(disk("cannot read the replica", self.block, &e));
-                }
-                Err(e) => format!("read error at byte {}: {e}", chunk_start(first)),
-            };
-        }
-        self.mark_bad(&reason).await;
-        Err(fail(
-            EIO,
-            format!("block {}: the replica is marked bad: {reason}", self.block),
-        ))
-    }
-
-    /// The replica's length. Fails if it is unusable or older than `generation`.
-    fn length_of(&self, generation: Generation) -> Res<u64> {
-        let m = lock(&self.meta);
-        self.usable(&m)?;
-        if m.generation < generation {
-            let why = format!(
-                "block {}: the replica is stale: it has generation {}, but {generation} was requested",
-                self.block, m.generation
-            );
-            return Err(fail(ESTALE, why));
-        }
-        Ok(m.length)
-    }
-
-    /// The offset of the next data or hole, or the length if there is none. Reads only ranges whose checksums indicate
-    /// possible holes.
-    pub async fn seek(&self, generation: Generation, what: Seek, offset: u64) -> Res<u64> {
-        const STEP: u32 = 256;
-        let _shared = self.gate.read().await;
-        let length = self.length_of(generation)?;
-        let end = chunks_of(length);
-        let mut first = u32::try_from(offset / CHUNK64).unwrap_or(u32::MAX);
-        while first < end {
-            let next = end.min(first.saturating_add(STEP));
-            let crcs = self.checksums(first, next).await;
-            let crcs = crcs.map_err(|e| disk("cannot read the replica", self.block, &e))?;
-            let of_zeros = crcs_of_zeros(first, next, length);
-            let may_have_zeros = crcs.iter().zip(&of_zeros).any(|(crc, zeros)| crc == zeros);
-            let holes = if may_have_zeros {
-                let (data, _) = self.fetch_verified(first, next, length).await?;
-                let chunks = data.chunks(CHUNK);
-                chunks.map(is_zero).collect()
-            } else {
-                vec![false; crcs.len()]
-            };
-            let wanted = what == Seek::Hole;
-            if let Some((chunk, _)) = (first..next).zip(holes).find(|(_, hole)| *hole == wanted) {
-                return Ok(chunk_start(chunk).max(offset));
-            }
-            first = next;
-        }
-        Ok(length.max(offset))
-    }
-
-    /// Bytes in the all-zero chunks before `end`. Only checksums are compared, which is exact enough for accounting.
-    pub async fn count_holes(&self, generation: Generation, end: u64) -> Res<u64> {
-        let _shared = self.gate.read().await;
-        let end = self.length_of(generation)?.min(end);
-        let crcs = self.checksums(0, chunks_of(end - end % CHUNK64)).await;
-        let crcs = crcs.map_err(|e| disk("cannot read the replica", self.block, &e))?;
-        let zeros = crc32c::crc32c(&[0; CHUNK]);
-        Ok(crcs.iter().filter(|crc| **crc == zeros).count() as u64 * CHUNK64)
-    }
-
-    /// Whole chunks that cover a range, verified.
-    pub async fn read(&self, generation: Generation, offset: u64, length: u64) -> Res<Chunks> {
-        let _shared = self.gate.read().await;
-        let now = self.length_of(generation)?;
-        let end = offset.saturating_add(length).min(now);
-        let first = u32::try_from(offset / CHUNK64).unwrap_or(u32::MAX);
-        if offset >= end {
-            return Ok(Chunks {
-                start: offset - offset % CHUNK64,
-                data: Vec::new(),
-                crcs: Vec::new(),
-                length: now,
-            });
-        }
-        let (data, crcs) = self.fetch_verified(first, chunks_of(end), now).await?;
-        count(&self.shared.metrics.reads);
-        add(&self.shared.metrics.bytes_read, data.len() as u64);
-        Ok(Chunks {
-            start: chunk_start(first),
-            data,
-            crcs,
-            length: now,
-        })
-    }
-
-    /// Reads exactly `length` bytes from a chunk-aligned offset, with their checksums.
-    pub async fn part(
-        &self,
-        generation: Generation,
-        offset: u64,
-        length: u64,
-    ) -> Res<(Bytes, Vec<u32>)> {
-        let wanted = usize::try_from(length).unwrap_or(usize::MAX);
-        if !offset.is_multiple_of(CHUNK64) || length == 0 || length > MAX_READ {
-            let why = format!(
-                "block {}: cannot copy {length} bytes at offset {offset}: the offset must be a multiple of {CHUNK} and the length between 1 and {MAX_READ}",
-                self.block
-            );
-            return Err(fail(EINVAL, why));
-        }
-        let Chunks { data, mut crcs, .. } = self.read(generation, offset, length).await?;
-        let mut data = Bytes::from(data);
-        if data.len() < wanted {
-            let why = format!(
-                "block {}: the replica ends before byte {}",
-                self.block,
-                offset.saturating_add(length)
-            );
-            return Err(fail(ESTALE, why));
-        }
-        data.truncate(wanted);
-        if let (Some(last), Some(crc)) = (data.chunks(CHUNK).last(), crcs.last_mut()) {
-            // The range may end within the last chunk.
-            *crc = crc32c::crc32c(last);
-        }
-        Ok((data, crcs))
-    }
-
-    /// Verifies the whole replica and marks it bad on a mismatch.
-    pub async fn verify(&self) -> Res<()> {
-        let mut next = Some(0);
-        while let Some(first) = next {
-            next = self.verify_from(first).await?.next;
-        }
-        Ok(())
-    }
-
-    /// Verifies a batch of chunks, bypassing the page cache. Marks the replica bad on a mismatch.
-    pub async fn verify_from(&self, first: u32) -> Res<Verified> {
-        const STEP: u32 = 256;
-        let _shared = self.gate.read().await;
-        let length = {
-            let m = lock(&self.meta);
-            self.usable(&m)?;
-            m.length
-        };
-        if first == 0 {
-            self.check_header().await?;
-        }
-        let end = chunks_of(length).min(first.saturating_add(STEP));
-        if first >= end {
-            return Ok(Verified {
-                next: None,
-                bytes: 0,
-            });
-        }
-        let bytes = chunk_start(end).min(length) - chunk_start(first);
-        self.forget_cached(first, bytes).await;
-        self.fetch_verified(first, end, length).await?;
-        // Keep scrubbed data from displacing frequently read pages.
-        self.forget_cached(first, bytes).await;
-        Ok(Verified {
-            next: (end < chunks_of(length)).then_some(end),
-            bytes,
-        })
-    }
-
-    async fn forget_cached(&self, first: u32, bytes: u64) {
-        if self.is_packed() {
-            self.shared.segments.forget_cached(self.block).await;
-        } else if lock(&self.meta).has_file
-            && let Ok(file) = self.file().await
-        {
-            file.forget_cached(self.layout.chunk_at(first), bytes).await;
-        }
-    }
-
-    /// Verifies the header on disk. The next checkpoint rewrites a corrupt one from memory. The gate is held.
-    async fn check_header(&self) -> Res<()> {
-        if !lock(&self.meta).has_file {
-            return Ok(());
-        }
-        let read = async {
-            let file = self.file().await?;
-            file.forget_cached(0, HEADER_LEN as u64).await;
-            file.read_at(0, HEADER_LEN).await
-        };
-        // Reading the chunks will report the error.
-        let Ok(head) = read.await else { return Ok(()) };
-        if matches!(Header::parse(&head), Parsed::Good(header) if header.block == self.block) {
-            return Ok(());
-        }
-        tracing::warn!(
-            "block {}: the replica header is corrupt and will be rewritten",
-            self.block
-        );
-        let record = {
-            let mut m = lock(&self.meta);
-            m.header = None;
-            self.record(&m)
-        };
-        let lsn = self.shared.append(record).await?;
-        lock(&self.meta).lsn = lsn;
-        lock(&self.shared.dirty).insert(self.block);
-        Ok(())
-    }
-
     /// Marks the replica deleted before its file is moved. Returns the record to journal.
     pub async fn retire(&self) -> Option<Record> {
         let _turn = self.syncing.lock().await;
@@ -776,17 +481,6 @@ impl Drop for Replica {
             self.shared.handles.fetch_sub(1, Ordering::Relaxed);
         }
     }
-}
-
-/// The checksums of chunks `first..end` in an all-zero replica of this length.
-fn crcs_of_zeros(first: u32, end: u32, length: u64) -> Vec<u32> {
-    let zeros = [0; CHUNK];
-    let whole = crc32c::crc32c(&zeros);
-    let of = |chunk| match zeros.get(..chunk_len(chunk, length)) {
-        Some(part) if part.len() < CHUNK => crc32c::crc32c(part),
-        _ => whole,
-    };
-    (first..end).map(of).collect()
 }
 
 fn image(chunk: u32, data: &Bytes) -> Image {

@@ -1,6 +1,7 @@
 //! Changes to a replica's data, length and generation.
 
-use super::{MAX_JOURNALED, Meta, Replica, crcs_of_zeros, image};
+use super::read::crcs_of_zeros;
+use super::{MAX_JOURNALED, Meta, Replica, image};
 use crate::errno::{EEXIST, EFBIG, EINVAL, ENOSPC, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
 use crate::mutex::lock;

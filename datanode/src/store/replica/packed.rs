@@ -1,6 +1,7 @@
 //! A replica that is stored in a segment. It is immutable: a new pipeline first moves it back to the journal.
 
-use super::{Meta, Place, Replica, first_mismatch, images_of};
+use super::read::first_mismatch;
+use super::{Meta, Place, Replica, images_of};
 use crate::errno::{EIO, Res, disk, fail};
 use crate::mutex::lock;
 use crate::store::layout::{Header, chunk_start, chunks_of};

@@ -1,6 +1,7 @@
 //! Returns a replica that was marked bad to service if its checksums verify.
 
-use super::{Replica, first_mismatch};
+use super::Replica;
+use super::read::first_mismatch;
 use crate::errno::{EIO, Res, disk, fail};
 use crate::mutex::lock;
 use crate::store::layout::{chunk_start, chunks_of};

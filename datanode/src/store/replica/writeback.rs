@@ -4,7 +4,8 @@
 //! therefore remembers the checksums of the chunks written since the last successful sync. A retry reads those chunks,
 //! compares them with the remembered checksums and writes them again.
 
-use super::{Replica, is_transient};
+use super::Replica;
+use super::read::is_transient;
 use crate::errno::disk;
 use crate::metrics::count;
 use crate::mutex::lock;
