@@ -4,6 +4,7 @@
 //! disconnect use [`detached`]. Cancellation would release a lock while a write is still in flight.
 
 mod checkpoint;
+mod file_index;
 mod flush;
 mod identity;
 mod index;
@@ -64,6 +65,7 @@ pub(crate) struct Store {
     /// Striped locks that serialize the creation, replacement and deletion of a replica. Each guards its stripe's
     /// unfinished deletions.
     stripes: Vec<tokio::sync::Mutex<Retired>>,
+    file_index: tokio::sync::Mutex<file_index::FileIndex>,
     /// Block directories known to exist.
     block_dirs: tokio::sync::Mutex<BTreeSet<PathBuf>>,
     identity: tokio::sync::Mutex<Identity>,
@@ -133,6 +135,7 @@ impl Store {
             stripes: (0..16)
                 .map(|_| tokio::sync::Mutex::new(Retired::new()))
                 .collect(),
+            file_index: tokio::sync::Mutex::default(),
             block_dirs: tokio::sync::Mutex::new(BTreeSet::new()),
             identity: tokio::sync::Mutex::new(identity),
             ballots: tokio::sync::Mutex::new(BTreeMap::from([(0, ballot)])),

@@ -204,6 +204,8 @@ impl Store {
         outcome?;
         // Again, for the changes that were in progress.
         self.save_packed_states().await?;
+        let indexed = self.index_files(&old.blocks).await;
+        indexed.map_err(|e| crate::errno::disk("cannot write or remove the index", 0, &e))?;
         // In order and without exception: a journal that outlived its successors would be replayed over newer data.
         for number in &old.numbers {
             let removed = self.shared.journal.remove(*number).await;

@@ -4,8 +4,11 @@ use super::Store;
 use super::replica::{Replica, bad_replica_info};
 use super::segments::State;
 use crate::errno::{ENOENT, Res, fail};
+use crate::error::Error;
 use crate::mutex::lock;
 use boomfs_wire::{BlockId, ReplicaInfo};
+use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -30,6 +33,28 @@ impl Store {
     /// The replica of a block, if it is in the index.
     pub(super) fn loaded(&self, block: BlockId) -> Option<Arc<Replica>> {
         lock(&self.index).get(&block).cloned()
+    }
+
+    /// Brings the file index up to date for these blocks.
+    pub(super) async fn index_files(&self, blocks: &BTreeSet<BlockId>) -> io::Result<()> {
+        let mut file_index = self.file_index.lock().await;
+        if !self.shared.packs() {
+            // An earlier release may open this directory, and would not maintain the index.
+            return Ok(());
+        }
+        let header = |block: &BlockId| (*block, self.loaded(*block).and_then(|r| r.dense_header()));
+        let headers = blocks.iter().map(header).collect();
+        let (io, names) = (&self.shared.io, &self.shared.names);
+        file_index.update(io, names, headers).await
+    }
+
+    /// Brings the whole file index up to date.
+    pub(super) async fn index_all_files(&self) -> Result<(), Error> {
+        let mut blocks = BTreeSet::from_iter(self.file_index.lock().await.blocks());
+        blocks.extend(lock(&self.index).keys());
+        let path = self.shared.names.file_index();
+        let indexed = self.index_files(&blocks).await;
+        indexed.map_err(Error::io("cannot write or remove the index", &path))
     }
 
     /// The full block report in block order, including bad replicas.

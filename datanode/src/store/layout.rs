@@ -226,6 +226,11 @@ impl Paths {
         self.root.join("blocks")
     }
 
+    /// The index of the replica files.
+    pub fn file_index(&self) -> PathBuf {
+        self.root.join("blocks.index")
+    }
+
     /// The directory of deleted replicas.
     pub fn trash(&self) -> PathBuf {
         self.root.join("trash")

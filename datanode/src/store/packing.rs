@@ -36,7 +36,7 @@ impl Store {
         *identity = upgraded;
         tracing::info!("the data directory now has format {format}");
         self.start_packing(&upgraded);
-        Ok(())
+        self.index_all_files().await
     }
 
     /// Enables packing if the directory's format has segments.

@@ -9,17 +9,19 @@
 mod deferred;
 mod packed;
 mod plan;
+mod scan;
 pub(super) mod tail;
 
 use super::checkpoint::OldJournals;
+use super::file_index::FileIndex;
 use super::identity::{self, BASE_FORMAT, Identity};
 use super::journal::{Contents, Journal, ParsedJournal, Record, Tail, parse};
-use super::layout::{HEADER_LEN, Header, Layout, Parsed, Paths, REPLICA_VERSION};
+use super::layout::{Header, Layout, Parsed, Paths};
 use super::replica::{Place, Replica};
 use super::segments::Segments;
 use super::shared::Shared;
 use super::space::DiskSpace;
-use super::sparse::{Holes, write_chunks};
+use super::sparse::write_chunks;
 use super::{Options, Store};
 use crate::error::Error;
 use crate::metrics::{Metrics, count};
@@ -28,23 +30,13 @@ use boomfs_io::{Io, Open, is_full, watch};
 use boomfs_wire::{BlockId, ClusterId, NodeId};
 use bytes::Bytes;
 use plan::Plan;
+use scan::{ReplicaFile, concurrently, layout_of, scan};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tail::{Repair, check_tail, open_replica, rewrite, shorten};
-use tokio::task::JoinSet;
-
-/// Maximum replicas processed concurrently.
-const PARALLEL: usize = 16;
-
-struct ReplicaFile {
-    path: PathBuf,
-    len: u64,
-    parsed: Parsed,
-    holes: Holes,
-}
 
 struct Journals {
     numbers: Vec<u64>,
@@ -109,7 +101,15 @@ impl Store {
         let known = identity::load(io, &names).await?;
         let ballot = identity::load_ballot(io, &names, 0).await?;
         let mut journals = read_journals(io, &names).await?;
-        let found = scan(io, &names).await?;
+        let file_index = match known.is_some_and(|identity| identity.has_segments()) {
+            true => FileIndex::load(io, &names).await,
+            false => FileIndex::default(),
+        };
+        let indexed = |block, length| {
+            let header = file_index.header(block, length);
+            header.filter(|_| !journals.plans.contains_key(&block))
+        };
+        let found = scan(io, &names, indexed).await?;
         // A checkpoint starts a new journal file, and removes the older ones last.
         let (segments, unindexed) = Segments::load(io, &names, journals.numbers.len() > 1).await?;
         // Modifications start here. The records must be durable before anything depends on them.
@@ -151,18 +151,10 @@ impl Store {
         packed::reconcile(&shared, &mut journals.plans, &files.collect());
         let recovered = recover(&shared, found, journals.plans).await?;
         shared.segments.rebuild_indexes(&unindexed).await;
-        let mut old = None;
+        let (mut old, mut replayed) = (None, journals.numbers);
         if recovered.carried || shared.segments.has_unsaved() {
-            old = Some(OldJournals {
-                numbers: journals.numbers,
-                blocks,
-            });
-        } else {
-            for number in journals.numbers {
-                let path = shared.names.journal(number);
-                let removed = shared.journal.remove(number).await;
-                removed.map_err(Error::io("cannot remove an old journal", &path))?;
-            }
+            let numbers = std::mem::take(&mut replayed);
+            old = Some(OldJournals { numbers, blocks });
         }
         let replicas = recovered.replicas;
         let in_files: u64 = replicas.iter().map(Replica::footprint).sum();
@@ -178,6 +170,13 @@ impl Store {
             unreadable,
             journals.next_lsn,
         );
+        *store.file_index.lock().await = file_index;
+        store.index_all_files().await?;
+        for number in replayed {
+            let path = store.shared.names.journal(number);
+            let removed = store.shared.journal.remove(number).await;
+            removed.map_err(Error::io("cannot remove an old journal", &path))?;
+        }
         store.start_packing(&identity);
         Ok(store)
     }
@@ -315,106 +314,6 @@ fn check(path: &Path, record: &Record) -> Result<(), Error> {
     ))
 }
 
-/// Finds all replicas and reads their headers.
-async fn scan(io: &Io, names: &Paths) -> Result<BTreeMap<BlockId, ReplicaFile>, Error> {
-    let blocks = names.blocks();
-    if !io.exists(&blocks).await {
-        return Ok(BTreeMap::new());
-    }
-    let mut files = Vec::new();
-    let mut block_dirs = vec![(blocks, 2)];
-    while let Some((directory, depth)) = block_dirs.pop() {
-        let items = io.read_dir(&directory).await;
-        for item in items.map_err(Error::io("cannot list replicas", &directory))? {
-            let path = directory.join(&item.name);
-            if item.is_dir && depth > 0 {
-                block_dirs.push((path, depth - 1));
-                continue;
-            }
-            let block = u64::from_str_radix(&item.name, 16).ok().map(BlockId);
-            let Some(block) = block.filter(|b| !item.is_dir && names.replica(*b) == path) else {
-                tracing::warn!("ignoring {}: not a replica file", path.display());
-                continue;
-            };
-            files.push((block, path, item.len));
-        }
-    }
-    let looked = concurrently(files, |(block, path, len)| {
-        inspect(io.clone(), block, path, len)
-    });
-    Ok(looked.await?.into_iter().collect())
-}
-
-/// Reads the header of one file.
-async fn inspect(
-    io: Io,
-    block: BlockId,
-    path: PathBuf,
-    len: u64,
-) -> Result<(BlockId, ReplicaFile), Error> {
-    let file = io.open(&path, Open::read()).await;
-    let file = file.map_err(Error::io("cannot open a replica", &path))?;
-    let head = file.read_at(0, HEADER_LEN).await;
-    let head = head.map_err(Error::io("cannot read a replica's header", &path))?;
-    let parsed = match Header::parse(&head) {
-        Parsed::Newer(found) => {
-            return Err(Error::NewerFormat {
-                path,
-                found: u64::from(found),
-                known: u64::from(REPLICA_VERSION),
-            });
-        }
-        Parsed::Good(h) if h.block != block => {
-            Parsed::Bad("the block ID in the header does not match the file name")
-        }
-        parsed => parsed,
-    };
-    let mut holes = Holes::default();
-    if let Parsed::Good(header) = &parsed
-        && let Some(layout) = layout_of(header)
-    {
-        let found = Holes::of(&file, layout).await;
-        holes = found.map_err(Error::io("cannot find a replica's holes", &path))?;
-    }
-    Ok((
-        block,
-        ReplicaFile {
-            path,
-            len,
-            parsed,
-            holes,
-        },
-    ))
-}
-
-/// Processes items with bounded concurrency. After a failure, waits for the running tasks and returns that error.
-async fn concurrently<T, R, W>(items: Vec<T>, work: impl Fn(T) -> W) -> Result<Vec<R>, Error>
-where
-    R: Send + 'static,
-    W: Future<Output = Result<R, Error>> + Send + 'static,
-{
-    let mut items = items.into_iter();
-    let mut running = JoinSet::new();
-    let mut out = Vec::new();
-    let mut failed = None;
-    loop {
-        while failed.is_none() && running.len() < PARALLEL {
-            let Some(item) = items.next() else { break };
-            running.spawn(work(item));
-        }
-        match running.join_next().await {
-            None => break,
-            Some(Ok(Ok(done))) => out.push(done),
-            Some(Ok(Err(e))) => failed = failed.or(Some(e)),
-            Some(Err(e)) => {
-                let ended = Error::io("cannot scan the replicas", Path::new("blocks"));
-                failed = failed.or(Some(ended(io::Error::other(e))));
-            }
-        }
-    }
-    failed.map_or(Ok(out), Err)
-}
-
 enum Replayed {
     /// The replica does not exist.
     Gone,
@@ -494,7 +393,7 @@ async fn recover(
                 let length = layout_of(&header).map(|l| here.len.saturating_sub(l.data_at()));
                 if length == Some(header.synced) || header.bad {
                     let replica = Replica::new(shared, Place::Home, header, header.synced, false);
-                    out.extend(replica.map(|replica| replica.with_holes(here.holes)));
+                    out.extend(replica.map(|r| r.with_holes(here.holes).assumed(here.is_assumed)));
                 } else {
                     tails.push((here.path, header));
                 }
@@ -570,10 +469,6 @@ fn carried(replica: Option<Replica>) -> Replayed {
     replica.map_or(Replayed::Gone, |replica| {
         Replayed::Carried(Box::new(replica))
     })
-}
-
-fn layout_of(header: &Header) -> Option<Layout> {
-    Layout::new(header.block_size)
 }
 
 /// Applies one block's journal records.

@@ -23,7 +23,7 @@ pub(crate) use change::packet_matches;
 pub(crate) use change::piece_lengths;
 
 use super::journal::{Image, Record};
-use super::layout::{Header, Layout, chunk_len, chunks_of};
+use super::layout::{HEADER_LEN, Header, Layout, Parsed, chunk_len, chunks_of};
 use super::segments::{State, record_size};
 use super::shared::Shared;
 use super::sparse::{Holes, Piece, is_zero};
@@ -91,6 +91,8 @@ struct Meta {
     lsn: u64,
     /// The header that is on disk.
     header: Option<Header>,
+    /// `header` comes from the file index, and has not been compared with the file.
+    is_assumed: bool,
     /// If false, all chunks are in `pending` or in a segment.
     has_file: bool,
     is_packed: bool,
@@ -182,6 +184,7 @@ impl Replica {
                 dirty_since: None,
                 lsn: 0,
                 header: (!new).then_some(found),
+                is_assumed: false,
                 has_file: true,
                 is_packed: false,
                 named: !new,
@@ -224,6 +227,12 @@ impl Replica {
             }
             m.holes = holes;
         }
+        self
+    }
+
+    /// Notes whether its header comes from the file index.
+    pub fn assumed(self, is_assumed: bool) -> Replica {
+        lock(&self.meta).is_assumed = is_assumed;
         self
     }
 
@@ -338,8 +347,26 @@ impl Replica {
             ..Open::default()
         };
         let file = self.shared.io.open(&self.path(), how).await?;
+        self.check_assumed_header(&file).await?;
         self.keep(&file);
         Ok(file)
+    }
+
+    /// Fails if the file is not the one that the index describes, as after a partial restore of the directory. Its
+    /// chunks would match their checksums.
+    async fn check_assumed_header(&self, file: &File) -> io::Result<()> {
+        if !lock(&self.meta).is_assumed {
+            return Ok(());
+        }
+        let found = Header::parse(&file.read_at(0, HEADER_LEN).await?);
+        let mut m = lock(&self.meta);
+        if m.is_assumed && matches!(found, Parsed::Good(header) if Some(header) != m.header) {
+            m.lost_writes = true;
+            let why = "the file was replaced with another version";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        m.is_assumed = false;
+        Ok(())
     }
 
     /// Opens the file, creating it for a journal-only replica. The gate is held exclusively.

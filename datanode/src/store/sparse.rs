@@ -95,6 +95,10 @@ impl Holes {
         Ok(holes)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     pub fn contains(&self, chunk: u32) -> bool {
         self.words
             .get(chunk as usize / 64)

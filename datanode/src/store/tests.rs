@@ -2,6 +2,7 @@
 
 mod basic;
 mod crash;
+mod file_index;
 mod holes;
 mod new_blocks;
 mod packing;

@@ -46,7 +46,12 @@ pub(super) fn first_mismatch(first: u32, data: &[u8], crcs: &[u32]) -> Option<u3
 
 impl Replica {
     /// Reads chunks `first..end` without verifying them. The gate is held.
-    pub(super) async fn fetch(&self, first: u32, end: u32, length: u64) -> io::Result<(Vec<u8>, Vec<u32>)> {
+    pub(super) async fn fetch(
+        &self,
+        first: u32,
+        end: u32,
+        length: u64,
+    ) -> io::Result<(Vec<u8>, Vec<u32>)> {
         if self.is_packed() {
             return self.fetch_packed(first, end).await;
         }
@@ -92,7 +97,12 @@ impl Replica {
     }
 
     /// Reads and verifies chunks. Marks the replica bad if two attempts fail. The gate is held.
-    pub(super) async fn fetch_verified(&self, first: u32, end: u32, length: u64) -> Res<(Vec<u8>, Vec<u32>)> {
+    pub(super) async fn fetch_verified(
+        &self,
+        first: u32,
+        end: u32,
+        length: u64,
+    ) -> Res<(Vec<u8>, Vec<u32>)> {
         let mut reason = String::new();
         for _ in 0..2 {
             reason = match self.fetch(first, end, length).await {

@@ -3,7 +3,7 @@
 use super::{Meta, Replica, image};
 use crate::errno::{EIO, Res, disk};
 use crate::mutex::lock;
-use crate::store::layout::{chunk_start, chunks_of};
+use crate::store::layout::{Header, chunk_start, chunks_of};
 use crate::store::sparse::Piece;
 use boomfs_io::File;
 use bytes::Bytes;
@@ -203,6 +203,14 @@ impl Replica {
         in_place && m.pending.is_empty() && m.cut_from.is_none()
     }
 
+    /// The header of the file, if the file is current, has no holes and ends at its synced length.
+    pub fn dense_header(&self) -> Option<Header> {
+        let m = lock(&self.meta);
+        let is_current = m.has_file && !m.deleted && self.is_checkpointed(&m);
+        m.header
+            .filter(|header| is_current && header.synced == m.length && m.holes.is_empty())
+    }
+
     /// Checkpoint, phase 1: journals a record that can rebuild a torn header, and returns its LSN. Returns `None` if
     /// the file is already current.
     pub async fn checkpoint_record(&self) -> Res<Option<u64>> {
@@ -285,7 +293,7 @@ impl Replica {
 
     /// Syncs a complete incoming copy and returns its header. Header and data share one sync, because recovery discards
     /// unfinished copies.
-    pub async fn finish(&self) -> Res<crate::store::layout::Header> {
+    pub async fn finish(&self) -> Res<Header> {
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
         let header = {
