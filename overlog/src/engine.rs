@@ -16,6 +16,7 @@ pub(crate) mod listeners;
 pub mod load;
 mod offsets;
 pub(crate) mod rules;
+mod search;
 pub mod slots;
 pub(crate) mod snapshot;
 pub mod spine;

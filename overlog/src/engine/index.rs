@@ -1,5 +1,6 @@
 //! Point lookups and ordered range scans on snapshots of arrangements, outside any dataflow.
 
+use crate::engine::search::{gallop, partition};
 use crate::engine::spine::{Batch, Diff, RowTrace, Tick, hash};
 use crate::engine::write_buffer::{Point, Recent};
 use differential_dataflow::trace::TraceReader;
@@ -461,30 +462,6 @@ impl Scan {
             .map(|s| self.cursor.row(s))
             .unwrap_or_default()
     }
-}
-
-/// First index in `from..to` for which the predicate is false; the predicate is true, then false.
-fn partition(from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
-    let (mut low, mut high) = (from, to);
-    while low < high {
-        let middle = low.midpoint(high);
-        if less(middle) {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    low
-}
-
-/// As [`partition`], but faster when the result is near `from`.
-fn gallop(mut from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
-    let mut reach = 0;
-    while from + reach < to && less(from + reach) {
-        from += reach + 1;
-        reach = 2 * reach + 1;
-    }
-    partition(from, to.min(from + reach), less)
 }
 
 /// Compares a row's leading bytes with a bound: `Equal` means that the row starts with it.

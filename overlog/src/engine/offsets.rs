@@ -2,56 +2,119 @@
 
 use differential_dataflow::trace::implementations::BatchContainer;
 
-/// Ascending offsets. Leading zeros take no memory, and offsets below 4 GiB take four bytes.
-///
-/// Differential dataflow has a similar type, but its accessor is not inlined, and reading one row calls it five times.
+/// The number of offsets in a [`Run`].
+const RUN: usize = 64;
+
+/// Ascending offsets. They take two bytes each, and almost nothing where they are evenly spaced, as the ends of IDs are.
 #[derive(Default)]
 pub struct OffsetList {
-    zeros: usize,
-    narrow: Vec<u32>,
+    runs: Vec<Run>,
+    narrow: Vec<u16>,
     wide: Vec<usize>,
+    /// The offsets after the last run.
+    tail: Vec<usize>,
+}
+
+/// Consecutive offsets.
+enum Run {
+    Even {
+        first: usize,
+        step: u32,
+    },
+    /// The distances from `first` are in this run of `narrow`.
+    Narrow {
+        first: usize,
+        run: u32,
+    },
+    /// The offsets start at this position of `wide`.
+    Wide(usize),
 }
 
 impl OffsetList {
     pub fn with_capacity(capacity: usize) -> OffsetList {
         OffsetList {
-            narrow: Vec::with_capacity(capacity),
+            runs: Vec::with_capacity(capacity / RUN),
+            tail: Vec::with_capacity(capacity.min(RUN)),
             ..OffsetList::default()
         }
     }
 
     #[inline]
     pub fn push(&mut self, offset: usize) {
-        match u32::try_from(offset) {
-            Ok(0) if self.len() == self.zeros => self.zeros += 1,
-            Ok(narrow) if self.wide.is_empty() => self.narrow.push(narrow),
-            _ => self.wide.push(offset),
+        self.tail.push(offset);
+        if self.tail.len() == RUN {
+            self.end_run();
         }
+    }
+
+    #[inline(never)]
+    fn end_run(&mut self) {
+        let &[first, second, .., last] = self.tail.as_slice() else {
+            return;
+        };
+        let mut offsets = self.tail.iter().enumerate();
+        let is_even = offsets.all(|(at, offset)| *offset == first + at * (second - first));
+        let run = if let Some(step) = u32::try_from(second - first).ok().filter(|_| is_even) {
+            Run::Even { first, step }
+        } else if let Ok(run) = u32::try_from(self.narrow.len() / RUN)
+            && u16::try_from(last - first).is_ok()
+        {
+            let distances = self.tail.iter().map(|offset| (offset - first) as u16);
+            self.narrow.extend(distances);
+            Run::Narrow { first, run }
+        } else {
+            self.wide.extend_from_slice(&self.tail);
+            Run::Wide(self.wide.len() - RUN)
+        };
+        self.runs.push(run);
+        self.tail.clear();
     }
 
     #[inline]
     pub fn index(&self, index: usize) -> usize {
-        let Some(at) = index.checked_sub(self.zeros) else {
-            return 0;
-        };
-        match self.narrow.as_slice().get(at) {
-            Some(offset) => *offset as usize,
-            None => self
-                .wide
-                .as_slice()
-                .get(at - self.narrow.len())
-                .map_or(0, |offset| *offset),
+        let at = index % RUN;
+        match <[_]>::get(&self.runs, index / RUN) {
+            Some(Run::Even { first, step }) => first + at * *step as usize,
+            Some(Run::Narrow { first, run }) => {
+                let distance = <[_]>::get(&self.narrow, *run as usize * RUN + at);
+                first + distance.map_or(0, |distance| usize::from(*distance))
+            }
+            Some(Run::Wide(start)) => <[_]>::get(&self.wide, start + at).map_or(0, |o| *o),
+            None => <[_]>::get(&self.tail, at).map_or(0, |offset| *offset),
+        }
+    }
+
+    /// The previous offset, or 0, and this one.
+    #[inline]
+    pub fn bounds(&self, index: usize) -> (usize, usize) {
+        let at = index % RUN;
+        match <[_]>::get(&self.runs, index / RUN) {
+            Some(Run::Even { first, step }) if at > 0 => {
+                let end = first + at * *step as usize;
+                (end - *step as usize, end)
+            }
+            Some(Run::Narrow { first, run }) if at > 0 => {
+                let at = *run as usize * RUN + at;
+                match <[_]>::get(&self.narrow, at - 1..=at) {
+                    Some(&[start, end]) => (first + usize::from(start), first + usize::from(end)),
+                    _ => (0, 0),
+                }
+            }
+            _ if index == 0 => (0, self.index(0)),
+            _ => (self.index(index - 1), self.index(index)),
         }
     }
 
     /// The memory in use.
     pub fn size(&self) -> usize {
-        size_of_val(self.narrow.as_slice()) + size_of_val(self.wide.as_slice())
+        size_of_val(self.runs.as_slice())
+            + size_of_val(self.narrow.as_slice())
+            + size_of::<usize>() * (self.wide.len() + self.tail.len())
     }
 
     #[inline]
     pub fn len(&self) -> usize {
-        self.zeros + self.narrow.len() + self.wide.len()
+        RUN * self.runs.len() + self.tail.len()
     }
 }
 
@@ -132,10 +195,16 @@ mod tests {
 
     #[test]
     fn offsets_of_every_width_are_read_back() {
-        let offsets = [0, 0, 7, 7, u32::MAX as usize, 1 << 32, 1 << 40];
+        let steps = [[0, 0], [7, 7], [1, 9], [1_000, 1_100], [1 << 33, 1 << 33]];
+        let steps = steps.iter().flat_map(|pair| pair.repeat(75));
+        let offsets = Vec::from_iter(steps.scan(0, |offset, step| {
+            *offset += step;
+            Some(*offset)
+        }));
         let mut list = OffsetList::default();
         offsets.iter().for_each(|offset| list.push(*offset));
         let read: Vec<_> = (0..list.len()).map(|at| list.index(at)).collect();
         assert_eq!(read, offsets);
+        assert!((1..list.len()).all(|at| list.bounds(at) == (offsets[at - 1], offsets[at])));
     }
 }
