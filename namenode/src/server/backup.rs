@@ -38,9 +38,9 @@ impl Tables {
         }
     }
 
-    /// The next slice: an index into `about`, and rows of that table.
+    /// The next slice: an index into `about`, and rows of that table, possibly none.
     pub fn slice(&mut self) -> Option<(u32, Vec<Row>)> {
-        let (rel, rows) = self.snapshot.next(SLICE)?;
+        let (rel, rows) = self.snapshot.step(SLICE)?;
         let (table, _) = (0..).zip(&self.rels).find(|(_, known)| **known == rel)?;
         Some((table, rows))
     }

@@ -240,7 +240,7 @@ impl Checkpointer {
             .saturating_sub(running.sent);
         let size =
             usize::try_from(behind).map_or(LARGEST_SLICE, |rows| rows.clamp(SLICE, LARGEST_SLICE));
-        let slice = running.snapshot.as_mut().and_then(|s| s.next(size));
+        let slice = running.snapshot.as_mut().and_then(|s| s.step(size));
         let slice = slice.map(|(rel, rows)| (number(&self.tables, rel), rows));
         match slice {
             Some(mut slice) => {

@@ -454,6 +454,11 @@ impl Scan {
             .is_some_and(|s| self.cursor.advance(s))
     }
 
+    /// As [`Cursor::advance_once`].
+    pub(crate) fn advance_once(&mut self) -> Option<bool> {
+        self.cursor.advance_once(self.snapshot.as_ref()?)
+    }
+
     /// The row last stepped to: its key's and its value's bytes.
     #[inline]
     pub fn row(&self) -> (&[u8], &[u8]) {
