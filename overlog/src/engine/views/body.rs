@@ -5,7 +5,7 @@
 //! arrangements on both sides if it can, and intermediate rows have only the variables that are still needed.
 
 use super::batches::Matches;
-use super::join::{Side, join};
+use super::join::{Side, antijoin, join};
 use super::merge::merge_rows;
 use super::operators::{distinct, distinct_keys, reduce};
 use super::pattern::{Column, Pattern, Values};
@@ -422,10 +422,9 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             (distinct_keys(keys), def)
         };
         let key = def.order.get(..known.len()).unwrap_or_default();
-        let right = (present, Pattern::of_args(&atom.args).permuted(key));
-        let hit = self.join(rule, b.clone(), right, (known.len(), Partners::One), output)?;
-        let all = self.project(rule, b, output.clone(), Pattern::default())?;
-        Ok(all.map(|(row, _)| row).concat(hit.negate()))
+        let key = Pattern::of_args(&atom.args).permuted(key);
+        let left = self.left_side(rule, b, &key.columns, &(&output.vars() | &key.vars()))?;
+        Ok(antijoin(left, present, output.clone(), width(rule)))
     }
 }
 

@@ -37,14 +37,33 @@ pub(super) fn join<'scope, T: Timestamp + Lattice>(
         patterns: [first_pattern, second_pattern].map(|pattern| Rc::new(pattern.trimmed())),
         output: Rc::new(output),
         width,
+        is_anti: false,
     };
     join_with_tactic(first, second, "Join", tactic).as_collection()
+}
+
+/// The rows of `left` whose key is not in `present`, which has at most one row per key. They are all its rows, less
+/// those of a join. A row with a partner cancels inside the operator, and is never built.
+pub(super) fn antijoin<'scope, T: Timestamp + Lattice>(
+    (left, pattern): Side<'scope, T>,
+    present: RowArranged<'scope, T>,
+    output: Pattern,
+    width: usize,
+) -> Rows<'scope, T> {
+    let tactic = Lookups {
+        patterns: [pattern.trimmed(), Pattern::default()].map(Rc::new),
+        output: Rc::new(output),
+        width,
+        is_anti: true,
+    };
+    join_with_tactic(left, present, "Antijoin", tactic).as_collection()
 }
 
 struct Lookups {
     patterns: [Rc<Pattern>; 2],
     output: Rc<Pattern>,
     width: usize,
+    is_anti: bool,
 }
 
 impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T>> for Lookups {
@@ -56,6 +75,8 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
         earliest: T,
     ) -> Box<dyn Iterator<Item = Updates<T>>> {
         let [first_pattern, second_pattern] = self.patterns.clone();
+        let keeps_all = self.is_anti && matches!(fresh, Fresh::Input0);
+        let sign = if self.is_anti { -1 } else { 1 };
         let (changes, others, patterns) = match fresh {
             Fresh::Input0 => (first, second, [first_pattern, second_pattern]),
             Fresh::Input1 => (second, first, [second_pattern, first_pattern]),
@@ -69,6 +90,8 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
             patterns: patterns.clone(),
             output: Rc::clone(&output),
             width,
+            sign,
+            keeps_all,
         }))
     }
 }
@@ -85,6 +108,10 @@ struct BatchJoin<T: Timestamp + Lattice> {
     patterns: [Rc<Pattern>; 2],
     output: Rc<Pattern>,
     width: usize,
+    /// The factor of each match.
+    sign: Diff,
+    /// Every change is also output once by itself, and the values of `others` are ignored.
+    keeps_all: bool,
 }
 
 impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
@@ -97,15 +124,20 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
         let mut both: Values<'_> = vec![&[]; self.width];
         let mut own = [both.clone(), both.clone()];
         let mut others = Vec::from_iter(self.others.iter_mut().map(|(b, from)| (&**b, from)));
-        while self.next_key < keys.len() && !others.is_empty() && out.len() < CHUNK {
+        let has_partners = self.keeps_all || !others.is_empty();
+        while self.next_key < keys.len() && has_partners && out.len() < CHUNK {
             let (at, key) = (self.next_key, keys.index(self.next_key));
             self.next_key += 1;
             partners.clear();
+            if self.keeps_all {
+                partners.push((&[][..], self.earliest.clone(), 1));
+            }
             for (batch, from) in &mut others {
                 let found = batch.storage.keys.seek(key, from);
-                let found = found.into_iter().flat_map(|at| updates(*batch, at));
-                partners
-                    .extend(found.map(|(val, time, diff)| (val, time.join(&self.earliest), diff)));
+                for (val, time, diff) in found.into_iter().flat_map(|at| updates(*batch, at)) {
+                    let val = if self.keeps_all { &[] } else { val };
+                    partners.push((val, time.join(&self.earliest), self.sign * diff));
+                }
             }
             // Rows that have been retracted cancel.
             consolidate_updates(&mut partners);
