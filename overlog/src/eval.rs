@@ -325,7 +325,7 @@ fn holds<T: Ord + ?Sized>(op: BinaryOp, a: &T, b: &T) -> bool {
     }
 }
 
-fn arithmetic(op: BinaryOp, a: &Ev<'_>, b: &Ev<'_>) -> Result<Ev<'static>, EvalError> {
+pub(crate) fn arithmetic(op: BinaryOp, a: &Ev<'_>, b: &Ev<'_>) -> Result<Ev<'static>, EvalError> {
     [a, b].into_iter().filter_map(Ev::packed).for_each(handle);
     let fast = match (a.int(), b.int()) {
         (Some(x), Some(y)) => int_arithmetic(op, x, y).map(Ev::Int),

@@ -391,6 +391,7 @@ impl Rules {
             timers,
             metrics,
             limiter: Default::default(),
+            fallbacks: 0,
             trace: None,
         })
     }

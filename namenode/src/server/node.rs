@@ -72,6 +72,8 @@ pub struct Rules {
     pub outputs: Outputs,
     /// Events that the server observes.
     pub observed: Observed,
+    /// The number of rules whose fallback to dataflows has been logged.
+    pub(super) fallbacks: usize,
     /// Messages between NameNodes.
     pub peer_events: PeerEvents,
     /// The events of upgrades.
@@ -182,6 +184,12 @@ impl Rules {
             if self.limiter.may(time) {
                 tracing::error!("invariant {invariant} is violated by {row:?}");
             }
+        }
+        let fallbacks = self.node.given_up();
+        if fallbacks.len() > std::mem::replace(&mut self.fallbacks, fallbacks.len()) {
+            tracing::warn!(
+                "compiled rules fell back to dataflows, which are slower: {fallbacks:?}"
+            );
         }
         for line in &output.watch {
             tracing::info!("{line}");

@@ -4,8 +4,8 @@ use crate::compiled::{B, Key, Pack, Writer, values};
 use crate::engine::index::{Cursor, Snapshot};
 use crate::engine::interpreter::{UNBOUND, World};
 use crate::engine::state::State;
-use crate::eval::{Ev, apply};
-use crate::ir::{RelId, RuleId};
+use crate::eval::{Ev, apply, arithmetic};
+use crate::ir::{BinaryOp, RelId, RuleId};
 use crate::packed;
 use crate::plan::IndexId;
 use bumpalo::Bump;
@@ -177,6 +177,12 @@ impl<'s> Tables<'s> {
             (Some(a), Some(b)) => Some(self.pack(a.checked_add(b)?)),
             _ => values::join(self.arena, a, b),
         }
+    }
+
+    /// Arithmetic on values of any type.
+    pub fn arithmetic(&self, op: BinaryOp, a: B<'_>, b: B<'_>) -> Option<B<'_>> {
+        let value = arithmetic(op, &Ev::Ref(a), &Ev::Ref(b)).ok()?;
+        Some(value.with(|bytes| -> B<'_> { self.arena.alloc_slice_copy(bytes) }))
     }
 
     /// Calls a function of the program.

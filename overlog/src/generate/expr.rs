@@ -8,6 +8,8 @@ use crate::packed;
 /// The maximum number of list elements that are split off in one pass.
 const MAX_PARTS: usize = 32;
 
+const FLOAT: Ty = Ty::Packed(Type::Float);
+
 impl Function<'_> {
     /// The code for an expression, and its natural representation.
     pub fn expr(&mut self, e: &Expr) -> (String, Ty) {
@@ -99,6 +101,11 @@ impl Function<'_> {
 
     fn arithmetic(&mut self, op: BinaryOp, a: &Expr, b: &Expr) -> (String, Ty) {
         let ((x, tx), (y, ty)) = (self.expr(a), self.expr(b));
+        if [tx, ty].contains(&FLOAT) {
+            let (x, y) = (convert(x, tx, Ty::ANY), convert(y, ty, Ty::ANY));
+            let value = format!("t.arithmetic(overlog::ir::BinaryOp::{op:?}, {x}, {y})?");
+            return (convert(value, Ty::ANY, FLOAT), FLOAT);
+        }
         if op == BinaryOp::Add && tx != Ty::Int && ty != Ty::Int {
             let known = match (tx, ty) {
                 (Ty::Packed(Type::Any), t) | (t, _) => t,
