@@ -271,7 +271,7 @@ async fn load_from(
     let local = local_rows(&rules.program, data_dir).await?;
     restore(&mut rules, data_dir).await?;
     for (rel, rows) in &local {
-        restore_rows(&mut rules, *rel, rows.values().cloned().collect())?;
+        restore_rows(&mut rules, *rel, rows.values().collect())?;
     }
     // Without a checkpoint, replay starts at the first slot from the program's initial facts.
     let started = rules.start(data_dir.checkpoint.is_none(), now(io))?;

@@ -96,12 +96,16 @@ fn listed_table(program: &Program, header: &Checkpoint, at: u32) -> Result<Liste
     }
 }
 
-pub fn restore_rows(rules: &mut Rules, rel: RelId, rows: Vec<Row>) -> Result<(), ServerError> {
-    let name = rules.program.relation(rel).name.clone();
-    rules
-        .node
-        .restore(rel, rows)
-        .map_err(|e| apply_error(&name, e.to_string()))
+pub fn restore_rows(rules: &mut Rules, rel: RelId, mut rows: Vec<&Row>) -> Result<(), ServerError> {
+    let failed = |e: RunError| apply_error(&rules.program.relation(rel).name, e.to_string());
+    let mut loader = rules.node.loader(rel).map_err(failed)?;
+    // The loader would otherwise copy them once more.
+    rows.sort_unstable();
+    for row in rows {
+        loader.add(row).map_err(failed)?;
+    }
+    rules.node.load(loader);
+    Ok(())
 }
 
 /// Loads the replicated tables from the checkpoint.

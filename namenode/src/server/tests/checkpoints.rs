@@ -61,7 +61,12 @@ fn a_checkpoint_keeps_pace_with_a_busy_engine() {
         let mut rules = Rules::new(&toy().planned, 1, metrics.clone()).unwrap();
         let dentry = rules.program.find("dentry").unwrap();
         let row = |n: i64| Row::new(&[Value::str(n.to_string()), Value::Int(n)]);
-        restore_rows(&mut rules, dentry, (0..ROWS).map(row).collect()).unwrap();
+        restore_rows(
+            &mut rules,
+            dentry,
+            Vec::from_iter((0..ROWS).map(row)).iter().collect(),
+        )
+        .unwrap();
         rules.start(false, now(&io)).unwrap();
 
         let mut checkpointer = Checkpointer::new(
