@@ -173,7 +173,9 @@ impl Node {
     /// The view is unavailable or exceeds a limit.
     pub fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         self.state.clear_lazy();
-        self.state.catch_up();
+        if !self.program.relation(rel).is_table() {
+            self.state.catch_up();
+        }
         self.state.set_limit(self.options.max_rows);
         self.state.rows_of(rel)
     }
@@ -267,6 +269,12 @@ impl Node {
     /// nothing was left to do.
     pub fn compact(&mut self) -> bool {
         self.state.flows_mut().compact_step()
+    }
+
+    /// Evaluates this many more keys of the views that are still waiting for their first reader, so that it need not
+    /// wait for all of them. Returns false if nothing is left to do.
+    pub fn backfill(&mut self, keys: usize) -> bool {
+        self.state.flows_mut().backfill(keys, |_| true)
     }
 
     /// Starts tracing. `program` includes the node's program first, and then declares more events. The rules that

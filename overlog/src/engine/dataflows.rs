@@ -10,7 +10,7 @@ use crate::engine::load::Loader;
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::statistics::{Clock, DataflowStatistics};
 use crate::engine::tables::{TableWriter, permute, restore_order};
-use crate::engine::views::{Sink, ViewFlow};
+use crate::engine::views::{Backfill, Sink, ViewFlow};
 use crate::engine::write_buffer::Recent;
 use crate::ir::{Program, RelId, RelKind, TableClass, Term};
 use crate::packed::Row;
@@ -62,6 +62,8 @@ pub struct Flows {
     at_once: Downstream,
     /// Kept views that may lag behind their tables until they are read.
     lagging: BTreeSet<RelId>,
+    /// The lagging views that have not been evaluated completely, each with its base tables.
+    backfills: Vec<(Rc<Backfill>, Vec<RelId>)>,
     /// Tables with changes that some view does not reflect yet.
     behind: BTreeSet<RelId>,
     traces: BTreeMap<IndexId, RowTrace<Tick>>,
@@ -115,6 +117,7 @@ impl Flows {
         let downstream = downstream(&program, &views, |_| true, ids_of());
         let owner = |id| Some(indexes.get(IndexId(id)).rel).filter(|rel| tables.contains_key(rel));
         let mut flows = Flows {
+            backfills: backfills(&program, &views, &lagging),
             owners: (0..indexes.len()).map(owner).collect(),
             batches: vec![None; indexes.len()],
             recent: (0..indexes.len()).map(|_| Rc::default()).collect(),
@@ -284,7 +287,7 @@ impl Flows {
         if self.backlog.changes < FEW_ROWS {
             return false;
         }
-        self.catch_up();
+        self.flush_all();
         self.backlog.begin();
         // A new frontier runs every operator.
         self.advance_all();
@@ -333,13 +336,37 @@ impl Flows {
 
     /// Brings traces, and the views that lag, up to date with all tables.
     pub fn catch_up(&mut self) {
+        self.backfill(usize::MAX, |_| true);
+        self.flush_all();
+    }
+
+    fn flush_all(&mut self) {
         let all: Vec<RelId> = self.behind.iter().copied().collect();
         self.flush_for_readers(&all, |_| true);
     }
 
     /// Brings the views that lag up to date with these tables.
     pub fn catch_up_with(&mut self, tables: &[RelId]) {
+        self.backfill(usize::MAX, |table| tables.contains(table));
         self.flush_for_readers(tables, |table| tables.contains(&table));
+    }
+
+    /// Evaluates this many more keys of each unfinished view whose tables are all wanted. Returns whether any view is
+    /// still unfinished.
+    pub(crate) fn backfill(&mut self, keys: usize, is_wanted: impl Fn(&RelId) -> bool) -> bool {
+        let mut due = Vec::new();
+        for (backfill, tables) in &self.backfills {
+            if tables.iter().all(&is_wanted) {
+                backfill.budget.set(keys);
+                due.extend(tables);
+            }
+        }
+        if !due.is_empty() {
+            self.behind.extend(&due);
+            self.flush(&due);
+            self.backfills.retain(|(view, _)| !view.is_done.get());
+        }
+        !self.backfills.is_empty()
     }
 
     /// Turns the buffered changes of these tables into batches, which their views process.
@@ -621,6 +648,24 @@ fn install_views(
         flows.push(flow);
     }
     Ok(flows)
+}
+
+/// The backfills of the views that may lag, with their base tables. The other views need none.
+fn backfills(
+    program: &Program,
+    views: &[ViewFlow],
+    lagging: &BTreeSet<RelId>,
+) -> Vec<(Rc<Backfill>, Vec<RelId>)> {
+    let mut all = Vec::new();
+    for (flow, backfill) in views.iter().filter_map(|v| Some((v, v.backfill.clone()?))) {
+        let read = plan::graph::through(program, flow.reads.clone()).into_iter();
+        let tables = Vec::from_iter(read.filter(|rel| program.relation(*rel).is_table()));
+        match lags(flow, lagging) && !tables.is_empty() {
+            true => all.push((backfill, tables)),
+            false => backfill.is_done.set(true),
+        }
+    }
+    all
 }
 
 fn lags(flow: &ViewFlow, lagging: &BTreeSet<RelId>) -> bool {

@@ -26,6 +26,7 @@ use crate::plan::graph::reads;
 use crate::plan::rollup::Rollup;
 use crate::plan::{IndexId, Indexes};
 use body::{Builder, rules_of};
+pub(crate) use by_key::Backfill;
 use by_key::ByKey;
 use count::TableCount;
 use differential_dataflow::AsCollection;
@@ -52,6 +53,8 @@ pub struct ViewFlow {
     pub(crate) meter: Rc<DataflowMeter>,
     /// Set for a rollup.
     pub(crate) deferral: Option<Rc<Deferral>>,
+    /// Set for a view that is evaluated by key.
+    pub(crate) backfill: Option<Rc<Backfill>>,
 }
 
 impl ViewFlow {
@@ -83,6 +86,7 @@ impl ViewFlow {
             outside.insert(rollup.parents.rel);
         }
         let deferral = rollup.as_ref().map(Deferral::new);
+        let mut backfill = None;
         let meter = Rc::<DataflowMeter>::default();
         let name = |rel: &RelId| program.relation(*rel).name.as_str();
         let names = Vec::from_iter(members.iter().map(name)).join(", ");
@@ -121,7 +125,9 @@ impl ViewFlow {
                     let rows = match rollup.as_ref().zip(deferral.clone()) {
                         Some((rollup, deferral)) => builder.rollup(rollup, deferral)?,
                         None => match ByKey::of(program, indexes, members) {
-                            Some(plan) => builder.by_key(plan)?,
+                            Some(plan) => {
+                                builder.by_key(plan, Rc::clone(backfill.insert(Rc::default())))?
+                            }
                             None => builder.view(*rel)?,
                         },
                     };
@@ -148,6 +154,7 @@ impl ViewFlow {
             uppers,
             meter,
             deferral,
+            backfill,
         })
     }
 }

@@ -69,14 +69,18 @@ proptest! {
     fn lagging_correlated_aggregates_are_current_when_they_are_read(
         runs in runs(),
         recent_rows in prop::sample::select(&[1, 1_536]),
+        unread in 0..20_usize,
     ) {
         let text = format!("{TABLES} {VIEWS} {READERS}");
         let mut engine = Host::<Node>::with(&text, |options| options.recent_rows = recent_rows);
         let mut oracle = Host::<Oracle>::new(&text);
-        for (inputs, choice) in runs {
+        for (at, (inputs, choice)) in runs.into_iter().enumerate() {
+            if at > unread / 2 {
+                engine.node.backfill(usize::from(choice / 6));
+            }
             let values = |(name, row): Input| (name, row.into_iter().map(Value::Int).collect());
             let mut inputs: Vec<_> = inputs.into_iter().map(values).collect();
-            inputs.push(("ask", row![i64::from(choice)]));
+            inputs.extend((at >= unread).then(|| ("ask", row![i64::from(choice)])));
             engine.run(&inputs);
             oracle.run(&inputs);
             prop_assert_eq!(engine.seen("answer"), oracle.seen("answer"));
@@ -97,4 +101,24 @@ fn a_view_of_exceptions_stores_nothing_for_other_keys() {
     let all = n.node.dataflow_statistics();
     let rows = |name| all.iter().find(|flow| flow.name == name).unwrap().rows;
     assert_eq!((rows("short"), rows("best")), (1, 0));
+}
+
+#[test]
+fn a_view_that_was_never_read_is_filled_in_steps() {
+    let mut n = Host::<Node>::with(&format!("{TABLES} {VIEWS}"), |options| {
+        options.recent_rows = 1
+    });
+    let stored = |n: &Host<Node>| {
+        let all = n.node.dataflow_statistics();
+        all.iter().find(|flow| flow.name == "short").unwrap().rows
+    };
+    for id in 0..100 {
+        n.run(&[("put_order", row![id, 5, 1])]);
+    }
+    assert_eq!(stored(&n), 0);
+    assert!(n.node.backfill(30));
+    assert_eq!(stored(&n), 30);
+    n.run(&[("put_part", row![29, 1, 5]), ("put_part", row![30, 1, 5])]);
+    assert!(!n.node.backfill(70));
+    assert_eq!(n.rows("short").len(), 98);
 }

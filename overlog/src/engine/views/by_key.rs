@@ -2,6 +2,9 @@
 //!
 //! Joins and reductions would store a result for every key, although such a view usually lists only exceptions. This
 //! operator stores nothing: it evaluates the rule on the old and the new rows of each changed key.
+//!
+//! A view that may lag is *backfilled*: it ignores changes until it is first read, or until its host asks for it, and
+//! then evaluates each key once. While the tables are being loaded, every key would otherwise be an exception at first.
 
 mod body;
 
@@ -9,6 +12,7 @@ use super::batches::{keys, updates};
 use super::body::{Bindings, Builder, Failed, rules_of};
 use super::pattern::Pattern;
 use super::variables::{derives_once, head_vars, width};
+use crate::engine::search::partition;
 use crate::engine::spine::{Batch, Diff, RowTrace, Tick};
 use crate::engine::tables::Rows;
 use crate::ir::{Program, RelId, Rule};
@@ -17,6 +21,8 @@ use crate::plan::Indexes;
 use body::{Body, Group, Version};
 use differential_dataflow::AsCollection;
 use differential_dataflow::trace::TraceReader;
+use differential_dataflow::trace::implementations::BatchContainer;
+use std::cell::Cell;
 use std::rc::Rc;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
@@ -25,6 +31,17 @@ use timely::dataflow::operators::generic::Operator;
 use timely::progress::frontier::AntichainRef;
 
 type Batches = Vec<Rc<Batch<Tick>>>;
+
+/// The most keys that a backfill collects at once.
+const BACKFILL_CHUNK: usize = 16_384;
+
+/// Controls the first evaluation of a view.
+#[derive(Default)]
+pub(crate) struct Backfill {
+    /// The number of keys to evaluate when the view next advances.
+    pub(crate) budget: Cell<usize>,
+    pub(crate) is_done: Cell<bool>,
+}
 
 /// The only rule of a view that is evaluated by key.
 pub(super) struct ByKey<'a> {
@@ -50,7 +67,11 @@ impl<'a> ByKey<'a> {
 }
 
 impl<'scope> Builder<'_, 'scope, Tick> {
-    pub(super) fn by_key(&mut self, plan: ByKey<'_>) -> Result<Rows<'scope, Tick>, Failed> {
+    pub(super) fn by_key(
+        &mut self,
+        plan: ByKey<'_>,
+        backfill: Rc<Backfill>,
+    ) -> Result<Rows<'scope, Tick>, Failed> {
         let ByKey { rule, body } = plan;
         let (mut streams, mut traces) = (Vec::new(), Vec::new());
         for id in &body.inputs {
@@ -67,6 +88,8 @@ impl<'scope> Builder<'_, 'scope, Tick> {
             width: width(rule),
             traces,
             done: 0,
+            backfill,
+            filled_to: Vec::new(),
         };
         let spans = self.scope.concatenate(streams);
         let rows = spans.unary_frontier::<CapacityContainerBuilder<Vec<_>>, _, _, _>(
@@ -110,13 +133,24 @@ struct State {
     traces: Vec<RowTrace<Tick>>,
     /// The output reflects the changes before this time.
     done: Tick,
+    backfill: Rc<Backfill>,
+    /// Until the backfill is done, the output reflects only the keys before this one.
+    filled_to: Vec<u8>,
 }
 
 impl State {
     /// Emits the effect of the changes before `frontier`.
     fn advance(&mut self, changes: &Batches, frontier: Tick, emit: &mut dyn FnMut(Row, Diff)) {
-        if !changes.is_empty() {
-            self.compare(changes, frontier, emit);
+        let is_filled = |key: &&[u8]| self.backfill.is_done.get() || **key < *self.filled_to;
+        let changed = changes
+            .iter()
+            .flat_map(|batch| keys(batch).map(|(_, key)| key).take_while(is_filled));
+        self.compare(&distinct(changed), self.done, frontier, emit);
+        let mut budget = self.backfill.budget.take();
+        while budget > 0 && !self.backfill.is_done.get() {
+            let count = budget.min(BACKFILL_CHUNK);
+            self.fill(count, frontier, emit);
+            budget -= count;
         }
         self.done = frontier;
         for trace in &mut self.traces {
@@ -126,28 +160,43 @@ impl State {
         }
     }
 
-    fn compare(&self, changes: &Batches, frontier: Tick, emit: &mut dyn FnMut(Row, Diff)) {
-        let changed = changes.iter().flat_map(|batch| keys(batch));
-        let mut changed = Vec::from_iter(changed.map(|(_, key)| key));
-        // A stable sort merges the sorted runs.
-        changed.sort();
-        changed.dedup();
-        let stored = Vec::from_iter(self.traces.iter().map(|trace| {
-            let mut batches = Batches::new();
-            trace.map_spans(|span| batches.extend(span.inner.clone()));
-            batches
+    /// Evaluates the next keys for the first time.
+    fn fill(&mut self, count: usize, frontier: Tick, emit: &mut dyn FnMut(Row, Diff)) {
+        let batches = self
+            .body
+            .first_input()
+            .and_then(|at| self.traces.as_slice().get(at));
+        let batches = batches.map(batches_of).unwrap_or_default();
+        let mut next = distinct(batches.iter().flat_map(|batch| {
+            let keys = &batch.storage.keys;
+            let from = partition(0, keys.len(), |at| *keys.index(at) < *self.filled_to);
+            (from..keys.len()).take(count + 1).map(|at| keys.index(at))
         }));
+        match next.as_slice().get(count) {
+            Some(key) => self.filled_to = key.to_vec(),
+            None => self.backfill.is_done.set(true),
+        }
+        next.truncate(count);
+        self.compare(&next, 0, frontier, emit);
+    }
+
+    /// Emits the difference that the changes from `from` to before `to` make for these keys.
+    fn compare(&self, changed: &[&[u8]], from: Tick, to: Tick, emit: &mut dyn FnMut(Row, Diff)) {
+        if changed.is_empty() {
+            return;
+        }
+        let stored = Vec::from_iter(self.traces.iter().map(batches_of));
         let mut positions = Vec::from_iter(stored.iter().map(|batches| vec![0; batches.len()]));
         let mut group = Group::new(stored.len());
         let (mut values, mut results) = (vec![&[][..]; self.width], Vec::new());
         for key in changed {
             group.start(key);
             for (input, (batches, positions)) in stored.iter().zip(&mut positions).enumerate() {
-                for (batch, from) in batches.iter().zip(positions) {
-                    let found = batch.storage.keys.seek(key, from);
+                for (batch, position) in batches.iter().zip(positions) {
+                    let found = batch.storage.keys.seek(key, position);
                     for (val, time, diff) in found.into_iter().flat_map(|at| updates(batch, at)) {
                         let before = |limit| if *time < limit { diff } else { 0 };
-                        group.add(input, val, [before(self.done), before(frontier)]);
+                        group.add(input, val, [before(from), before(to)]);
                     }
                 }
             }
@@ -161,4 +210,18 @@ impl State {
             results.drain(..).for_each(|(row, diff)| emit(row, diff));
         }
     }
+}
+
+fn batches_of(trace: &RowTrace<Tick>) -> Batches {
+    let mut batches = Batches::new();
+    trace.map_spans(|span| batches.extend(span.inner.clone()));
+    batches
+}
+
+fn distinct<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Vec<&'k [u8]> {
+    let mut keys = Vec::from_iter(keys);
+    // A stable sort merges the sorted runs.
+    keys.sort();
+    keys.dedup();
+    keys
 }

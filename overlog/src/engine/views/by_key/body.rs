@@ -123,6 +123,14 @@ impl Body {
         })
     }
 
+    /// An input that has every key with a match.
+    pub(super) fn first_input(&self) -> Option<usize> {
+        self.steps.iter().find_map(|step| match step {
+            Step::Each(scan) => Some(scan.input),
+            _ => None,
+        })
+    }
+
     /// Calls `each` for every match. `values` has no bound variables, before and after.
     pub(super) fn run<'a>(
         &self,
