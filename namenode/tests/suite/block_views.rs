@@ -3,7 +3,7 @@
 use crate::datanodes::{cluster, file, pass};
 use crate::driver::*;
 use crate::helpers::Random;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 fn int_rows(c: &mut Driver, relation: &str) -> BTreeSet<Vec<i64>> {
     let ints = |row: &Vec<overlog::Value>| row.iter().map(|v| v.as_int().unwrap()).collect();
