@@ -29,6 +29,12 @@ export function size(bytes) {
   return power ? `${(Number(bytes) / 1024 ** power).toFixed(1)} ${"KMGTPE"[power - 1]}iB` : `${bytes} B`;
 }
 
+/** @param {Value} seconds */
+export function duration(seconds) {
+  const n = Number(seconds);
+  return n < 120 ? `${n} s` : n < 7200 ? `${Math.ceil(n / 60)} min` : `${Math.ceil(n / 3600)} h`;
+}
+
 /** @param {Value} nanoseconds Since the epoch; shown in the browser's time zone. */
 export function time(nanoseconds) {
   const date = new Date(Number(nanoseconds) / 1e6);

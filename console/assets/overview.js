@@ -4,7 +4,7 @@ import { named } from "./api.js";
 import { Chart } from "./chart.js";
 import { badge, bar, button, h, placeholder, update } from "./dom.js";
 import { fileLink } from "./files.js";
-import { count, fraction, plural, printable, size, time } from "./format.js";
+import { count, duration, fraction, plural, printable, size, time } from "./format.js";
 import { compare, literal } from "./overlog.js";
 import { panel, tablePanel } from "./panel.js";
 import { openProof } from "./proof.js";
@@ -102,6 +102,18 @@ function nodePanels(report) {
       return [datanodes(rows.sort((a, b) => compare([a.Live, a.Node], [b.Live, b.Node])))];
     }),
   ];
+}
+
+// It also stays hidden if the NameNodes are of a release without this view.
+function repairPanel() {
+  const shown = panel("Re-replication", named("repair"), (rows) => {
+    shown.element.hidden = rows.length === 0;
+    return rows.map(({ Left, Rate, Seconds }) =>
+      headline(duration(Seconds), `remaining: ${plural(Left, "replica")} at ${count(Math.ceil(Rate))} per second`),
+    );
+  });
+  shown.element.hidden = true;
+  return shown;
 }
 
 function jobPanels() {
@@ -218,7 +230,8 @@ export function overviewPage({ feed }) {
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
   const top = chartPanels(report);
-  const rest = [partitionPanel(report), ...nodePanels(report), ...detailPanels(), ...jobPanels(), releasePanel(report)];
+  const nodes = [partitionPanel(report), ...nodePanels(report), repairPanel()];
+  const rest = [...nodes, ...detailPanels(), ...jobPanels(), releasePanel(report)];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),

@@ -1,17 +1,18 @@
-//! The state of drains, the balancer and replication policies.
+//! The state of re-replication, drains, the balancer and replication policies.
 
 use super::queries::{errno_of, status_rows};
 use super::trash_hints;
 use crate::output;
 use anyhow::Context;
-use boomfs_client::{Client, errno};
+use boomfs_client::{Client, Status, errno};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// Drains, the balancer and policies, as `boomfs status` shows them.
+/// Re-replication, drains, the balancer and policies, as `boomfs status` shows them.
 #[derive(Default)]
 pub struct Jobs {
+    repair: Option<Repair>,
     drains: Vec<Drain>,
     /// What the trash has to do with blocked drains.
     hints: Vec<String>,
@@ -22,7 +23,7 @@ pub struct Jobs {
 impl Jobs {
     /// Empty if the certificate allows no queries, or if the NameNode is of a release without these jobs. The drains
     /// cover all of `partitions`, the balancer is one that runs, and the policies are those of the first.
-    pub async fn read(partitions: &[&Client]) -> anyhow::Result<Jobs> {
+    pub async fn read(partitions: &[&Client], status: &Status) -> anyhow::Result<Jobs> {
         let read = async {
             let client = partitions.first().context("no partition is available")?;
             let mut balancer = None;
@@ -38,6 +39,10 @@ impl Jobs {
                 hints.extend(drain.trash_cause(partitions).await);
             }
             anyhow::Ok(Jobs {
+                repair: match status.under_replicated > status.missing {
+                    true => repair(partitions).await?,
+                    false => None,
+                },
                 drains,
                 hints,
                 balancer: match balancer {
@@ -61,7 +66,8 @@ impl Jobs {
         let balancer = self.balancer.iter().map(ToString::to_string);
         let policies = self.policies.iter().map(ToString::to_string);
         let hints = self.hints.iter().map(|hint| format!("hint: {hint}"));
-        drains
+        (self.repair.iter().map(ToString::to_string))
+            .chain(drains)
             .chain(hints)
             .chain(balancer)
             .chain(policies)
@@ -70,6 +76,7 @@ impl Jobs {
 
     /// Adds the jobs to the JSON object of `boomfs status`.
     pub fn add_to(&self, status: &mut Map<String, Value>) -> serde_json::Result<()> {
+        status.insert("repair".to_owned(), serde_json::to_value(&self.repair)?);
         status.insert(
             "out_of_service".to_owned(),
             serde_json::to_value(&self.drains)?,
@@ -78,6 +85,47 @@ impl Jobs {
         status.insert("policies".to_owned(), serde_json::to_value(&self.policies)?);
         Ok(())
     }
+}
+
+/// The row of `repair_status`.
+#[derive(Debug, Deserialize, Serialize)]
+struct Repair {
+    copies_left: u64,
+    copies_per_second: f64,
+    seconds_left: u64,
+}
+
+impl fmt::Display for Repair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (copies, rate) = (self.copies_left, self.copies_per_second);
+        let digits = usize::from(rate < 10.0);
+        let time = match self.seconds_left {
+            seconds @ ..120 => format!("{seconds} s"),
+            seconds @ ..7200 => format!("{} min", seconds.div_ceil(60)),
+            seconds => format!("{} h", seconds.div_ceil(3600)),
+        };
+        write!(
+            f,
+            "re-replication: {copies} replica(s) left at {rate:.digits$} per second; about {time} remaining"
+        )
+    }
+}
+
+/// The progress of all partitions together. `None` while nothing is being repaired.
+async fn repair(partitions: &[&Client]) -> anyhow::Result<Option<Repair>> {
+    let mut all = Vec::new();
+    for client in partitions {
+        match status_rows(client, "? repair_status(Left);").await {
+            // An earlier release does not have this view.
+            Err(error) if errno_of(&error) == Some(errno::EINVAL) => {}
+            rows => all.extend(rows?),
+        }
+    }
+    Ok(all.into_iter().reduce(|a: Repair, b| Repair {
+        copies_left: a.copies_left + b.copies_left,
+        copies_per_second: a.copies_per_second + b.copies_per_second,
+        seconds_left: a.seconds_left.max(b.seconds_left),
+    }))
 }
 
 /// The row of `balancer_status`.

@@ -27,7 +27,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let reports = partitions::reports(&client).await?;
     let status = total(&reports)?;
     let available = reports.iter().filter(|report| report.status.is_ok());
-    let jobs = Jobs::read(&Vec::from_iter(available.map(|report| &report.client))).await?;
+    let jobs = Jobs::read(
+        &Vec::from_iter(available.map(|report| &report.client)),
+        &status,
+    )
+    .await?;
     let restores = open_restores(&reports).await?;
     let in_trash = trash_hints::of_status(&reports, !space_warnings(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);

@@ -90,29 +90,45 @@ impl Model {
                     .row("reports_used", vec![Value::addr(conn), i(*node), i(bytes)])
             });
             self.c.run(used.collect());
-            self.c.sent.clear();
+            self.c.sent.retain(|(name, _)| name.starts_with("order_"));
             let alive: Nodes = live.iter().map(|at| self.nodes[*at].clone()).collect();
             pass(&mut self.c, &self.a, &alive, 1);
-            let (copies, deletions) = (self.c.copies(), self.c.deletions());
-            self.copies += copies.len() as i64;
-            for at in live {
-                let (conn, node) = self.nodes[at].clone();
-                let came = copies.iter().filter(|copy| copy.4 == node);
-                let came: Vec<ReportedReplica> =
-                    came.map(|copy| (copy.1, copy.2, copy.3)).collect();
-                let gone = deletions.iter().filter(|deletion| deletion.0 == conn);
-                let gone: Vec<i64> = gone.map(|deletion| deletion.1).collect();
-                for block in &gone {
-                    self.stored[at].remove(block);
-                    assert!(
-                        self.holders(*block).len() >= self.replication,
-                        "block {block}"
-                    );
-                }
-                self.stored[at].extend(came.iter().map(|replica| replica.0));
-                if came.len() + gone.len() > 0 {
-                    self.c.received(&conn, node, &came, &gone);
-                }
+            self.obey();
+        }
+    }
+
+    /// The DataNodes obey for some steps of 50 ms, without the timer of every second.
+    fn run_steps(&mut self, steps: i64) {
+        for _ in 0..steps {
+            self.c.mono += SECOND / 20;
+            self.c.feed("background_step", vec![i(self.c.wall)]);
+            self.obey();
+        }
+    }
+
+    /// The live DataNodes execute the orders that they have received.
+    fn obey(&mut self) {
+        let live = (0..self.nodes.len()).filter(|at| !self.down.contains(at));
+        let live: Vec<usize> = live.collect();
+        let (copies, deletions) = (self.c.copies(), self.c.deletions());
+        self.c.sent.retain(|(name, _)| !name.starts_with("order_"));
+        self.copies += copies.len() as i64;
+        for at in live {
+            let (conn, node) = self.nodes[at].clone();
+            let came = copies.iter().filter(|copy| copy.4 == node);
+            let came: Vec<ReportedReplica> = came.map(|copy| (copy.1, copy.2, copy.3)).collect();
+            let gone = deletions.iter().filter(|deletion| deletion.0 == conn);
+            let gone: Vec<i64> = gone.map(|deletion| deletion.1).collect();
+            for block in &gone {
+                self.stored[at].remove(block);
+                assert!(
+                    self.holders(*block).len() >= self.replication,
+                    "block {block}"
+                );
+            }
+            self.stored[at].extend(came.iter().map(|replica| replica.0));
+            if came.len() + gone.len() > 0 {
+                self.c.received(&conn, node, &came, &gone);
             }
         }
     }
@@ -226,6 +242,53 @@ fn a_drain_keeps_blocks_on_three_hosts_and_survives_a_restart() {
         m.c.err(&mut m.a, cmd("drain_datanode", 0, "", [i(999)])),
         "ENOENT"
     );
+}
+
+#[test]
+fn a_large_drain_copies_and_deletes_between_the_seconds() {
+    let mut m = Model::new(2, &["a", "b", "c"]);
+    (0..5).for_each(|n| m.file(&format!("f{n}"), 200, &[0, 1]));
+    m.admin("drain_datanode", &[m.id(0)]);
+    m.run(1);
+    m.run_steps(8);
+    assert_eq!(m.counts(), [1000, 1000, 1000]);
+    m.run(1);
+    m.run_steps(7);
+    // Only the first page was found before the DataNodes' last heartbeats.
+    assert_eq!(m.counts(), [840, 1000, 1000]);
+    m.run(1);
+    m.run_steps(6);
+    assert_eq!((m.counts(), m.copies), (vec![0, 1000, 1000], 1000));
+    m.run(3);
+    assert_eq!(m.progress_of(0), READY);
+    assert_eq!(m.c.rows("trim_mark").len(), 0);
+}
+
+#[test]
+fn the_balancer_uses_its_bandwidth_between_the_seconds() {
+    let mut m = Model::new(1, &["a", "b"]);
+    (0..10).for_each(|n| m.file(&format!("f{n}"), 200, &[0]));
+    m.admin("start_balancer", &[300 * BYTES, 10]);
+    m.run(1);
+    assert_eq!(m.copies, 128);
+    m.run_steps(10);
+    assert_eq!(m.copies, 300);
+}
+
+#[test]
+fn repair_shows_its_rate_and_the_remaining_time() {
+    let mut m = Model::new(2, &["a", "b"]);
+    (0..5).for_each(|n| m.file(&format!("f{n}"), 200, &[0]));
+    assert_eq!(m.c.rows("repair_status").len(), 0);
+    m.run(1);
+    let finished = m.copies;
+    pass(&mut m.c, &m.a, &m.nodes, 1);
+    let (left, rate) = (1000 - finished, Value::float(finished as f64));
+    let expected = [i(left), rate, i(left / finished + 1)];
+    assert_eq!(m.c.rows("repair_status"), [expected]);
+    m.run_steps(10);
+    assert_eq!(m.counts(), [1000, 1000]);
+    assert_eq!(m.c.rows("repair_status").len(), 0);
 }
 
 #[test]
