@@ -683,7 +683,7 @@ fn tmpfile_is_reaped_unless_linked() {
 }
 
 #[test]
-fn orphans_are_freed_in_steps_of_256() {
+fn orphans_are_freed_in_steps_of_128() {
     let (mut c, mut a) = Driver::with_client(3);
     let all: Vec<String> = (0..4_097).map(|n| n.to_string()).collect();
     for step in [create, unlink] {
@@ -699,7 +699,7 @@ fn orphans_are_freed_in_steps_of_256() {
     assert_eq!(c.rows("orphan").len(), 4_097);
     let slots = c.slot;
     c.pass(1);
-    assert_eq!(c.slot - slots, 17);
+    assert_eq!(c.slot - slots, 33);
     assert_eq!(c.rows("usage"), [vec![i(1), i(0)]]);
 }
 
