@@ -61,6 +61,8 @@ pub struct Inputs {
     pub truncate: RelId,
     /// The disk is nearly full, or has free space again.
     pub space: RelId,
+    /// Views are waiting for their first evaluation, or that is complete. Without it, their first reader waits.
+    pub(crate) backfill: Option<RelId>,
     /// Read requests are waiting for confirmation of leadership.
     pub confirm: RelId,
     /// The digest of its replicated tables after a slot.
@@ -96,6 +98,7 @@ impl Inputs {
             be: event(program, "node_identity", 2)?,
             truncate: event(program, "truncate_log", 1)?,
             space: event(program, "disk_space", 1)?,
+            backfill: event(program, "backfill_state", 1).ok(),
             confirm: event(program, "confirm_leadership", 1)?,
             state: event(program, "state_digest", 2)?,
             quits: event(program, "shutting_down", 1)?,
@@ -127,6 +130,8 @@ pub enum Observation {
     Differs,
     /// Bytes of a file were lost.
     Loses,
+    /// The views that are waiting for their first evaluation should get it now.
+    Backfills,
 }
 
 /// The events that the server observes.
@@ -153,8 +158,10 @@ impl Observed {
             ("data_lost", 3, Observation::Loses),
         ];
         let one = |(name, columns, observation)| Ok((event(program, name, columns)?, observation));
+        let optional = one(("start_backfill", 1, Observation::Backfills)).ok();
         all.into_iter()
             .map(one)
+            .chain(optional.map(Ok))
             .collect::<Result<_, RulesMismatch>>()
             .map(Observed)
     }

@@ -69,6 +69,9 @@ const IDLE: Duration = Duration::from_secs(1);
 /// The time without a slot or block report after which the NameNode compacts and may write an early checkpoint.
 const QUIET_NS: i64 = 2_000_000_000;
 
+/// The keys of each view that one cycle evaluates for the first time.
+const BACKFILL_KEYS: usize = 8_192;
+
 struct Timer {
     rel: RelId,
     period_ns: i64,
@@ -127,6 +130,8 @@ pub struct Engine {
     changed_ns: i64,
     /// The last cycle compacted a table, so there may be more to do.
     is_compacting: bool,
+    /// Views are being evaluated for the first time.
+    is_backfilling: bool,
     /// Input that is not worth a run of its own, and joins the next: digests, and votes for applied slots.
     unhurried: Vec<(RelId, Row)>,
     /// The last slot whose digest is in the log.
@@ -184,6 +189,7 @@ impl Engine {
             applied,
             changed_ns: mono_ns,
             is_compacting: false,
+            is_backfilling: false,
             unhurried: Vec::new(),
             digest_logged: applied,
             fault: None,
@@ -277,6 +283,7 @@ impl Engine {
             || self.queries.wait_ns(&self.rules.node) == 0
             || self.checkpointer.has_work()
             || self.is_compacting
+            || self.is_backfilling
     }
 
     /// Until the next timer is due.
@@ -311,6 +318,9 @@ impl Engine {
         if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.data_dir).await {
             self.feed_one(rel, row);
         }
+        if self.is_backfilling {
+            self.is_backfilling = self.backfill();
+        }
         let is_idle = !is_loaded && now(&self.io).mono_ns - self.changed_ns >= QUIET_NS;
         self.is_compacting = is_idle && self.rules.node.compact();
         // A checkpoint's snapshot would keep the inputs of unfinished merges in memory.
@@ -330,6 +340,15 @@ impl Engine {
         }
         self.signal_ready();
         Ok(())
+    }
+
+    /// Does a step of the views' first evaluation, and tells the rules whether more are needed.
+    fn backfill(&mut self) -> bool {
+        let is_pending = self.rules.node.backfill(BACKFILL_KEYS);
+        if let Some(rel) = self.rules.inputs.backfill {
+            self.feed_one(rel, Row::new(&[Value::Bool(is_pending)]));
+        }
+        is_pending
     }
 
     /// A follower that has just voted leaves the processor to the next round, and applies several slots in a row later.
@@ -586,6 +605,7 @@ impl Engine {
     pub fn take_start(&mut self, output: Output, replayed_bytes: u64) {
         self.checkpointer.note_replayed(replayed_bytes);
         self.dispatch(output);
+        self.backfill();
     }
 
     /// Applies a slot in a run of its own.

@@ -100,3 +100,52 @@ fn a_datanode_may_raise_its_format_after_its_block_report() {
     assert_eq!(c.rows("reported").len(), 1);
     assert_eq!(c.count_sent("d1", "allow_datanode_format"), 0);
 }
+
+#[test]
+fn repeated_block_reports_leave_exactly_the_reported_replicas() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (conn, node) = &nodes[0];
+    let blocks = Vec::from_iter((0..8).map(|n| file(&mut c, &mut a, &format!("f{n}"), &[])));
+    let (mut rng, mut stored) = (Random(3), BTreeMap::new());
+    for _ in 0..60 {
+        let block = blocks[rng.below(8)];
+        match rng.below(4) {
+            0 => drop(stored.remove(&block)),
+            1 => {}
+            _ => drop(stored.insert(
+                block,
+                (block, 1 + rng.below(2) as i64, 99 + rng.below(2) as i64),
+            )),
+        }
+        let all = Vec::from_iter(stored.values().copied());
+        let (first, last) = all.split_at(rng.below(all.len() + 1));
+        c.report(conn, *node, (true, false), first);
+        c.report(conn, *node, (false, true), last);
+        let rows = all
+            .iter()
+            .map(|(b, g, length)| vec![*b, *node, *g, *length]);
+        assert_eq!(int_rows(&mut c, "replica"), rows.collect());
+    }
+}
+
+#[test]
+fn safe_mode_waits_for_the_backfill_which_waits_for_the_reports() {
+    for (is_down, seconds) in [(false, 2), (true, 11)] {
+        let (mut c, _, _) = cluster(1, 1);
+        c.restart();
+        c.feed("backfill_state", vec![b(true)]);
+        let has_started = |second: &i64| {
+            c.pass(1);
+            if *second == 1 && !is_down {
+                c.datanode("d1", 1);
+            }
+            c.count_sent("server", "start_backfill") > 0
+        };
+        assert_eq!((1..20).find(has_started), Some(seconds));
+        c.pass(31);
+        assert_eq!(c.rows("safe_mode_ended").len(), 0);
+        c.feed("backfill_state", vec![b(false)]);
+        c.pass(1);
+        assert_eq!(c.rows("safe_mode_ended").len(), 1);
+    }
+}

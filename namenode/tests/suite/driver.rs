@@ -187,6 +187,12 @@ pub struct Cluster<E> {
 pub const SECOND: i64 = 1_000_000_000;
 pub const START: i64 = 1_700_000_000 * SECOND;
 
+/// The events for the server that tests need. Released rules lack the second.
+pub fn observed(program: &Program) -> Vec<RelId> {
+    let names = ["propose", "start_backfill"];
+    names.iter().filter_map(|name| program.find(name)).collect()
+}
+
 pub type Driver = Cluster<overlog::node::Node>;
 
 impl<E: Engine> Cluster<E> {
@@ -214,7 +220,7 @@ impl<E: Engine> Cluster<E> {
     /// A new store with the given rules, started.
     pub fn running(program: Arc<Program>) -> Cluster<E> {
         let mut options = Options::new(Value::addr("nn"));
-        options.observe = vec![program.find("propose").unwrap()];
+        options.observe = observed(&program);
         let node = E::make(Arc::clone(&program), options).unwrap();
         let mut cluster = Cluster {
             node,
@@ -297,8 +303,15 @@ impl<E: Engine> Cluster<E> {
                 message.row.values(),
             ));
         }
-        let batches: Vec<Value> = output
+        let (proposed, others): (Vec<_>, Vec<_>) = output
             .observed
+            .into_iter()
+            .partition(|(rel, _)| *rel == self.rel("propose"));
+        for (rel, _) in others {
+            let name = self.program.relation(rel).name.clone();
+            self.sent.push((name, vec![Value::addr("server")]));
+        }
+        let batches: Vec<Value> = proposed
             .into_iter()
             .map(|(_, row)| row.values()[0].clone())
             .collect();

@@ -121,7 +121,7 @@ impl Driver {
             })
             .collect();
         let mut options = Options::new(Value::addr("nn"));
-        options.observe = vec![program.find("propose").unwrap()];
+        options.observe = crate::driver::observed(&program);
         options.max_rows = max_rows;
         let mut node = crate::driver::new_node(Arc::clone(&program), options).unwrap();
         for id in durable {

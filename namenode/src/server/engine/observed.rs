@@ -35,6 +35,7 @@ impl Engine {
             (Observation::Confirmed, [_, Value::Int(at)]) => {
                 self.leadership.confirmed_ns = self.leadership.confirmed_ns.max(*at);
             }
+            (Observation::Backfills, _) => self.is_backfilling = true,
             (Observation::Room, [Value::Int(room)]) => self.leadership.room = *room,
             (Observation::Refuses, _) if self.leadership.full => self.leadership.refuses = true,
             (Observation::Refuses, _) => {
