@@ -72,6 +72,10 @@ const QUIET_NS: i64 = 2_000_000_000;
 /// The keys of each view that one cycle evaluates for the first time.
 const BACKFILL_KEYS: usize = 8_192;
 
+/// Under heavy repair, each step of a client's command would wait for a long run of incremental reports. After a run
+/// that took at least this long, reports therefore wait for a third of its time, if clients are active.
+const LONG_RUN_NS: i64 = 5_000_000;
+
 struct Timer {
     rel: RelId,
     period_ns: i64,
@@ -128,6 +132,10 @@ pub struct Engine {
     applied: u64,
     /// When the last slot or block report was applied, on the monotonic clock.
     changed_ns: i64,
+    /// When the last request of a client was taken, on the monotonic clock.
+    requested_ns: i64,
+    /// The monotonic time until which incremental reports wait.
+    reports_wait_ns: Option<i64>,
     /// The last cycle compacted a table, so there may be more to do.
     is_compacting: bool,
     /// Views are being evaluated for the first time.
@@ -188,6 +196,8 @@ impl Engine {
             deferred_until_ns: None,
             applied,
             changed_ns: mono_ns,
+            requested_ns: mono_ns - QUIET_NS,
+            reports_wait_ns: None,
             is_compacting: false,
             is_backfilling: false,
             unhurried: Vec::new(),
@@ -291,7 +301,10 @@ impl Engine {
         let mono_ns = now(&self.io).mono_ns;
         let idle = Duration::from_nanos(self.queries.wait_ns(&self.rules.node)).min(IDLE);
         let timers = self.timers.iter().map(|timer| timer.due_ns);
-        let next = timers.chain(self.deferred_until_ns).min();
+        let next = timers
+            .chain(self.deferred_until_ns)
+            .chain(self.reports_wait_ns)
+            .min();
         let next = next.map(|due_ns| due_ns.saturating_sub(mono_ns));
         next.map_or(idle, |ns| {
             Duration::from_nanos(u64::try_from(ns).unwrap_or(0)).min(idle)
@@ -307,8 +320,16 @@ impl Engine {
             self.changed_ns = now(&self.io).mono_ns;
         }
         let (started_ns, logged) = (self.io.mono_ns(), self.store.log.appended());
+        let received = self.rules.inputs.received;
+        let has_changes = feed.inputs.iter().any(|(rel, _)| *rel == received);
+        if has_requests {
+            self.requested_ns = started_ns.cast_signed();
+        }
         if !feed.inputs.is_empty() {
             self.run_feed(feed);
+            if has_changes {
+                self.delay_reports(started_ns.cast_signed());
+            }
             self.defer_decisions(self.store.log.appended() > logged);
         }
         let is_loaded = has_requests || !self.decisions.is_empty();
@@ -340,6 +361,14 @@ impl Engine {
         }
         self.signal_ready();
         Ok(())
+    }
+
+    fn delay_reports(&mut self, started_ns: i64) {
+        let mono_ns = now(&self.io).mono_ns;
+        let spent_ns = mono_ns - started_ns;
+        if spent_ns >= LONG_RUN_NS && mono_ns - self.requested_ns < QUIET_NS {
+            self.reports_wait_ns = Some(mono_ns + spent_ns.min(10 * LONG_RUN_NS) / 3);
+        }
     }
 
     /// Does a step of the views' first evaluation, and tells the rules whether more are needed.

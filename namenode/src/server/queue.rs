@@ -262,6 +262,17 @@ impl Backlog {
         self.lanes.get(self.turns.front()?)?.front()
     }
 
+    /// Ends the turns of lanes whose next input must wait. Returns false if no lane is left.
+    pub fn pass_over(&mut self, waits: impl Fn(&Payload) -> bool) -> bool {
+        for _ in 0..self.turns.len() {
+            if self.front().is_some_and(|next| !waits(&next.payload)) {
+                return true;
+            }
+            self.turns.rotate_left(1);
+        }
+        false
+    }
+
     /// Removes the next input.
     pub fn pop_front(&mut self) -> Option<Queued> {
         let number = self.turns.pop_front()?;
@@ -321,6 +332,17 @@ mod tests {
         let own: Vec<u64> = took.iter().filter(|t| t.0 == 1).map(|t| t.1).collect();
         assert_eq!(own, Vec::from_iter(0..1000));
         assert_eq!((backlog.len(), backlog.lanes.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_lane_that_is_passed_over_keeps_its_order() {
+        let mut backlog = Backlog::default();
+        backlog.extend([queued(1, 0), queued(1, 1), queued(2, 2)]);
+        let waits = |payload: &Payload| matches!(payload, Payload::Cancel { req: 0 });
+        assert!(backlog.pass_over(waits));
+        assert_eq!(backlog.pop_front().unwrap().lane, 2);
+        assert!(!backlog.pass_over(waits));
+        assert!(waits(&backlog.pop_front().unwrap().payload));
     }
 
     #[test]

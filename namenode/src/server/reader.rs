@@ -54,6 +54,8 @@ const BURST: usize = 256;
 
 /// The most replicas in one event.
 const REPORT_PIECE: usize = 1_024;
+/// The same for an incremental report, whose replicas all change views.
+const CHANGES_PIECE: usize = 256;
 
 async fn until_ended(handshake: &mut watch::Receiver<Handshake>) {
     // An error also means that the connection has ended.
@@ -609,12 +611,12 @@ impl Reader {
                 } => self.report(node, &replicas, first, last).await?,
                 ToNameNode::Received { replicas, gone } => {
                     // Split like a full report.
-                    for some in replicas.chunks(REPORT_PIECE) {
+                    for some in replicas.chunks(CHANGES_PIECE) {
                         let row =
                             input::received(id, node, some, []).map_err(Disconnect::Refused)?;
                         self.queue(Payload::Event(inputs.received, row)).await?;
                     }
-                    for some in gone.chunks(REPORT_PIECE) {
+                    for some in gone.chunks(CHANGES_PIECE) {
                         let row = input::received(id, node, &[], some.iter().map(|b| b.0))
                             .map_err(Disconnect::Refused)?;
                         self.queue(Payload::Event(inputs.received, row)).await?;

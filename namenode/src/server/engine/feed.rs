@@ -56,7 +56,19 @@ impl Engine {
         // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
         // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
         let share = self.backlog.len().div_ceil(2).max(MIN_SHARE);
-        while let Some(queued) = self.backlog.front() {
+        self.reports_wait_ns
+            .take_if(|until_ns| *until_ns <= time.mono_ns);
+        let received = self.rules.inputs.received;
+        let is_report =
+            |payload: &Payload| matches!(payload, Payload::Event(rel, _) if *rel == received);
+        loop {
+            if self.reports_wait_ns.is_some() && !self.backlog.pass_over(is_report) {
+                self.held = true;
+                break;
+            }
+            let Some(queued) = self.backlog.front() else {
+                break;
+            };
             let others = feed.inputs.len() - before - feed.commands.len();
             let enough = feed.awaited >= share
                 || feed.commands.len() >= MAX_COMMANDS
@@ -72,7 +84,8 @@ impl Engine {
                 break;
             }
             feed.bytes += queued.payload.size();
-            feed.steps += queued.payload.steps();
+            // Each replica of an incremental report changes several views, unlike most of those in a full one.
+            feed.steps += queued.payload.steps() * if is_report(&queued.payload) { 10 } else { 1 };
             if let Some(queued) = self.backlog.pop_front() {
                 self.admit(queued, room, time, &mut feed);
             }
