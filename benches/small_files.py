@@ -1,10 +1,10 @@
-"""Measures a cluster that holds many small files: memory, disk, restarts and repair.
+"""Measures a cluster that holds many small files: memory, disk, restarts and upkeep.
 
     cargo build --release
     python3 benches/small_files.py 100000 target/release/boomfs [OTHER_BINARY...]
 
-Each binary in turn gets one NameNode, three DataNodes and a mount. A fourth DataNode
-joins for the repair. Needs root, to mount and to drop the page cache.
+Each binary in turn gets one NameNode, three DataNodes and a mount. Further DataNodes
+join for the repair, the drain and the balancer. Needs root, to mount and to drop the page cache.
 """
 
 import argparse
@@ -19,23 +19,20 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
 from clusters import Boomfs
 
-SIZE = 1000
 PER_DIRECTORY = 1000
 DATANODES = ["dn0", "dn1", "dn2"]
 # Longer than the delay of the last journal checkpoint.
 SETTLE_SECONDS = 15
+MIN_SAMPLE_SECONDS = 5
 TRASH_SECONDS = 600
 DEADLINE_SECONDS = 3600
-
-
-def contents(number: int) -> bytes:
-    return random.Random(number).randbytes(SIZE)
 
 
 def wait_until(condition: Callable[[], object], interval: float) -> float:
@@ -55,17 +52,24 @@ def show(name: str, value: str) -> None:
 class Cluster(Boomfs):
     """A cluster, its mount and the numbers of its files."""
 
-    def __init__(self, cleanup: ExitStack, binary: Path) -> None:
+    def __init__(self, cleanup: ExitStack, binary: Path, size: int = 1000) -> None:
         super().__init__(cleanup, 1, 0, "--plaintext-data", binary=binary)
         self.root = self.directory / "mnt"
         self.commands["mount"] = [binary, "mount", self.root, self.find]
         self.commands["mount"].append("--plaintext-data")
         self.mount()
+        self.size = size
         self.files: list[int] = []
         self.empty = {name: self.memory(name) for name in ["nn0", *DATANODES]}
 
     def path(self, number: int) -> Path:
         return self.root / f"d{number // PER_DIRECTORY}/f{number}"
+
+    def contents(self, number: int) -> bytes:
+        return random.Random(number).randbytes(self.size)
+
+    def command(self, *words: str) -> str:
+        return self.run(self.binary, *words, self.find)
 
     def unmount(self) -> None:
         self.run("umount", self.root)
@@ -73,11 +77,24 @@ class Cluster(Boomfs):
 
     def number(self, query: str) -> int:
         """The sum of a query's column N."""
-        rows = self.run(self.binary, "query", "--json", query, self.find)
+        rows = self.command("query", "--json", query)
         return sum(json.loads(row)["N"] for row in rows.splitlines())
 
+    def status(self) -> dict[str, Any]:
+        status: dict[str, Any] = json.loads(self.command("status", "--json"))
+        return status
+
     def under_replicated(self) -> int:
-        return self.number("? r(Have, N) :- under_replicated_count(Have, N);")
+        return int(self.status()["under_replicated"])
+
+    def replicas(self) -> dict[int, int]:
+        """The number of replicas on each live DataNode."""
+        nodes = self.status()["datanodes"]
+        return {node["node"]: node["blocks"] for node in nodes if node["live"]}
+
+    def add_datanode(self, name: str) -> None:
+        own = [f"--data={name}", f"--listen={self.address()}", "--plaintext-data"]
+        self.start(name, self.binary, "datanode", self.find, *own)
 
     def write(self, files: int) -> None:
         rates = []
@@ -87,7 +104,7 @@ class Cluster(Boomfs):
             for number in numbers:
                 if number % PER_DIRECTORY == 0:
                     self.path(number).parent.mkdir()
-                self.path(number).write_bytes(contents(number))
+                self.path(number).write_bytes(self.contents(number))
             descriptor = os.open(self.root, os.O_RDONLY)
             os.fsync(descriptor)
             os.close(descriptor)
@@ -97,7 +114,7 @@ class Cluster(Boomfs):
 
     def verify(self) -> None:
         for number in random.sample(self.files, min(len(self.files), 1000)):
-            if self.path(number).read_bytes() != contents(number):
+            if self.path(number).read_bytes() != self.contents(number):
                 raise RuntimeError(f"{self.path(number)} has the wrong contents")
 
     def show_memory(self, when: str) -> None:
@@ -111,13 +128,13 @@ class Cluster(Boomfs):
     def show_disk(self, when: str) -> None:
         used = int(self.run("du", "-s", "--block-size=1", "dn0").split()[0])
         show(
-            f"DataNode disk use / data, {when}", f"{used / SIZE / len(self.files):.2f}"
+            f"DataNode disk use / data, {when}", f"{used / self.size / len(self.files):.2f}"
         )
 
     def restart(
         self, how: str, stop: Callable[[subprocess.Popen[bytes]], None]
     ) -> None:
-        """Starts all servers at once with a cold page cache, and waits for the reports."""
+        """Starts all servers at once with a cold page cache, until all replicas are known."""
         self.unmount()
         servers = [*DATANODES, "nn0"]
         for name in servers:
@@ -128,12 +145,8 @@ class Cluster(Boomfs):
         start = time.perf_counter()
         with ThreadPoolExecutor() as pool:
             list(pool.map(self.start, servers))
-        reported = "? r(N) :- N := count<Node> { node(Node, Reported: true) };"
-        wait_until(lambda: self.number(reported) == len(DATANODES), 0.05)
-        missing = self.under_replicated()
+        wait_until(lambda: self.under_replicated() == 0, 0.1)
         show(f"seconds to start after {how}", f"{time.perf_counter() - start:.1f}")
-        if missing:
-            raise RuntimeError(f"{missing} blocks lack replicas after {how}")
         self.mount()
         self.verify()
 
@@ -161,24 +174,62 @@ class Cluster(Boomfs):
         figures = f"{times[len(times) * 99 // 100]:.0f}, {times[-1]:.0f}"
         show(f"ms per chmod during {during}, 99th percentile, max", figures)
 
-    def repair(self, limit_seconds: float) -> None:
-        """Counts from the kill of a DataNode, less the 10 s until it is declared dead."""
-        own = ["--data=dn3", f"--listen={self.address()}", "--plaintext-data"]
-        self.start("dn3", self.binary, "datanode", self.find, *own)
-        self.kill("dn1")
-        wait_until(self.under_replicated, 0.1)
-        start = time.perf_counter()
-        dead = "? r(N) :- N := count<Node> { datanode(Node), notin up(Node) };"
+    def work(self, name: str, left: Callable[[], int], limit_seconds: float) -> bool:
+        """Measures background work until nothing is left. Returns whether it finished."""
+        before, start = left(), time.perf_counter()
 
         def is_over() -> bool:
-            is_late = time.perf_counter() - start > limit_seconds
-            return self.number(dead) == 1 and (is_late or not self.under_replicated())
+            return not left() or time.perf_counter() - start > limit_seconds
 
-        with self.other_client("repair"):
+        with self.other_client(name):
             seconds = wait_until(is_over, 0.5)
-        copied = len(self.files) - self.under_replicated()
-        show("blocks repaired per second", f"{copied / seconds:.0f}")
-        self.verify()
+        after = left()
+        show(f"replicas per second in {name}", f"{(before - after) / seconds:.0f}")
+        return after == 0
+
+    def check(self) -> None:
+        for words in (["fsck"], ["backup", "--force", "backup"]):
+            runs, start = 0, time.perf_counter()
+            with self.other_client(words[0]):
+                while time.perf_counter() - start < MIN_SAMPLE_SECONDS:
+                    self.command(*words)
+                    runs += 1
+            seconds = (time.perf_counter() - start) / runs
+            show(f"seconds for {words[0]}", f"{seconds:.1f}")
+
+    def repair(self, limit_seconds: float) -> bool:
+        """Counts from the kill of a DataNode, less the 10 s until it is declared dead."""
+        self.add_datanode("dn3")
+        self.kill("dn1")
+        wait_until(self.under_replicated, 0.1)
+        new = max(self.replicas())
+        return self.work(
+            "repair", lambda: len(self.files) - self.replicas()[new], limit_seconds
+        )
+
+    def drain(self, limit_seconds: float) -> bool:
+        self.add_datanode("dn4")
+        node = sorted(self.replicas())[-2]
+        self.command("datanode", "drain", "--background", str(node))
+        return self.work("drain", lambda: self.replicas()[node], limit_seconds)
+
+    def balance(self, limit_seconds: float) -> None:
+        """Ends when an empty DataNode has a quarter of the blocks."""
+        self.add_datanode("dn5")
+        new, goal = max(self.replicas()), len(self.files) // 4
+        self.command("balance", "--background")
+        self.work(
+            "balancing", lambda: max(goal - self.replicas()[new], 0), limit_seconds
+        )
+        self.command("balance", "--stop")
+
+    def remove_all(self) -> None:
+        directories = [f"/{path.name}" for path in self.root.glob("d*")]
+        remove = ["rm", "-r", "--background", *directories]
+        with self.other_client("tree removal"):
+            self.run(self.binary, "fs", self.find, *remove)
+            seconds = wait_until(lambda: self.status()["blocks"] == 0, 0.5)
+        show("files removed per second", f"{len(self.files) / seconds:.0f}")
 
     def delete_most(self) -> None:
         random.shuffle(self.files)
@@ -197,13 +248,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", type=int)
     parser.add_argument("binaries", type=Path, nargs="+")
+    parser.add_argument("--size", type=int, default=1000, help="bytes per file")
     parser.add_argument("--repair-seconds", type=float, default=300, help="at most")
     parser.add_argument("--delete", action="store_true", help="takes over 10 minutes")
     args = parser.parse_args()
     for binary in args.binaries:
-        print(f"{binary}, {args.files} files of {SIZE} bytes")
+        print(f"{binary}, {args.files} files of {args.size} bytes")
         with ExitStack() as cleanup:
-            cluster = Cluster(cleanup, binary.resolve())
+            cluster = Cluster(cleanup, binary.resolve(), args.size)
             cluster.write(args.files)
             time.sleep(SETTLE_SECONDS)
             cluster.show_memory("as written")
@@ -212,9 +264,14 @@ def main() -> None:
             cluster.restart("a clean stop", subprocess.Popen.terminate)
             time.sleep(SETTLE_SECONDS)
             cluster.show_memory("after a restart")
-            cluster.repair(args.repair_seconds)
+            cluster.check()
+            limit = args.repair_seconds
+            if cluster.repair(limit) and cluster.drain(limit):
+                cluster.balance(limit)
+            cluster.verify()
             if args.delete:
                 cluster.delete_most()
+            cluster.remove_all()
 
 
 if __name__ == "__main__":
