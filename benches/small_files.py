@@ -128,7 +128,8 @@ class Cluster(Boomfs):
     def show_disk(self, when: str) -> None:
         used = int(self.run("du", "-s", "--block-size=1", "dn0").split()[0])
         show(
-            f"DataNode disk use / data, {when}", f"{used / self.size / len(self.files):.2f}"
+            f"DataNode disk use / data, {when}",
+            f"{used / self.size / len(self.files):.2f}",
         )
 
     def restart(
