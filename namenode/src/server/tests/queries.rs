@@ -46,7 +46,7 @@ fn long_lists_of_changes_come_in_pieces() {
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!(copied, BTreeSet::from([1_024, 904]));
+        assert_eq!(copied, BTreeSet::from([256, 136]));
         assert_eq!(deleted, copied);
     });
 }
