@@ -344,7 +344,7 @@ impl Link {
 
     /// The reports that are sent when they have changed.
     fn load(&self, now_ns: u64) -> [ToNameNode; 3] {
-        let (_, bytes) = self.context.store.size();
+        let bytes = self.context.store.settled_bytes();
         let rates = self.context.reads.rates(now_ns);
         [
             ToNameNode::Used { bytes },

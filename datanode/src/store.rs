@@ -72,6 +72,8 @@ pub(crate) struct Store {
     /// The highest ballot accepted from each partition. Those of other partitions than the root are read on first use.
     ballots: tokio::sync::Mutex<BTreeMap<u32, u64>>,
     copies: AtomicU64,
+    /// The bytes that the next checkpoint will release by packing, as of the last tick.
+    packing_gain: AtomicU64,
     flushing: tokio::sync::Mutex<checkpoint::Progress>,
     /// Replicas whose headers were corrupt at startup.
     unreadable: Vec<BlockId>,
@@ -140,6 +142,7 @@ impl Store {
             identity: tokio::sync::Mutex::new(identity),
             ballots: tokio::sync::Mutex::new(BTreeMap::from([(0, ballot)])),
             copies: AtomicU64::new(0),
+            packing_gain: AtomicU64::new(0),
             flushing: tokio::sync::Mutex::new(checkpoint::Progress::new(old)),
             unreadable,
         })

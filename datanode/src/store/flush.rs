@@ -65,6 +65,7 @@ impl Store {
         let now = self.shared.io.mono_ns();
         self.flush_since(now.saturating_sub(ns(MAX_UNSYNCED))).await;
         self.unload_packed();
+        self.estimate_packing_gain();
         self.shared.segments.close_excess();
         let bytes = self.shared.journal.bytes();
         // The lock is held while a checkpoint runs.

@@ -68,7 +68,23 @@ impl Store {
         while blocks.peek().is_some() {
             self.pack_batch(&mut blocks).await?;
         }
+        self.estimate_packing_gain();
         Ok(())
+    }
+
+    /// The bytes that the replicas will take once they are packed. Until then a small one is charged for a file, and
+    /// the balancer would consider a DataNode full that has just received many.
+    pub fn settled_bytes(&self) -> u64 {
+        let gain = self.packing_gain.load(Ordering::Relaxed);
+        self.shared.disk_space.used().saturating_sub(gain)
+    }
+
+    pub(super) fn estimate_packing_gain(&self) {
+        let gain = match self.shared.packs() && self.shared.pending.load(Ordering::Relaxed) > 0 {
+            true => lock(&self.index).values().map(|r| r.packing_gain()).sum(),
+            false => 0,
+        };
+        self.packing_gain.store(gain, Ordering::Relaxed);
     }
 
     /// A replica and its token, unless a pipeline or a reader holds it.

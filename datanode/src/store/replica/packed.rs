@@ -65,6 +65,15 @@ impl Replica {
         m.has_file && m.is_small()
     }
 
+    /// How much less space it will be charged once a checkpoint has packed it.
+    pub fn packing_gain(&self) -> u64 {
+        let m = lock(&self.meta);
+        match !m.has_file && m.is_small() {
+            true => m.footprint().saturating_sub(record_size(m.length)),
+            false => 0,
+        }
+    }
+
     /// Whether it has a small file that could be packed now.
     pub fn is_convertible(&self) -> bool {
         let m = lock(&self.meta);

@@ -75,6 +75,20 @@ fn small_replicas_share_a_file_and_leave_the_index() {
 }
 
 #[test]
+fn reported_usage_is_the_same_before_and_after_packing() {
+    let world = World::new(1);
+    world.run(async {
+        let store = open_packing(&world.node("dn")).await;
+        let new = (1..=50).map(|block| filled(block, 1, SIZE, &pattern(1_000, 1)));
+        assert_eq!(store.put_new(new.collect(), true).await, []);
+        store.tick().await;
+        assert_eq!((store.size().1, store.settled_bytes()), (409_600, 52_000));
+        store.checkpoint().await.unwrap();
+        assert_eq!((store.size().1, store.settled_bytes()), (52_000, 52_000));
+    });
+}
+
+#[test]
 fn format_1_keeps_files_until_it_is_upgraded() {
     let world = World::new(2);
     world.run(async {
