@@ -57,7 +57,7 @@ impl Mutant {
 #[test]
 fn trimming_that_counts_a_crashed_datanode_is_found() -> Result<()> {
     Mutant {
-        edits: &[(", notin has_unconfirmed_replica(Block, Since) }", " }")],
+        edits: &[(", notin has_unconfirmed_replica(Block, Due);", ";")],
         fault: "lose-datanode",
         replication: 2,
         symptom: "synced data",
