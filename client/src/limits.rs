@@ -61,6 +61,8 @@ pub const RECALL_GRACE: Duration = Duration::from_millis(10);
 pub const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// A batch of this many commands is sent at once.
 pub const BATCH_COMMANDS: usize = 256;
+/// Up to this many commands at the end of a batch may be left for the next.
+pub const AMENDABLE_COMMANDS: usize = 64;
 /// Delegations are used for this long after a confirmed renewal was sent. Must be below the 10 s session timeout.
 pub const DELEGATION_VALID: Duration = Duration::from_secs(6);
 /// How long after a recall no new delegations are requested.

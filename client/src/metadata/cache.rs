@@ -1,6 +1,7 @@
 //! Keeps delegations and leases consistent with the session's command queue. No I/O.
 
 use crate::describe::{Subject, at_inode};
+use crate::limits;
 use crate::metadata::closes::{Closes, is_barrier, precedes_data, stores_data};
 use crate::metadata::delegations::Delegations;
 use crate::metadata::first_blocks::{FirstBlock, may_drop_block};
@@ -214,6 +215,26 @@ impl Hooks for Cache {
 
     fn may_delay(&self, mono_ns: u64) -> bool {
         self.urgent == 0 && !self.delegations.is_paused(mono_ns) && !self.closes.is_holding()
+    }
+
+    /// If a file's `Create` is sent before its first write, it allocates no block, and `close` must wait for one.
+    fn amendable_tail(&self, queue: &VecDeque<Command<Tag>>) -> usize {
+        if !self.delegations.first_blocks.expects_data {
+            return 0;
+        }
+        let tail = queue.len() - limits::AMENDABLE_COMMANDS.min(queue.len() / 2);
+        let awaits_write = |command: &Command<Tag>| {
+            matches!(
+                command.op,
+                Op::Create {
+                    lease: true,
+                    block: false,
+                    ..
+                }
+            )
+        };
+        let first = queue.range(tail..).position(awaits_write);
+        first.map_or(0, |at| queue.len() - tail - at)
     }
 
     fn next_message(&mut self) -> Option<ToNameNode> {

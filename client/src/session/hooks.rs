@@ -97,6 +97,8 @@ pub trait Hooks: Default + Send + 'static {
     fn received(&mut self, message: FromNameNode, mono_ns: u64);
     /// Whether commands may be delayed to form a batch.
     fn may_delay(&self, mono_ns: u64) -> bool;
+    /// How many commands at the end of a delayed batch should wait for the next, because they will probably be amended.
+    fn amendable_tail(&self, queue: &VecDeque<Command<Self::Tag>>) -> usize;
     /// A message to send ahead of the next batch.
     fn next_message(&mut self) -> Option<ToNameNode>;
     /// The messages to send with a renewal. Read requests among them must have IDs from [`HOOK_REQUESTS`] on.

@@ -213,7 +213,13 @@ impl<H: Hooks> State<H> {
 
     /// Appends pending messages until none remain or `out` reaches `limit` bytes.
     pub fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
-        let is_delayed = self.delay_ns(mono_ns) > 0;
+        let kept = match self.delay_ns(mono_ns) {
+            0 if self.delayed_since_ns.is_some() && self.hooks.may_delay(mono_ns) => {
+                self.hooks.amendable_tail(&self.queue)
+            }
+            0 => 0,
+            _ => usize::MAX,
+        };
         while out.len() < limit {
             if let Some(message) = self.streams.next_message() {
                 append_frame(out, &message);
@@ -221,8 +227,13 @@ impl<H: Hooks> State<H> {
                 if let Some(Ok(frame)) = self.sent.get(&seq).map(|s| s.frame(seq, self.acked)) {
                     out.extend_from_slice(&frame);
                 }
-            } else if !is_delayed && let Some(next) = self.pop_sendable() {
+            } else if self.queue.len() > kept
+                && let Some(next) = self.pop_sendable()
+            {
                 self.send(next, out);
+                if kept > 0 && self.queue.len() == kept {
+                    self.delayed_since_ns = Some(mono_ns);
+                }
             } else if let Some(req) = self.unsent_reads.pop_front() {
                 if let Some(read) = self.reads.get(&req) {
                     out.extend_from_slice(&read.frame);
