@@ -107,8 +107,10 @@ pub const PAGE: u64 = 4096;
 pub const TAILS: usize = 16_384;
 /// With more writers than this, their last pages are not cached.
 pub const OPEN_TAILS: usize = 4096;
-/// Maximum number of concurrent background closes.
-pub const CLOSING: usize = 128;
+/// The total size of the files that are being closed in the background.
+pub const CLOSING_TOTAL: u64 = 128 * CLOSING_BYTES;
+/// What a smaller file counts toward that total. The commands of so many closes fit [`COMMANDS_IN_FLIGHT`].
+pub const CLOSING_MIN_BYTES: u64 = CLOSING_TOTAL / 512;
 /// Maximum size of a file that is closed in the background.
 pub const CLOSING_BYTES: u64 = 1 << 20;
 /// The deadline of a background close. It is long because no caller is waiting.

@@ -337,6 +337,38 @@ fn close_waits_for_a_block_that_a_quota_could_refuse() -> Result<()> {
     })
 }
 
+/// Each file is open when a batch of commands falls due, yet no `close` waits for a block or for earlier closes.
+#[test]
+fn a_stream_of_small_files_never_waits_for_the_cluster() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let cluster = Cluster::start(&world, 3).await?;
+        let (client, io) = (cluster.client("user").await?, world.node("user"));
+        client.borrow_directories();
+        let caller = Caller::default();
+        let dir = client.mkdir(&caller, &in_root("d"), 0o755).await?.ino;
+        ensure!(is_closed_behind(&client, &io, dir, 0).await?);
+        let (start, mut closes) = (world.elapsed(), Vec::new());
+        for number in 0..300 {
+            let at = child(dir, format!("small{number}"));
+            let file = client.create(&caller, &at, leased()).await?;
+            let writer = client.open_write(&caller, file.ino).await?;
+            io.sleep(Duration::from_millis(1)).await;
+            writer.write_at(0, Bytes::from_static(b"bytes")).await?;
+            let closing = client.close_behind(file.ino).await;
+            closes.push((closing.context(format!("file {number} must wait"))?, writer));
+        }
+        ensure!(world.elapsed() - start < Duration::from_secs(1));
+        for (closing, writer) in closes {
+            writer.close().await?;
+            drop(closing);
+        }
+        ensure!(client.broken_promises() == 0);
+        client.close().await?;
+        cluster.stop().await
+    })
+}
+
 #[test]
 fn file_truncated_before_its_flush_is_rewritten() -> Result<()> {
     let world = World::new(1);

@@ -24,6 +24,8 @@ pub struct BackgroundCloses {
 struct Progress {
     last: u64,
     in_flight: BTreeSet<u64>,
+    /// What they count toward [`limits::CLOSING_TOTAL`].
+    bytes: u64,
     /// Closes are synchronous until this monotonic time.
     pause_until_ns: u64,
     /// They also are during a flush for another client.
@@ -44,6 +46,7 @@ pub struct BackgroundClose {
     closings: Arc<BackgroundCloses>,
     ino: Ino,
     number: u64,
+    bytes: u64,
 }
 
 impl BackgroundClose {
@@ -58,7 +61,11 @@ impl BackgroundClose {
 
 impl Drop for BackgroundClose {
     fn drop(&mut self) {
-        self.closings.state.lock().in_flight.remove(&self.number);
+        {
+            let mut state = self.closings.state.lock();
+            state.in_flight.remove(&self.number);
+            state.bytes -= self.bytes;
+        }
         self.closings.finished.notify_waiters();
     }
 }
@@ -78,14 +85,15 @@ impl BackgroundCloses {
         state.pause_until_ns = state.pause_until_ns.max(until_ns);
     }
 
-    fn begin(&self, now_ns: u64) -> CloseStart {
+    fn begin(&self, bytes: u64, now_ns: u64) -> CloseStart {
         let mut state = self.state.lock();
         if now_ns < state.pause_until_ns || state.flushes > 0 {
             return CloseStart::No;
         }
-        if state.in_flight.len() >= limits::CLOSING {
+        if state.bytes + bytes > limits::CLOSING_TOTAL {
             return CloseStart::Later;
         }
+        state.bytes += bytes;
         state.last += 1;
         let number = state.last;
         state.in_flight.insert(number);
@@ -121,12 +129,18 @@ impl BackgroundCloses {
             if !qualifies || !self.has_space().await {
                 return None;
             }
-            match self.begin(self.meta.io.mono_ns()) {
+            // Closes that hold back renames complete one after another, so fewer of them may be waiting.
+            let bytes = match self.meta.is_holding_barrier() {
+                true => limits::CLOSING_BYTES,
+                false => writer.state().size.max(limits::CLOSING_MIN_BYTES),
+            };
+            match self.begin(bytes, self.meta.io.mono_ns()) {
                 CloseStart::Yes(number) => {
                     let closing = BackgroundClose {
                         closings: Arc::clone(self),
                         ino,
                         number,
+                        bytes,
                     };
                     // Any later recall waits for this close, but one may have started already.
                     self.meta.cached_attr(ino)?;
@@ -158,8 +172,7 @@ impl BackgroundCloses {
             return false;
         };
         // A DataNode accepts a new block only if it has space for a full one.
-        let in_flight = limits::CLOSING_BYTES * limits::CLOSING as u64;
-        let needed = in_flight.saturating_add(space.block_size.saturating_mul(2));
+        let needed = limits::CLOSING_TOTAL.saturating_add(space.block_size.saturating_mul(2));
         let has_space = space.free / u64::from(space.replication.max(1)) >= needed;
         if has_space {
             self.state.lock().has_space_until_ns = now_ns + nanos(limits::FREE_SPACE_TTL);

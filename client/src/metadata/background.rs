@@ -15,6 +15,11 @@ impl Metadata {
         (state.epoch == epoch).then(|| state.hooks.closes.begin(ino))
     }
 
+    /// Whether a rename or link waits for a background close.
+    pub fn is_holding_barrier(&self) -> bool {
+        self.state().hooks.closes.is_holding()
+    }
+
     /// Records that the commit for the file's closes up to this number is queued.
     pub fn end_close(&self, ino: Ino, number: u64) {
         let closes = &mut self.state().hooks.closes;
