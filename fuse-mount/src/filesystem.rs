@@ -77,6 +77,8 @@ impl FuseHandler {
     /// Serves a request on the FUSE thread if it completes without waiting, and on the runtime otherwise.
     fn serve<F: Future<Output = ()> + Send + 'static>(&self, call: Call, work: F) {
         let serving = self.state.running.enter(call);
+        // Unboxed, the block below would hold and copy this large future twice.
+        let work = boomfs_io::boxed(work);
         let work = boomfs_io::boxed(async move {
             work.await;
             drop(serving);
@@ -498,10 +500,19 @@ impl Filesystem for FuseHandler {
     ) {
         let state = self.state.clone();
         let ticket = self.begin(Call::Release, request, number);
+        // The kernel holds back further releases and readahead while [`MAX_BACKGROUND`] requests are unanswered. The
+        // client limits background closes itself.
+        let mut reply = Some(reply);
+        let is_deferred = |_: &mut _| self.file(handle).is_ok_and(|f| f.has_deferred_flush());
+        if let Some(reply) = reply.take_if(is_deferred) {
+            reply.ok();
+        }
         self.serve(Call::Release, async move {
             ticket.predecessors().await;
             state.release(handle.0).await;
-            reply.ok();
+            if let Some(reply) = reply {
+                reply.ok();
+            }
         });
     }
 

@@ -59,6 +59,11 @@ pub(crate) struct OpenFile {
 }
 
 impl OpenFile {
+    pub(crate) fn has_deferred_flush(&self) -> bool {
+        let closing = self.closing.lock().unwrap_or_else(PoisonError::into_inner);
+        closing.is_some()
+    }
+
     /// Takes responsibility for a deferred flush, if one is pending.
     pub(crate) fn take_closing(&self) -> Option<BackgroundClose> {
         let mut closing = self.closing.lock().unwrap_or_else(PoisonError::into_inner);

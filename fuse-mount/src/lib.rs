@@ -13,6 +13,7 @@ mod acl;
 mod caller;
 mod convert;
 mod counters;
+mod deferred;
 mod dentries;
 mod dirs;
 mod eager;

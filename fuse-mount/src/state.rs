@@ -6,6 +6,7 @@
 
 use crate::convert;
 use crate::counters::Counters;
+use crate::deferred::DeferredFlushes;
 use crate::dentries::Dentries;
 use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
@@ -44,6 +45,7 @@ pub(crate) struct State {
     pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
     pub releasing: Releasing,
+    pub deferred: DeferredFlushes,
     pub dirs: Handles<OpenDir>,
     pub listings: Listings,
     prefetched: std::sync::Mutex<Prefetched>,
@@ -77,6 +79,7 @@ impl State {
             substitutes: Substitutes::default(),
             files: Handles::default(),
             releasing: Releasing::default(),
+            deferred: DeferredFlushes::default(),
             dirs: Handles::default(),
             listings: Listings::default(),
             prefetched: std::sync::Mutex::default(),

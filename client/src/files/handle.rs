@@ -194,13 +194,17 @@ impl FileWriter {
     }
 
     /// Like [`close`](FileWriter::close), but if only the lease remains to be released, that command joins the next batch
-    /// and is not awaited. This saves a log entry for each file.
+    /// and is not awaited. This saves a log entry for each file. The work runs in the caller's task, which must poll it
+    /// to its end.
     #[doc(hidden)]
     pub fn close_lazily(&self) -> Boxed<'static, Result<(), Error>> {
         if let Some(writer) = self.open.slot.current() {
             writer.releases_lazily.store(true, Ordering::Relaxed);
         }
-        self.close()
+        match self.open.counted.swap(false, Ordering::AcqRel) {
+            true => Box::pin(close(self.clone())),
+            false => Box::pin(async { Ok(()) }),
+        }
     }
 }
 

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use fuser::{Errno, FileAttr, FopenFlags};
 use rustix::fs::FallocateFlags;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// Up to this many bytes, reading and writing is faster than a server-side copy.
@@ -29,9 +28,6 @@ const CONCURRENT_CLOSES: usize = 128;
 
 /// The smallest kernel page size. All others are multiples of it.
 const PAGE: u64 = 4096;
-
-/// How long a deferred flush waits for RELEASE before it runs anyway.
-const RELEASE_SOON: Duration = Duration::from_millis(20);
 
 /// Whether more of the same `write` call may follow. The kernel sends a partial write to an uncached page separately,
 /// and sends the rest after the reply.
@@ -401,7 +397,7 @@ impl State {
         let unlocks = self.client.has_locks(ino, lock_owner);
         // Before the flush, too: pages written back meanwhile may miss it.
         self.unreleased.closed(ino, handle, writable, false);
-        let result = self.flush_on_close(file, !unlocks).await;
+        let result = self.flush_on_close(&file, handle, !unlocks).await;
         if unlocks {
             self.unlock_all(ino, lock_owner).await;
         }
@@ -415,7 +411,8 @@ impl State {
     /// small file in a delegated directory may be deferred.
     async fn flush_on_close(
         self: &Arc<State>,
-        file: Arc<OpenFile>,
+        file: &OpenFile,
+        handle: u64,
         behind: bool,
     ) -> Result<(), Errno> {
         let Some(writer) = file.writer.get() else {
@@ -438,11 +435,10 @@ impl State {
                 .unwrap_or_else(PoisonError::into_inner)
                 .get_or_insert(closing);
             self.changed();
-            let state = self.clone();
-            self.runtime.spawn(boomfs_io::boxed(async move {
-                tokio::time::sleep(RELEASE_SOON).await;
-                state.flush_deferred(&file).await;
-            }));
+            if self.deferred.add(handle) {
+                let flushing = self.clone().flush_unreleased();
+                self.runtime.spawn(boomfs_io::boxed(flushing));
+            }
             return Ok(());
         }
         self.flush_now(writer).await
@@ -465,7 +461,17 @@ impl State {
         result.map_err(|error| failed_inode("close", &error))
     }
 
-    /// Completes a deferred flush when duplicate descriptors keep the handle open.
+    /// Completes the deferred flushes of handles that duplicate descriptors keep open.
+    async fn flush_unreleased(self: Arc<State>) {
+        while let Some(handles) = self.deferred.next().await {
+            for file in handles.into_iter().filter_map(|n| self.files.get(n)) {
+                let state = self.clone();
+                let flushing = async move { state.flush_deferred(&file).await };
+                self.runtime.spawn(boomfs_io::boxed(flushing));
+            }
+        }
+    }
+
     async fn flush_deferred(&self, file: &OpenFile) {
         let Some(closing) = file.take_closing() else {
             return;
