@@ -226,19 +226,41 @@ fn blocks_of_other_partitions_are_never_deleted() {
 }
 
 #[test]
-fn a_node_deletes_at_most_4096_replicas_a_second() {
-    let (mut c, mut a, nodes) = cluster(1, 1);
-    for n in 0..17 {
+fn garbage_is_deleted_in_steps_and_ignored_orders_starve_no_replica() {
+    let (mut c, mut a, nodes) = cluster(1, 2);
+    for n in 0..3 {
         let commands: Vec<Command> = (0..250).map(|m| unlink(1, &format!("{n}.{m}"))).collect();
         c.batch(&mut a, &commands);
     }
-    let last = c.column("counter", 0)[0];
-    let dropped: Vec<ReportedReplica> = (last - 4_196..last).map(|block| (block, 1, 1)).collect();
-    c.received("d1", nodes[0].1, &dropped, &[]);
-    c.sent.clear();
-    c.pass(1);
-    let gone: Vec<i64> = c.deletions().iter().map(|gone| gone.1).collect();
-    assert_eq!(gone, (last - 4_196..last - 100).collect::<Vec<_>>());
+    let next = c.column("counter", 0)[0];
+    let ignored = Vec::from_iter((next - 700..next - 1).map(|block| (block, 1, 1)));
+    c.received("d1", nodes[0].1, &ignored, &[]);
+    c.received("d2", nodes[1].1, &[(next - 1, 1, 1)], &[]);
+    let mut expected = Vec::from_iter(ignored.iter().map(|r| ("d1".to_owned(), r.0, 1)));
+    expected.push(("d2".to_owned(), next - 1, 1));
+    for _ in 0..2 {
+        c.sent.clear();
+        pass(&mut c, &a, &nodes, 1);
+        assert_eq!(c.deletions(), expected[..256]);
+        for _ in 0..4 {
+            c.feed("background_step", vec![i(c.wall)]);
+        }
+        assert_eq!(c.deletions(), expected, "each once, until the next second");
+    }
+}
+
+#[test]
+fn pending_replicas_are_those_of_the_garbage_view() {
+    let (mut c, mut a, nodes) = cluster(1, 2);
+    let block = file(&mut c, &mut a, "f", &nodes[..1]);
+    c.ok(&mut a, mkdir(1, "a"));
+    c.ok(&mut a, mkdir(1, "b"));
+    let next = c.column("counter", 0)[0];
+    assert!(c.rows("pending_free").is_empty());
+    let (short, deleted, corrupt) = ((block, 1, 0), (next - 1, 1, 1), (next - 2, 0, 0));
+    c.received("d2", nodes[1].1, &[short, deleted, corrupt], &[]);
+    assert_eq!(c.column("garbage", 0), [block, next - 1]);
+    assert_eq!(c.rows("pending_free"), [[s("replicas"), i(2)]]);
 }
 
 #[test]
