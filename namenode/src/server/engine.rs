@@ -2,6 +2,8 @@
 
 mod feed;
 mod observed;
+mod pacing;
+mod truncation;
 
 use super::checkpointer::Checkpointer;
 use super::conn::Item;
@@ -22,7 +24,7 @@ use boomfs_io::{Io, watch};
 use boomfs_wire::{Blob, FromNameNode};
 use overlog::api::{Output, RunError};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
-use overlog::{Row, Value, packed};
+use overlog::{Row, Value};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -144,6 +146,8 @@ pub struct Engine {
     unhurried: Vec<(RelId, Row)>,
     /// The last slot whose digest is in the log.
     digest_logged: u64,
+    /// The slot up to which votes are being discarded.
+    truncate_to: Option<u64>,
     /// A fatal error that the rules detected.
     fault: Option<ServerError>,
     leadership: Leadership,
@@ -202,6 +206,7 @@ impl Engine {
             is_backfilling: false,
             unhurried: Vec::new(),
             digest_logged: applied,
+            truncate_to: None,
             fault: None,
             leadership: Leadership::default(),
             transfer: None,
@@ -351,8 +356,9 @@ impl Engine {
             .step(&self.rules.node, &self.store, self.applied, is_idle)
             .await?;
         if let Some(slot) = kept {
-            self.feed_one(self.rules.inputs.truncate, input::truncate(slot));
+            self.begin_truncation(slot);
         }
+        self.continue_truncation();
         if is_loaded {
             self.queries.note_load();
         }
@@ -639,10 +645,7 @@ impl Engine {
 
     /// Applies a slot in a run of its own.
     fn apply(&mut self, row: Row) {
-        // Decode only the slot number, not the batch.
-        let (slot, _) = packed::split_first(row.as_bytes());
-        let slot = packed::unpack_int(slot).and_then(|slot| u64::try_from(slot).ok());
-        let slot = slot.unwrap_or(0);
+        let slot = truncation::slot_of(&row);
         if slot != self.applied + 1 {
             tracing::error!(
                 "ignoring out-of-order log slot {slot}; the last applied slot is {}",
