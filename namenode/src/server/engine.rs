@@ -5,6 +5,7 @@ mod observed;
 mod pacing;
 mod truncation;
 
+use self::pacing::Pacing;
 use super::checkpointer::Checkpointer;
 use super::conn::Item;
 use super::context::{Context, Role, now};
@@ -12,7 +13,7 @@ use super::error::ServerError;
 use super::node::{Rules, key_of};
 use super::outbox::Outgoing;
 use super::query::Queries;
-use super::queue::{Backlog, Queued};
+use super::queue::{Backlog, Payload, Queued};
 use super::replay::digest_change;
 use super::transfer::TransferError;
 use crate::codec::{ConnId, errno, input};
@@ -42,6 +43,8 @@ struct Feed {
     /// How many of the commands have a waiting caller.
     awaited: usize,
     reads: Vec<(ConnId, i64)>,
+    /// Includes a timer of background work.
+    has_timed_work: bool,
     bytes: usize,
     /// Estimated cost in rule steps.
     steps: usize,
@@ -74,14 +77,25 @@ const QUIET_NS: i64 = 2_000_000_000;
 /// The keys of each view that one cycle evaluates for the first time.
 const BACKFILL_KEYS: usize = 8_192;
 
-/// Under heavy repair, each step of a client's command would wait for a long run of incremental reports. After a run
-/// that took at least this long, reports therefore wait for a third of its time, if clients are active.
-const LONG_RUN_NS: i64 = 5_000_000;
+/// The timers that start background work. Those of Paxos are never delayed.
+const BACKGROUND_TIMERS: [&str; 2] = ["background_step", "every_second"];
 
 struct Timer {
     rel: RelId,
     period_ns: i64,
     due_ns: i64,
+    /// It starts background work, which [`Pacing`] may delay.
+    is_background: bool,
+}
+
+impl Timer {
+    /// When it fires, if background work resumes at `resume_ns`.
+    fn next_ns(&self, resume_ns: i64) -> i64 {
+        match self.is_background {
+            true => self.due_ns.max(resume_ns),
+            false => self.due_ns,
+        }
+    }
 }
 
 /// The leadership state, as last reported by the rules.
@@ -134,10 +148,9 @@ pub struct Engine {
     applied: u64,
     /// When the last slot or block report was applied, on the monotonic clock.
     changed_ns: i64,
-    /// When the last request of a client was taken, on the monotonic clock.
-    requested_ns: i64,
-    /// The monotonic time until which incremental reports wait.
-    reports_wait_ns: Option<i64>,
+    pacing: Pacing,
+    /// The last run left out incremental reports, if there were any.
+    are_reports_paused: bool,
     /// The last cycle compacted a table, so there may be more to do.
     is_compacting: bool,
     /// Views are being evaluated for the first time.
@@ -177,6 +190,7 @@ impl Engine {
             rel: *rel,
             period_ns: *period_ns,
             due_ns: mono_ns.saturating_add(*period_ns),
+            is_background: BACKGROUND_TIMERS.contains(&rules.program.relation(*rel).name.as_str()),
         };
         let timers = rules.timers.iter().map(timer).collect();
         let checkpointer = Checkpointer::new(
@@ -200,8 +214,8 @@ impl Engine {
             deferred_until_ns: None,
             applied,
             changed_ns: mono_ns,
-            requested_ns: mono_ns - QUIET_NS,
-            reports_wait_ns: None,
+            pacing: Pacing::default(),
+            are_reports_paused: false,
             is_compacting: false,
             is_backfilling: false,
             unhurried: Vec::new(),
@@ -265,7 +279,7 @@ impl Engine {
                         Err(_) => return Ok(Some(Stop::Clean)),
                     },
                     () = context.inbox.work() => {}
-                    got = self.queue.recv() => self.backlog.extend(got.into_iter().flatten()),
+                    got = self.queue.recv() => self.enqueue(got.unwrap_or_default()),
                     () = self.io.sleep(pause) => {}
                 }
             }
@@ -287,8 +301,22 @@ impl Engine {
     /// Drains the queue, so that round-robin scheduling sees every client. The queue's byte limit bounds the backlog.
     fn take_queued(&mut self) {
         while let Ok(burst) = self.queue.try_recv() {
-            self.backlog.extend(burst);
+            self.enqueue(burst);
         }
+    }
+
+    fn enqueue(&mut self, burst: Vec<Queued>) {
+        let mono_ns = now(&self.io).mono_ns;
+        for queued in &burst {
+            match queued.payload {
+                Payload::Command { is_delegated, .. } => {
+                    self.pacing.note_request(!is_delegated, mono_ns);
+                }
+                Payload::Read { .. } => self.pacing.note_request(false, mono_ns),
+                _ => {}
+            }
+        }
+        self.backlog.extend(burst);
     }
 
     fn has_work(&self) -> bool {
@@ -305,10 +333,12 @@ impl Engine {
     fn pause(&self) -> Duration {
         let mono_ns = now(&self.io).mono_ns;
         let idle = Duration::from_nanos(self.queries.wait_ns(&self.rules.node)).min(IDLE);
-        let timers = self.timers.iter().map(|timer| timer.due_ns);
+        let resume_ns = self.pacing.resume_ns();
+        let timers = self.timers.iter().map(|timer| timer.next_ns(resume_ns));
+        let has_reports = self.are_reports_paused && self.backlog.len() > 0;
         let next = timers
             .chain(self.deferred_until_ns)
-            .chain(self.reports_wait_ns)
+            .chain(has_reports.then_some(resume_ns))
             .min();
         let next = next.map(|due_ns| due_ns.saturating_sub(mono_ns));
         next.map_or(idle, |ns| {
@@ -326,14 +356,14 @@ impl Engine {
         }
         let (started_ns, logged) = (self.io.mono_ns(), self.store.log.appended());
         let received = self.rules.inputs.received;
-        let has_changes = feed.inputs.iter().any(|(rel, _)| *rel == received);
-        if has_requests {
-            self.requested_ns = started_ns.cast_signed();
-        }
+        let has_reports = feed.inputs.iter().any(|(rel, _)| *rel == received);
+        let is_background = has_reports || feed.has_timed_work;
         if !feed.inputs.is_empty() {
             self.run_feed(feed);
-            if has_changes {
-                self.delay_reports(started_ns.cast_signed());
+            if is_background {
+                let ended_ns = now(&self.io).mono_ns;
+                self.pacing
+                    .note_background_run(started_ns.cast_signed(), ended_ns);
             }
             self.defer_decisions(self.store.log.appended() > logged);
         }
@@ -367,14 +397,6 @@ impl Engine {
         }
         self.signal_ready();
         Ok(())
-    }
-
-    fn delay_reports(&mut self, started_ns: i64) {
-        let mono_ns = now(&self.io).mono_ns;
-        let spent_ns = mono_ns - started_ns;
-        if spent_ns >= LONG_RUN_NS && mono_ns - self.requested_ns < QUIET_NS {
-            self.reports_wait_ns = Some(mono_ns + spent_ns.min(10 * LONG_RUN_NS) / 3);
-        }
     }
 
     /// Does a step of the views' first evaluation, and tells the rules whether more are needed.
@@ -667,7 +689,12 @@ impl Engine {
         self.store.log.set_applied(slot + early);
         self.metrics.applied_slot.store(slot, Ordering::Relaxed);
         match self.rules.run(inputs, now(&self.io)) {
-            Ok(output) => self.dispatch(output),
+            Ok(output) => {
+                if !output.messages.is_empty() {
+                    self.pacing.note_commit(now(&self.io).mono_ns);
+                }
+                self.dispatch(output);
+            }
             Err(e) => {
                 Metrics::add(&self.metrics.runs_dropped, 1);
                 tracing::error!("slot {slot} has no effect: {e}");

@@ -33,8 +33,10 @@ impl Engine {
         let mut feed = Feed::default();
         let room = self.store.log.room();
         let time = now(&self.io);
+        let resume_ns = self.pacing.resume_ns();
         for timer in &mut self.timers {
-            if timer.due_ns <= time.mono_ns {
+            if timer.next_ns(resume_ns) <= time.mono_ns {
+                feed.has_timed_work |= timer.is_background;
                 timer.due_ns = time.mono_ns.saturating_add(timer.period_ns);
                 feed.inputs.push((timer.rel, input::timer(time.wall_ns)));
             }
@@ -56,13 +58,14 @@ impl Engine {
         // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
         // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
         let share = self.backlog.len().div_ceil(2).max(MIN_SHARE);
-        self.reports_wait_ns
-            .take_if(|until_ns| *until_ns <= time.mono_ns);
+        self.are_reports_paused = !self
+            .pacing
+            .admits_reports(feed.has_timed_work, time.mono_ns);
         let received = self.rules.inputs.received;
         let is_report =
             |payload: &Payload| matches!(payload, Payload::Event(rel, _) if *rel == received);
         loop {
-            if self.reports_wait_ns.is_some() && !self.backlog.pass_over(is_report) {
+            if self.are_reports_paused && !self.backlog.pass_over(is_report) {
                 self.held = true;
                 break;
             }
