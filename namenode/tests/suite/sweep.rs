@@ -91,3 +91,32 @@ fn a_delegated_directory_is_recalled_before_it_is_swept() {
         (vec![1], 1)
     );
 }
+
+#[test]
+fn a_sweep_pauses_for_a_client_until_the_next_background_step_or_many_commands() {
+    let mut c = Driver::new(1);
+    let a = &mut c.client("a");
+    let tree = c.attr(a, mkdir(1, "tree")).ino;
+    let creates = |dir, count| Vec::from_iter((0..count).map(|n| create(dir, &format!("f{n}"))));
+    c.batch(a, &creates(tree, 1000));
+    c.ok(a, remove_tree(1, "tree"));
+    // Lets a client's request arrive while a step is proposed, and then decides that step.
+    let interrupt = |c: &mut Driver, timer: &str| {
+        let step = c.proposal(vec![c.row(timer, vec![i(c.wall)])]);
+        let stamp = c.rows("job_pending")[0][1].clone();
+        let request = c.request(a, 1_000, 0, &mkdir(1, "never decided"));
+        c.proposal(vec![request]);
+        c.decide(list([stamp, list(step)]));
+    };
+    interrupt(&mut c, "every_second");
+    assert_eq!(c.rows("orphan").len(), 128);
+    interrupt(&mut c, "background_step");
+    assert_eq!(c.rows("orphan").len(), 256);
+    let b = &mut c.client("b");
+    assert_eq!(c.rows("orphan").len(), 256);
+    for batch in creates(1, 80).chunks(40) {
+        c.batch(b, batch);
+    }
+    c.ok(b, mkdir(1, "last"));
+    assert_eq!(c.rows("orphan").len(), 1000);
+}
