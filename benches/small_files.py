@@ -212,7 +212,10 @@ class Cluster(Boomfs):
         self.add_datanode("dn4")
         node = sorted(self.replicas())[-2]
         self.command("datanode", "drain", "--background", str(node))
-        return self.work("drain", lambda: self.replicas()[node], limit_seconds)
+        if self.work("drain", lambda: self.replicas()[node], limit_seconds):
+            return True
+        self.command("datanode", "resume", str(node))
+        return False
 
     def balance(self, limit_seconds: float) -> None:
         """Ends when an empty DataNode has a quarter of the blocks."""
@@ -227,9 +230,11 @@ class Cluster(Boomfs):
     def remove_all(self) -> None:
         directories = [f"/{path.name}" for path in self.root.glob("d*")]
         remove = ["rm", "-r", "--background", *directories]
+        start = time.perf_counter()
         with self.other_client("tree removal"):
             self.run(self.binary, "fs", self.find, *remove)
-            seconds = wait_until(lambda: self.status()["blocks"] == 0, 0.5)
+            wait_until(lambda: self.status()["blocks"] == 0, 0.5)
+        seconds = time.perf_counter() - start
         show("files removed per second", f"{len(self.files) / seconds:.0f}")
 
     def delete_most(self) -> None:
