@@ -15,6 +15,7 @@ use boomfs_io::sim::World;
 use machines::Machines;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The faults of one seed.
 const ROUNDS: u32 = 2;
@@ -39,14 +40,24 @@ fn simulate(settings: &Settings) -> (World, Result<Summary>) {
     (world, outcome)
 }
 
+/// Whether a DataNode's disk has a record of a packed replica.
+fn has_packed_replica(world: &World, host: &str) -> bool {
+    let has_record = |bytes: &[u8]| bytes.windows(4).any(|magic| magic == b"srep");
+    let mut files = world.stored(host).into_iter();
+    files.any(|(path, bytes)| path.iter().any(|part| part == "segments") && has_record(&bytes))
+}
+
 #[test]
 fn synced_data_survives_all_features_and_faults() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
     let count = number("BOOMFS_SIM_SEEDS", scaled(20)?)?;
     let faults = std::env::var("BOOMFS_EVERYTHING_FAULTS").unwrap_or_default();
     let failed = Mutex::new(BTreeSet::new());
+    let with_packing = AtomicU64::new(0);
     first(from..=from + count - 1, |seed| {
         let (world, outcome) = simulate(&settings(seed, &faults));
+        let packs = (0..4).any(|slot| has_packed_replica(&world, &format!("datanode-{slot}")));
+        with_packing.fetch_add(packs.into(), Ordering::Relaxed);
         if std::env::var_os("BOOMFS_EVERYTHING_TRACE").is_some() {
             println!("{}", world.trace());
         }
@@ -68,6 +79,11 @@ fn synced_data_survives_all_features_and_faults() -> Result<()> {
     });
     let failed = failed.into_inner()?;
     ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
+    let with_packing = with_packing.into_inner();
+    ensure!(
+        with_packing >= count / 2,
+        "only {with_packing} of {count} seeds packed a replica"
+    );
     Ok(())
 }
 
