@@ -57,8 +57,7 @@ mod tests {
     #[test]
     fn a_step_ends_at_its_size_and_never_after_the_checkpoint() {
         let votes = |bytes: usize| {
-            (5..=100)
-                .map(move |slot| Row::new(&[Value::Int(slot), Value::addr(&"x".repeat(bytes))]))
+            (5..=100).map(move |slot| Row::new(&[Value::Int(slot), Value::addr("x".repeat(bytes))]))
         };
         assert_eq!(step_end(votes(10), 50), 50);
         assert_eq!(step_end(votes(10), 200), 200);
