@@ -328,6 +328,13 @@ pub fn quits(nonce: u64) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce))])
 }
 
+/// The first column of a vote or decision, without decoding its batch.
+pub(crate) fn slot_of(row: &Row) -> u64 {
+    let (slot, _) = overlog::packed::split_first(row.as_bytes());
+    let slot = overlog::packed::unpack_int(slot).and_then(|slot| u64::try_from(slot).ok());
+    slot.unwrap_or(0)
+}
+
 pub fn truncate(slot: u64) -> Row {
     Row::new(&[Value::Int(i64::try_from(slot).unwrap_or(i64::MAX))])
 }

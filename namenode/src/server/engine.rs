@@ -667,7 +667,7 @@ impl Engine {
 
     /// Applies a slot in a run of its own.
     fn apply(&mut self, row: Row) {
-        let slot = truncation::slot_of(&row);
+        let slot = input::slot_of(&row);
         if slot != self.applied + 1 {
             tracing::error!(
                 "ignoring out-of-order log slot {slot}; the last applied slot is {}",

@@ -2,8 +2,8 @@
 //! all of them would stop the engine for most of a second.
 
 use super::Engine;
-use crate::codec::input;
-use overlog::{Row, packed};
+use crate::codec::input::{self, slot_of};
+use overlog::Row;
 
 /// The bytes of votes that one cycle discards, or a single larger vote.
 const STEP_BYTES: usize = 128 << 10;
@@ -40,13 +40,6 @@ fn step_end(oldest_first: impl Iterator<Item = Row>, last: u64) -> u64 {
         }
     }
     last
-}
-
-/// The first column of a vote or decision, without decoding its batch.
-pub(super) fn slot_of(row: &Row) -> u64 {
-    let (slot, _) = packed::split_first(row.as_bytes());
-    let slot = packed::unpack_int(slot).and_then(|slot| u64::try_from(slot).ok());
-    slot.unwrap_or(0)
 }
 
 #[cfg(test)]
