@@ -347,7 +347,7 @@ fn garbage_replicas_are_scanned_in_steps() {
     c.taken();
     pass(&mut c, &a, &nodes, 1);
     let ordered = c.deletions();
-    assert_eq!(ordered.len(), 4_096);
+    assert_eq!(ordered.len(), 256);
     assert_eq!(ordered[0], ("d1".to_owned(), 1_000, 1));
     // A status request does not count them either.
     let status = c.read_request("status", 0, "", vec![]).unwrap().unwrap();
