@@ -240,6 +240,8 @@ pub enum ExprKind {
     Index(Box<Expr>, Box<Expr>),
     /// A call `f(a, b)` or a record constructor `r(A: a)`.
     Call(Ident, Vec<(Option<Ident>, Expr)>),
+    /// An aggregate without braces inside an expression. Only the head of a query or helper can have one.
+    Aggregate(AggOp, Vec<Expr>),
     /// `[a, b, ..]`: matches lists with this prefix.
     Open(Vec<Expr>),
     /// An unquoted lowercase name, which must be an enumeration value.
@@ -265,7 +267,9 @@ impl Expr {
             K::Unary(_, x) | K::Field(x, _) | K::Pattern(x, _) => vec![x],
             K::Binary(_, x, y) | K::Index(x, y) => vec![x, y],
             K::Cond(c, x, y) => vec![c, x, y],
-            K::List(items) | K::Open(items) | K::Record(_, items) => items.iter().collect(),
+            K::List(items) | K::Open(items) | K::Record(_, items) | K::Aggregate(_, items) => {
+                items.iter().collect()
+            }
             K::Call(_, args) => args.iter().map(|(_, x)| x).collect(),
             K::With(x, fields) => {
                 let fields = fields.iter().map(|(_, x)| x);
@@ -287,6 +291,7 @@ impl Expr {
             K::Index(x, y) => K::Index(boxed(x), boxed(y)),
             K::Cond(c, x, y) => K::Cond(boxed(c), boxed(x), boxed(y)),
             K::List(items) => K::List(items.iter().map(part).collect()),
+            K::Aggregate(op, args) => K::Aggregate(*op, args.iter().map(part).collect()),
             K::Open(items) => K::Open(items.iter().map(part).collect()),
             K::Record(id, items) => K::Record(*id, items.iter().map(part).collect()),
             K::Call(name, args) => {

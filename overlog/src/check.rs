@@ -10,6 +10,7 @@ mod constants;
 mod declare;
 mod definitions;
 mod expand;
+mod head_totals;
 mod heads;
 mod helpers;
 mod kept;

@@ -74,6 +74,8 @@ pub mod code {
     pub const ENDLESS: &str = "OLG0901";
     pub const VOLATILE_PROMISE: &str = "OLG0902";
     pub const NEVER_READ: &str = "OLG0903";
+    pub const LEADING_ZERO: &str = "OLG0904";
+    pub const DOUBTFUL_VALUE: &str = "OLG0905";
 }
 
 /// Every code with a one-line description.
@@ -223,6 +225,14 @@ pub const CODES: &[(&str, &str)] = &[
         "warning: message reports state that a restart loses",
     ),
     (code::NEVER_READ, "warning: table is never read"),
+    (
+        code::LEADING_ZERO,
+        "warning: decimal number with a leading zero",
+    ),
+    (
+        code::DOUBTFUL_VALUE,
+        "warning: value has the wrong unit or form for its use",
+    ),
 ];
 
 /// Whether compilation fails.

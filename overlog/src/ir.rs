@@ -317,7 +317,14 @@ impl Program {
         &self.relations[id.0 as usize]
     }
 
-    pub(crate) fn find_column(&self, rel: RelId, name: &str) -> Option<usize> {
+    /// Appends a relation.
+    pub fn add_relation(&mut self, relation: Relation) -> RelId {
+        self.relations.push(relation);
+        RelId(u32::try_from(self.relations.len() - 1).unwrap_or(u32::MAX))
+    }
+
+    /// The position of a column, by its name or alias.
+    pub fn find_column(&self, rel: RelId, name: &str) -> Option<usize> {
         let mut columns = self.relation(rel).columns.iter().enumerate();
         columns.position(|(at, c)| c.name == name || self.alias(rel, Some(at)) == Some(name))
     }
@@ -366,7 +373,13 @@ pub fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
 }
 
 impl Head {
-    pub(crate) fn new(rel: RelId, action: Action, args: Vec<HeadArg>) -> Head {
+    /// Whether a column is an aggregate.
+    pub fn is_grouped(&self) -> bool {
+        self.args.iter().any(|arg| matches!(arg, HeadArg::Agg(_)))
+    }
+
+    /// A head with these parts.
+    pub fn new(rel: RelId, action: Action, args: Vec<HeadArg>) -> Head {
         Head { rel, action, args }
     }
 }
@@ -383,6 +396,28 @@ impl Relation {
             eager: false,
             span,
         }
+    }
+
+    /// A view that a rewrite adds, with columns of type `any`.
+    pub fn untyped_view(name: String, columns: usize, kept: bool, span: &Span) -> Relation {
+        let column = |at| Column {
+            name: format!("c{at}"),
+            ty: Type::Any,
+            lattice: None,
+        };
+        let invariant = false;
+        let columns = (0..columns).map(column).collect();
+        Relation::local(
+            name,
+            RelKind::View { kept, invariant },
+            columns,
+            span.clone(),
+        )
+    }
+
+    /// Rows are derived, and maintained by the node.
+    pub fn is_kept(&self) -> bool {
+        matches!(self.kind, RelKind::View { kept: true, .. })
     }
 
     /// Rows last for one tick only.

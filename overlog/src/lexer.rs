@@ -133,7 +133,7 @@ pub struct Token {
 /// The magnitude of `i64::MIN`.
 const MAX_MAGNITUDE: u64 = 1 << 63;
 
-const UNITS: &str = "duration units are ns, us, ms, s, m, h, d and w; \
+const UNITS: &str = "duration units are ns, us, ms, s, m, h, d, w and y; \
     size units are B, KB, MB, GB, TB and PB (or KiB, MiB, ...)";
 
 /// Tokenizes a source. The last token is [`Tok::Eof`].
@@ -151,6 +151,30 @@ pub fn lex(source: u32, text: &str) -> (Vec<Token>, Vec<Diagnostic>) {
     }
     lexer.push(Tok::Eof, text.len());
     (lexer.tokens, lexer.diags)
+}
+
+/// Warns of integers such as `0644`, which are decimal here but octal in C and the shell.
+pub fn leading_zeros(source: u32, text: &str) -> Vec<Diagnostic> {
+    let may_have_one = |bytes: &[u8]| matches!(bytes, [a, b'0', b] if !a.is_ascii_alphanumeric() && b.is_ascii_digit());
+    if !text.as_bytes().windows(3).any(may_have_one) {
+        return Vec::new();
+    }
+    let warning = |token: Token| {
+        let (Tok::Int(value @ 8..), written) = (token.tok, text.get(token.range.clone())?) else {
+            return None;
+        };
+        let digits = written.strip_prefix('0')?;
+        u64::from_str_radix(digits, 8).ok()?;
+        let range = token.range;
+        let message = format!("`{written}` is the decimal number {value}");
+        let hint = format!("write 0o{value} for an octal number such as a mode, or else {value}");
+        Some(Diagnostic::warning(code::LEADING_ZERO, &Span { source, range }, message).hint(hint))
+    };
+    lex(source, text)
+        .0
+        .into_iter()
+        .filter_map(warning)
+        .collect()
 }
 
 struct Lexer<'a> {
@@ -305,7 +329,8 @@ impl<'a> Lexer<'a> {
                     format!("invalid number `{text}{unit}`"),
                 )
                 .hint = Some(
-                    "a duration must be a whole number of ns, us, ms, s, m, h, d or w".to_owned(),
+                    "a duration must be a whole number of ns, us, ms, s, m, h, d, w or y"
+                        .to_owned(),
                 );
             }
             return self.push(Tok::Float(text.parse().unwrap_or(f64::INFINITY)), start);
@@ -519,6 +544,7 @@ fn unit_ns(unit: &str) -> Option<u64> {
         "h" => 3_600_000_000_000,
         "d" => 86_400_000_000_000,
         "w" => 604_800_000_000_000,
+        "y" => 31_536_000_000_000_000,
         _ => return None,
     })
 }

@@ -82,6 +82,8 @@ pub use ir::{Program, RelId, Source, Span, Type};
 pub use node::Node;
 pub use packed::Row;
 pub use prepared::Prepared;
+#[doc(hidden)]
+pub use prepared::QUERY_PART;
 #[cfg(feature = "engine")]
 pub use query::{Limits, Page, Selection, Status, Stream};
 pub use value::Value;

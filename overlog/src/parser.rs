@@ -9,14 +9,14 @@ mod rule;
 
 pub use decl::is_type;
 pub use expr::{is_constant, is_variable};
-pub use query::{Query, Statement, StatementKind, parse_query, statements};
-pub(crate) use query::{Script, parse_script};
+pub use query::{Query, Script, Statement, StatementKind, parse_query, parse_script, statements};
 pub use rule::aggregate_named;
 
-use crate::ast::{Ident, Item};
+use crate::ast::{Expr, ExprKind, Ident, Item, Term, UnaryOp};
 use crate::diag::{Diagnostic, code};
 use crate::ir::Span;
 use crate::lexer::{Tok, Token, lex};
+use crate::value::Value;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -58,7 +58,7 @@ pub fn parse(source: u32, text: &str) -> Parsed {
     let mut items = Vec::new();
     while *parser.peek() != Tok::Eof {
         let from = parser.at;
-        match parser.item() {
+        match parser.statement() {
             Ok(item) => items.extend(item),
             Err(Failed) => parser.recover(from),
         }
@@ -80,6 +80,25 @@ pub fn includes(text: &str) -> Vec<String> {
     items.into_iter().filter_map(path).collect()
 }
 
+/// The value of a literal, such as [`Value`] displays.
+pub fn literal(text: &str) -> Option<Value> {
+    fn value(e: &Expr) -> Option<Value> {
+        match &e.kind {
+            ExprKind::Const(value) => Some(value.clone()),
+            ExprKind::Unary(UnaryOp::Neg, e) => crate::expr::unary(UnaryOp::Neg, &value(e)?).ok(),
+            ExprKind::List(items) => items
+                .iter()
+                .map(value)
+                .collect::<Option<Vec<_>>>()
+                .map(Value::list),
+            _ => None,
+        }
+    }
+    let mut parser = Parser::new(0, text);
+    let e = parser.expr().ok()?;
+    value(&e).filter(|_| parser.diags.is_empty() && *parser.peek() == Tok::Eof)
+}
+
 /// A syntax error that is already in the diagnostics.
 struct Failed;
 
@@ -92,6 +111,8 @@ struct Parser {
     depth: u32,
     diags: Vec<Diagnostic>,
     broken: BTreeSet<String>,
+    /// The aggregates that expressions have mentioned, until they are added to their body.
+    subqueries: Vec<Term>,
 }
 
 impl Parser {
@@ -104,7 +125,23 @@ impl Parser {
             depth: 0,
             diags,
             broken: BTreeSet::new(),
+            subqueries: Vec::new(),
         }
+    }
+
+    fn statement(&mut self) -> Parse<Option<Item>> {
+        self.subqueries.clear();
+        let item = self.item()?;
+        if let Some(Term::Agg { var, .. }) = self.subqueries.pop() {
+            let message = "an aggregate is allowed only in a rule or a predicate";
+            self.report(Diagnostic::error(
+                code::MISPLACED_AGGREGATE,
+                &var.span,
+                message,
+            ));
+            return Ok(None);
+        }
+        Ok(item)
     }
 
     fn token(&self, ahead: usize) -> Option<&Token> {

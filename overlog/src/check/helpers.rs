@@ -2,7 +2,7 @@
 
 use super::expand::Expander;
 use super::prepare::MAX_PARTS;
-use super::{Checker, RelationInfo};
+use super::{Checker, RelationInfo, head_totals};
 use crate::ast::{Arg, ArgValue, Atom, DeclKind, ExprKind, Item, Modifier, Term};
 use crate::definitions::Named;
 use crate::diag::code;
@@ -14,6 +14,7 @@ impl Checker<'_> {
     /// Declares and checks the helpers of a query.
     pub(super) fn helpers(&mut self, script: &mut Script) {
         complete_last_helper(script);
+        head_totals::split_all(script);
         self.add_views(&script.helpers);
     }
 

@@ -9,7 +9,7 @@ use crate::diag::{Diagnostics, Severity, code, sort};
 use crate::functions::Function;
 use crate::ir::{self, Action, Head, Program, RelId, RelKind, Source, Span};
 use crate::parser::{Query, parse_query};
-use crate::prepared::Prepared;
+use crate::prepared::{Prepared, QUERY_RULE};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -172,7 +172,7 @@ impl<'a> Checker<'a> {
         Some((
             columns,
             ir::Rule {
-                name: "query".to_owned(),
+                name: QUERY_RULE.to_owned(),
                 head,
                 body: lowered,
                 vars,
@@ -277,7 +277,7 @@ impl<'a> Checker<'a> {
                         kind: ExprKind::Var(name),
                         ..
                     }),
-                ) => name.clone(),
+                ) if !name.contains('.') => name.clone(),
                 (None, value) => self.text_of(value).unwrap_or_else(|| format!("c{at}")),
             };
             columns.push(if columns.contains(&name) {

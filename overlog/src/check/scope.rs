@@ -642,6 +642,14 @@ impl<'c, 'a> Builder<'c, 'a> {
                 self.c.hinted(code::WILDCARD, &e.span, message, hint);
                 RKind::Bad
             }
+            ExprKind::Aggregate(..) => {
+                let hint =
+                    "make it a whole argument of the head, or give it terms: count<X> { terms }";
+                let message = "an aggregate without terms cannot be part of this expression";
+                self.c
+                    .hinted(code::MISPLACED_AGGREGATE, &e.span, message, hint);
+                RKind::Bad
+            }
             ExprKind::Word(_) | ExprKind::Bad => RKind::Bad,
         };
         RExpr::new(kind, &e.span)

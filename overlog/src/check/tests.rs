@@ -126,7 +126,11 @@ fn golden_diagnostics() {
         .iter()
         .filter_map(|c| c.name.split(' ').next())
         .collect();
-    for (code, _) in CODES {
+    // Only a host knows the units of its columns.
+    for (code, _) in CODES
+        .iter()
+        .filter(|(code, _)| *code != crate::diag::code::DOUBTFUL_VALUE)
+    {
         assert!(covered.contains(code), "no case for {code}");
     }
     for case in &cases {

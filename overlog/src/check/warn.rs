@@ -4,12 +4,16 @@ use super::Checker;
 use super::kept::reads;
 use crate::diag::{Diagnostic, code};
 use crate::ir::{Action, Arg, HeadArg, RelId, RelKind, Rule, TableClass, Term, expr_vars};
+use crate::lexer::leading_zeros;
 use std::collections::BTreeSet;
 
 impl Checker<'_> {
     pub(super) fn warn(&mut self) {
         let rules = self.program.rules.clone();
         self.warn_never_read(&rules);
+        for (id, source) in (0..).zip(&self.program.sources) {
+            self.diags.extend(leading_zeros(id, &source.text));
+        }
         for rule in rules.iter().filter(|r| r.head.action == Action::Send) {
             self.warn_promise(rule, &rules);
         }

@@ -148,6 +148,9 @@ impl Parser {
     pub(super) fn primary(&mut self) -> Parse<Expr> {
         let start = self.here();
         let span = self.token_span();
+        if let Some(op) = self.aggregate_ahead() {
+            return self.aggregate_value(op);
+        }
         let value = match self.peek().clone() {
             Tok::Ident(name) => return self.name(&name),
             Tok::Int(magnitude) | Tok::Duration(magnitude) if magnitude >= MIN_MAGNITUDE => {
@@ -240,16 +243,6 @@ impl Parser {
                 ));
             }
             _ if is_variable(name) => ExprKind::Var(name.to_owned()),
-            _ if *self.peek() == Tok::Lt && super::rule::aggregate_named(name).is_some() => {
-                let diag = Diagnostic::error(
-                    code::MISPLACED_AGGREGATE,
-                    &span,
-                    "an aggregate cannot be part of an expression",
-                );
-                return self.fail(diag.hint(
-                    "make it a whole argument of the head, or write N := count<X> { terms }",
-                ));
-            }
             _ => ExprKind::Word(name.to_owned()),
         };
         Ok(Expr::new(kind, &span))

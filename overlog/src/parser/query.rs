@@ -1,7 +1,7 @@
 //! Queries and the helper statements before them. The Datalog spellings `?-` and a final `.` are accepted here.
 
 use super::{DEFINITIONS, Parse, Parser, STATEMENTS, is_constant, is_variable};
-use crate::ast::{Atom, Item, Modifier, Rule, Term};
+use crate::ast::{Arg, ArgValue, Atom, Expr, Ident, Item, Modifier, Rule, Term};
 use crate::diag::{Diagnostic, code};
 use crate::ir::Span;
 use crate::lexer::{Tok, Token};
@@ -20,9 +20,11 @@ pub enum Query {
 }
 
 /// A query with its helper statements.
-pub(crate) struct Script {
-    pub(crate) helpers: Vec<Item>,
-    pub(crate) query: Query,
+pub struct Script {
+    /// The statements before the query.
+    pub helpers: Vec<Item>,
+    /// The last statement.
+    pub query: Query,
     /// Whether the query starts with `?`.
     pub(crate) marked: bool,
     /// The query without its helpers.
@@ -87,6 +89,30 @@ fn kind_of(tokens: &[Token]) -> StatementKind {
     }
 }
 
+/// The rule for `? count<*> { .. };`.
+fn only_value(value: &Expr, aggregate: &Term) -> Rule {
+    let span = &value.span;
+    let arg = Arg {
+        name: None,
+        at: false,
+        value: ArgValue::Expr(value.clone()),
+        span: span.clone(),
+    };
+    Rule {
+        name: None,
+        bare_name: false,
+        modifier: Modifier::None,
+        head: Atom {
+            rel: Ident::new("answer", span.clone()),
+            edge: None,
+            args: vec![arg],
+            span: span.clone(),
+        },
+        body: vec![aggregate.clone()],
+        span: span.clone(),
+    }
+}
+
 fn starts_declaration(word: &str) -> bool {
     DEFINITIONS.contains(&word) || STATEMENTS.contains(&word)
 }
@@ -99,7 +125,10 @@ pub fn parse_query(source: u32, text: &str) -> (Option<Query>, Vec<Diagnostic>) 
 }
 
 /// Parses helper statements followed by one query.
-pub(crate) fn parse_script(source: u32, text: &str) -> Result<Script, Vec<Diagnostic>> {
+///
+/// # Errors
+/// The syntax errors.
+pub fn parse_script(source: u32, text: &str) -> Result<Script, Vec<Diagnostic>> {
     let mut parser = Parser::for_query(source, text);
     let script = parser.script().ok();
     script
@@ -144,7 +173,7 @@ impl Parser {
         let mut helpers = Vec::new();
         while self.at < last && *self.peek() != Tok::Question {
             self.refuse_sql()?;
-            helpers.extend(self.item()?);
+            helpers.extend(self.statement()?);
         }
         let (start, marked) = (self.here(), *self.peek() == Tok::Question);
         if matches!(self.peek(), Tok::Ident(word) if starts_declaration(word)) && self.is_ident(1) {
@@ -213,6 +242,10 @@ impl Parser {
             }))
         } else if let [Term::Atom(atom)] = body.as_slice() {
             Query::Atom(atom.clone())
+        } else if let [Term::Test(value), aggregate @ Term::Agg { var, .. }] = body.as_slice()
+            && value.span == var.span
+        {
+            Query::Rule(Box::new(only_value(value, aggregate)))
         } else {
             Query::Body(body)
         };

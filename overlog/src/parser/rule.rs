@@ -1,7 +1,7 @@
 //! Rules, facts and the terms of bodies.
 
 use super::{Parse, Parser, list};
-use crate::ast::{Agg, Arg, ArgValue, Atom, Expr, ExprKind, Item, Modifier, Rule, Term};
+use crate::ast::{Agg, Arg, ArgValue, Atom, Expr, ExprKind, Ident, Item, Modifier, Rule, Term};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{AggOp, UnaryOp};
 use crate::lexer::{Tok, Token};
@@ -130,10 +130,15 @@ impl Parser {
             let from = self.here();
             let inner = self.unary()?;
             ArgValue::Expr(self.negate(inner, from)?)
-        } else if let Some(op) = self.aggregate_ahead() {
-            ArgValue::Agg(self.aggregate(op)?)
         } else {
-            ArgValue::Expr(self.expr()?)
+            match self.expr()? {
+                Expr {
+                    kind: ExprKind::Aggregate(op, args),
+                    span,
+                    ..
+                } => ArgValue::Agg(Agg { op, args, span }),
+                e => ArgValue::Expr(e),
+            }
         };
         Ok(Arg {
             name,
@@ -157,8 +162,27 @@ impl Parser {
         (*self.peek_at(1) == Tok::Lt).then_some(op)
     }
 
+    /// An aggregate in an expression. One with terms in braces becomes a variable and a term of the enclosing body.
+    pub(super) fn aggregate_value(&mut self, op: AggOp) -> Parse<Expr> {
+        let start = self.here();
+        let earlier = std::mem::take(&mut self.subqueries);
+        let agg = self.aggregate(op)?;
+        if !self.eat(&Tok::LBrace) {
+            self.subqueries.splice(..0, earlier);
+            return self.made(ExprKind::Aggregate(agg.op, agg.args), start);
+        }
+        let body = self.nested(Parser::body)?;
+        self.expect(&Tok::RBrace)?;
+        // No source can spell a name with a dot.
+        let name = format!("_subquery.{start}");
+        let var = Ident::new(name.clone(), self.span_from(start));
+        self.subqueries = earlier;
+        self.subqueries.push(Term::Agg { var, agg, body });
+        self.made(ExprKind::Var(name), start)
+    }
+
     /// `count<X>`, from its name on.
-    pub(super) fn aggregate(&mut self, op: AggOp) -> Parse<Agg> {
+    fn aggregate(&mut self, op: AggOp) -> Parse<Agg> {
         let start = self.here();
         self.advance();
         self.expect(&Tok::Lt)?;
@@ -195,6 +219,7 @@ impl Parser {
         while self.eat(&Tok::Comma) {
             terms.push(self.term()?);
         }
+        terms.append(&mut self.subqueries);
         match self.peek() {
             Tok::Semi | Tok::RBrace | Tok::Eof | Tok::If => Ok(terms),
             Tok::Eq => {
@@ -295,22 +320,20 @@ impl Parser {
     fn assignment(&mut self) -> Parse<Term> {
         let var = self.ident("a variable")?;
         self.advance();
-        let Some(op) = self.aggregate_ahead() else {
-            return Ok(Term::Assign(var, self.expr()?));
-        };
-        let agg = self.aggregate(op)?;
-        if *self.peek() != Tok::LBrace {
+        let value = self.expr()?;
+        let is_value = |term: &mut Term| matches!((term, &value.kind), (Term::Agg { var, .. }, ExprKind::Var(name)) if var.text == *name);
+        if let Some(Term::Agg { agg, body, .. }) = self.subqueries.pop_if(is_value) {
+            return Ok(Term::Agg { var, agg, body });
+        }
+        if matches!(value.kind, ExprKind::Aggregate(..)) {
             let diag = Diagnostic::error(
                 code::MISPLACED_AGGREGATE,
-                &agg.span,
+                &value.span,
                 "an aggregate in a body must be followed by terms in braces",
             );
             return self.fail(diag.hint("write N := count<X> { terms }"));
         }
-        self.advance();
-        let body = self.nested(Parser::body)?;
-        self.expect(&Tok::RBrace)?;
-        Ok(Term::Agg { var, agg, body })
+        Ok(Term::Assign(var, value))
     }
 
     /// Whether an atom follows, as opposed to an expression such as `size(L) > 3`.

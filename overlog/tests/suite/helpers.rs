@@ -80,6 +80,26 @@ fn helpers_are_views_of_one_query() {
 }
 
 #[test]
+fn aggregates_can_be_parts_of_expressions() {
+    for (text, expected) in [
+        (
+            "? r(Mean: sum<B> * 10 / count<*>) :- link(_, B);",
+            "Mean: 25",
+        ),
+        ("? r(A, N: A + count<*>) :- link(A, _);", "A N: 1, 2; 2, 3"),
+        ("h(N: max<A> - min<A>) :- link(A, _); ? h(N);", "N: 1"),
+        ("? count<*> { link(9, _) };", "count<*> { link(9, _) }: 0"),
+        ("? r(A) :- link(A, _), count<*> { link(_, A) } > 0;", "A: 2"),
+        (
+            "? N := count<*> { link(_, _) } * sum<A> { link(A, _) };",
+            "N: 6",
+        ),
+    ] {
+        assert_eq!(answer(text), expected, "{text}");
+    }
+}
+
+#[test]
 fn a_helper_hides_a_name_from_the_query_only() {
     assert_eq!(answer("link(9); ? link(A);"), "A: 9");
     assert_eq!(answer("linked(9); ? linked(A);"), "A: 9");
