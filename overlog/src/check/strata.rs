@@ -11,6 +11,7 @@ use crate::ir::{
     Action, Arg, BinaryOp, Expr, HeadArg, Lattice, RelId, RelKind, Rule, Term, UnaryOp, VarId,
     expr_vars,
 };
+use crate::plan::graph::{self, Strata};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A rule's head depends on a relation.
@@ -371,33 +372,14 @@ fn computes(rule: &Rule, lattice: bool, recursive: &dyn Fn(RelId) -> bool) -> bo
 }
 
 /// The strongly connected component of each relation that lies on a cycle.
-fn components(edges: &[Edge]) -> BTreeMap<RelId, RelId> {
+fn components(edges: &[Edge]) -> BTreeMap<RelId, usize> {
     let mut next: BTreeMap<RelId, BTreeSet<RelId>> = BTreeMap::new();
     for edge in edges {
         next.entry(edge.head).or_default().insert(edge.body);
     }
-    // Plain transitive closure is fast enough for hundreds of relations.
-    let mut reach: BTreeMap<RelId, BTreeSet<RelId>> = BTreeMap::new();
-    for start in next.keys() {
-        let mut seen = BTreeSet::new();
-        let mut todo = vec![*start];
-        while let Some(rel) = todo.pop() {
-            for to in next.get(&rel).into_iter().flatten() {
-                if seen.insert(*to) {
-                    todo.push(*to);
-                }
-            }
-        }
-        reach.insert(*start, seen);
-    }
-    let reaches = |a: &RelId, b: &RelId| reach.get(a).is_some_and(|r| r.contains(b));
-    let cyclic = reach.keys().filter(|r| reaches(r, r));
-    cyclic
-        .map(|r| {
-            let least = reach
-                .keys()
-                .find(|other| reaches(r, other) && reaches(other, r));
-            (*r, least.copied().unwrap_or(*r))
-        })
-        .collect()
+    let Strata {
+        mut of, recursive, ..
+    } = graph::components(&next);
+    of.retain(|_, component| recursive.contains(component));
+    of
 }

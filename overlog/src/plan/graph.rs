@@ -37,19 +37,28 @@ pub fn reads_through(program: &Program, body: &[Term]) -> BTreeSet<RelId> {
 /// These relations and the transitive inputs of the views among them.
 pub fn through(program: &Program, mut left: BTreeSet<RelId>) -> BTreeSet<RelId> {
     let mut all = BTreeSet::new();
+    // Most bodies read no view, and need no index of the rules.
+    let mut rules = None;
     while let Some(rel) = left.pop_first() {
-        if !all.insert(rel) {
-            continue;
-        }
-        for rule in program
-            .rules
-            .iter()
-            .filter(|r| r.head.rel == rel && program.relation(rel).is_view())
-        {
-            reads(&rule.body, &mut left);
+        if all.insert(rel) && program.relation(rel).is_view() {
+            let rules = rules.get_or_insert_with(|| rules_by_view(program));
+            for rule in rules.get(&rel).into_iter().flatten() {
+                reads(&rule.body, &mut left);
+            }
         }
     }
     all
+}
+
+/// The rules of each view that has any.
+pub fn rules_by_view(program: &Program) -> BTreeMap<RelId, Vec<&Rule>> {
+    let mut rules = BTreeMap::<_, Vec<_>>::new();
+    for rule in &program.rules {
+        if rule.head.action == Action::Derive {
+            rules.entry(rule.head.rel).or_default().push(rule);
+        }
+    }
+    rules
 }
 
 /// The strata of events within a tick.
@@ -104,7 +113,7 @@ fn strata(
 }
 
 /// Tarjan's algorithm. It is iterative so that a large program cannot overflow the stack.
-fn components(edges: &BTreeMap<RelId, BTreeSet<RelId>>) -> Strata {
+pub(crate) fn components(edges: &BTreeMap<RelId, BTreeSet<RelId>>) -> Strata {
     #[derive(Clone, Copy)]
     struct Mark {
         index: usize,

@@ -5,10 +5,10 @@
 //! errors must be reported in the tick that causes them.
 
 use crate::ir::{
-    Action, AggOp, Aggregate, Arg, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term,
-    Type, UnaryOp,
+    AggOp, Aggregate, Arg, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type,
+    UnaryOp,
 };
-use crate::plan::graph::{Strata, reads, reads_through, view_strata};
+use crate::plan::graph::{Strata, reads, reads_through, rules_by_view, view_strata};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::ir::compares;
@@ -18,20 +18,23 @@ const SMALL: u128 = 1 << 32;
 
 /// The views that may lag. The result can include on-demand views.
 pub fn may_lag(program: &Program, strata: &Strata) -> BTreeSet<RelId> {
-    let observed_relations = observed_relations(program);
-    let mut lagging = BTreeSet::new();
+    let rules = rules_by_view(program);
+    let rules_of = |view: &RelId| rules.get(view).into_iter().flatten();
+    let (mut lagging, mut prompt) = (BTreeSet::new(), observed_relations(program));
     // Reverse dependency order visits a view's readers first.
     for (at, members) in strata.components.iter().enumerate().rev() {
-        let recursive = strata.recursive.contains(&at);
         let calm = |view: &RelId| {
-            !observed_relations.contains(view)
-                && rules_of(program, *view).all(|rule| cannot_fail(program, rule))
-                && kept_readers(program, *view)
-                    .all(|r| members.contains(&r) || lagging.contains(&r))
+            !prompt.contains(view) && rules_of(view).all(|rule| cannot_fail(program, rule))
         };
-        if !recursive && members.iter().all(calm) {
+        if !strata.recursive.contains(&at) && members.iter().all(calm) {
             lagging.extend(members.iter().copied());
+            continue;
         }
+        let kept = members
+            .iter()
+            .filter(|view| program.relation(**view).is_kept());
+        kept.flat_map(rules_of)
+            .for_each(|rule| reads(&rule.body, &mut prompt));
     }
     lagging
 }
@@ -41,16 +44,21 @@ pub type Late = BTreeMap<RelId, BTreeSet<RelId>>;
 
 /// All kept views of a program that may lag.
 pub fn late_views(program: &Program) -> Late {
-    let lagging = may_lag(program, &view_strata(program));
-    let tables_of = |view: RelId| {
-        let read = rules_of(program, view).flat_map(|r| reads_through(program, &r.body));
-        (
-            view,
-            read.filter(|r| program.relation(*r).is_table()).collect(),
-        )
-    };
-    let kept = |r: &RelId| is_kept(program, *r);
-    lagging.into_iter().filter(kept).map(tables_of).collect()
+    let (strata, rules) = (view_strata(program), rules_by_view(program));
+    let mut tables = Late::new();
+    for members in &strata.components {
+        let mut read = BTreeSet::new();
+        for rule in members.iter().filter_map(|view| rules.get(view)).flatten() {
+            reads(&rule.body, &mut read);
+        }
+        let indirect = read.iter().filter_map(|rel| tables.get(rel)).flatten();
+        let direct = read.iter().filter(|rel| program.relation(**rel).is_table());
+        let all: BTreeSet<RelId> = direct.chain(indirect).copied().collect();
+        tables.extend(members.iter().map(|view| (*view, all.clone())));
+    }
+    let lagging = may_lag(program, &strata);
+    tables.retain(|view, _| lagging.contains(view) && program.relation(*view).is_kept());
+    tables
 }
 
 /// The sorted base tables of the lagging views that a body reads.
@@ -68,40 +76,10 @@ pub fn must_be_seen(program: &Program, late: &Late, body: &[Term]) -> Vec<RelId>
     tables.into_iter().collect()
 }
 
-fn reads_any(rule: &Rule, rels: &BTreeSet<RelId>) -> bool {
-    let mut read = BTreeSet::new();
-    reads(&rule.body, &mut read);
-    !read.is_disjoint(rels)
-}
-
 fn relations(program: &Program) -> impl Iterator<Item = RelId> + use<> {
     (0..program.relations.len())
         .filter_map(|i| u32::try_from(i).ok())
         .map(RelId)
-}
-
-fn rules_of(program: &Program, view: RelId) -> impl Iterator<Item = &Rule> {
-    program
-        .rules
-        .iter()
-        .filter(move |r| r.head.action == Action::Derive && r.head.rel == view)
-}
-
-fn is_kept(program: &Program, view: RelId) -> bool {
-    matches!(
-        program.relation(view).kind,
-        RelKind::View { kept: true, .. }
-    )
-}
-
-/// Kept views with a rule that reads this one.
-fn kept_readers(program: &Program, view: RelId) -> impl Iterator<Item = RelId> {
-    program
-        .rules
-        .iter()
-        .filter(move |r| r.head.action == Action::Derive && is_kept(program, r.head.rel))
-        .filter(move |r| reads_any(r, &BTreeSet::from([view])))
-        .map(|r| r.head.rel)
 }
 
 /// The relations whose changes are observed immediately.
