@@ -72,6 +72,8 @@ pub mod query;
 pub mod semantics;
 #[doc(hidden)]
 pub mod value;
+#[doc(hidden)]
+pub mod visit;
 
 pub use api::{Change, Message, Options, Output, RunError, Time};
 pub use check::{CompileOptions, Dialect, Host, Sources, compile, prepare_query};

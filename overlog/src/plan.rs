@@ -8,6 +8,7 @@ use crate::ir::{
 use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub mod equalities;
 mod fold;
 pub mod graph;
 pub mod guards;
@@ -455,7 +456,7 @@ fn by_key(program: &Program, rule: &Rule) -> bool {
 }
 
 /// Columns of the head that take a variable which some atom binds from a column of the same type.
-fn unchecked(program: &Program, rule: &Rule) -> Vec<bool> {
+pub(crate) fn unchecked(program: &Program, rule: &Rule) -> Vec<bool> {
     let bound_as = |var: &VarId, ty: Type| {
         rule.body.iter().any(|term| match term {
             Term::Atom(atom) => {

@@ -33,6 +33,7 @@ mod statistics;
 mod stream;
 mod subscription;
 mod table;
+mod warnings;
 
 pub(crate) use adapters::Subscriptions;
 pub use adapters::{Budget, Progress, Query, Subscription};

@@ -9,7 +9,7 @@ use crate::engine::tables::{check_row, columns_of};
 use crate::engine::views::merge_rows;
 use crate::eval::eval_into;
 use crate::functions::{EvalError, Function};
-use crate::ir::{Action, Aggregate, HeadArg, Program, RelId, Rule, VarId};
+use crate::ir::{Action, Aggregate, HeadArg, Program, RelId, Relation, Rule, VarId};
 use crate::packed::{self, Row};
 use crate::plan::{self, Body};
 use hashbrown::HashMap;
@@ -59,6 +59,8 @@ struct Inner {
     round: u64,
     /// The smallest depth of any active goal that was called since the last reset.
     low: usize,
+    /// The first failure of each rule.
+    errors: BTreeMap<String, String>,
 }
 
 impl Inner {
@@ -81,6 +83,11 @@ impl LazyViews {
         inner.goals.clear();
         inner.depth = 0;
     }
+
+    /// The rules in which an expression has failed since the last call, each with a message.
+    pub(crate) fn take_errors(&self) -> BTreeMap<String, String> {
+        std::mem::take(&mut self.inner.borrow_mut().errors)
+    }
 }
 
 /// A view planned for some bound columns.
@@ -92,6 +99,7 @@ struct ViewPlan {
 
 /// A rule planned for some bound columns.
 struct RulePlan {
+    name: String,
     body: Body,
     slots: usize,
     head: HeadPlan,
@@ -129,13 +137,15 @@ struct HeadRows {
     group: Vec<u8>,
     groups: BTreeMap<Vec<u8>, Vec<Acc>>,
     args: Arguments,
+    /// The first failure in the current rule.
+    error: Option<String>,
 }
 
 impl HeadRows {
     /// Adds a binding.
     fn add(
         &mut self,
-        head: &HeadPlan,
+        (head, relation): (&HeadPlan, &Relation),
         machine: &Machine,
         functions: &[Function],
     ) -> Result<(), EvalError> {
@@ -146,6 +156,7 @@ impl HeadRows {
             }
         }
         if head.aggs.is_empty() {
+            check_row(relation, &self.group).map_err(EvalError)?;
             self.rows.push(Row::from_bytes(self.group.clone()));
             if self.rows.len() > 2 * self.distinct + 64 {
                 self.remove_duplicates();
@@ -162,6 +173,13 @@ impl HeadRows {
         Ok(())
     }
 
+    /// Remembers the first error.
+    fn note<T>(&mut self, outcome: Result<T, String>) -> Option<T> {
+        outcome
+            .map_err(|error| _ = self.error.get_or_insert(error))
+            .ok()
+    }
+
     fn remove_duplicates(&mut self) {
         self.rows.sort_unstable();
         self.rows.dedup();
@@ -169,11 +187,11 @@ impl HeadRows {
     }
 
     /// Turns each group into a row.
-    fn finish(&mut self, head: &HeadPlan) {
+    fn finish(&mut self, head: &HeadPlan, relation: &Relation) {
         for (group, accs) in std::mem::take(&mut self.groups) {
             let results: Result<Option<Vec<Vec<u8>>>, _> =
                 accs.into_iter().map(Acc::finish).collect();
-            if let Ok(Some(results)) = results {
+            if let Some(Some(results)) = self.note(results.map_err(|error| error.0)) {
                 let mut plain = columns_of(&group).into_iter();
                 let mut aggregated = results.iter().map(Vec::as_slice);
                 let mut out = Vec::new();
@@ -185,7 +203,9 @@ impl HeadRows {
                     };
                     out.extend_from_slice(value.unwrap_or_default());
                 }
-                self.rows.push(Row::from_bytes(out));
+                if self.note(check_row(relation, &out)).is_some() {
+                    self.rows.push(Row::from_bytes(out));
+                }
             }
         }
     }
@@ -323,13 +343,16 @@ fn round<W: World>(
     };
     let mut machine = views.inner.borrow_mut().machines.pop().unwrap_or_default();
     let mut rules = plan.rules.iter();
-    let outcome = rules.try_for_each(|rule| derive(world, &mut machine, rule, pattern, &mut found));
-    machine.errors.clear();
+    let outcome = rules.try_for_each(|rule| {
+        let outcome = derive(world, &mut machine, (rule, relation), pattern, &mut found);
+        if let Some(error) = found.error.take().or(machine.errors.drain(..).next()) {
+            let errors = &mut views.inner.borrow_mut().errors;
+            errors.entry(rule.name.clone()).or_insert(error);
+        }
+        outcome
+    });
     views.inner.borrow_mut().machines.push(machine);
     outcome?;
-    found
-        .rows
-        .retain(|row| check_row(relation, row.as_bytes()).is_ok());
     if relation.has_lattice() {
         found.rows = merged(found.rows, relation);
     }
@@ -360,7 +383,7 @@ fn values(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 fn derive<W: World>(
     world: &W,
     machine: &mut Machine,
-    plan: &RulePlan,
+    (plan, relation): (&RulePlan, &Relation),
     pattern: &[u8],
     found: &mut HeadRows,
 ) -> Result<(), Stop> {
@@ -372,15 +395,15 @@ fn derive<W: World>(
         }
     }
     machine.run(world, &plan.body, &mut |m| {
-        // An error drops the binding. On-demand views do not report errors.
-        _ = found.add(&plan.head, m, world.functions());
+        let added = found.add((&plan.head, relation), m, world.functions());
+        found.note(added.map_err(|error| error.0));
         Ok(true)
     })?;
-    found.finish(&plan.head);
+    found.finish(&plan.head, relation);
     Ok(())
 }
 
-fn merged(rows: Vec<Row>, relation: &crate::ir::Relation) -> Vec<Row> {
+fn merged(rows: Vec<Row>, relation: &Relation) -> Vec<Row> {
     let merges: Vec<_> = relation.columns.iter().map(|c| c.lattice).collect();
     let mut groups: BTreeMap<Vec<Vec<u8>>, Vec<Row>> = BTreeMap::new();
     for row in rows {
@@ -423,6 +446,7 @@ fn plan_for<W: World>(
         let (body, given) = plan::known_body(program, world.indexes(), rule, &bound)
             .map_err(|e| Stop::View(e.to_string()))?;
         rules.push(RulePlan {
+            name: rule.name.clone(),
             body,
             slots: plan::slots(rule),
             head: HeadPlan::new(rule),

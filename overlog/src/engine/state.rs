@@ -143,6 +143,11 @@ impl State {
         self.lazy.clear();
     }
 
+    /// The rules of on-demand views in which an expression has failed since the last call, each with a message.
+    pub(crate) fn take_lazy_errors(&self) -> impl Iterator<Item = (String, String)> + use<> {
+        self.lazy.take_errors().into_iter()
+    }
+
     /// Sets the row of `sys_tick`.
     pub fn set_tick(&self, row: &Row) {
         row.as_bytes().clone_into(&mut self.tick_row.borrow_mut());

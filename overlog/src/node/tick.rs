@@ -63,6 +63,8 @@ impl Node {
         let run_compiled = |node: &mut Node, done: &mut TickOutput| {
             compiled.and_then(|rules| node.run_compiled(rules, events, arena, tick, done))
         };
+        // These are from reads between runs.
+        drop(self.state.take_lazy_errors());
         // Under both engines, a tick fails only if it fails both in compiled code and in dataflows.
         let changes = match self.prefers_dataflow {
             false => {
@@ -73,6 +75,7 @@ impl Node {
                 run_compiled(self, done).ok_or(error)
             })?,
         };
+        done.errors.extend(self.state.take_lazy_errors());
         let Capture { rows, firings, .. } = std::mem::take(&mut done.capture);
         if let (Some(tracer), Some(firings)) = (&mut self.tracer, firings) {
             tracer.tick(&self.state, self.ticks, &rows, firings);

@@ -1,14 +1,15 @@
 //! The definitions of the views that a query evaluates itself, and what is known about their keys.
 
 use super::clause::{Clause, Vars, atom_vars, atoms, can_run, column_of, exposed, is_known, size};
-use crate::functions::Function;
+use crate::functions::{EvalError, Function};
 use crate::ir::{
     Action, Arg, Expr, FnId, HeadArg, Lattice, Program, RelId, RelKind, Rule, Term, Type,
 };
 use crate::packed::Row;
 use crate::plan::graph::{Strata, reads, view_strata};
 use crate::plan::order::binds;
-use crate::value::Value;
+use crate::prepared::QUERY_PART;
+use crate::value::{Value, abbreviated};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -73,7 +74,10 @@ impl Catalog {
                 format!("is_{}", ty.name()),
                 &[Type::Any],
                 Type::Bool,
-                move |args| Ok(Value::Bool(args.iter().all(|value| ty.admits(value)))),
+                move |args| match args.iter().find(|value| !ty.admits(value)) {
+                    Some(value) => Err(EvalError(type_mismatch(ty, value))),
+                    None => Ok(Value::Bool(true)),
+                },
             )
         });
         let catalog = Catalog {
@@ -129,7 +133,7 @@ impl Catalog {
         }
     }
 
-    /// The condition that a value has a type. `None` for `any`.
+    /// A term that fails unless a value has a type. `None` for `any`.
     pub fn type_test(&self, ty: Type, value: Expr) -> Option<Term> {
         let at = self.program.functions.len() + TYPES.iter().position(|t| *t == ty)?;
         Some(Term::Test(Expr::Call(FnId(at as u32), vec![value])))
@@ -142,6 +146,7 @@ impl Catalog {
             body: rule.body.clone(),
             names: Rc::new(rule.vars.iter().map(|var| var.name.clone()).collect()),
             strict: strict.then_some(rule.body.len()),
+            rule: rule.name.as_str().into(),
         }))
     }
 
@@ -160,9 +165,10 @@ impl Catalog {
             .iter()
             .filter(|r| r.head.rel == rel && r.head.action == Action::Derive);
         let facts = self.program.facts.iter().filter(|fact| fact.rel == rel);
+        let is_strict = relation.name.starts_with(QUERY_PART);
         let mut view = View {
             name: relation.name.clone(),
-            clauses: rules.map(|rule| self.clause(rule, false)).collect(),
+            clauses: rules.map(|rule| self.clause(rule, is_strict)).collect(),
             facts: facts.map(|fact| Row::new(&fact.row)).collect(),
             types: relation.columns.iter().map(|c| c.ty).collect(),
             component: self
@@ -270,6 +276,12 @@ impl Catalog {
     pub fn is_distinct(&self, clause: &Clause) -> bool {
         !clause.is_grouped() && self.determines(&clause.body, exposed(clause.plain()))
     }
+}
+
+/// The message for a value that does not fit its column.
+pub(super) fn type_mismatch(ty: Type, value: &Value) -> String {
+    let (ty, value) = (ty.name(), abbreviated(value));
+    format!("a view's column expects {ty}, found {value}")
 }
 
 pub(super) fn check_size(rule: &Rule) -> Result<(), String> {

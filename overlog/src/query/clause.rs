@@ -2,10 +2,11 @@
 
 use crate::ir::{Aggregate, Arg, Atom, Expr, HeadArg, RelId, Term, VarId};
 use crate::plan::order::expr_vars;
-use std::collections::BTreeSet;
+use crate::prepared::QUERY_RULE;
+use crate::visit::{visit_atoms, visit_head, visit_terms};
 use std::rc::Rc;
 
-pub(super) type Vars = BTreeSet<VarId>;
+pub(super) use crate::visit::{Vars, atom_vars, atoms, operands};
 
 /// A rule of a query or a view.
 #[derive(Clone)]
@@ -14,8 +15,10 @@ pub(super) struct Clause {
     pub body: Vec<Term>,
     pub names: Rc<Vec<String>>,
     /// If set, an expression without a value fails the query in the head and in this many leading terms. Elsewhere it
-    /// drops the binding.
+    /// drops the binding, with a warning.
     pub strict: Option<usize>,
+    /// The name of its rule, for warnings.
+    pub rule: Rc<str>,
 }
 
 impl Clause {
@@ -27,6 +30,7 @@ impl Clause {
             body: vec![atom(rel, vars())],
             names: Rc::new(vec![String::new(); columns]),
             strict: None,
+            rule: QUERY_RULE.into(),
         }
     }
 
@@ -65,13 +69,7 @@ impl Clause {
 
     /// Visits every occurrence of a variable.
     pub fn visit_vars(&mut self, visit: &mut dyn FnMut(&mut VarId)) {
-        for arg in &mut self.head {
-            match arg {
-                HeadArg::Expr(e) | HeadArg::Add(e) => visit_expr(e, visit),
-                HeadArg::Agg(agg) => agg.args.iter_mut().for_each(|e| visit_expr(e, visit)),
-                HeadArg::Any => {}
-            }
-        }
+        visit_head(&mut self.head, visit);
         visit_terms(&mut self.body, visit);
     }
 }
@@ -88,21 +86,6 @@ pub(super) fn fresh(names: &mut Vec<String>, name: &str) -> VarId {
     let var = VarId(names.len() as u32);
     names.push(name.to_owned());
     var
-}
-
-/// The positive atoms of a body.
-pub(super) fn atoms(body: &[Term]) -> impl Iterator<Item = &Atom> {
-    body.iter().filter_map(|term| match term {
-        Term::Atom(atom) => Some(atom),
-        _ => None,
-    })
-}
-
-pub(super) fn atom_vars(atom: &Atom) -> impl Iterator<Item = VarId> {
-    atom.args.iter().filter_map(|arg| match arg {
-        Arg::Var(v) => Some(*v),
-        _ => None,
-    })
 }
 
 pub(super) fn column_of(atom: &Atom, var: VarId) -> Option<usize> {
@@ -148,67 +131,11 @@ pub(super) fn exposed<'e>(exprs: impl Iterator<Item = &'e Expr>) -> Vars {
     vars
 }
 
-pub(super) fn operands(e: &mut Expr) -> Vec<&mut Expr> {
-    match e {
-        Expr::Const(_) | Expr::Var(_) => Vec::new(),
-        Expr::Unary(_, a) => vec![a],
-        Expr::Binary(_, a, b) | Expr::Index(a, b) => vec![a, b],
-        Expr::Cond(a, b, c) => vec![a, b, c],
-        Expr::List(items) | Expr::Call(_, items) => items.iter_mut().collect(),
-    }
-}
-
-fn visit_expr(e: &mut Expr, visit: &mut dyn FnMut(&mut VarId)) {
-    match e {
-        Expr::Var(v) => visit(v),
-        other => operands(other)
-            .into_iter()
-            .for_each(|e| visit_expr(e, visit)),
-    }
-}
-
-fn visit_terms(terms: &mut [Term], visit: &mut dyn FnMut(&mut VarId)) {
-    for term in terms {
-        match term {
-            Term::Atom(atom) | Term::Not(atom) => {
-                for arg in &mut atom.args {
-                    if let Arg::Var(v) = arg {
-                        visit(v);
-                    }
-                }
-            }
-            Term::Test(e) => visit_expr(e, visit),
-            Term::Assign(v, e) => {
-                visit(v);
-                visit_expr(e, visit);
-            }
-            Term::Unnest { pos, item, list } => {
-                pos.iter_mut().chain([item]).for_each(&mut *visit);
-                visit_expr(list, visit);
-            }
-            Term::Agg {
-                var,
-                agg,
-                body,
-                outer,
-            } => {
-                outer.iter_mut().chain([var]).for_each(&mut *visit);
-                agg.args.iter_mut().for_each(|e| visit_expr(e, visit));
-                visit_terms(body, visit);
-            }
-        }
-    }
-}
-
 /// Visits the arguments of all atoms, also of negated and nested ones.
 pub(super) fn visit_args(terms: &mut [Term], visit: &mut dyn FnMut(&mut Arg)) {
-    for term in terms {
-        match term {
-            Term::Atom(atom) | Term::Not(atom) => atom.args.iter_mut().for_each(&mut *visit),
-            Term::Agg { body, .. } => visit_args(body, visit),
-            _ => {}
-        }
-    }
+    visit_atoms(terms, &mut |atom| {
+        atom.args.iter_mut().for_each(&mut *visit)
+    });
 }
 
 /// The number of terms, nested ones included.

@@ -9,6 +9,7 @@ use super::paths::{Paths, Tree};
 use super::plan::{Estimate, Plans};
 use super::statistics::Statistics;
 use super::table::{Arrangement, Table};
+use super::warnings::Warnings;
 use crate::engine::index::Snapshot;
 use crate::eval::{Slots, eval_into};
 use crate::functions::Function;
@@ -75,8 +76,9 @@ pub(super) struct Context {
     pub searched: Cell<Option<u64>>,
     /// The sizes of the tables when the plans were made.
     planned_sizes: RefCell<BTreeMap<RelId, usize>>,
-    /// Whether failing expressions are errors. They are not in a subscription's updates.
+    /// Whether failing expressions are errors. In a subscription's updates, they are warnings.
     pub strict: Cell<bool>,
+    pub warnings: Rc<Warnings>,
     /// The output of the current slice, and its size in bytes.
     pub page: RefCell<(Page, usize)>,
 }
@@ -117,6 +119,7 @@ impl Context {
             searched: Cell::new(None),
             planned_sizes: RefCell::default(),
             strict: Cell::new(true),
+            warnings: Rc::default(),
             page: RefCell::default(),
         })
     }
@@ -134,14 +137,17 @@ impl Context {
         self.strict.get() && clause.strict.is_some_and(|terms| term < terms)
     }
 
-    /// Turns a failure in the head of a clause into a missing row, unless the clause is strict.
+    /// Turns a failure in the head of a clause into a missing row and a warning, unless the clause is strict.
     pub fn tolerate<T: Default>(
         &self,
         clause: &Clause,
         outcome: Result<T, String>,
     ) -> Result<T, String> {
         match outcome {
-            Err(_) if !self.strict.get() || clause.strict.is_none() => Ok(T::default()),
+            Err(error) if !self.strict.get() || clause.strict.is_none() => {
+                self.warnings.add(&clause.rule, &error);
+                Ok(T::default())
+            }
             other => other,
         }
     }

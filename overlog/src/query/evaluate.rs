@@ -1,12 +1,13 @@
 //! Evaluates views: completely or for the values that a lookup asks for, and recursive ones semi-naively.
 
-use super::catalog::View;
+use super::catalog::{View, type_mismatch};
 use super::clause::{Clause, Vars, atoms};
 use super::collections::{Log, Map, project};
 use super::context::{Context, Demanded, Scope, Task, boxed};
 use super::groups::Groups;
 use super::runner::Runner;
 use super::table::Table;
+use super::warnings::Warnings;
 use crate::engine::tables::columns_of;
 use crate::engine::views::merge_rows;
 use crate::ir::{Arg, RelId, Term, Type};
@@ -32,17 +33,22 @@ pub(super) struct Member {
     pub groups: BTreeMap<usize, Groups>,
     /// The current row of each key, if columns merge.
     merged: Map<Row>,
+    warnings: Rc<Warnings>,
 }
 
 pub(super) type Members = BTreeMap<RelId, Member>;
 
 impl View {
-    /// Whether a row has the types of the view's columns.
-    pub fn admits(&self, mut row: &[u8]) -> bool {
+    /// Whether a row has the types of the view's columns. Warns if not.
+    pub fn admits(&self, mut row: &[u8], warnings: &Warnings) -> bool {
         self.types.iter().all(|ty| {
             let value;
             (value, row) = packed::split_first(row);
-            *ty == Type::Any || packed::type_of(value) == Some(*ty)
+            let fits = *ty == Type::Any || packed::type_of(value) == Some(*ty);
+            if !fits && let Some((value, _)) = packed::unpack(value, 0) {
+                warnings.add(&self.name, &type_mismatch(*ty, &value));
+            }
+            fits
         })
     }
 }
@@ -50,7 +56,7 @@ impl View {
 impl Member {
     /// Adds a derivation. For a recursive view, returns the row if it is new.
     pub fn insert(&mut self, row: &[u8]) -> Option<Row> {
-        if !self.view.admits(row) {
+        if !self.view.admits(row, &self.warnings) {
             return None;
         }
         let merges = &self.view.merges;
@@ -155,6 +161,7 @@ impl Context {
                     table,
                     groups: BTreeMap::new(),
                     merged,
+                    warnings: Rc::clone(&self.warnings),
                 },
             ))
         };

@@ -12,6 +12,7 @@ use crate::Prepared;
 use crate::engine::interpreter::World;
 use crate::engine::state::State;
 use crate::packed::Row;
+use crate::plan::equalities;
 use crate::plan::graph::reads_through;
 use std::rc::Rc;
 
@@ -31,6 +32,7 @@ impl Executor<'_> {
         selection: &Selection,
         limits: Limits,
     ) -> Result<Stream, String> {
+        let query = &*equalities::of_query(query);
         let context = self.context(
             query,
             &require_stored(query, self.sources(query))?,
@@ -55,6 +57,7 @@ impl Executor<'_> {
         initial: bool,
         limits: Limits,
     ) -> Result<Stream, String> {
+        let query = &*equalities::of_query(query);
         let sources = self.sources(query);
         let incremental = sources.events.is_empty();
         let sources = if incremental {
@@ -82,6 +85,7 @@ impl Executor<'_> {
     }
 
     pub fn explain(&self, query: &Prepared, selection: &Selection) -> Result<Vec<String>, String> {
+        let query = &*equalities::of_query(query);
         let context = self.context(
             query,
             &self.sources(query),
@@ -107,6 +111,7 @@ impl Executor<'_> {
             self.tree,
         );
         let context = self.context(query, &require_stored(query, sources)?, limits, false)?;
+        context.warnings.is_muted.set(true);
         let rows = start(Database(Rc::clone(&context)));
         Ok(self.stream(Rc::clone(&context), None, async move {
             for row in rows.await? {

@@ -192,7 +192,7 @@ async fn count(context: &Context, member: &mut Member, changes: &Changes) -> Res
         ..
     } = member;
     let add = |row: &[u8], diff| {
-        if view.admits(row) {
+        if view.admits(row, &context.warnings) {
             table.add(row, diff);
         }
     };
@@ -217,9 +217,7 @@ async fn count(context: &Context, member: &mut Member, changes: &Changes) -> Res
             if !groups.is_known(key) {
                 return Ok(false);
             }
-            let new = groups
-                .row(key, false, view.marks_failure)
-                .unwrap_or_default();
+            let new = context.tolerate(clause, groups.row(key, false, view.marks_failure))?;
             if old != new {
                 old.iter().for_each(|row| add(row, -1));
                 new.iter().for_each(|row| add(row, 1));

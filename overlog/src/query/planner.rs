@@ -262,6 +262,7 @@ impl Search<'_> {
                             .strict
                             .filter(|terms| at < *terms)
                             .map(|_| body.len()),
+                        rule: Rc::clone(&self.clause.rule),
                     };
                     self.context
                         .plan(&Rc::new(nested), &outer.iter().copied().collect(), &[])

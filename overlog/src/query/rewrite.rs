@@ -6,6 +6,8 @@ use super::clause::{
 };
 use crate::eval::eval;
 use crate::ir::{AggOp, Aggregate, Arg, Atom, BinaryOp, Expr, HeadArg, Term, Type, VarId};
+use crate::plan::equalities;
+use crate::prepared::QUERY_RULE;
 use crate::value::Value;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -83,6 +85,9 @@ impl Catalog {
         names: &mut Vec<String>,
         remaining: &mut usize,
     ) -> Option<Vec<Term>> {
+        if self.name(atom.rel).starts_with(equalities::INDEX_PREFIX) {
+            return None;
+        }
         // Otherwise aggregates would count a row of the view more than once.
         let clause = self
             .only_clause(atom.rel)
@@ -248,6 +253,7 @@ impl Catalog {
             body: body.clone(),
             names: Rc::new(names.clone()),
             strict: None,
+            rule: QUERY_RULE.into(),
         };
         let mut group = Vars::new();
         clause.visit_vars(&mut |v| group.extend(outer.contains(v).then_some(*v)));

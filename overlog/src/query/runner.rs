@@ -61,6 +61,8 @@ struct Nested {
     runner: Runner,
     /// Results by the values of the outer variables. A missing result is empty.
     results: Map<Vec<u8>>,
+    /// The groups and the result of a body without matches, which is often the usual case.
+    unmatched: Option<(Groups, Vec<u8>)>,
 }
 
 enum Entered {
@@ -222,13 +224,17 @@ impl Runner {
                     self.loops.push(at);
                     None
                 }
-                Err(error)
-                    if context.is_strict(&plan.clause, step.term)
-                        && self.rest_holds(context, at, step).await? =>
-                {
-                    return Err(error);
+                Err(error) => {
+                    let is_strict = context.is_strict(&plan.clause, step.term);
+                    let matters = is_strict || context.warnings.wants(&plan.clause.rule);
+                    if matters && self.rest_holds(context, at, step).await? {
+                        if is_strict {
+                            return Err(error);
+                        }
+                        context.warnings.add(&plan.clause.rule, &error);
+                    }
+                    None
                 }
-                Err(_) => None,
             };
         }
     }
@@ -410,6 +416,7 @@ impl Frame {
                 Box::new(Nested {
                     runner,
                     results: Map::new(&context.meter),
+                    unmatched: None,
                 })
             });
             let key: Vec<u8> = plan
@@ -423,10 +430,17 @@ impl Frame {
                 return Ok(result.clone());
             }
             let before = context.meter.steps();
-            let mut groups = Groups::new(&plan.clause, &context.meter, false);
+            let (groups, known) = nested.unmatched.take().unzip();
+            let mut groups =
+                groups.unwrap_or_else(|| Groups::new(&plan.clause, &context.meter, false));
             nested.runner.inherit(slots);
             groups.load(context, &mut nested.runner).await?;
-            let result = groups.row(&[], true, false)?.unwrap_or_default();
+            let is_unmatched = groups.keys().next().is_none();
+            let result = match known.filter(|_| is_unmatched) {
+                Some(result) => result,
+                None => groups.row(&[], true, false)?.unwrap_or_default(),
+            };
+            nested.unmatched = is_unmatched.then(|| (groups, result.clone()));
             if context.meter.steps() - before > 100
                 && result.len() < 256
                 && nested.results.len() < REMEMBERED

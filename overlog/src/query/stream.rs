@@ -61,6 +61,12 @@ impl Stream {
         outcome
     }
 
+    /// The warnings since the last call: the first failed expression of each view or helper, or of a subscription's
+    /// updates. Such an expression drops its row, whereas one in the query itself is an error.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        self.context.warnings.take()
+    }
+
     /// The memory that it holds.
     pub fn bytes(&self) -> usize {
         self.context.meter.bytes()

@@ -56,6 +56,9 @@ const QUERIES: &[&str] = &[
     "? r(U, count<I>, sum<S>, max<S>) :- inode(I, U, S), S != 1, I != U;",
     "? r(U % 2, S, sum<I / S>) :- inode(I, U, S), I / S > 1, S > 0;",
     "? r(count<I>) :- inode(I, U, U);",
+    "? r(I, J, count<*>) :- inode(I, U, _), inode(J, _, S), U + 1 == S % 3 && I != J;",
+    "? r(U, sum<S> / count<*>, max<S> - min<S>) :- inode(_, U, S);",
+    "? r(D, count<*> { entry(D, _, _) } + 1) :- dir(D);",
 ];
 
 #[derive(Clone, Default)]
@@ -272,6 +275,13 @@ fn query_cost_is_proportional_to_rows_needed() {
             101,
             0,
         ),
+        // Each side of the equality is computed from another atom.
+        (
+            "? r(count<*>) :- inode(I, _, _), inode(J, _, _), I * 2 == J * 2 + 2;",
+            None,
+            1,
+            30,
+        ),
         // No arrangement is ordered by name.
         (
             "? r(count<I>) :- inode(I, _, _), notin entry(_, str(I), _);",
@@ -445,6 +455,36 @@ fn an_expression_fails_a_query_only_if_the_other_terms_hold() {
         rows("? inode(I, U, _), X := 1 / U, entry(U, \"f1\", _);"),
         Ok(15)
     );
+}
+
+#[test]
+fn an_expression_that_fails_in_a_helper_gives_one_warning() {
+    let mut fs = Fs::new(Model::with_files(100), 512);
+    for (text, warnings) in [
+        ("h(I, 1 / U) :- inode(I, U, _); ? h(I, X);", 1),
+        (
+            "h(I, 1 / U) :- inode(I, U, _); h(0, 0); ? r(count<*>) :- h(_, _);",
+            1,
+        ),
+        ("h(U, sum<1 / U>) :- inode(_, U, _); ? h(U, X);", 1),
+        (
+            "h(I) :- inode(I, U, _), 1 / U > 0; ? inode(I, _, _), notin h(I);",
+            1,
+        ),
+        ("h(I, 1 / U) :- inode(I, U, _), U != 0; ? h(I, X);", 0),
+    ] {
+        let query = fs.prepare(text);
+        let once = fs.node.select(&query, &Selection::default(), LIMITS);
+        for mut stream in [once, fs.node.follow(&query, true, LIMITS)].map(Result::unwrap) {
+            while fs.node.advance(&mut stream, 1000).unwrap().status == overlog::Status::Working {}
+            let found = stream.take_warnings();
+            assert_eq!(found.len(), warnings, "{text}: {found:?}");
+            assert!(
+                found.iter().all(|warning| warning.contains("zero")),
+                "{found:?}"
+            );
+        }
+    }
 }
 
 #[test]

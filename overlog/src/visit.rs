@@ -1,0 +1,114 @@
+//! Traversals of the variables and atoms of rules, for code that rewrites them.
+
+use crate::ir::{Arg, Atom, Expr, HeadArg, Term, Type, Var, VarId, expr_vars};
+use std::collections::BTreeSet;
+
+/// A set of a rule's variables.
+pub type Vars = BTreeSet<VarId>;
+
+/// Adds a variable to those of a rule.
+pub fn new_var(vars: &mut Vec<Var>, ty: Type) -> VarId {
+    let var = VarId(u32::try_from(vars.len()).unwrap_or(u32::MAX));
+    let name = format!("_{}", var.0);
+    vars.push(Var { name, ty });
+    var
+}
+
+/// The variables of an expression.
+pub fn vars_of(e: &Expr) -> Vars {
+    let mut vars = Vars::new();
+    expr_vars(e, &mut vars);
+    vars
+}
+
+/// The variables among an atom's arguments, in order and with repetitions.
+pub fn atom_vars(atom: &Atom) -> impl Iterator<Item = VarId> {
+    atom.args.iter().filter_map(|arg| match arg {
+        Arg::Var(v) => Some(*v),
+        _ => None,
+    })
+}
+
+/// The positive atoms of a body, without those of nested bodies.
+pub fn atoms(body: &[Term]) -> impl Iterator<Item = &Atom> {
+    body.iter().filter_map(|term| match term {
+        Term::Atom(atom) => Some(atom),
+        _ => None,
+    })
+}
+
+/// The direct subexpressions.
+pub fn operands(e: &mut Expr) -> Vec<&mut Expr> {
+    match e {
+        Expr::Const(_) | Expr::Var(_) => Vec::new(),
+        Expr::Unary(_, a) => vec![a],
+        Expr::Binary(_, a, b) | Expr::Index(a, b) => vec![a, b],
+        Expr::Cond(a, b, c) => vec![a, b, c],
+        Expr::List(items) | Expr::Call(_, items) => items.iter_mut().collect(),
+    }
+}
+
+fn visit_expr(e: &mut Expr, visit: &mut dyn FnMut(&mut VarId)) {
+    match e {
+        Expr::Var(v) => visit(v),
+        other => operands(other)
+            .into_iter()
+            .for_each(|e| visit_expr(e, visit)),
+    }
+}
+
+/// Visits every occurrence of a variable in a head.
+pub fn visit_head(head: &mut [HeadArg], visit: &mut dyn FnMut(&mut VarId)) {
+    for arg in head {
+        match arg {
+            HeadArg::Expr(e) | HeadArg::Add(e) => visit_expr(e, visit),
+            HeadArg::Agg(agg) => agg.args.iter_mut().for_each(|e| visit_expr(e, visit)),
+            HeadArg::Any => {}
+        }
+    }
+}
+
+/// Visits every occurrence of a variable in a body and its nested bodies.
+pub fn visit_terms(terms: &mut [Term], visit: &mut dyn FnMut(&mut VarId)) {
+    for term in terms {
+        match term {
+            Term::Atom(atom) | Term::Not(atom) => {
+                for arg in &mut atom.args {
+                    if let Arg::Var(v) = arg {
+                        visit(v);
+                    }
+                }
+            }
+            Term::Test(e) => visit_expr(e, visit),
+            Term::Assign(v, e) => {
+                visit(v);
+                visit_expr(e, visit);
+            }
+            Term::Unnest { pos, item, list } => {
+                pos.iter_mut().chain([item]).for_each(&mut *visit);
+                visit_expr(list, visit);
+            }
+            Term::Agg {
+                var,
+                agg,
+                body,
+                outer,
+            } => {
+                outer.iter_mut().chain([var]).for_each(&mut *visit);
+                agg.args.iter_mut().for_each(|e| visit_expr(e, visit));
+                visit_terms(body, visit);
+            }
+        }
+    }
+}
+
+/// Visits all atoms, also negated and nested ones.
+pub fn visit_atoms(terms: &mut [Term], visit: &mut dyn FnMut(&mut Atom)) {
+    for term in terms {
+        match term {
+            Term::Atom(atom) | Term::Not(atom) => visit(atom),
+            Term::Agg { body, .. } => visit_atoms(body, visit),
+            _ => {}
+        }
+    }
+}
