@@ -15,6 +15,7 @@ pub mod lazy;
 pub(crate) mod listeners;
 pub mod load;
 mod offsets;
+pub(crate) mod row_log;
 pub(crate) mod rules;
 mod search;
 pub mod slots;

@@ -53,6 +53,9 @@ pub mod lexer;
 pub mod node;
 #[cfg(feature = "engine")]
 #[doc(hidden)]
+pub mod oneshot;
+#[cfg(feature = "engine")]
+#[doc(hidden)]
 pub mod oracle;
 #[doc(hidden)]
 pub mod packed;

@@ -25,6 +25,7 @@ pub(crate) const LIST: u8 = 0x40;
 
 /// A row: packed values, one after the other.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "engine", derive(serde::Serialize, serde::Deserialize))]
 pub struct Row(Box<[u8]>);
 
 impl Row {

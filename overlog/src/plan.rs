@@ -8,6 +8,8 @@ use crate::ir::{
 use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
+#[cfg(feature = "engine")]
+pub(crate) mod demand;
 pub mod equalities;
 mod fold;
 pub mod graph;

@@ -22,6 +22,7 @@ mod suite {
     mod format;
     mod generator;
     mod helpers;
+    mod oneshot;
     mod planner;
     mod properties;
     mod provenance;

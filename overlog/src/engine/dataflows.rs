@@ -242,17 +242,20 @@ impl Flows {
         let rel = loader.rel;
         self.flush(&[rel]);
         if let Some(seed) = self.seeds.get(&rel) {
-            loader.rows().for_each(|row| self.digest.add(*seed, row));
+            loader
+                .rows
+                .iter()
+                .for_each(|row| self.digest.add(*seed, row));
         }
         if self.listeners.active().next().is_some() {
-            let rows = loader.rows().map(|row| Row::from_bytes(row.to_vec()));
+            let rows = loader.rows.iter().map(|row| Row::from_bytes(row.to_vec()));
             let rows: Vec<Row> = rows.collect();
             self.listeners.changed(rel, rows.iter().map(|row| (row, 1)));
         }
         if let Some(table) = self.tables.get_mut(&rel) {
             table.load(&loader, self.now + 1);
         }
-        let rows = loader.rows().count();
+        let rows = loader.rows.iter().count();
         self.backlog.changes += rows;
         self.resize(rel, rows.cast_signed());
         drop(loader);

@@ -17,10 +17,11 @@ use differential_dataflow::lattice::Lattice;
 use differential_dataflow::operators::arrange::TraceWriter;
 use differential_dataflow::operators::arrange::arrangement::arrange_core;
 use differential_dataflow::trace::Trace;
-use differential_dataflow::{AsCollection, VecCollection};
+use differential_dataflow::{AsCollection, ExchangeData, VecCollection};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use timely::dataflow::channels::pact::Pipeline;
+use timely::dataflow::operators::Exchange;
 use timely::dataflow::operators::generic::OperatorInfo;
 use timely::dataflow::operators::vec::Map;
 use timely::progress::Timestamp;
@@ -130,7 +131,9 @@ impl TableWriter {
             let write = |row: &[u8], out: &mut Vec<u8>| arrangement.write(row, out).0;
             let key_length = |row: &[u8]| end_of(row, arrangement.key_columns);
             let key_length = arrangement.order.is_none().then_some(key_length);
-            let batch = loader.batch(write, key_length, arrangement.hashed, now - 1);
+            let batch = loader
+                .rows
+                .batch(write, key_length, arrangement.hashed, now - 1);
             append_batch(&mut arrangement.writer, batch, self.now, now);
         }
         self.now = now;
@@ -196,10 +199,22 @@ pub fn arrange_by<'scope, T: Timestamp + Lattice>(
     )
 }
 
-/// Arranges pairs of key and value.
-pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + Ord + 'static>(
-    pairs: VecCollection<'scope, T, (Row, Row), R>,
+/// The hash that assigns a key to a worker. It is the same in every process.
+pub(crate) fn route(key: &[u8]) -> u64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    key.iter().fold(0, mix) >> 32
+}
+
+/// Arranges pairs of key and value. With several workers, each gets a share of the keys.
+pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + ExchangeData>(
+    mut pairs: VecCollection<'scope, T, (Row, Row), R>,
 ) -> RowArranged<'scope, T, R> {
+    if pairs.inner.scope().peers() > 1 {
+        // Otherwise all contributions to a total would travel to one worker.
+        let updates = pairs.consolidate_stream().inner;
+        let exchanged = updates.exchange(|((key, _), ..)| route(key.as_bytes()));
+        pairs = exchanged.as_collection();
+    }
     let arranged = arrange_core::<_, Vec<Update<T, R>>, RowBatcher<T, R>, RowSpine<T, R>>(
         pairs.inner,
         Pipeline,

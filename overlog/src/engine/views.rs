@@ -6,11 +6,13 @@ mod batches;
 mod binding;
 mod body;
 mod by_key;
+mod complete;
 mod count;
 mod forest;
 mod join;
 mod local;
 mod merge;
+mod monotone;
 mod operators;
 mod pattern;
 mod rollup;
@@ -28,6 +30,7 @@ use crate::plan::{IndexId, Indexes};
 use body::{Builder, rules_of};
 pub(crate) use by_key::Backfill;
 use by_key::ByKey;
+pub(crate) use complete::{Complete, Inputs};
 use count::TableCount;
 use differential_dataflow::AsCollection;
 use differential_dataflow::operators::iterate::Variable;
@@ -101,20 +104,15 @@ impl ViewFlow {
                     .iter()
                     .filter_map(|rel| Some((*rel, body::rows_of(*rel, indexes, &mut import)?)))
                     .collect();
-                recursive_views(scope, program, members, indexes, wholes, (sink, rounds))?
-            } else {
-                let mut builder = Builder {
+                recursive_views(
                     scope,
-                    program,
-                    indexes,
-                    import: &mut import,
-                    imported: BTreeMap::new(),
-                    wholes: BTreeMap::new(),
-                    sink: sink.clone(),
-                    is_recursive: false,
-                    follows_error: false,
-                    made: BTreeMap::new(),
-                };
+                    (program, indexes),
+                    members,
+                    (wholes, None),
+                    (sink, rounds),
+                )?
+            } else {
+                let mut builder = Builder::new(scope, (program, indexes), &mut import, sink);
                 if let Some(count) = TableCount::of(program, members) {
                     let (traces, upper) = builder.count(&count)?;
                     uppers.push(upper);
@@ -161,16 +159,58 @@ impl ViewFlow {
 
 type Named<'scope> = Vec<(RelId, Rows<'scope, Tick>)>;
 
+/// A better value of a lattice column retracts the previous one.
+fn has_lattice(program: &Program, members: &[RelId]) -> bool {
+    members
+        .iter()
+        .any(|rel| program.relation(*rel).has_lattice())
+}
+
+/// Builds the dataflow that evaluates a component of views once. Each of their rows is produced once, on one worker.
+/// `rounds` is the iteration limit if the component is recursive.
+pub(crate) fn evaluate_once<'scope>(
+    scope: Scope<'scope, Tick>,
+    program: &Program,
+    (members, rounds): (&[RelId], Option<u64>),
+    inputs: &Inputs,
+    sink: &Sink,
+) -> Result<Named<'scope>, (String, String)> {
+    let known = (program, &Indexes::default());
+    if let Some(rounds) = rounds {
+        let inputs = (BTreeMap::new(), Some(inputs));
+        let results = recursive_views(scope, known, members, inputs, (sink, rounds))?;
+        let retracts = has_lattice(program, members);
+        let net = |(rel, rows)| {
+            (
+                rel,
+                if retracts {
+                    operators::distinct(rows)
+                } else {
+                    rows
+                },
+            )
+        };
+        return Ok(results.into_iter().map(net).collect());
+    }
+    let import = &mut |_| None;
+    let mut builder = Builder {
+        complete: Some(inputs),
+        is_monotone: true,
+        ..Builder::new(scope, known, import, sink)
+    };
+    let view = |rel: &RelId| Ok((*rel, builder.view(*rel)?));
+    members.iter().map(view).collect()
+}
+
 /// Computes mutually recursive views as a fixpoint in a nested scope.
 ///
 /// Changes in the last permitted iteration are recorded but not fed back. Convergence therefore depends only on the
 /// current inputs, so all replicas agree on it and a view recovers as soon as its inputs allow.
 fn recursive_views<'scope>(
     scope: Scope<'scope, Tick>,
-    program: &Program,
+    (program, indexes): (&Program, &Indexes),
     members: &[RelId],
-    indexes: &Indexes,
-    outside: BTreeMap<RelId, Rows<'scope, Tick>>,
+    (outside, complete): (BTreeMap<RelId, Rows<'scope, Tick>>, Option<&Inputs>),
     (sink, rounds): (&Sink, u64),
 ) -> Result<Named<'scope>, (String, String)> {
     scope.iterative::<u64, _, _>(|inner| {
@@ -184,18 +224,14 @@ fn recursive_views<'scope>(
             wholes.insert(*rel, rows);
             variables.push((*rel, variable));
         }
+        // Inputs enter the nested scope as collections, not arrangements.
+        let import = &mut |_| None;
         let mut builder = Builder {
-            scope: inner,
-            program,
-            indexes,
-            // Inputs enter the nested scope as collections, not arrangements.
-            import: &mut |_| None,
-            imported: BTreeMap::new(),
             wholes,
-            sink: sink.clone(),
+            complete,
+            is_monotone: complete.is_some() && !has_lattice(program, members),
             is_recursive: true,
-            follows_error: false,
-            made: BTreeMap::new(),
+            ..Builder::new(inner, (program, indexes), import, sink)
         };
         let mut results = Vec::new();
         for (rel, variable) in variables {

@@ -5,23 +5,27 @@
 //! arrangements on both sides if it can, and intermediate rows have only the variables that are still needed.
 
 use super::batches::Matches;
+use super::complete::{Complete, Inputs};
 use super::join::{Side, antijoin, join};
 use super::merge::merge_rows;
+use super::monotone::{self, Lookup};
 use super::operators::{distinct, distinct_keys, reduce};
 use super::pattern::{Column, Pattern, Values};
 use super::sink::Sink;
-use super::variables::{Vars, derives_once, head_vars, term_vars, width};
+use super::variables::{Vars, copied_columns, derives_once, head_vars, term_vars, width};
 use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{Rows, arrange_by, arrange_pairs, key_of, restore_order};
 use crate::functions::EvalError;
 use crate::ir::{Atom, Lattice as Merge, Program, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
+use crate::plan::demand::unchanged_columns;
 use crate::plan::lag::is_infallible_test;
 use crate::plan::{IndexDef, IndexId, Indexes, bound_columns, order};
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::{AsCollection, VecCollection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use timely::dataflow::Scope;
 use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::vec::{Map, ToStream};
@@ -69,6 +73,10 @@ pub(super) struct Builder<'a, 'scope, T: Timestamp + Lattice> {
     pub(super) import: &'a mut Import<'scope, T>,
     pub(super) imported: BTreeMap<IndexId, RowArranged<'scope, T>>,
     pub(super) wholes: BTreeMap<RelId, Rows<'scope, T>>,
+    /// Set if the views are evaluated once.
+    pub(super) complete: Option<&'a Inputs>,
+    /// Whether no row is ever retracted.
+    pub(super) is_monotone: bool,
     pub(super) sink: Sink,
     pub(super) is_recursive: bool,
     /// The operators being built only decide whether an earlier error is reported.
@@ -81,7 +89,36 @@ pub(super) type Failed = (String, String);
 /// Imports an arrangement, if it is available in this scope.
 pub(super) type Import<'scope, T> = dyn FnMut(IndexId) -> Option<RowArranged<'scope, T>> + 'scope;
 
-impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
+impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
+    /// A builder for views that are not recursive, and whose inputs change.
+    pub(super) fn new(
+        scope: Scope<'scope, T>,
+        (program, indexes): (&'a Program, &'a Indexes),
+        import: &'a mut Import<'scope, T>,
+        sink: &Sink,
+    ) -> Self {
+        Builder {
+            scope,
+            program,
+            indexes,
+            import,
+            imported: BTreeMap::new(),
+            wholes: BTreeMap::new(),
+            complete: None,
+            is_monotone: false,
+            sink: sink.clone(),
+            is_recursive: false,
+            follows_error: false,
+            made: BTreeMap::new(),
+        }
+    }
+
+    /// A collection of rows that every worker knows.
+    fn constant(&self, mut rows: Vec<(Row, T, Diff)>) -> Rows<'scope, T> {
+        rows.retain(|_| self.scope.index() == 0);
+        rows.to_stream(self.scope).as_collection()
+    }
+
     /// All rows of a view: the union of its rules and facts, each once; merged where it has lattice columns.
     pub(super) fn view(&mut self, rel: RelId) -> Result<Rows<'scope, T>, Failed> {
         let program = self.program;
@@ -94,7 +131,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let mut parts = Vec::new();
         let has_facts = !facts.is_empty();
         if has_facts {
-            parts.push(facts.to_stream(self.scope));
+            parts.push(self.constant(facts).inner);
         }
         let members = [rel];
         let rules: Vec<&Rule> = rules_of(program, &members).collect();
@@ -126,6 +163,11 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         // An iteration ends only if opposite changes cancel, which `distinct` ensures.
         Ok(match is_set && !self.is_recursive {
             true => all,
+            // With this column, a row and the rows that follow from it stay on one worker.
+            false if self.is_monotone => {
+                let stable = unchanged_columns(program, &rules).next();
+                monotone::distinct(all, stable.filter(|_| self.is_recursive))
+            }
             false => distinct(all),
         })
     }
@@ -135,8 +177,20 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             source: Source::Unit,
             pattern: Pattern::default(),
         };
-        let bindings = self.body(rule, &rule.body, unit, &head_vars(rule))?;
-        self.head(rule, bindings)
+        // If the head only copies values, the last term can produce its rows.
+        let copies = self
+            .complete
+            .and_then(|_| copied_columns(self.program, rule));
+        let terms = Vec::from_iter(&rule.body);
+        let b = self.terms(rule, &terms, unit, &head_vars(rule), copies.as_ref())?;
+        match (&b.source, copies) {
+            (Source::Rows(rows), Some(head))
+                if b.pattern.tests.is_empty() && b.pattern.columns == head.columns =>
+            {
+                Ok(rows.clone())
+            }
+            _ => self.head(rule, b),
+        }
     }
 
     /// Extends bindings by the terms of a body. The result has at least the `wanted` variables.
@@ -144,11 +198,22 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         &mut self,
         rule: &Rule,
         terms: impl IntoIterator<Item = &'t Term>,
-        mut b: Bindings<'scope, T>,
+        b: Bindings<'scope, T>,
         wanted: &Vars,
     ) -> Result<Bindings<'scope, T>, Failed> {
-        let terms: Vec<&Term> = terms.into_iter().collect();
-        let ordered = order::order_for_dataflow(self.program, &terms, &b.pattern.vars())
+        self.terms(rule, &Vec::from_iter(terms), b, wanted, None)
+    }
+
+    /// Like [`Builder::body`]. If the last term builds rows, they have the pattern `last`.
+    fn terms(
+        &mut self,
+        rule: &Rule,
+        terms: &[&Term],
+        mut b: Bindings<'scope, T>,
+        wanted: &Vars,
+        last: Option<&Pattern>,
+    ) -> Result<Bindings<'scope, T>, Failed> {
+        let ordered = order::order_for_dataflow(self.program, terms, &b.pattern.vars())
             .map_err(|reason| (rule.name.clone(), reason))?;
         for (at, term) in ordered.iter().enumerate() {
             let mut live = wanted.clone();
@@ -156,7 +221,8 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             later.iter().for_each(|term| term_vars(term, &mut live));
             let mut bound = b.pattern.vars();
             order::binds(term, &mut bound);
-            let output = Pattern::of_vars(&bound & &live);
+            let output = last.filter(|_| later.is_empty()).cloned();
+            let output = output.unwrap_or_else(|| Pattern::of_vars(&bound & &live));
             b = self.term(rule, term, later, b, output)?;
         }
         Ok(b)
@@ -179,6 +245,21 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             Term::Test(e) if is_infallible_test(rule, e) => {
                 b.pattern.tests.push(e.clone());
                 return Ok(b);
+            }
+            Term::Atom(atom) | Term::Not(atom) if let Some(stored) = self.stored(atom.rel) => {
+                let key = Vec::from_iter(bound_columns(atom, &b.pattern.vars()));
+                let def = key_first(atom.rel, &key, atom.args.len());
+                let args = Pattern::of_args(&atom.args);
+                let rest = args.permuted(def.order.get(key.len()..).unwrap_or_default());
+                let lookup = Lookup {
+                    left: b.pattern,
+                    key: args.permuted(&key),
+                    index: stored.index(&def),
+                    right: matches!(term, Term::Atom(_)).then(|| rest.trimmed()),
+                    output: output.clone(),
+                    width: width(rule),
+                };
+                lookup.render(self.source(rule, b.source)?)
             }
             Term::Atom(atom) => {
                 let known = bound_columns(atom, &b.pattern.vars());
@@ -227,10 +308,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         source: Source<'scope, T>,
     ) -> Result<Rows<'scope, T>, Failed> {
         match source {
-            Source::Unit => {
-                let one = vec![(Row::default(), T::minimum(), 1)];
-                Ok(one.to_stream(self.scope).as_collection())
-            }
+            Source::Unit => Ok(self.constant(vec![(Row::default(), T::minimum(), 1)])),
             Source::Atom(atom) => self.whole(rule, atom.rel),
             Source::Rows(rows) => Ok(rows),
         }
@@ -334,11 +412,20 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         if let Some(rows) = self.wholes.get(&rel) {
             return Ok(rows.clone());
         }
+        if let Some(stored) = self.stored(rel) {
+            let rows = stored.share(self.scope.index(), self.scope.peers());
+            let updates = rows.map(|row| (row, T::minimum(), 1));
+            return Ok(updates.to_stream(self.scope).as_collection());
+        }
         let indexes = self.indexes;
         let rows = rows_of(rel, indexes, &mut |id| self.imported(id));
         let rows = rows.ok_or_else(|| self.unreadable(rule, rel))?;
         self.wholes.insert(rel, rows.clone());
         Ok(rows)
+    }
+
+    fn stored(&self, rel: RelId) -> Option<Arc<Complete>> {
+        self.complete?.get(&rel).cloned()
     }
 
     /// The error for a relation without an arrangement.

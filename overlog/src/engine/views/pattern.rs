@@ -103,14 +103,24 @@ impl Pattern {
 
     /// The row that has these values. It is the inverse of [`Pattern::bind`] for a pattern without wildcards.
     pub(super) fn row(&self, values: &Values<'_>) -> Row {
-        let parts = self.columns.iter().map(|column| match column {
+        let mut out = Vec::with_capacity(self.parts(values).map(<[u8]>::len).sum());
+        self.write(values, &mut out);
+        Row::from_bytes(out)
+    }
+
+    /// Appends [`Pattern::row`].
+    #[inline]
+    pub(super) fn write(&self, values: &Values<'_>, out: &mut Vec<u8>) {
+        self.parts(values)
+            .for_each(|part| out.extend_from_slice(part));
+    }
+
+    fn parts<'a>(&'a self, values: &'a Values<'_>) -> impl Iterator<Item = &'a [u8]> {
+        self.columns.iter().map(|column| match column {
             Column::Any => &[][..],
             Column::Const(constant) => constant,
             Column::Var(v) => values.slot(slot(*v)),
-        });
-        let mut out = Vec::with_capacity(parts.clone().map(<[u8]>::len).sum());
-        parts.for_each(|part| out.extend_from_slice(part));
-        Row::from_bytes(out)
+        })
     }
 }
 

@@ -1,7 +1,9 @@
 //! What a rule's variables allow a dataflow to leave out: values that nothing reads, and the removal of duplicates.
 
-use crate::ir::{Arg, Atom, Expr, HeadArg, Program, Rule, Term, VarId};
+use super::pattern::Pattern;
+use crate::ir::{Arg, Atom, Expr, HeadArg, Program, Rule, Term, Type, VarId};
 use crate::plan::order::{binds, expr_vars};
+use crate::plan::unchecked;
 use std::collections::BTreeSet;
 
 pub(super) type Vars = BTreeSet<VarId>;
@@ -79,4 +81,23 @@ pub(super) fn derives_once(program: &Program, rule: &Rule) -> bool {
     });
     args.clone().any(|arg| matches!(arg, HeadArg::Agg(_)))
         || has_one_match(program, &rule.body, &plain_vars(exprs))
+}
+
+/// The head as a pattern, if it only copies constants and values that have the types of its columns.
+pub(super) fn copied_columns(program: &Program, rule: &Rule) -> Option<Pattern> {
+    let types = program.relation(rule.head.rel).columns.iter().map(|c| c.ty);
+    let args = rule
+        .head
+        .args
+        .iter()
+        .zip(types)
+        .zip(unchecked(program, rule));
+    let args = args.map(|((arg, ty), has_type)| match arg {
+        HeadArg::Expr(Expr::Var(v)) if has_type || ty == Type::Any => Some(Arg::Var(*v)),
+        HeadArg::Expr(Expr::Const(c)) if ty.admits(c.value()) => {
+            Some(Arg::Const(c.value().clone()))
+        }
+        _ => None,
+    });
+    Some(Pattern::of_args(&args.collect::<Option<Vec<_>>>()?))
 }
