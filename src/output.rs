@@ -4,6 +4,7 @@ use crate::log::{self, note};
 use anyhow::Context;
 use comfy_table::{Table, presets};
 use jiff::Timestamp;
+use std::borrow::Cow;
 use std::io::{ErrorKind, Write};
 
 /// Prints a line and flushes it. A closed pipe is not an error.
@@ -57,6 +58,14 @@ pub fn plain(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '?' } else { c })
         .collect()
+}
+
+/// Puts `'` before text that a spreadsheet would run as a formula. Escaping the apostrophe too keeps texts distinct.
+pub fn spreadsheet_text(mut text: Cow<'_, str>) -> Cow<'_, str> {
+    if text.starts_with(['=', '+', '-', '@', '\t', '\r', '\'']) {
+        text.to_mut().insert(0, '\'');
+    }
+    text
 }
 
 /// Formats a size: 1.5 GiB.

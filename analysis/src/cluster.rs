@@ -1,12 +1,13 @@
 //! Engine nodes that run in synchronous rounds under a given schedule.
 
-use crate::deployment::{Deployment, Route};
+use crate::deployment::{Deployment, Limits, Route};
 use crate::error::{Error, Result};
 use crate::fault::{Fault, Link, Schedule};
 use crate::script::Input;
 use overlog::api::{Options, Output, RunError, Time};
-use overlog::ir::{Program, RelId, RelKind, TableClass};
+use overlog::ir::{Program, RelId, RelKind, Rule, TableClass};
 use overlog::node::{Clock, Node, Planned};
+use overlog::plan::equalities;
 use overlog::{Row, Value};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -69,12 +70,18 @@ impl Cluster {
             .zip(&deployment.facts)
             .enumerate()
         {
-            let program = Program {
+            let mut program = Program {
                 facts: facts.clone(),
                 ..deployment.program.clone()
             };
             let mut options = Options::new(me.clone());
             options.observe = observe.to_vec();
+            if let Some(Limits { views, max_ticks }) = &deployment.limits {
+                (options.max_rounds, options.max_rows) = (views.max_iterations, views.max_rows);
+                options.max_ticks = *max_ticks;
+            }
+            let is_kept = |rule: &Rule| deployment.program.relation(rule.head.rel).is_kept();
+            equalities::of_views(&mut program, is_kept);
             let start = || {
                 let planned = (deployment.engine)(Planned::new(Arc::new(program))?);
                 let mut node = Node::of(&planned, options.clone())?;

@@ -6,6 +6,7 @@ use crate::{csv_facts, files};
 use overlog::Value;
 use overlog::ir::{Fact, Program, RelId, RelKind, Source, Type};
 use overlog::node::Planned;
+use overlog::oneshot::Settings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -27,6 +28,17 @@ pub struct Setup {
     pub round: Option<Duration>,
     /// Selects how the nodes evaluate event rules, such as [`Planned::dataflow`]. By default, they run as dataflows.
     pub engine: Option<fn(Planned) -> Planned>,
+    /// Without them, nodes have the engine's default limits, and views are evaluated by one worker.
+    pub limits: Option<Limits>,
+}
+
+/// The resources of a run.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// For on-demand views. Kept views have the same iteration limit, and a tick has the same row limit.
+    pub views: Settings,
+    /// The ticks of one node in one round.
+    pub max_ticks: u64,
 }
 
 impl Setup {
@@ -80,6 +92,9 @@ pub(crate) struct Deployment {
     pub(crate) facts: Vec<Vec<Fact>>,
     /// Selects how the nodes evaluate event rules.
     pub(crate) engine: fn(Planned) -> Planned,
+    pub(crate) limits: Option<Limits>,
+    /// Doubts about the program and its files of facts.
+    pub(crate) warnings: Vec<String>,
     round_ns: i64,
 }
 
@@ -88,8 +103,12 @@ impl Deployment {
     pub(crate) fn new(setup: &Setup) -> Result<Deployment> {
         let program = files::compile(&setup.files)?;
         let mut all = program.facts.clone();
+        let sources = (0..).zip(&program.sources);
+        let zeros =
+            sources.flat_map(|(id, source)| overlog::lexer::leading_zeros(id, &source.text));
+        let mut warnings = Vec::from_iter(zeros.map(|warning| warning.render(&program.sources)));
         for (name, file) in &setup.facts {
-            all.extend(csv_facts::parse(&program, name, file)?);
+            all.extend(csv_facts::parse(&program, name, file, &mut warnings)?);
         }
         let location = |fact: &Fact| fact.row.get(program.relation(fact.rel).location?).cloned();
         let located: Vec<Value> = all.iter().filter_map(location).collect();
@@ -119,10 +138,15 @@ impl Deployment {
                 .flat_map(|rel| addresses.iter().map(|address| row(*rel, address))),
         );
         let facts = addresses.iter().map(|me| {
-            let here = all
-                .iter()
-                .filter(|fact| location(fact).is_none_or(|at| at == *me));
-            here.cloned().chain(own.map(|rel| row(rel, me))).collect()
+            let is_last = addresses.last() == Some(me);
+            let mut here = if is_last {
+                std::mem::take(&mut all)
+            } else {
+                all.clone()
+            };
+            here.retain(|fact| location(fact).is_none_or(|at| at == *me));
+            here.extend(own.map(|rel| row(rel, me)));
+            here
         });
         let given = setup
             .round
@@ -132,6 +156,8 @@ impl Deployment {
             facts: facts.collect(),
             engine: setup.engine.unwrap_or(std::convert::identity),
             round_ns: given.or(shortest).unwrap_or(1_000_000_000),
+            limits: setup.limits.clone(),
+            warnings,
             program,
             nodes,
             addresses,

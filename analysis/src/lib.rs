@@ -13,6 +13,7 @@
 
 mod cluster;
 mod csv_facts;
+mod csv_records;
 mod dedalus;
 mod deployment;
 mod error;
@@ -22,11 +23,12 @@ pub mod files;
 mod model;
 pub mod order;
 mod report;
+mod results;
 pub mod script;
 mod search;
 mod session;
 
-pub use deployment::Setup;
+pub use deployment::{Limits, Setup};
 pub use error::{Error, Result};
 pub use fault::Bounds;
 pub use model::Model;

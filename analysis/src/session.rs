@@ -2,18 +2,17 @@
 
 mod dedalus;
 
-use crate::cluster::{Cluster, Effect, rows};
+use crate::cluster::{Cluster, Effect};
 use crate::deployment::{Deployment, Setup};
 use crate::error::{Error, Result, invalid};
 use crate::fault::{Fault, Schedule};
+use crate::results;
 use crate::script::{self, Command, Input, Place, fact};
-use overlog::ir::{Fact, Program, RelId, RelKind, Source};
-use overlog::node::{Budget, DataflowStatistics, Node};
-use overlog::plan::graph::reads_through;
-use overlog::{Host, Prepared, Value};
+use overlog::ir::{Program, RelId, RelKind, Source};
+use overlog::oneshot::{Evaluation, Settings};
+use overlog::{Row, Value};
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// Without a last round, the number of rounds to wait for messages to cease.
 const MAX_DRAIN_ROUNDS: u32 = 100;
@@ -29,6 +28,11 @@ pub enum Line {
         node: Option<String>,
         relation: String,
         values: Vec<Value>,
+    },
+    /// The names of the columns of the following rows, if [`Session::headers`] is set. Those rows may also name a node.
+    Header {
+        columns: Vec<String>,
+        has_nodes: bool,
     },
     /// A message between nodes, or the output of `watch`.
     Trace(String),
@@ -61,6 +65,7 @@ impl std::fmt::Display for Line {
                 write!(f, "{};", fact(relation, values))?;
                 node.iter().try_for_each(|node| write!(f, " // at {node}"))
             }
+            Line::Header { columns, .. } => write!(f, "// {}", columns.join(", ")),
             Line::Trace(text) => write!(f, "// {text}"),
             Line::Warning(text) | Line::Violation(text) => f.write_str(text),
         }
@@ -77,6 +82,8 @@ pub struct Session {
     pub eot: Option<u32>,
     /// Whether to print every message.
     pub trace: bool,
+    /// Whether a header precedes the rows of each relation or query.
+    pub headers: bool,
     /// `files` holds the definitions so far.
     setup: Setup,
     /// `None` if the definitions have changed.
@@ -87,6 +94,10 @@ pub struct Session {
     inputs: Vec<Input>,
     round: u32,
     printed: bool,
+    /// The warnings about the program that were printed.
+    warned: BTreeSet<String>,
+    /// The output event that the latest header belongs to.
+    last_event: Option<RelId>,
 }
 
 impl Session {
@@ -97,6 +108,9 @@ impl Session {
         Session {
             eot: None,
             trace: false,
+            headers: false,
+            warned: BTreeSet::new(),
+            last_event: None,
             setup,
             cluster: None,
             scheduled: Vec::new(),
@@ -198,6 +212,11 @@ impl Session {
             Some(cluster) => cluster,
             None => {
                 let deployment = Deployment::new(&self.setup)?;
+                for warning in &deployment.warnings {
+                    if self.warned.insert(warning.clone()) {
+                        out(Line::Warning(warning.trim_end().to_owned()));
+                    }
+                }
                 let outputs = outputs(&deployment.program);
                 Cluster::new(Rc::new(deployment), &outputs)?
             }
@@ -293,6 +312,12 @@ impl Session {
                 continue;
             }
             let place = format!("round {round}, {}", name(node));
+            if let Effect::Event(id, _) | Effect::Reply(id, _) = &effect
+                && self.last_event != Some(*id)
+            {
+                self.header(&deployment, column_names(&deployment, *id), out);
+                self.last_event = Some(*id);
+            }
             out(match effect {
                 Effect::Event(id, row) | Effect::Reply(id, row) => {
                     line(&deployment, (round, node), Some(id), "", row.values())
@@ -371,12 +396,26 @@ impl Session {
             ));
         }
         self.drain(out)?;
-        let (round, cluster) = (self.round, self.cluster(out)?);
-        for (id, _) in chosen {
-            for (at, node) in cluster.nodes().enumerate() {
-                rows(node, id)?
-                    .into_iter()
-                    .for_each(|row| out(line(&deployment, (round, at), Some(id), "", row)));
+        let (chosen, settings) = (
+            Vec::from_iter(chosen.iter().map(|(id, _)| *id)),
+            self.settings(),
+        );
+        let mut found = Vec::new();
+        for node in self.cluster(out)?.nodes() {
+            found.push(report(results::relations(node, &chosen, &settings)?, out));
+        }
+        for id in chosen {
+            self.header(&deployment, column_names(&deployment, id), out);
+            for (at, relations) in found.iter_mut().enumerate() {
+                for row in relations.next().unwrap_or_default() {
+                    out(line(
+                        &deployment,
+                        (self.round, at),
+                        Some(id),
+                        "",
+                        row.values(),
+                    ));
+                }
             }
         }
         Ok(())
@@ -385,51 +424,66 @@ impl Session {
     fn query(&mut self, place: Place<'_>, text: &str, out: Out<'_>) -> Result<()> {
         self.printed = true;
         let deployment = Rc::clone(&self.cluster(out)?.deployment);
-        let source = place.source(text);
-        let host = Host {
-            sources: &[("dataflows", DataflowStatistics::DECLARATION)],
-            functions: &[],
-        };
-        let query = overlog::prepare_query(&deployment.program, &source.text, &host).map_err(
-            |mut errors| {
-                errors
-                    .sources
-                    .last_mut()
-                    .into_iter()
-                    .for_each(|last| last.name.clone_from(&source.name));
-                errors
-            },
-        )?;
+        let (source, settings) = (place.source(text), self.settings());
+        // An invalid query runs no rounds.
+        let first = self.cluster(out)?.nodes().next();
+        let checked = first
+            .map(|node| results::prepare(node, &source))
+            .transpose()?;
+        for warning in overlog::lexer::leading_zeros(0, &source.text) {
+            let text = warning.render(std::slice::from_ref(&source));
+            out(Line::Warning(text.trim_end().to_owned()));
+        }
         let name = match overlog::parser::parse_query(0, text).0 {
             Some(overlog::parser::Query::Rule(rule)) => rule.head.rel.text,
             Some(overlog::parser::Query::Atom(atom)) => atom.rel.text,
             _ => "result".to_owned(),
         };
         self.drain(out)?;
+        self.header(
+            &deployment,
+            checked.map(|query| query.columns).unwrap_or_default(),
+            out,
+        );
         let (round, cluster) = (self.round, self.cluster(out)?);
         for (at, node) in cluster.nodes().enumerate() {
-            let query = with_statistics(query.clone(), node);
-            let found = node
-                .select_all(&query, Budget::default())
-                .map_err(Error::Invalid)?;
-            found
-                .iter()
-                .for_each(|row| out(line(&deployment, (round, at), None, &name, row.values())));
+            let query = results::prepare(node, &source)?;
+            for row in report(results::select(node, &query, &settings)?, out).flatten() {
+                out(line(&deployment, (round, at), None, &name, row.values()));
+            }
         }
         Ok(())
     }
+
+    fn settings(&self) -> Settings {
+        let limits = self.setup.limits.as_ref();
+        limits
+            .map(|limits| limits.views.clone())
+            .unwrap_or_default()
+    }
+
+    fn header(&mut self, deployment: &Deployment, columns: Vec<String>, out: Out<'_>) {
+        self.last_event = None;
+        if self.headers {
+            let has_nodes = deployment.nodes.len() > 1;
+            out(Line::Header { columns, has_nodes });
+        }
+    }
 }
 
-/// Fills `sys_dataflow` with the statistics of a node, if the query reads it.
-fn with_statistics(mut query: Prepared, node: &Node) -> Prepared {
-    let read = reads_through(&query.program, &query.rule.body);
-    let rel = query.program.find(DataflowStatistics::RELATION);
-    if let Some(rel) = rel.filter(|rel| read.contains(rel)) {
-        let rows = node.dataflow_statistics().into_iter().map(|d| d.row());
-        let facts = &mut Arc::make_mut(&mut query.program).facts;
-        facts.extend(rows.map(|row| Fact { rel, row }));
+fn column_names(deployment: &Deployment, id: RelId) -> Vec<String> {
+    let columns = &deployment.program.relation(id).columns;
+    columns.iter().map(|column| column.name.clone()).collect()
+}
+
+/// Prints the errors of an evaluation, and returns the rows of its relations.
+fn report(evaluation: Evaluation, out: Out<'_>) -> std::vec::IntoIter<Vec<Row>> {
+    for (rule, why) in evaluation.errors {
+        out(Line::Warning(format!(
+            "rule {rule} failed and left out rows: {why}"
+        )));
     }
-    query
+    evaluation.rows.into_iter()
 }
 
 /// A row of the relation `id`, or else of the result `name`.

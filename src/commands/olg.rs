@@ -1,7 +1,9 @@
 //! `boomfs olg`: tools for rule files.
 
+mod printer;
 mod program;
 mod repl;
+mod resources;
 mod run;
 mod search;
 

@@ -84,6 +84,12 @@ fn spreadsheet_csv_exports_are_parsed() {
         "\"a, \"\"b\"\"\",1,true\nc,2,false",
         "\u{feff}Name,N,Ok\r\n\"a, \"\"b\"\"\", 1 ,TRUE\r\n\r\nc,2,FALSE\r\n,,\r\n",
         "ok;n;name\ntrue;1;\"a, \"\"b\"\"\"\nfalse;2;c\n",
+        "Exported in May\n\nName,N,Ok\n\"a, \"\"b\"\"\",1,true\nc,2,false",
+        "sep=|\r\n\"a, \"\"b\"\"\"|1|true\r\nc|2|false\r\n",
+        "N, Name, Ok\n1, \"a, \"\"b\"\"\", true\n2, c, false\n",
+        "\"a, \"\"b\"\"\",1,true,\nc,2,false,\n",
+        "Name,N,Ok\r\"a, \"\"b\"\"\",1,true\rc,2,false\r",
+        "Note\tName\tN\tOk\nx\t\"a, \"\"b\"\"\"\t1\ttrue\ny\tc\t2\tfalse\n",
     ] {
         assert_eq!(
             load(csv).unwrap(),
@@ -95,6 +101,14 @@ fn spreadsheet_csv_exports_are_parsed() {
             .unwrap_err()
             .starts_with("t.csv, row 2: column N must be of type int")
     );
+    for (csv, cause) in [
+        ("Exported in May\na,1,true", "delete a title"),
+        ("a,1,true\n\"b,2,true\nc,3,true", "row 2"),
+        ("Name,N,Ok\na,1,true,more", "the header has 3"),
+    ] {
+        let error = load(csv).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
     assert!(
         load("a,1")
             .unwrap_err()

@@ -1,7 +1,8 @@
 //! `boomfs olg repl`: runs definitions and script lines as they are typed.
 
+use super::printer::Printer;
 use super::program::Program;
-use super::run::Printer;
+use super::resources::Resources;
 use crate::errors::{Tally, from_analysis, usage};
 use crate::log::note;
 use crate::output;
@@ -20,6 +21,8 @@ pub struct Args {
     files: Vec<PathBuf>,
     #[command(flatten)]
     program: Program,
+    #[command(flatten)]
+    resources: Resources,
     /// Print every message between nodes
     #[arg(long)]
     trace: bool,
@@ -30,7 +33,9 @@ Anything else is a declaration, a rule or a fact, and ends with `;`. It holds fr
 
 /// Reads entries until the end of the input. Without a terminal, fails if any entry failed.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let setup = args.program.setup(&args.files)?;
+    let mut setup = args.program.setup(&args.files)?;
+    let (limits, _progress) = args.resources.start();
+    setup.limits = Some(limits);
     if setup.is_dedalus()? {
         return Err(usage(
             "the prompt cannot load .ded files; use `boomfs olg run`",
@@ -39,12 +44,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let (mut session, mut printer) = (Session::new(&setup), Printer::default());
     session.trace = args.trace;
     let out = &mut |line| printer.print(line);
-    setup
-        .files
-        .iter()
-        .try_for_each(|file| session.file(file, out))
-        .map_err(from_analysis)?;
-    session.start(out).map_err(from_analysis)?;
+    let mut files = setup.files.iter();
+    let loaded = files.try_for_each(|file| session.file(file, out));
+    let started = loaded.and_then(|()| session.start(out));
+    printer.flush()?;
+    started.map_err(from_analysis)?;
     let is_interactive = std::io::stdin().is_terminal();
     if is_interactive {
         note!("Type \\? for help and \\q to quit.");

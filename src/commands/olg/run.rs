@@ -1,16 +1,14 @@
 //! `boomfs olg run`: runs a program and its script.
 
+use super::printer::{Format, Printer};
 use super::program::Program;
+use super::resources::Resources;
 use crate::errors::from_analysis;
-use crate::log::note;
 use crate::options::{EngineFlag, default_engine};
-use crate::output;
 use anyhow::ensure;
 use boomfs_namenode::Engine;
-use overlog::Value;
+use overlog_analysis::Session;
 use overlog_analysis::script::MAX_ROUND;
-use overlog_analysis::{Line, Session};
-use serde_json::json;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
@@ -39,59 +37,14 @@ pub struct Args {
     /// Print every message between nodes
     #[arg(long)]
     trace: bool,
-    /// Print each row as a line of JSON
-    #[arg(long)]
+    #[command(flatten)]
+    resources: Resources,
+    /// Output format
+    #[arg(long, value_enum, default_value = "facts")]
+    format: Format,
+    /// Print each row as a line of JSON; the same as --format json
+    #[arg(long, conflicts_with = "format")]
     json: bool,
-}
-
-/// Prints the lines of a session.
-#[derive(Default)]
-pub struct Printer {
-    json: bool,
-    violations: usize,
-    failure: Option<anyhow::Error>,
-}
-
-impl Printer {
-    pub fn print(&mut self, line: Line) {
-        let printed = match &line {
-            Line::Row {
-                round,
-                node,
-                relation,
-                values,
-            } if self.json => {
-                let values: Vec<_> = values.iter().map(to_json).collect();
-                output::json(
-                    &json!({ "round": round, "node": node, "relation": relation, "values": values }),
-                )
-            }
-            Line::Trace(text) if self.json => output::json(&json!({ "trace": text })),
-            Line::Row { .. } | Line::Trace(_) => output::line(&output::plain(&line.to_string())),
-            _ => {
-                self.violations += usize::from(matches!(line, Line::Violation(_)));
-                note!("boomfs: {}", output::plain(&line.to_string()));
-                Ok(())
-            }
-        };
-        self.failure = self.failure.take().or(printed.err());
-    }
-
-    /// Fails if a line could not be printed.
-    pub fn flush(&mut self) -> anyhow::Result<()> {
-        self.failure.take().map_or(Ok(()), Err)
-    }
-}
-
-fn to_json(value: &Value) -> serde_json::Value {
-    match value {
-        Value::Bool(value) => json!(value),
-        Value::Int(value) => json!(value),
-        Value::Float(value) if value.is_finite() => json!(value),
-        Value::Str(text) | Value::Addr(text) => json!(String::from_utf8_lossy(text)),
-        Value::List(items) => items.iter().map(to_json).collect(),
-        Value::Float(_) | Value::Bytes(_) => json!(value.to_string()),
-    }
 }
 
 /// Fails if the program is invalid or violates an invariant.
@@ -101,30 +54,27 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         EngineFlag::Compiled => |planned| Engine::Compiled.attach(planned),
         EngineFlag::Dataflow => |planned| Engine::Dataflow.attach(planned),
     });
+    let (limits, _progress) = args.resources.start();
+    setup.limits = Some(limits);
+    let format = if args.json { Format::Json } else { args.format };
     let mut session = Session::new(&setup);
+    session.headers = format == Format::Csv;
     (session.eot, session.trace) = (args.eot, args.trace);
     args.input
         .iter()
         .for_each(|input| session.schedule(&format!("at {input}")));
     args.fault.iter().for_each(|fault| session.schedule(fault));
-    let mut printer = Printer {
-        json: args.json,
-        ..Printer::default()
-    };
+    let mut printer = Printer::new(format);
     let out = &mut |line| printer.print(line);
-    if setup.is_dedalus()? {
-        session
-            .dedalus(&setup, &args.dump, out)
-            .map_err(from_analysis)?;
+    let outcome = if setup.is_dedalus()? {
+        session.dedalus(&setup, &args.dump, out)
     } else {
-        setup
-            .files
-            .iter()
-            .try_for_each(|file| session.file(file, out))
-            .map_err(from_analysis)?;
-        session.finish(&args.dump, out).map_err(from_analysis)?;
-    }
+        let mut files = setup.files.iter();
+        let loaded = files.try_for_each(|file| session.file(file, out));
+        loaded.and_then(|()| session.finish(&args.dump, out))
+    };
     printer.flush()?;
+    outcome.map_err(from_analysis)?;
     ensure!(printer.violations == 0, "the run violated an invariant");
     Ok(())
 }

@@ -217,9 +217,8 @@ impl Layout {
                 } else {
                     cell.text()
                 };
-                // A spreadsheet would run such a name as a formula. Escaping the apostrophe too keeps names distinct.
-                if cell.is_string() && text.starts_with(['=', '+', '-', '@', '\t', '\r', '\'']) {
-                    text.to_mut().insert(0, '\'');
+                if cell.is_string() {
+                    text = crate::output::spreadsheet_text(text);
                 }
                 csv.write_field(text.as_bytes())?;
             }

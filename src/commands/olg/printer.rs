@@ -1,0 +1,127 @@
+//! Prints the lines of a session as facts, JSON or CSV.
+
+use crate::log::note;
+use crate::output;
+use overlog::Value;
+use overlog_analysis::Line;
+use serde_json::json;
+
+/// Output is written when this many bytes have accumulated, and before a message.
+const BUFFERED_BYTES: usize = 64 << 10;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// Overlog facts
+    #[default]
+    Facts,
+    /// One object per row
+    Json,
+    /// A header and the rows of each relation, with an empty line between two relations
+    Csv,
+}
+
+#[derive(Default)]
+pub struct Printer {
+    format: Format,
+    /// The number of violated invariants so far.
+    pub violations: usize,
+    /// Whether CSV rows end with their node, once a header was printed.
+    has_nodes: Option<bool>,
+    buffer: String,
+    failure: Option<anyhow::Error>,
+}
+
+impl Printer {
+    pub fn new(format: Format) -> Printer {
+        Printer {
+            format,
+            ..Printer::default()
+        }
+    }
+
+    pub fn print(&mut self, line: Line) {
+        let text = match (&line, self.format) {
+            (
+                Line::Row {
+                    round,
+                    node,
+                    relation,
+                    values,
+                },
+                Format::Json,
+            ) => {
+                let values: Vec<_> = values.iter().map(to_json).collect();
+                json!({ "round": round, "node": node, "relation": relation, "values": values })
+                    .to_string()
+            }
+            (Line::Trace(text), Format::Json) => json!({ "trace": text }).to_string(),
+            (Line::Header { columns, has_nodes }, _) => {
+                if self.has_nodes.replace(*has_nodes).is_some() {
+                    self.buffer.push('\n');
+                }
+                let names = columns
+                    .iter()
+                    .map(String::as_str)
+                    .chain(has_nodes.then_some("Node"));
+                csv_record(names.map(Value::str))
+            }
+            (Line::Row { node, values, .. }, Format::Csv) => {
+                let node = (self.has_nodes == Some(true)).then(|| node.clone().unwrap_or_default());
+                csv_record(values.iter().cloned().chain(node.map(Value::str)))
+            }
+            (Line::Row { .. } | Line::Trace(_), Format::Facts) => output::plain(&line.to_string()),
+            _ => {
+                self.violations += usize::from(matches!(line, Line::Violation(_)));
+                self.write();
+                let lines = Vec::from_iter(line.to_string().lines().map(output::plain));
+                return note!("boomfs: {}", lines.join("\n"));
+            }
+        };
+        self.buffer.extend([&text, "\n"]);
+        if self.buffer.len() >= BUFFERED_BYTES || matches!(line, Line::Trace(_)) {
+            self.write();
+        }
+    }
+
+    fn write(&mut self) {
+        let written = output::raw(std::mem::take(&mut self.buffer).as_bytes());
+        self.failure = self.failure.take().or(written.err());
+    }
+
+    /// Writes what is buffered. Fails if a line could not be printed.
+    pub fn flush(&mut self) -> anyhow::Result<()> {
+        self.write();
+        self.failure.take().map_or(Ok(()), Err)
+    }
+}
+
+/// A record that `--facts` reads back: empty strings, other delimiters and spaces at the ends need quotes too.
+fn csv_record(values: impl Iterator<Item = Value>) -> String {
+    let field = |value: Value| {
+        let text = match &value {
+            Value::Str(text) | Value::Addr(text) => {
+                output::spreadsheet_text(String::from_utf8_lossy(text)).into_owned()
+            }
+            other => other.to_string(),
+        };
+        match text.is_empty()
+            || text.trim() != text
+            || text.contains([',', ';', '\t', '|', '"', '\n', '\r'])
+        {
+            true => format!("\"{}\"", text.replace('"', "\"\"")),
+            false => text,
+        }
+    };
+    Vec::from_iter(values.map(field)).join(",")
+}
+
+fn to_json(value: &Value) -> serde_json::Value {
+    match value {
+        Value::Bool(value) => json!(value),
+        Value::Int(value) => json!(value),
+        Value::Float(value) if value.is_finite() => json!(value),
+        Value::Str(text) | Value::Addr(text) => json!(String::from_utf8_lossy(text)),
+        Value::List(items) => items.iter().map(to_json).collect(),
+        Value::Float(_) | Value::Bytes(_) => json!(value.to_string()),
+    }
+}
