@@ -10,7 +10,7 @@ use crate::engine::index;
 use crate::engine::interpreter::World;
 use crate::engine::load::Loader;
 use crate::engine::rules::RuleFlows;
-use crate::engine::state::State;
+use crate::engine::state::{Delta, State};
 use crate::ir::{Program, RelId, RuleId};
 use crate::packed::Row;
 use crate::plan::{Indexes, Schedule, fingerprint};
@@ -263,6 +263,13 @@ impl Node {
         self.state.flows_mut().load(loader);
         // Restored rows produce no change events.
         self.state.flows_mut().take_view_changes();
+    }
+
+    /// Inserts and deletes rows of tables without running rules, as one run. Each must change its table.
+    pub fn change(&mut self, deltas: &[Delta]) {
+        self.state.flows_mut().change(deltas);
+        self.state.flows_mut().take_view_changes();
+        self.runs += 1;
     }
 
     /// Does a bounded step of the merging that frees memory after changes have stopped. No row changes. Returns false if

@@ -19,6 +19,9 @@ use crate::{Prepared, Row, Value};
 use body::{Body, Goal};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+
+pub use text::rule_parts;
 
 /// The columns of an explanation. `Depth` is an int, and the others are strings.
 pub const COLUMNS: [&str; 7] = ["Depth", "Kind", "Text", "Rule", "Source", "Detail", "Query"];
@@ -65,21 +68,56 @@ fn start(
 ) -> Result<Stream, String> {
     let (owned, bytes) = (query.clone(), limits.bytes);
     node.task(query, limits, move |database| async move {
-        let mut explainer = Explainer {
-            database,
-            query: &owned,
-            program: &owned.program,
-            strata: graph::view_strata(&owned.program),
-            derivations: BTreeMap::new(),
-            shown: BTreeSet::new(),
-            missing: BTreeSet::new(),
-            lines: Vec::new(),
-            result_start: 0,
-            bytes_left: Cell::new(bytes),
-        };
-        explainer.explain(limit, expects_rows).await?;
-        Ok(explainer.lines)
+        explain(&database, &owned, (limit, bytes), expects_rows).await
     })
+}
+
+/// The result of a step of an explanation.
+pub type Step<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
+
+/// Runs the queries of an explanation.
+pub trait Evaluator {
+    /// Up to `limit` distinct rows of a rule, sorted.
+    fn rows<'a>(&'a self, rule: &'a Rule, limit: u64) -> Step<'a, Vec<Row>>;
+
+    /// Charges the explanation's own work.
+    fn spend(&self, steps: u64) -> Step<'_, ()>;
+}
+
+impl Evaluator for Database {
+    fn rows<'a>(&'a self, rule: &'a Rule, limit: u64) -> Step<'a, Vec<Row>> {
+        Box::pin(Database::rows(self, rule, Some(limit)))
+    }
+
+    fn spend(&self, steps: u64) -> Step<'_, ()> {
+        Box::pin(Database::spend(self, steps))
+    }
+}
+
+/// The rows of [`why`] if `expects_rows`, or else of [`why_not`], for up to `limit` results and within `bytes` of memory.
+///
+/// # Errors
+/// A query of the evaluator failed, or the memory is used up.
+pub async fn explain(
+    database: &dyn Evaluator,
+    query: &Prepared,
+    (limit, bytes): (u64, usize),
+    expects_rows: bool,
+) -> Result<Vec<Row>, String> {
+    let mut explainer = Explainer {
+        database,
+        query,
+        program: &query.program,
+        strata: graph::view_strata(&query.program),
+        derivations: BTreeMap::new(),
+        shown: BTreeSet::new(),
+        missing: BTreeSet::new(),
+        lines: Vec::new(),
+        result_start: 0,
+        bytes_left: Cell::new(bytes),
+    };
+    explainer.explain(limit, expects_rows).await?;
+    Ok(explainer.lines)
 }
 
 #[derive(Default)]
@@ -117,7 +155,7 @@ impl Line {
 }
 
 struct Explainer<'a> {
-    database: Database,
+    database: &'a dyn Evaluator,
     query: &'a Prepared,
     program: &'a Program,
     strata: Strata,
@@ -175,7 +213,7 @@ impl<'a> Explainer<'a> {
         /// The cost of building and planning a rule.
         const PLANNING_STEPS: u64 = 200;
         self.database.spend(PLANNING_STEPS).await?;
-        let rows = self.database.rows(rule, Some(limit)).await?;
+        let rows = self.database.rows(rule, limit).await?;
         let bindings = size_of::<Body<'_>>() + rule.vars.len() * size_of::<Value>();
         self.charge(rows.iter().map(|row| row.as_bytes().len() + bindings).sum());
         if self.bytes_left.get() == 0 {

@@ -111,8 +111,19 @@ impl<'a> Explainer<'a> {
     }
 
     fn unexpanded(&self, row: &Goal) -> Line {
-        if !self.program.relation(row.rel).is_view() {
-            self.line("stored", row)
+        let relation = self.program.relation(row.rel);
+        if !relation.is_view() {
+            // The key finds a wide row also after its other columns have changed.
+            let mut key = row.clone();
+            for (at, value) in key.columns.iter_mut().enumerate() {
+                value.take_if(|_| {
+                    relation.columns.len() > text::MAX_POSITIONAL && !relation.keys.contains(&at)
+                });
+            }
+            Line {
+                query: self.line("stored", &key).query,
+                ..self.line("stored", row)
+            }
         } else if self.rules_of(row.rel).next().is_none() {
             self.line("fact", row)
         } else {

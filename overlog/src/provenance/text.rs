@@ -9,7 +9,7 @@ use crate::ir::{
 };
 
 /// Relations with more columns are written with column names.
-const MAX_POSITIONAL: usize = 4;
+pub(super) const MAX_POSITIONAL: usize = 4;
 
 pub(super) fn join(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
@@ -61,13 +61,36 @@ fn relation(program: &Program, rel: RelId, args: Vec<Option<String>>) -> String 
 }
 
 pub(super) fn head(program: &Program, rule: &Rule) -> String {
+    relation(program, rule.head.rel, head_args(program, rule))
+}
+
+fn head_args(program: &Program, rule: &Rule) -> Vec<Option<String>> {
     let unbound = Body::new(rule, &[]);
     let args = rule.head.args.iter().map(|arg| match arg {
         HeadArg::Expr(e) | HeadArg::Add(e) => Some(expr(program, &unbound, e)),
         HeadArg::Agg(agg) => Some(aggregate(program, &unbound, agg)),
         HeadArg::Any => None,
     });
-    relation(program, rule.head.rel, args.collect())
+    args.collect()
+}
+
+/// The arguments of a rule's head, and its body, as source text with the same meaning.
+pub fn rule_parts(program: &Program, rule: &Rule) -> (Vec<String>, String) {
+    let mut rule = rule.clone();
+    // Inlining repeats names, and the position of an element is printed only if it has one.
+    let mut taken = std::collections::BTreeSet::new();
+    for (at, var) in rule.vars.iter_mut().enumerate() {
+        if var.name.starts_with(['_', '$']) {
+            var.name = format!("V{at}");
+        }
+        while !taken.insert(var.name.clone()) {
+            var.name += &format!("_{at}");
+        }
+    }
+    let unbound = Body::new(&rule, &[]);
+    let terms = join(rule.body.iter().map(|t| term(program, &unbound, t)));
+    let args = head_args(program, &rule).into_iter().flatten();
+    (args.collect(), terms)
 }
 
 /// Whether a variable was introduced by the checker or stands for a wildcard.
@@ -103,6 +126,10 @@ pub(super) fn term(program: &Program, scope: &Body<'_>, written: &Term) -> Strin
     match written {
         Term::Atom(a) => atom(program, scope, a),
         Term::Not(a) => format!("notin {}", atom(program, scope, a)),
+        // `Flag, X in L` would be read as a position and an element.
+        Term::Test(e @ Expr::Var(var)) if scope.get(*var).is_none() => {
+            format!("{} == true", expr(program, scope, e))
+        }
         Term::Test(e) => expr(program, scope, e),
         Term::Assign(var, e) => format!("{} {}", assign(*var), operand(program, scope, e, SUM)),
         Term::Unnest { pos, item, list } => {
