@@ -45,7 +45,7 @@ pub use files::locks::ranges::{HeldLock, LockOwner};
 pub use files::opens::LeasePeriod;
 pub use files::read::FileReader;
 pub use files::writer::shared::WriteOutcome;
-pub use metadata::query::QueryStream;
+pub use metadata::query::{QueryStream, WarningHandler};
 pub use metadata::setattr::SetAttr;
 
 pub use boomfs_io::trust::{Credentials, Keys};

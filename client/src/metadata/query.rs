@@ -10,7 +10,11 @@ use crate::session::state::State;
 use crate::session::streams::Next;
 use boomfs_io::Io;
 use boomfs_wire::{QueryPage, QueryRequest};
+use std::sync::Arc;
 use std::time::Duration;
+
+/// Receives the warnings about a query, such as rows that a failed expression left out. One may have several lines.
+pub type WarningHandler = Arc<dyn Fn(String) + Send + Sync>;
 
 /// A running query. The NameNode produces pages only as fast as they are read. Dropping the stream cancels the query.
 pub struct QueryStream {
@@ -18,6 +22,7 @@ pub struct QueryStream {
     is_subscription: bool,
     io: Io,
     timeout: Duration,
+    warn: WarningHandler,
 }
 
 impl Metadata {
@@ -31,11 +36,17 @@ impl Metadata {
             is_subscription,
             io: self.io.clone(),
             timeout: self.timeout,
+            warn: Arc::new(|warning| tracing::warn!("{warning}")),
         })
     }
 }
 
 impl QueryStream {
+    /// Sets the handler that [`QueryStream::next`] calls for each warning. By default, warnings are logged.
+    pub fn on_warning(&mut self, handler: WarningHandler) {
+        self.warn = handler;
+    }
+
     /// The next page, or `None` after the last. Canceling this call loses no page.
     ///
     /// A subscription waits without a deadline and resumes on the next leader.
@@ -50,6 +61,7 @@ impl QueryStream {
             // The driver may have to send credit or start its liveness timer.
             session.work.notify_one();
             match next.ok_or_else(|| session.closed("query"))? {
+                Next::Warnings(warnings) => warnings.into_iter().for_each(&*self.warn),
                 Next::Page(page) => return Ok(Some(page)),
                 Next::End(end) => return Ok(end.map(|()| None)?),
                 Next::Wait(activity) if self.is_subscription => activity.notified().await,

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::metadata::layer::Metadata;
-use crate::metadata::query::QueryStream;
+use crate::metadata::query::{QueryStream, WarningHandler};
 use boomfs_wire::{QueryMode, QueryPage, QueryRequest, errno, text};
 use serde_json::Value;
 use std::cmp::Ordering;
@@ -25,6 +25,7 @@ pub struct UnionStream {
     left: u64,
     has_started: bool,
     has_ended: bool,
+    warn: Option<WarningHandler>,
 }
 
 struct Source {
@@ -127,7 +128,20 @@ impl UnionStream {
             columns: Vec::new(),
             has_started: false,
             has_ended: false,
+            warn: None,
         })
+    }
+
+    /// As [`QueryStream::on_warning`]. Each partition may report the same warning.
+    pub fn on_warning(&mut self, handler: WarningHandler) {
+        for stream in self
+            .sources
+            .iter_mut()
+            .filter_map(|source| source.stream.as_mut())
+        {
+            stream.on_warning(Arc::clone(&handler));
+        }
+        self.warn = Some(handler);
     }
 
     /// The next page, or `None` after the last.
@@ -270,7 +284,12 @@ impl UnionStream {
                     .iter_mut()
                     .filter(|_| self.request.mode == QueryMode::Watch)
                 {
-                    other.stream = Some(other.meta.open_query(self.request.clone()).await?);
+                    let stream = other
+                        .stream
+                        .insert(other.meta.open_query(self.request.clone()).await?);
+                    if let Some(handler) = &self.warn {
+                        stream.on_warning(Arc::clone(handler));
+                    }
                     (other.has_delivered, other.is_up_to_date) = (false, false);
                 }
             }

@@ -354,9 +354,7 @@ impl<H: Hooks> State<H> {
             }
             FromNameNode::QueryPage { req, page } => self.streams.receive(req, Some(page)),
             FromNameNode::QueryProgress { req, warning } => {
-                if let Some(warning) = warning {
-                    tracing::warn!("{warning}");
-                }
+                self.streams.warn(req, warning);
                 self.streams.receive(req, None);
             }
             FromNameNode::Rows { req, failure, .. } => self.streams.finish(req, failure),

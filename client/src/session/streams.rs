@@ -9,6 +9,8 @@ use tokio::sync::Notify;
 struct Stream {
     request: QueryRequest,
     pages: VecDeque<QueryPage>,
+    /// Those that the reader has not taken.
+    warnings: Vec<String>,
     /// Cost of consumed pages that has not been returned as credit.
     consumed: u64,
     /// The reader has taken a page.
@@ -36,6 +38,7 @@ impl Stream {
 
 /// What the reader of a query gets next.
 pub enum Next {
+    Warnings(Vec<String>),
     Page(QueryPage),
     End(Result<(), Failure>),
     Wait(Arc<Notify>),
@@ -53,6 +56,7 @@ impl Streams {
         let stream = Stream {
             request,
             pages: VecDeque::new(),
+            warnings: Vec::new(),
             consumed: 0,
             delivered: false,
             end: None,
@@ -98,6 +102,12 @@ impl Streams {
         }
     }
 
+    pub fn warn(&mut self, req: u64, warning: Option<String>) {
+        if let Some(stream) = self.open.get_mut(&req) {
+            stream.warnings.extend(warning);
+        }
+    }
+
     pub fn finish(&mut self, req: u64, failure: Option<Failure>) {
         if let Some(stream) = self.open.get_mut(&req) {
             stream.finish(failure.map_or(Ok(()), Err));
@@ -107,6 +117,9 @@ impl Streams {
     /// `None` if the client is closed.
     pub fn read(&mut self, req: u64) -> Option<Next> {
         let stream = self.open.get_mut(&req)?;
+        if !stream.warnings.is_empty() {
+            return Some(Next::Warnings(std::mem::take(&mut stream.warnings)));
+        }
         let Some(page) = stream.pages.pop_front() else {
             let wait = || Next::Wait(Arc::clone(&stream.activity));
             return Some(stream.end.clone().map_or_else(wait, Next::End));
