@@ -1,18 +1,107 @@
 //! The front end for queries: checks a text against the running program, the catalog and the query functions.
 
+mod accounts;
 mod descriptions;
+mod directories;
 mod functions;
 mod glob;
+mod lint;
+mod paths;
+mod regexes;
 
+use overlog::ast::Item;
 use overlog::catalog::{self, Catalog};
-use overlog::ir::{Fact, RelId, RelKind, Relation};
+use overlog::ir::{Fact, Program, RelId, RelKind, Relation};
 use overlog::node::{DataflowStatistics, Node};
+use overlog::parser::parse_script;
 use overlog::plan::graph::reads_through;
-use overlog::{Host, Prepared, Value, prepare_query};
+use overlog::{Function, Host, Prepared, Selection, Value, prepare_query};
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use {accounts::Accounts, lint::warnings};
 
 /// The rows of a relation.
 pub type Rows = Vec<Vec<Value>>;
+
+/// Checks a query and its helper rules against a program, without reading any state. `more` are further sources of views.
+///
+/// # Errors
+/// The rendered diagnostics, which have several lines.
+#[doc(hidden)]
+pub fn check(
+    running: &Program,
+    text: &str,
+    functions: &[Function],
+    more: &[(&str, &str)],
+) -> Result<Prepared, String> {
+    // A query that is posted from a file may start with a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
+    let mut sources = vec![
+        ("catalog", catalog::DECLARATIONS),
+        ("dataflows", DataflowStatistics::DECLARATION),
+        ("queries/host.olg", include_str!("queries/host.olg")),
+    ];
+    // A server can run other rules than the filesystem's.
+    if running.find("tree_totals").is_some() {
+        sources.push(("queries/usage.olg", include_str!("queries/usage.olg")));
+    }
+    if running.find("trashed").is_some() {
+        sources.push(("queries/trash.olg", include_str!("queries/trash.olg")));
+    }
+    sources.extend(more);
+    // A query's own function hides one of the host's, which may be newer than the query.
+    let helpers = parse_script(0, text)
+        .map(|script| script.helpers)
+        .unwrap_or_default();
+    let mut functions = functions.to_vec();
+    functions.retain(|function| {
+        !helpers
+            .iter()
+            .any(|item| matches!(item, Item::Function(own) if own.name.text == function.name))
+    });
+    let host = Host {
+        sources: &sources,
+        functions: &functions,
+    };
+    let mut prepared = prepare_query(running, text, &host).map_err(|errors| errors.render())?;
+    paths::normalize_constants(&mut prepared);
+    Ok(prepared)
+}
+
+/// The functions of a query that starts at `now_ns`.
+#[doc(hidden)]
+pub fn functions(now_ns: i64, accounts: &Accounts) -> Vec<Function> {
+    [functions::all(now_ns), regexes::all(), accounts.functions()].concat()
+}
+
+/// Resolves sort keys, which are names or positions from 1.
+///
+/// # Errors
+/// A key is not a column.
+#[doc(hidden)]
+pub fn selection(
+    columns: &[String],
+    keys: &[(String, bool)],
+    limit: Option<u64>,
+) -> Result<Selection, String> {
+    let mut order = Vec::new();
+    // A result without columns has at most one row.
+    for (key, descending) in keys.iter().filter(|_| !columns.is_empty()) {
+        let named = columns.iter().position(|name| name == key);
+        let found = named.or_else(|| key.parse::<usize>().ok()?.checked_sub(1));
+        let Some(column) = found.filter(|column| *column < columns.len()) else {
+            return Err(format!(
+                "cannot sort by {key:?}: the result's columns are {}",
+                columns.join(", ")
+            ));
+        };
+        if order.iter().all(|(earlier, _)| *earlier != column) {
+            order.push((column, *descending));
+        }
+    }
+    Ok(Selection { order, limit })
+}
 
 /// Checks a query and its helper rules, and fills the catalog relations that it reads.
 ///
@@ -26,31 +115,18 @@ pub fn prepare(
     now_ns: i64,
     extra: &dyn Fn(&str) -> Option<Rows>,
 ) -> Result<Prepared, String> {
-    // A query that is posted from a file may start with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
     let running = Arc::clone(node.program());
-    let mut sources = vec![
-        ("catalog", catalog::DECLARATIONS),
-        ("dataflows", DataflowStatistics::DECLARATION),
-        ("queries/host.olg", include_str!("queries/host.olg")),
-    ];
-    // A server can run other rules than the filesystem's.
-    if running.find("tree_totals").is_some() {
-        sources.push(("queries/usage.olg", include_str!("queries/usage.olg")));
-    }
-    if running.find("trashed").is_some() {
-        sources.push(("queries/trash.olg", include_str!("queries/trash.olg")));
-    }
-    let host = Host {
-        sources: &sources,
-        functions: &functions::all(now_ns),
+    let accounts = match Accounts::are_used_by(text) {
+        true => Accounts::read(node, extra)?,
+        false => Accounts::default(),
     };
-    let mut prepared = prepare_query(&running, text, &host).map_err(|errors| errors.render())?;
+    let functions = functions(now_ns, &accounts);
+    let mut prepared = check(&running, text, &functions, &[])?;
     let program = &prepared.program;
     let catalog = Catalog {
         program: &running,
         prepared: program,
-        host_functions: host.functions,
+        host_functions: &functions,
         descriptions: descriptions::all(),
     };
     let mut facts = Vec::new();
@@ -62,13 +138,17 @@ pub fn prepare(
                 DataflowStatistics::RELATION => {
                     Some(node.dataflow_statistics().iter().map(|d| d.row()).collect())
                 }
-                _ => catalog.rows(name).or_else(|| extra(name)),
+                _ => accounts
+                    .rows(name)
+                    .or_else(|| catalog.rows(name))
+                    .or_else(|| extra(name)),
             };
             let rows = rows.ok_or_else(|| unavailable(name))?;
             facts.extend(rows.into_iter().map(|row| Fact { rel, row }));
         }
     }
     Arc::make_mut(&mut prepared.program).facts.extend(facts);
+    directories::read_current_attributes(&mut prepared);
     Ok(prepared)
 }
 

@@ -35,6 +35,9 @@ impl QueryFlags {
         options.steps = self.query_steps;
         options.memory = self.query_memory;
         options.trace = self.trace.and_then(|n| NonZeroUsize::new(n as usize));
+        options.account_file = Some(|path| {
+            String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+        });
         options
     }
 }

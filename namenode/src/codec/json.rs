@@ -13,7 +13,8 @@ pub fn row(values: &[Value]) -> String {
 }
 
 /// Like [`row`], for a packed row. Integers and ordinary strings are written without allocating a value.
-pub(crate) fn packed_row(row: &Row) -> String {
+#[doc(hidden)]
+pub fn packed_row(row: &Row) -> String {
     let mut rest = row.as_bytes();
     let mut json = Vec::with_capacity(rest.len() + 32);
     let values = std::iter::from_fn(|| {

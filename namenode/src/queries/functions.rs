@@ -1,6 +1,6 @@
 //! The functions that queries can call in addition to Overlog's own. docs/QUERIES.md lists them.
 
-use super::glob;
+use super::{glob, paths};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -25,6 +25,7 @@ pub fn all(now_ns: i64) -> Vec<Function> {
         path_part("basename", basename),
         path_part("dirname", dirname),
         path_part("extension", extension),
+        paths::function(),
     ]
 }
 

@@ -264,6 +264,7 @@ async fn load_from(
     let mut rules = Rules::new(&rule_set.planned, data_dir.identity.nonce, metrics.clone())?;
     let clock = io.clone();
     rules.node.set_clock(Rc::new(move || clock.mono_ns()));
+    rules.account_file = rule_set.queries.account_file;
     if let Some(entries) = rule_set.queries.trace {
         rules.trace = Some(Trace::start(&mut rules.node, entries).map_err(ServerError::Rules)?);
     }
@@ -393,6 +394,7 @@ impl Rules {
             limiter: Default::default(),
             fallbacks: 0,
             trace: None,
+            account_file: None,
         })
     }
 

@@ -71,4 +71,6 @@ pub struct QueryOptions {
     pub memory: Option<u64>,
     /// The capacity of the trace; `None` disables tracing.
     pub trace: Option<std::num::NonZeroUsize>,
+    /// Returns the text of `/etc/passwd` or `/etc/group`. Without it, queries know only the cluster's own accounts.
+    pub account_file: Option<fn(&str) -> String>,
 }

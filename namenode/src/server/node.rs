@@ -85,6 +85,8 @@ pub struct Rules {
     pub limiter: Limiter,
     /// Present if tracing is on.
     pub trace: Option<Trace>,
+    /// See `QueryOptions`.
+    pub account_file: Option<fn(&str) -> String>,
 }
 
 impl Rules {

@@ -157,6 +157,9 @@ impl Job {
             || start::prepare(rules, &self.request.text, io.now_ns()),
             Ok,
         )?;
+        if matches!(self.stage, Stage::New) {
+            self.delivery.warn(crate::queries::warnings(&query));
+        }
         if let (Stage::New, Some((events, number)), true) = (&self.stage, flush, self.request.flush)
         {
             let input = events.reads(number, &query);
@@ -183,6 +186,7 @@ impl Job {
         stream.set_limits(limits);
         for _ in 0..ADVANCES_PER_SLICE {
             let mut page = node.advance(stream, ADVANCE_STEPS)?;
+            self.delivery.warn(stream.take_warnings());
             if self.request.mode.is_subscription() && self.update.is_none() {
                 page.added.sort_unstable();
             }

@@ -101,6 +101,9 @@ impl Evaluation {
                     let page = rules.node.advance(stream, ADVANCE_STEPS);
                     self.steps = stream.steps();
                     let page = page?;
+                    for warning in stream.take_warnings() {
+                        tracing::warn!("replication policy {}: {warning}", self.name);
+                    }
                     self.changes.extend(page.added);
                     if page.status == Status::Finished {
                         self.stage = Stage::Evaluated(String::new());

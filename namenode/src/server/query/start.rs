@@ -16,8 +16,24 @@ pub fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, 
             };
             Some(rules.metrics.all().into_iter().map(row).collect())
         }
+        "sys_user" => Some(local_accounts(rules.account_file, "/etc/passwd")),
+        "sys_group" => Some(local_accounts(rules.account_file, "/etc/group")),
         _ => rules.trace.as_ref()?.rows(name),
     })
+}
+
+/// The names and IDs in a file with the layout of passwd(5).
+fn local_accounts(read: Option<fn(&str) -> String>, path: &str) -> Vec<Vec<Value>> {
+    let row = |line: &str| {
+        let mut fields = line.split(':');
+        let name = fields.next().filter(|name| !name.starts_with('#'))?;
+        Some(vec![
+            Value::str(name),
+            Value::Int(fields.nth(1)?.parse().ok()?),
+        ])
+    };
+    let text = read.map(|read| read(path)).unwrap_or_default();
+    text.lines().filter_map(row).collect()
 }
 
 /// Starts a query on the present state. Returns the stream and the names of its columns.
@@ -55,24 +71,5 @@ pub fn start(
 }
 
 fn selection(query: &Prepared, request: &QueryRequest) -> Result<Selection, String> {
-    let columns = &query.columns;
-    let mut order = Vec::new();
-    // A result without columns has at most one row.
-    for (key, descending) in request.order.iter().filter(|_| !columns.is_empty()) {
-        let named = columns.iter().position(|name| name == key);
-        let found = named.or_else(|| key.parse::<usize>().ok()?.checked_sub(1));
-        let Some(column) = found.filter(|column| *column < columns.len()) else {
-            return Err(format!(
-                "cannot sort by {key:?}: the result's columns are {}",
-                columns.join(", ")
-            ));
-        };
-        if order.iter().all(|(earlier, _)| *earlier != column) {
-            order.push((column, *descending));
-        }
-    }
-    Ok(Selection {
-        order,
-        limit: request.limit,
-    })
+    crate::queries::selection(&query.columns, &request.order, request.limit)
 }
