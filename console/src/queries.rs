@@ -10,9 +10,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
 use boomfs_client::{Error, QueryMode, QueryPage, QueryRequest, errno};
+use boomfs_query::Scope;
 use serde::Deserialize;
 use serde_json::json;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -48,6 +50,10 @@ struct Query {
     interval_ms: u32,
     /// A path in the only partition to query.
     partition: Option<String>,
+    /// Describe the tree as a mount shows it, instead of adding a column `Partition` to the rows of each partition.
+    /// With `partition`, only if that path has other partitions below it.
+    #[serde(default)]
+    tree: bool,
 }
 
 #[derive(Clone, Copy, Default, Deserialize, PartialEq)]
@@ -151,21 +157,38 @@ impl Query {
         request.interval_ms = self.interval_ms;
         // A live query sees delegated work when it is committed, without interrupting the mounts.
         request.flush = !self.is_live();
-        let client = cluster.client().await?;
-        let mut stream = match &self.partition {
-            Some(path) => {
-                client
-                    .select_path(&boomfs_client::unescape(path))
+        let mut client = cluster.client().await?.clone();
+        if let Some(path) = &self.partition {
+            let path = boomfs_client::unescape(path);
+            let prefix = [path.strip_suffix(b"/").unwrap_or(&path), b"/"].concat();
+            let is_above = self.tree
+                && client
+                    .scope()
                     .await?
-                    .open_union(request)
-                    .await?
+                    .iter()
+                    .any(|(partition, _)| partition.path.starts_with(&prefix));
+            if !is_above {
+                client = client.select_path(&path).await?;
             }
-            None => client.open_union(request).await?,
-        };
-        while let Some(page) = stream.next().await? {
-            send(out, self.line(&page)).await;
         }
-        Ok(())
+        let scope = if self.tree {
+            Scope::Tree
+        } else {
+            Scope::PerPartition
+        };
+        let (sender, mut warnings) = mpsc::unbounded_channel();
+        let warn = Arc::new(move |warning| _ = sender.send(warning));
+        let mut pages = boomfs_query::open(&client, request, scope, warn).await?;
+        loop {
+            let page = pages.next().await?;
+            while let Ok(warning) = warnings.try_recv() {
+                send(out, json!({"id": self.id, "warning": warning})).await;
+            }
+            match page {
+                Some(page) => send(out, self.line(&page)).await,
+                None => return Ok(()),
+            }
+        }
     }
 
     /// The rows of a page are JSON already.

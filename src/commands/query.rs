@@ -21,7 +21,7 @@ use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query runs in each partition, and the result has a further column, Partition."
+    after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query describes the whole tree, as a mount shows it."
 )]
 pub struct Args {
     /// `? relation(A, B);` or `? head(A, B) :- body;`, optionally after helper rules. Without it, open a prompt or
@@ -62,6 +62,9 @@ pub struct Args {
     /// Print the first failing term of each rule that could have produced a result
     #[arg(long, group = "mode")]
     why_not: bool,
+    /// Run the query in each partition on its own, and add a column Partition
+    #[arg(long, env = "BOOMFS_PER_PARTITION", value_parser = clap::builder::FalseyValueParser::new())]
+    per_partition: bool,
     /// Accept an answer from any NameNode, which may be behind the leader
     #[arg(long)]
     stale: bool,
@@ -87,6 +90,7 @@ impl Args {
             human: self.human,
             order: self.sort.clone(),
             limit: self.limit,
+            per_partition: self.per_partition,
         }
     }
 

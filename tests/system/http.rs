@@ -331,6 +331,7 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
         ("$from", r#"\"\""#),
         ("$offset", "0"),
         ("$count", "9"),
+        ("$node", "1"),
     ]
     .iter()
     .fold(PANELS.to_owned(), |text, (name, value)| {

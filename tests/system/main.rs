@@ -52,6 +52,7 @@ mod provenance;
 mod queries;
 mod query_guide;
 mod query_tool;
+mod query_tree;
 mod recovered_replicas;
 mod remote_hosts;
 mod replication;

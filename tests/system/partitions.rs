@@ -51,7 +51,12 @@ fn programs_see_one_tree() -> Result<()> {
     assert_eq!(differences(&tree.path, &up.mount.join("tree"))?, [""; 0]);
     env.sh(&up.mount, "echo text >deep/b/f; ln -s /deep/b/f a/link")?;
     assert_eq!(up.boomfs(&["fs", "cat", "/a/link"])?, "text\n");
-    let files = up.boomfs(&["query", "--json", "? paths(Path) :- file(Path, _, _);"])?;
+    let files = up.boomfs(&[
+        "query",
+        "--json",
+        "--per-partition",
+        "? paths(Path) :- file(Path, _, _);",
+    ])?;
     assert_eq!(
         format!("{}\n", files.lines().count()),
         env.sh(&up.mount, "find . -type f -printf '\\n' | wc -l")?

@@ -196,7 +196,7 @@ fn the_guide_matches_the_catalog() -> Result<()> {
         .filter_map(|line| line.rsplit('`').nth(1))
         .map(ask)
         .collect::<Result<_>>()?;
-    assert_eq!(answers.len(), 6);
+    assert_eq!(answers.len(), 8);
 
     let data = up.data.display().to_string();
     let watched = GUIDE

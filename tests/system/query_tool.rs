@@ -252,3 +252,108 @@ fn the_prompt_works_on_a_terminal() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn doubtful_queries_run_with_a_warning() -> Result<()> {
+    with_tool(|tool| {
+        tool.env.sh(&tool.up.mount, "touch empty; echo text >f")?;
+        let file = "? r(P) :- file(P, I, S), inode(I, Mode: M, Mtime: T)";
+        let cases = [
+            (", M == 0644", "0o644"),
+            (", band(M, 111) != 0", "0o111"),
+            (", T < now() - 6M", "`6M` is a size"),
+            (", S > 100m", "100MB"),
+            (", T < 30d", "now() - 30d"),
+            (", T > 1700000000", "date("),
+            (", now() - T > 3600", "nanoseconds"),
+            (", P == 'f'", "absolute"),
+            (
+                ", M == 0o644, S < 100MB, now() - T < 1y, T > date('2020-01-01'), P != '/'",
+                "",
+            ),
+        ];
+        let cases = cases.map(|(condition, hint)| (format!("{file}{condition};"), hint));
+        let helpers = [
+            (
+                "age(P, now() - T) :- file(P, I), inode(I, Mtime: T); ? age(P, A), A > 6M;",
+                "is a size",
+            ),
+            (
+                "h(P, 10 / S) :- file(P, _, S); ? h(P, N);",
+                "division by zero",
+            ),
+        ];
+        for (query, hint) in cases
+            .into_iter()
+            .chain(helpers.map(|(query, hint)| (query.to_owned(), hint)))
+        {
+            let ran = tool.shell(&format!("q \"{query}\""))?;
+            ensure!(
+                ran.code == Some(0) && ran.stderr.contains(hint),
+                "{query}: {ran}"
+            );
+            assert_eq!(
+                ran.stderr.matches("warning").count(),
+                usize::from(!hint.is_empty()),
+                "{ran}"
+            );
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn names_paths_and_directories_are_as_on_the_mount() -> Result<()> {
+    with_tool(|tool| {
+        let script = "mkdir -p d/e; touch -d 2001-01-01 d; touch d/app-17.log d/e/x; chown 1:54321 d/e; mv d/e/x d";
+        tool.env.sh(&tool.up.mount, script)?;
+        let rows = |query| {
+            Ok::<_, anyhow::Error>(
+                tool.csv(query)?
+                    .split_once('\n')
+                    .unwrap_or_default()
+                    .1
+                    .to_owned(),
+            )
+        };
+        assert_eq!(
+            rows(
+                "? r(P, user_name(U), group_name(G), N, M / 1s, C / 1s) :- fqpath(P, I), inode(I, Uid: U, Gid: G, Nlink: N, Mtime: M, Ctime: C);"
+            )?,
+            tool.env.sh(
+                &tool.up.mount,
+                "find . -printf '/%P,%u,%g,%n,%Ts,%Cs\\n' | LC_ALL=C sort"
+            )?
+        );
+        for (query, expected) in [
+            ("? r(F) :- du('/d/', F);", "2"),
+            ("? r(P, D) :- P in ['//d/./e/'], du(P, _, D);", "//d/./e/,1"),
+            ("? r(count<*>) :- file(P), dirname(P) == '/d/';", "2"),
+            (
+                "? r(regex_extract(P, '-([0-9]+)')) :- file(P), regex_match(P, '(?i)LOG$');",
+                "17",
+            ),
+            ("? r(user_id('root'), 1y / 1d) :- usage(_);", "0,365"),
+            ("? count<*> { file('/absent') };", "0"),
+            (
+                "user_name(1, 2); fn regex_match(A) = A; ? r(regex_match(B)) :- user_name(_, B);",
+                "2",
+            ),
+        ] {
+            assert_eq!(rows(query)?.trim_end(), expected, "{query}");
+        }
+        for (query, cause) in [
+            ("? file(P), regex_match(P, '(');", "unclosed group"),
+            ("? inode(Uid: user_id('nobody at all'));", "sys_user"),
+        ] {
+            let error = format!(
+                "{:#}",
+                rows(query)
+                    .err()
+                    .ok_or_else(|| anyhow::anyhow!("{query} ran"))?
+            );
+            ensure!(error.contains(cause), "{error}");
+        }
+        Ok(())
+    })
+}

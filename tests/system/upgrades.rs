@@ -27,11 +27,11 @@ fn unpack(fixture: &str) -> Result<TestEnv> {
 /// Runs a script of the fixtures, and compares its output with that of the fixture's release.
 fn compare(env: &TestEnv, fixture: &str, script: &str) -> Result<()> {
     let binary = env!("CARGO_BIN_EXE_boomfs");
-    // Keys may be added to JSON output.
-    let without_new_keys = r#"sed -E 's/"max_(files|bytes)":[0-9]+,//g'"#;
+    // Keys may be added to JSON output. Those releases showed outdated times and link counts for directories in `inode`.
+    let comparable = r#"sed -E 's/"max_(files|bytes)":[0-9]+,//g; /"Kind":"dir".*"Nlink":/d'"#;
     let diff = format!(
-        "{without_new_keys} '{FIXTURES}/{fixture}.{script}' >expected && \
-         BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {without_new_keys} | diff expected -"
+        "{comparable} '{FIXTURES}/{fixture}.{script}' >expected && \
+         BOOMFS_PER_PARTITION=1 BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {comparable} | diff expected -"
     );
     env.sh(&env.path("."), &diff).map(drop)
 }

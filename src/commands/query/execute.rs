@@ -6,8 +6,10 @@ use super::proof;
 use crate::errors::Diagnostics;
 use crate::log::note;
 use crate::output;
-use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, UnionStream};
+use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest};
+use boomfs_query::{Pages, Scope};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
@@ -32,6 +34,7 @@ pub struct Options {
     pub human: bool,
     pub order: Vec<(String, bool)>,
     pub limit: Option<u64>,
+    pub per_partition: bool,
 }
 
 /// Runs a query and prints its result. Dropping the future cancels the query.
@@ -41,7 +44,12 @@ pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Resu
     request.mode = options.mode;
     request.order.clone_from(&options.order);
     request.limit = options.limit.or(proves.then_some(PROOFS));
-    let stream = client.open_union(request).await?;
+    let scope = if options.per_partition {
+        Scope::PerPartition
+    } else {
+        Scope::Tree
+    };
+    let stream = boomfs_query::open(client, request, scope, Arc::new(print_warning)).await?;
     match (options.mode, options.format) {
         (QueryMode::Watch | QueryMode::Changes, _) => tokio::select! {
             outcome = print_changes(stream, options) => outcome,
@@ -58,7 +66,19 @@ pub async fn fetch(client: &Client, text: &str) -> anyhow::Result<Vec<Vec<String
     let mut request = QueryRequest::new(text);
     request.order = vec![("1".to_owned(), false)];
     request.flush = false;
-    collect(any_partition(client).await?.open_union(request).await?).await
+    let client = any_partition(client).await?;
+    collect(boomfs_query::open(&client, request, Scope::Tree, Arc::new(print_warning)).await?).await
+}
+
+fn print_warning(warning: String) {
+    // A diagnostic has its own label.
+    let label = if warning.contains('\n') && warning.starts_with("warning[") {
+        ""
+    } else {
+        "boomfs: warning: "
+    };
+    let lines = Vec::from_iter(warning.lines().map(output::plain));
+    note!("{label}{}", lines.join("\n"));
 }
 
 /// A client for the catalog, which is the same in every partition.
@@ -67,7 +87,7 @@ pub async fn any_partition(client: &Client) -> anyhow::Result<Client> {
     Ok(first.map_or_else(|| client.clone(), |(_, first)| first))
 }
 
-async fn collect(mut stream: UnionStream) -> anyhow::Result<Vec<Vec<String>>> {
+async fn collect(mut stream: Pages) -> anyhow::Result<Vec<Vec<String>>> {
     let mut rows = Vec::new();
     while let Some(page) = next(&mut stream).await? {
         for row in &page.added {
@@ -82,7 +102,7 @@ async fn collect(mut stream: UnionStream) -> anyhow::Result<Vec<Vec<String>>> {
     Ok(rows)
 }
 
-async fn next(stream: &mut UnionStream) -> anyhow::Result<Option<QueryPage>> {
+async fn next(stream: &mut Pages) -> anyhow::Result<Option<QueryPage>> {
     stream.next().await.map_err(|error| match error {
         Error::Refused(failure) if failure.message.contains('\n') => {
             Diagnostics(failure.message).into()
@@ -109,7 +129,7 @@ pub async fn print_lines(lines: &[String]) -> anyhow::Result<()> {
     .await
 }
 
-async fn print_rows(mut stream: UnionStream, options: &Options) -> anyhow::Result<()> {
+async fn print_rows(mut stream: Pages, options: &Options) -> anyhow::Result<()> {
     let (mut columns, mut buffered, mut bytes) = (Vec::new(), Vec::new(), 0);
     let mut complete = false;
     while !complete && buffered.len() <= BUFFERED_ROWS && bytes <= BUFFERED_BYTES {
@@ -139,7 +159,7 @@ async fn print_rows(mut stream: UnionStream, options: &Options) -> anyhow::Resul
     print(&layout.footer(count, options.limit)).await
 }
 
-async fn print_changes(mut stream: UnionStream, options: &Options) -> anyhow::Result<()> {
+async fn print_changes(mut stream: Pages, options: &Options) -> anyhow::Result<()> {
     let mut layout = None;
     while let Some(page) = next(&mut stream).await? {
         let first = layout.is_none();
