@@ -2,10 +2,10 @@
 
 /** @typedef {any} Value An Overlog value: an int is a bigint, a float a number, and a list an array. */
 /** @typedef {Record<string, Value>} Row */
-/** @typedef {{id?: string, text: string, mode: string, order?: [string, boolean][], limit?: number, interval_ms?: number, partition?: string}} Query */
+/** @typedef {{id?: string, text: string, mode: string, order?: [string, boolean][], limit?: number, interval_ms?: number, partition?: string, tree?: boolean}} Query */
 /** @typedef {{columns: string[], added: Value[][], removed: Value[][], restarted: boolean, up_to_date: boolean}} Page */
 /** @typedef {{columns: string[], rows: Value[][]}} Result */
-/** @typedef {{query: Query, page: (page: Page) => void, fail: (message: string, retrying: boolean) => void}} Consumer */
+/** @typedef {{query: Query, page: (page: Page) => void, fail: (message: string, retrying: boolean) => void, warn?: (message: string) => void}} Consumer */
 
 import { literal } from "./overlog.js";
 
@@ -14,8 +14,11 @@ const RECONNECT_MS = 1000;
 /** Three missed heartbeats. */
 const SILENCE_MS = 15_000;
 
-/** @type {{path?: string}} A path in the partition that queries go to. Without one, they go to all partitions. */
+/** @type {{path?: string}} A path in the partition that queries go to. Without one, they describe the whole tree. */
 export const scope = {};
+
+/** @type {(query: Query) => Query} */
+const scoped = (query) => ({ partition: scope.path, tree: scope.path === undefined, ...query });
 
 /** @type {Record<string, Query[]>} */
 export const catalog = await (await fetch("panels.json")).json();
@@ -82,7 +85,7 @@ async function stream(consumers, signal) {
   const silence = new AbortController();
   const startTimer = () => setTimeout(() => silence.abort(), SILENCE_MS);
   let timer = startTimer();
-  const queries = consumers.map(({ query }, index) => ({ partition: scope.path, ...query, id: String(index) }));
+  const queries = consumers.map(({ query }, index) => ({ ...scoped(query), id: String(index) }));
   const response = await post(queries, localStorage.getItem(TOKEN_KEY), AbortSignal.any([signal, silence.signal]));
   if (response.status === 401) signOut();
   if (!response.ok || !response.body) {
@@ -100,6 +103,7 @@ async function stream(consumers, signal) {
     for (const message of lines.map(parse)) {
       signal.throwIfAborted();
       if (message.error) consumers[message.id].fail(message.error, message.retrying);
+      else if (message.warning) consumers[message.id].warn?.(message.warning);
       else if (message.columns) consumers[message.id].page(message);
     }
   }
@@ -129,9 +133,10 @@ export const records = ({ columns, rows }) =>
  * Runs a query once.
  * @param {Query} query
  * @param {AbortSignal} signal
+ * @param {Consumer["warn"]} [warn]
  * @returns {Promise<Result | string>} The result or an error message. After an abort, it never settles.
  */
-export function fetchRows(query, signal) {
+export function fetchRows(query, signal, warn) {
   return new Promise((resolve) => {
     /** @type {Value[][]} */
     const rows = [];
@@ -140,7 +145,7 @@ export function fetchRows(query, signal) {
       rows.push(...added);
       if (up_to_date) resolve({ columns, rows });
     };
-    stream([{ query, page, fail: resolve }], signal).catch(() => {
+    stream([{ query, page, fail: resolve, warn }], signal).catch(() => {
       if (!signal.aborted) resolve("The connection to the server was lost.");
     });
   });
@@ -169,7 +174,7 @@ export class Feed {
     const { signal } = this.#request;
     if (document.hidden) return;
     const leader = {
-      query: { ...named("leader"), partition: scope.path ?? "/" },
+      query: { ...named("leader"), partition: scope.path ?? "/", tree: false },
       page: accumulate(({ rows }) => this.report(rows.length ? "live" : "leaderless", ...(rows[0] ?? []))),
       fail: () => this.report("leaderless"),
     };

@@ -8,7 +8,7 @@ import { panel } from "./panel.js";
 import { openProof } from "./proof.js";
 import { table } from "./table.js";
 
-/** @import { Row, Value } from "./api.js" */
+/** @import { Query, Row, Value } from "./api.js" */
 /** @import { Context } from "./main.js" */
 /** @typedef {{path: string, prefix: string, from: string, offset: bigint, count: bigint}} Position */
 
@@ -40,6 +40,8 @@ function pager({ path, prefix, from }, next) {
 /** @param {Position} position */
 function directoryPanels(position) {
   const { path, prefix, from } = position;
+  /** @type {(id: string) => Query} The totals of a directory include the partitions below it. */
+  const ofTree = (id) => ({ ...named(id, position), tree: true });
   /** @type {Map<Value, Value>} */
   let totals = new Map();
   /** @type {(name: string) => string} */
@@ -76,7 +78,7 @@ function directoryPanels(position) {
   }
   // The sizes have their own query, so the listing does not fail with them or wait for them.
   const sizes = {
-    query: named("sizes", position),
+    query: ofTree("sizes"),
     page: accumulate(({ rows }) => showSizes(rows)),
     fail: () => showSizes([]),
   };
@@ -89,7 +91,7 @@ function directoryPanels(position) {
   return [
     listing,
     sizes,
-    panel("Space usage", named("totals", position), (rows) =>
+    panel("Space usage", ofTree("totals"), (rows) =>
       rows.map((row) =>
         facts([
           ["Total size", size(row.Bytes)],
@@ -99,7 +101,7 @@ function directoryPanels(position) {
         ]),
       ),
     ),
-    panel("Largest subdirectories", named("subdirectories", position), ranking("No subdirectories.")),
+    panel("Largest subdirectories", ofTree("subdirectories"), ranking("No subdirectories.")),
     panel("Largest files here", named("largest", position), ranking("No files.")),
   ];
 }

@@ -1,6 +1,7 @@
 // Sign-in, the page frame, and routing by URL fragment.
 
 import { Feed, isSignedIn, scope, signIn, signOut } from "./api.js";
+import { datanodePage } from "./datanode.js";
 import { badge, button, h, href, update } from "./dom.js";
 import { filesPage } from "./files.js";
 import { printable } from "./format.js";
@@ -21,6 +22,7 @@ const PAGES = [
   { path: "#/", title: "Cluster", render: overviewPage },
   { path: "#/files", title: "Files", render: filesPage },
   { path: "#/query", title: "Query", render: queryPage },
+  { path: "#/datanode", title: "DataNode", render: datanodePage, isUnlisted: true },
 ];
 const OUTAGES = {
   disconnected: ["Disconnected", "The server does not answer. Showing the last known state while reconnecting."],
@@ -65,7 +67,7 @@ function showLogin(refusal) {
 }
 
 function showConsole() {
-  const links = PAGES.map(({ path, title }) => h("a", { href: path }, title));
+  const links = PAGES.filter((page) => !page.isUnlisted).map(({ path, title }) => h("a", { href: path }, title));
   const status = h("span", { role: "status" }, badge("Connecting"));
   const outage = h("p", { className: "outage", hidden: true });
   const main = h("main", { tabIndex: -1 });
@@ -79,7 +81,7 @@ function showConsole() {
   let known = [];
   let shownPage = PAGES[0];
   const showPartitions = () => {
-    const all = shownPage.render === queryPage ? [new Option("All partitions", "")] : [];
+    const all = shownPage.render === queryPage ? [new Option("Whole tree", "")] : [];
     menu.replaceChildren(...all, ...["/", ...known].map((path) => new Option(`Partition ${printable(path)}`, path)));
     menu.value = scope.path === undefined ? "" : (known.find((top) => `${scope.path}/`.startsWith(`${top}/`)) ?? "/");
     menu.hidden = known.length === 0;

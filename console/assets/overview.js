@@ -2,11 +2,12 @@
 
 import { named } from "./api.js";
 import { Chart } from "./chart.js";
+import { datanodeLink } from "./datanode.js";
 import { badge, bar, button, h, placeholder, update } from "./dom.js";
 import { fileLink } from "./files.js";
 import { count, duration, fraction, plural, printable, size, time } from "./format.js";
 import { compare, literal } from "./overlog.js";
-import { panel, tablePanel } from "./panel.js";
+import { panel, tablePanel, unlessEmpty } from "./panel.js";
 import { openProof } from "./proof.js";
 import { table } from "./table.js";
 
@@ -50,12 +51,12 @@ function chartPanels(report) {
       headline(count(Inodes), `files and directories, ${plural(Blocks, "block")}`),
       charts.namespace.plot(Number(Inodes)),
     ]),
-    panel("Capacity", named("capacity"), ([{ Capacity, Free }]) => {
+    panel("Capacity", named("capacity"), ([{ Used, Capacity, Free }]) => {
       const full = fraction(Capacity - Free, Capacity) > NEARLY_FULL;
       report("capacity", full && "Low on space");
       return [
-        headline(size(Capacity - Free), `of raw disk used, ${size(Free)} free`),
-        charts.capacity.plot(Number(Capacity - Free), full ? "warn" : "", Number(Capacity)),
+        headline(size(Used), `in replicas, ${size(Free)} free`),
+        charts.capacity.plot(Number(Used), full ? "warn" : "", Number(Used + Free)),
       ];
     }),
     panel("Replication", named("replication"), ([{ UnderReplicated, Missing, Losses }]) => {
@@ -81,11 +82,11 @@ function nodePanels(report) {
   ]);
   /** @type {(rows: Row[]) => HTMLElement} */
   const datanodes = table([
-    ["Node", (row) => String(row.Node)],
+    ["Node", (row) => datanodeLink(row.Node)],
     ["State", (row) => (row.Live ? badge("live", "good") : badge("dead", "bad"))],
     ["Address", (row) => printable(row.Address)],
     ["Host", (row) => printable(row.Host)],
-    ["Disk", (row) => (row.Live ? gauge(row.Capacity - row.Free, row.Capacity, size) : "")],
+    ["Used", (row) => (row.Live ? gauge(row.Used, row.Used + row.Free, size) : "")],
     ["Replicas", (row) => count(row.Replicas), "numeric"],
   ]);
   return [
@@ -104,16 +105,12 @@ function nodePanels(report) {
   ];
 }
 
-// It also stays hidden if the NameNodes are of a release without this view.
 function repairPanel() {
-  const shown = panel("Re-replication", named("repair"), (rows) => {
-    shown.element.hidden = rows.length === 0;
-    return rows.map(({ Left, Rate, Seconds }) =>
+  return panel("Re-replication", named("repair"), (rows) =>
+    rows.map(({ Left, Rate, Seconds }) =>
       headline(duration(Seconds), `remaining: ${plural(Left, "replica")} at ${count(Math.ceil(Rate))} per second`),
-    );
-  });
-  shown.element.hidden = true;
-  return shown;
+    ),
+  );
 }
 
 function jobPanels() {
@@ -122,20 +119,20 @@ function jobPanels() {
   /** @type {(row: Row) => HTMLElement} */
   const state = ({ State }) => badge(State, tones[State] ?? "info");
   return [
-    tablePanel("Drains and maintenance", named("drains"), "Every DataNode is in service.", [
+    tablePanel("Drains and maintenance", named("drains"), [
       ["Node", (row) => String(row.Node)],
       ["Mode", (row) => (row.Until ? `maintenance until ${time(row.Until)}` : "drain")],
       ["State", state],
       ["Replicas left", (row) => (row.State === "down" ? "" : count(row.Left)), "numeric"],
       ["Nowhere to go", (row) => count(row.Stuck), "numeric"],
     ]),
-    tablePanel("Balancer", named("balancer"), "The balancer has not run.", [
+    tablePanel("Balancer", named("balancer"), [
       ["State", state],
       ["Moved", (row) => `${size(row.Bytes)} in ${plural(row.Moves, "replica")}`],
       ["Limit", (row) => `${size(row.Bandwidth)}/s`],
       ["Usage", (row) => `${Number(row.Lowest).toFixed(2)}% to ${Number(row.Highest).toFixed(2)}%`],
     ]),
-    tablePanel("Policies", named("policies"), "No policy is installed.", [
+    tablePanel("Policies", named("policies"), [
       ["Policy", (row) => printable(row.Name), "name"],
       ["State", state],
       ["Files", (row) => count(row.Files), "numeric"],
@@ -168,28 +165,28 @@ function detailPanels() {
       `? fqpath(${literal(Path)}, Ino), fileblock(Ino, _, Block), under_replicated(Block), replicas(Block, Have, Want);`,
     );
   return [
-    tablePanel("Quotas", named("quotas"), "No directory has a quota.", [
+    tablePanel("Quotas", named("quotas"), [
       ["Directory", (row) => fileLink(row.Path), "name"],
       ["Files", (row) => gauge(row.Files, row.MaxFiles, count)],
       ["Space", (row) => gauge(row.Bytes, row.MaxBytes, size)],
       ["", (row) => (row.Counting ? badge("counting", "warn") : "")],
     ]),
-    tablePanel("Trash", named("trash"), "The trash is disabled.", [
+    tablePanel("Trash", named("trash"), [
       ["Retention", (row) => (row.Enabled ? plural(Math.ceil(Number(row.Keep) / 6e10), "minute") : "disabled")],
       ["Entries", (row) => count(row.Entries), "numeric"],
       ["Size", (row) => size(row.Bytes), "numeric"],
     ]),
-    tablePanel("Files at risk", named("at_risk"), "Every closed file is fully replicated.", [
+    tablePanel("Files at risk", named("at_risk"), [
       ["File", (row) => fileLink(row.Path), "name"],
       ["Replicas", (row) => badge(`${row.Have} of ${row.Want}`, row.Have ? "warn" : "bad")],
       ["", (row) => button("Why?", () => why(row), "link"), "action"],
     ]),
-    tablePanel("Clients", named("clients"), "No client is connected.", [
+    tablePanel("Clients", named("clients"), [
       ["Session", (row) => String(row.Session)],
       ["Client", (row) => printable(row.Name), "name"],
       ["Writes", (row) => count(row.Commands), "numeric"],
     ]),
-    tablePanel("Open for writing", named("writers"), "No file is being written.", [
+    tablePanel("Open for writing", named("writers"), [
       ["File", (row) => fileLink(row.Path), "name"],
       ["Session", (row) => String(row.Session), "numeric"],
     ]),
@@ -209,10 +206,8 @@ function partitionPanel(report) {
   const shown = panel("Partitions", named("partitions"), (rows) => {
     const down = rows.filter(({ State }) => State === "down").length;
     report("partitions", down > 0 && `${plural(down, "partition")} down`, "bad");
-    shown.element.hidden = rows.length === 0;
     return [partitions(rows)];
   });
-  shown.element.hidden = true;
   shown.element.classList.add("wide");
   return shown;
 }
@@ -230,8 +225,8 @@ export function overviewPage({ feed }) {
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
   const top = chartPanels(report);
-  const nodes = [partitionPanel(report), ...nodePanels(report), repairPanel()];
-  const rest = [...nodes, ...detailPanels(), ...jobPanels(), releasePanel(report)];
+  const details = [repairPanel(), ...detailPanels(), ...jobPanels()].map(unlessEmpty);
+  const rest = [unlessEmpty(partitionPanel(report)), ...nodePanels(report), ...details, releasePanel(report)];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),

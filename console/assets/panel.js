@@ -36,14 +36,30 @@ export function panel(title, query, render) {
 /**
  * @param {string} title
  * @param {Query} query
- * @param {string} empty Shown when there are no rows.
  * @param {Column<Row>[]} columns
  */
-export function tablePanel(title, query, empty, columns) {
+export function tablePanel(title, query, columns) {
   const render = table(columns);
   return panel(title, query, (rows) => {
-    if (rows.length === 0) return [placeholder(empty)];
     const more = h("a", { href: editorLink({ ...query, limit: undefined }) }, "Show more");
     return [render(rows), ...(rows.length === query.limit ? [h("footer", {}, more)] : [])];
   });
+}
+
+/**
+ * Shows a panel only while its query has rows.
+ * @param {Panel} shown
+ * @returns {Panel}
+ */
+export function unlessEmpty(shown) {
+  const toggle = accumulate(({ rows }) => {
+    shown.element.hidden = rows.length === 0;
+  });
+  shown.element.hidden = true;
+  /** @type {Panel["page"]} */
+  const page = (page) => {
+    shown.page(page);
+    toggle(page);
+  };
+  return { ...shown, page };
 }

@@ -1,10 +1,11 @@
 // The query page: runs the editor's text in one of several modes. The URL holds the query, so it can be bookmarked.
 
 import { accumulate, catalog, fetchRows } from "./api.js";
+import { download } from "./csv.js";
 import { badge, button, failure, h, placeholder, update } from "./dom.js";
 import { Editor } from "./editor.js";
 import { fileLink } from "./files.js";
-import { count, plural, printable } from "./format.js";
+import { count, plural, printable, size, time } from "./format.js";
 import { compare, literal, narrow } from "./overlog.js";
 import { editorLink } from "./panel.js";
 import { openProof, PROOF_LIMIT, proofTree } from "./proof.js";
@@ -20,9 +21,16 @@ const INTERVAL_MS = 500;
 const FIXED_AT_START = /\b(sys_(?!error|conflict|violation)\w+|trace_\w+|now)\(/;
 const DRAFT_KEY = "boomfs-draft";
 const MODES = { watch: "Live", rows: "Once", changes: "Changes", explain: "Explain", why: "Why", why_not: "Why not" };
+/** @type {[names: RegExp, format: (value: Value) => string, least: bigint][]} Integers are shown by their column's name. */
+const FORMATS = [
+  [/(Size|Bytes|Allocated|Length|Capacity|Used|Free)$/, size, 0n],
+  [/(time|Time|Modified|Deleted|Since|Until)$/, time, 10n ** 16n],
+];
 
 /** @type {(column: string, value: Value) => Node | string} */
 function cell(column, value) {
+  const format = typeof value === "bigint" && FORMATS.find(([names, , least]) => names.test(column) && value >= least);
+  if (format) return h("span", { title: literal(value) }, format[1](value));
   if (typeof value !== "string") return literal(value);
   return /^P(ath)?$/.test(column) && value.startsWith("/") ? fileLink(value) : printable(value);
 }
@@ -32,6 +40,13 @@ class Results {
   #request = new AbortController();
   #status = h("span", "muted");
   #body = h("div", "content", placeholder("Run a query, or pick an example."));
+  #warnings = h("div");
+  #csv = Object.assign(
+    button("Download CSV", () => this.#download()),
+    { hidden: true },
+  );
+  /** @type {Query | undefined} */
+  #query;
   #stop = Object.assign(
     button("Stop", () => this.#finish("Stopped")),
     { hidden: true },
@@ -39,7 +54,8 @@ class Results {
   element = h(
     "section",
     { className: "card results", ariaLabel: "Results" },
-    h("header", {}, h("h2", {}, "Results"), this.#status, this.#stop),
+    h("header", {}, h("h2", {}, "Results"), this.#status, this.#csv, this.#stop),
+    this.#warnings,
     this.#body,
   );
 
@@ -49,6 +65,7 @@ class Results {
    */
   constructor(feed, leaving) {
     this.feed = feed;
+    this.leaving = leaving;
     leaving.addEventListener("abort", () => this.#request.abort());
   }
 
@@ -59,6 +76,9 @@ class Results {
     this.#request = new AbortController();
     this.#status.textContent = "Running\u2026";
     this.#stop.hidden = false;
+    this.#csv.hidden = true;
+    this.#query = query;
+    this.#warnings.replaceChildren();
     update(this.#body, placeholder("No result yet."));
     if (query.mode === "changes") this.#followChanges(query);
     else if (query.mode === "watch" || query.mode === "poll") this.#followRows(query);
@@ -73,6 +93,23 @@ class Results {
     this.#stop.hidden = true;
   }
 
+  /** @type {(message: string) => void} A polled query repeats its warnings. */
+  #warn = (message) => {
+    if ([...this.#warnings.children].every((shown) => shown.textContent !== message)) {
+      this.#warnings.append(h("pre", { className: "warning", role: "alert" }, message));
+    }
+  };
+
+  /** Runs the query again, because the table may show only its first rows. */
+  async #download() {
+    if (!this.#query) return;
+    this.#csv.disabled = true;
+    const result = await fetchRows({ ...this.#query, mode: "rows" }, this.leaving, this.#warn);
+    this.#csv.disabled = false;
+    if (typeof result === "string") this.#warn(`The download failed: ${result}`);
+    else download(result);
+  }
+
   /** @type {Consumer["fail"]} */
   #fail = (message, retrying) => {
     if (!retrying) this.#finish("Failed");
@@ -85,7 +122,8 @@ class Results {
     const started = performance.now();
     const proves = query.mode.startsWith("why");
     const limit = proves ? PROOF_LIMIT : (query.limit ?? MAX_ROWS + 1);
-    const result = await fetchRows({ ...query, limit, order: proves ? [] : query.order }, this.#request.signal);
+    const order = proves ? [] : query.order;
+    const result = await fetchRows({ ...query, limit, order }, this.#request.signal, this.#warn);
     if (typeof result === "string") return this.#fail(result, false);
     let status = `${count(Math.round(performance.now() - started))} ms`;
     if (proves) update(this.#body, proofTree(result));
@@ -107,7 +145,8 @@ class Results {
     }, MAX_ROWS);
     const mode = subscribes ? "watch" : "poll";
     const selection = subscribes ? { order: [], limit: undefined } : { limit: query.limit ?? MAX_ROWS + 1 };
-    this.feed.set([{ query: { ...query, ...selection, mode, interval_ms: INTERVAL_MS }, page, fail: this.#fail }]);
+    const live = { ...query, ...selection, mode, interval_ms: INTERVAL_MS };
+    this.feed.set([{ query: live, page, fail: this.#fail, warn: this.#warn }]);
   }
 
   /** @param {Query} query */
@@ -133,7 +172,7 @@ class Results {
       for (const row of added) log("added", "good", row);
       for (const old of [...lines.children].slice(MAX_ROWS)) old.remove();
     };
-    this.feed.set([{ query: { text, mode, interval_ms: INTERVAL_MS }, page, fail: this.#fail }]);
+    this.feed.set([{ query: { text, mode, interval_ms: INTERVAL_MS }, page, fail: this.#fail, warn: this.#warn }]);
   }
 
   /**
@@ -147,6 +186,7 @@ class Results {
     let render;
     return (result) => {
       const { columns, rows } = result;
+      this.#csv.hidden = false;
       const key = Math.max(0, columns.indexOf(sorted));
       rows.sort((a, b) => compare(a[key], b[key]) * (descending ? -1 : 1) || compare(a, b));
       const shown = rows.slice(0, query.limit ?? MAX_ROWS);

@@ -60,6 +60,12 @@ class BrowserTest(unittest.TestCase):
         victim = self.cluster.datanodes[1]
         row = self.panel("DataNodes").get_by_role("row", name=victim.address)
         expect(row).to_contain_text("live")
+        expect(self.panel("Quotas")).to_be_hidden()
+        row.get_by_role("link").click()
+        expect(self.panel("Summary")).to_contain_text(victim.address)
+        expect(self.panel("Disks")).to_be_visible()
+        self.screenshot("datanode")
+        self.page.go_back()
         victim.process.kill()
         expect(row).to_contain_text("dead")
         expect(self.page.get_by_label("Health")).to_contain_text("2 under-replicated")
@@ -185,6 +191,22 @@ class BrowserTest(unittest.TestCase):
         self.follow("Query")
         paths = self.run_query("? paths(Path) :- file(Path, _, _);").locator("tbody tr")
         expect(paths).to_have_count(2)
+        paths.first.get_by_role("button", name="Why?").click()
+        expect(self.proof).to_contain_text("derived")
+        self.page.keyboard.press("Escape")
+        results = self.run_query(
+            "? n(Bytes: sum<S>, Text: '=1,2') :- file(_, _, S), S != 0644;"
+        )
+        expect(results.locator("tbody td").first).to_have_text("13 B")
+        expect(results.get_by_role("alert")).to_contain_text("0o644")
+        with self.page.expect_download() as download:
+            results.get_by_role("button", name="Download CSV").click()
+        self.assertEqual(
+            download.value.path().read_bytes(), b'Bytes,Text\r\n13,"\'=1,2"\r\n'
+        )
+        self.follow("Files")
+        expect(self.panel("Largest subdirectories")).to_contain_text("1 file, 10 B")
+        self.follow("Query")
         self.page.get_by_label("Partition", exact=True).select_option("/logs")
         paths = self.run_query("? paths(Path) :- file(Path, _, _);").locator("tbody a")
         expect(paths).to_have_text(["/logs/inner"])
