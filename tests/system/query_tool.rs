@@ -327,6 +327,8 @@ fn names_paths_and_directories_are_as_on_the_mount() -> Result<()> {
         );
         for (query, expected) in [
             ("? r(F) :- du('/d/', F);", "2"),
+            ("? r(max<N>) :- inode(_, K, Nlink: N), K != dir;", "1"),
+            ("? r(max<N>) :- inode(_, K, Nlink: N), K != file;", "3"),
             ("? r(P, D) :- P in ['//d/./e/'], du(P, _, D);", "//d/./e/,1"),
             ("? r(count<*>) :- file(P), dirname(P) == '/d/';", "2"),
             (

@@ -50,6 +50,7 @@ struct Views<'p> {
 }
 
 impl Views<'_> {
+    /// The variables of inodes and kinds that cannot be those of a directory.
     fn files(&self, body: &[Term], own: u32) -> Vars {
         let file = |atom: &Atom| {
             let Relation { name, span, .. } = self.program.relation(atom.rel);
@@ -60,14 +61,29 @@ impl Views<'_> {
                 _ => None,
             }
         };
-        atoms(body).filter_map(file).collect()
+        let kind = |term: &Term| {
+            let Term::Test(Expr::Binary(op, a, b)) = term else {
+                return None;
+            };
+            let (Expr::Var(var), Expr::Const(kind)) = (&**a, &**b) else {
+                return None;
+            };
+            let excludes = match *kind.value() == Value::str("dir") {
+                true => *op == BinaryOp::Ne,
+                false => *op == BinaryOp::Eq && kind.value().as_int().is_none(),
+            };
+            excludes.then_some(*var)
+        };
+        let kinds = body.iter().filter_map(kind);
+        atoms(body).filter_map(file).chain(kinds).collect()
     }
 
     fn redirect(&mut self, atom: &mut Atom, files: &Vars) {
         let is_file = match atom.args.as_slice() {
             [_, Arg::Const(kind), ..] => *kind != Value::str("dir"),
-            [Arg::Var(ino), ..] => files.contains(ino),
-            _ => false,
+            args => {
+                (args.iter().take(2)).any(|arg| matches!(arg, Arg::Var(var) if files.contains(var)))
+            }
         };
         if atom.rel != self.inode || is_file {
             return;
@@ -77,7 +93,11 @@ impl Views<'_> {
                 .program
                 .find_column(self.inode, name)
                 .and_then(|at| atom.args.get(at));
-            matches!(arg, Some(Arg::Var(_) | Arg::Const(_)))
+            match arg {
+                // This asks for inodes without a name, which the table marks.
+                Some(Arg::Const(Value::Int(0))) if *name == "Nlink" => false,
+                arg => matches!(arg, Some(Arg::Var(_) | Arg::Const(_))),
+            }
         };
         let used = Vec::from_iter(DERIVED.into_iter().filter(is_used));
         if !used.is_empty() {
