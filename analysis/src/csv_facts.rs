@@ -46,6 +46,14 @@ pub(crate) fn parse(
         lines.push(record.line);
     }
     warnings.extend(repeated_key(relation, &facts, &lines).map(|(line, why)| at(line, &why)));
+    if let Some((fact, line)) = facts.last().zip(lines.last())
+        && fact.row.first().is_some_and(is_label_of_total)
+    {
+        warnings.push(at(
+            *line,
+            "it was loaded as a fact; if it is a total, delete it",
+        ));
+    }
     Ok(facts)
 }
 
@@ -232,6 +240,14 @@ impl<'a> Layout<'a> {
         };
         Some((first.line, why))
     }
+}
+
+fn is_label_of_total(value: &Value) -> bool {
+    let text = value.as_bytes().unwrap_or_default().to_ascii_lowercase();
+    matches!(
+        text.strip_suffix(b":").unwrap_or(&text),
+        b"total" | b"totals" | b"grand total" | b"sum"
+    )
 }
 
 /// Whether a field is the name of a column, apart from case, spaces and underscores.

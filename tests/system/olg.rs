@@ -244,3 +244,20 @@ fn the_lineage_drill_reads_each_write_from_one_survivor() -> Result<()> {
     ensure!(std::fs::read_to_string(env.path("drill.html"))?.contains("class=\"leader\""));
     Ok(())
 }
+
+#[test]
+fn csv_facts_give_csv_results_and_doubtful_rows_a_warning() -> Result<()> {
+    let env = test_env()?;
+    std::fs::write(
+        env.path("p.olg"),
+        "table t(Name: string, N: int);\n? r(Name, Twice: 2 * N) :- t(Name, N);\n",
+    )?;
+    std::fs::write(env.path("t.csv"), "Name;N\n=a,b;1\nTotal;1\n")?;
+    let ran = env.script("$BOOMFS olg run p.olg --facts t=t.csv --format csv --workers 2")?;
+    ensure!(
+        ran.stderr.contains("t.csv, row 3") && ran.stderr.contains("total"),
+        "{ran}"
+    );
+    assert_eq!(ran.ok()?, "Name,Twice\n\"'=a,b\",2\nTotal,2\n");
+    Ok(())
+}
