@@ -24,6 +24,9 @@ pub mod check;
 #[cfg(feature = "engine")]
 #[doc(hidden)]
 pub mod compiled;
+#[cfg(feature = "engine")]
+#[doc(hidden)]
+pub mod continuous;
 mod definitions;
 #[doc(hidden)]
 pub mod diag;

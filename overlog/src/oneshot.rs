@@ -7,10 +7,10 @@ use crate::Prepared;
 use crate::engine::row_log::RowLog;
 use crate::engine::spine::Tick;
 use crate::engine::views::{Complete, Inputs, Sink, evaluate_once};
-use crate::ir::{Action, Arg, Program, RelId, Relation, Term};
+use crate::ir::{Program, RelId};
 use crate::packed::Row;
+use crate::plan::dataflows;
 use crate::plan::graph::{reads, restless, rules_by_view, through, view_strata};
-use crate::plan::{demand, equalities};
 use crate::prepared::QUERY_PART;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::generic::Operator;
 use timely::worker::Worker;
 use timely::{CommunicationConfig, WorkerConfig};
+
+pub use dataflows::on_demand_part;
 
 /// A view without recursion gets one worker unless its inputs have this many rows.
 const PARALLEL_ROWS: usize = 256;
@@ -87,33 +89,6 @@ pub struct Evaluation {
     pub errors: BTreeMap<String, String>,
 }
 
-/// The part of a program that queries need: all relations, and the rules and facts of its on-demand views.
-pub fn on_demand_part(program: &Program) -> Program {
-    let is_on_demand = |rel| program.relation(rel).is_view() && !program.relation(rel).is_kept();
-    let rules = program
-        .rules
-        .iter()
-        .filter(|rule| rule.head.action == Action::Derive);
-    Program {
-        relations: program.relations.clone(),
-        rules: rules
-            .filter(|rule| is_on_demand(rule.head.rel))
-            .cloned()
-            .collect(),
-        facts: program
-            .facts
-            .iter()
-            .filter(|fact| is_on_demand(fact.rel))
-            .cloned()
-            .collect(),
-        watches: Vec::new(),
-        functions: program.functions.clone(),
-        sources: program.sources.clone(),
-        definitions: Arc::clone(&program.definitions),
-        aliases: program.aliases.clone(),
-    }
-}
-
 /// Evaluates a query. Its result is the only element of [`Evaluation::rows`].
 ///
 /// # Errors
@@ -123,16 +98,8 @@ pub fn select(
     read: &mut Read<'_>,
     settings: &Settings,
 ) -> Result<Evaluation, String> {
-    let (mut program, mut rule) = (on_demand_part(&query.program), query.rule.clone());
-    let result = Relation::untyped_view(
-        QUERY_PART.to_owned(),
-        rule.head.args.len(),
-        false,
-        &rule.span,
-    );
-    let result = program.add_relation(result);
-    (rule.name, rule.head.rel) = (QUERY_PART.to_owned(), result);
-    program.rules.push(rule);
+    let mut program = on_demand_part(&query.program);
+    let result = dataflows::add_result(&mut program, &query.rule);
     let evaluation = evaluate(&program, &[result], read, settings)?;
     let own = evaluation
         .errors
@@ -154,7 +121,7 @@ pub fn evaluate(
     read: &mut Read<'_>,
     settings: &Settings,
 ) -> Result<Evaluation, String> {
-    let program = &plan(program, outputs);
+    let program = &dataflows::rewrite(program, outputs);
     let (strata, rules) = (view_strata(program), rules_by_view(program));
     let needed = through(program, outputs.iter().copied().collect());
     let mut stored = Inputs::new();
@@ -219,35 +186,6 @@ pub fn evaluate(
         evaluation.rows.push(rows);
     }
     Ok(evaluation)
-}
-
-/// The rules that the outputs need, rewritten for dataflows.
-fn plan(program: &Program, outputs: &[RelId]) -> Program {
-    let mut program = on_demand_part(program);
-    demand::restrict(&mut program, outputs);
-    let strata = view_strata(&program);
-    for rule in &mut program.rules {
-        // A rule starts from its new rows, or else from an atom with a constant, and looks up the other atoms.
-        let own = strata.of.get(&rule.head.rel);
-        let rank = |term: &Term| match term {
-            Term::Atom(atom) if strata.of.get(&atom.rel) == own => 0,
-            Term::Atom(atom) if atom.args.iter().any(|arg| matches!(arg, Arg::Const(_))) => 1,
-            _ => 2,
-        };
-        let first = rule
-            .body
-            .iter()
-            .enumerate()
-            .min_by_key(|(_, term)| rank(term));
-        if let Some(moved) = first
-            .map(|(at, _)| at)
-            .and_then(|at| rule.body.get_mut(..=at))
-        {
-            moved.rotate_right(1);
-        }
-    }
-    equalities::of_views(&mut program, |_| true);
-    program
 }
 
 /// One view, or mutually recursive views.

@@ -231,6 +231,11 @@ pub fn split_first(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes.split_at(skip(bytes).min(bytes.len()))
 }
 
+/// The packed value at a position of a row; empty if the row is shorter.
+pub fn column(row: &[u8], at: usize) -> &[u8] {
+    split_first((0..at).fold(row, |rest, _| split_first(rest).1)).0
+}
+
 /// Decodes an int. Returns `None` for other types.
 #[inline]
 pub fn unpack_int(bytes: &[u8]) -> Option<i64> {

@@ -9,6 +9,10 @@ use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[cfg(feature = "engine")]
+pub(crate) mod continuous;
+#[cfg(feature = "engine")]
+pub(crate) mod dataflows;
+#[cfg(feature = "engine")]
 pub(crate) mod demand;
 pub mod equalities;
 mod fold;
@@ -19,6 +23,8 @@ pub mod joins;
 pub mod lag;
 mod operands;
 pub mod order;
+#[cfg(feature = "engine")]
+pub(crate) mod projections;
 #[cfg_attr(not(feature = "engine"), allow(dead_code))]
 pub(crate) mod rollup;
 pub mod schedule;
@@ -26,6 +32,8 @@ pub mod schedule;
 pub(crate) mod stages;
 #[cfg_attr(not(feature = "engine"), allow(dead_code))]
 pub mod triggers;
+#[cfg(feature = "engine")]
+pub(crate) mod windows;
 
 pub use graph::Strata;
 pub use guards::Guard;

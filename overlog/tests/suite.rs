@@ -13,6 +13,7 @@ mod suite {
     mod adapters;
     mod by_key;
     mod compare;
+    mod continuous;
     mod dataflows;
     mod declarations;
     mod definitions;

@@ -1,16 +1,19 @@
 //! Measures dataflows: how often they are stepped, for how long, and the size of their arrangements.
 
-use crate::engine::spine::{Batch, RowTrace};
+use crate::engine::spine::{Batch, RowTrace, Update};
 use crate::value::Value;
 use differential_dataflow::difference::Semigroup;
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::trace::TraceReader;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use timely::dataflow::Scope;
+use timely::container::CapacityContainerBuilder;
+use timely::dataflow::channels::pact::Pipeline;
+use timely::dataflow::operators::generic::Operator;
+use timely::dataflow::{Scope, Stream};
 use timely::progress::operate::{Connectivity, FrontierInterest, SharedProgress};
 use timely::progress::timestamp::Refines;
-use timely::progress::{Operate, Timestamp};
+use timely::progress::{Antichain, Operate, Timestamp};
 use timely::scheduling::Schedule;
 use timely::worker::Worker;
 
@@ -60,6 +63,7 @@ type Gauge = Box<dyn Fn() -> (usize, usize)>;
 thread_local! {
     /// The gauges of the dataflow that is being built. Its operators are made by functions that see only their inputs.
     static GAUGES: RefCell<Option<Vec<Gauge>>> = const { RefCell::new(None) };
+    static HAS_BUDGET: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Counts an operator's state, as rows and bytes, toward the measured dataflow that is being built.
@@ -69,6 +73,39 @@ pub(crate) fn count_state(gauge: impl Fn() -> (usize, usize) + 'static) {
             gauges.push(Box::new(gauge));
         }
     });
+}
+
+/// Whether the dataflow that is being built has a memory budget.
+pub(crate) fn has_budget() -> bool {
+    HAS_BUDGET.get()
+}
+
+/// Counts the updates that wait for their arrangement's next batch. A runaway join never completes one.
+pub(crate) fn count_pending<'scope, T: Timestamp, R: Clone + 'static>(
+    updates: Stream<'scope, T, Vec<Update<T, R>>>,
+) -> Stream<'scope, T, Vec<Update<T, R>>> {
+    /// What the allocator adds to the two rows of an update.
+    const OVERHEAD: usize = 16;
+    let pending = Rc::new(Cell::new(0));
+    let gauge = Rc::clone(&pending);
+    count_state(move || (0, gauge.get()));
+    let mut previous = Antichain::new();
+    updates.unary_frontier::<CapacityContainerBuilder<_>, _, _, _>(Pipeline, "Count", |_, _| {
+        move |(input, frontier), output| {
+            input.for_each(|capability, updates| {
+                let size = |((key, val), ..): &Update<T, R>| {
+                    key.as_bytes().len() + val.as_bytes().len() + OVERHEAD
+                };
+                let bytes = updates.iter().map(size).sum::<usize>() + size_of_val(&updates[..]);
+                pending.set(pending.get() + bytes);
+                output.session(&capability).give_container(updates);
+            });
+            if previous.borrow() != frontier.frontier() {
+                previous = frontier.frontier().to_owned();
+                pending.set(0);
+            }
+        }
+    })
 }
 
 /// Counts an arrangement toward the measured dataflow that is being built.
@@ -106,9 +143,27 @@ pub(crate) struct DataflowMeter {
     steps: Cell<u64>,
     time_ns: Cell<u64>,
     gauges: RefCell<Vec<Gauge>>,
+    has_budget: bool,
 }
 
 impl DataflowMeter {
+    /// A meter that also counts updates that are not arranged yet, which takes an operator for each arrangement.
+    pub fn for_budget() -> Rc<DataflowMeter> {
+        Rc::new(DataflowMeter {
+            has_budget: true,
+            ..DataflowMeter::default()
+        })
+    }
+
+    /// The memory of the operators. Must not be called during a step.
+    pub fn bytes(&self) -> u64 {
+        self.gauges
+            .borrow()
+            .iter()
+            .map(|gauge| gauge().1 as u64)
+            .sum()
+    }
+
     /// Installs a measured dataflow.
     ///
     /// One step of a worker runs all its active dataflows, and timely's own log has no place for the host's clock. The
@@ -120,6 +175,7 @@ impl DataflowMeter {
         build: impl FnOnce(Scope<'_, T>) -> R,
     ) -> R {
         let enclosing = GAUGES.replace(Some(Vec::new()));
+        HAS_BUDGET.set(self.has_budget);
         let result = worker.dataflow_named::<(), _, _>(name, |outer| {
             let (result, scope, slot) = outer.scoped_raw::<T, _, _>(name, build);
             slot.install(Box::new(Measured::<dyn Operate<()>> {
@@ -128,6 +184,7 @@ impl DataflowMeter {
             }));
             result
         });
+        HAS_BUDGET.set(false);
         *self.gauges.borrow_mut() = GAUGES.replace(enclosing).unwrap_or_default();
         result
     }

@@ -6,7 +6,7 @@ use crate::engine::spine::{
     BatchCapacity, Diff, RowArranged, RowBatcher, RowSpine, RowTrace, Tick, Update, append_batch,
     build_batch,
 };
-use crate::engine::statistics::count_trace;
+use crate::engine::statistics::{count_pending, count_trace, has_budget};
 use crate::engine::write_buffer::Recent;
 use crate::ir::{RelId, Relation, Type};
 use crate::packed::{self, Row};
@@ -214,6 +214,9 @@ pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + ExchangeData
         let updates = pairs.consolidate_stream().inner;
         let exchanged = updates.exchange(|((key, _), ..)| route(key.as_bytes()));
         pairs = exchanged.as_collection();
+    }
+    if has_budget() {
+        pairs = count_pending(pairs.consolidate_stream().inner).as_collection();
     }
     let arranged = arrange_core::<_, Vec<Update<T, R>>, RowBatcher<T, R>, RowSpine<T, R>>(
         pairs.inner,

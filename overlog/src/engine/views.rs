@@ -7,6 +7,7 @@ mod binding;
 mod body;
 mod by_key;
 mod complete;
+mod continuous;
 mod count;
 mod forest;
 mod join;
@@ -15,14 +16,16 @@ mod merge;
 mod monotone;
 mod operators;
 mod pattern;
+mod recursion;
 mod rollup;
 mod sink;
 mod totals;
 mod variables;
+mod window;
 
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::statistics::DataflowMeter;
-use crate::engine::tables::{Rows, arrange_by};
+use crate::engine::tables::arrange_by;
 use crate::ir::{Program, RelId};
 use crate::plan::graph::reads;
 use crate::plan::rollup::Rollup;
@@ -32,18 +35,16 @@ pub(crate) use by_key::Backfill;
 use by_key::ByKey;
 pub(crate) use complete::{Complete, Inputs};
 use count::TableCount;
-use differential_dataflow::AsCollection;
-use differential_dataflow::operators::iterate::Variable;
 pub use merge::{merge_rows, merge_value};
+use recursion::{Named, has_lattice, recursive_views};
 use rollup::Deferral;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use timely::dataflow::Scope;
-use timely::dataflow::operators::core::Inspect;
-use timely::dataflow::operators::vec::Filter;
-use timely::order::Product;
 use timely::worker::Worker;
 
+pub(crate) use batches::for_each_update;
+pub(crate) use continuous::render_continuous;
 pub use sink::Sink;
 
 /// The dataflow of one view, or of views that depend on one another.
@@ -157,15 +158,6 @@ impl ViewFlow {
     }
 }
 
-type Named<'scope> = Vec<(RelId, Rows<'scope, Tick>)>;
-
-/// A better value of a lattice column retracts the previous one.
-fn has_lattice(program: &Program, members: &[RelId]) -> bool {
-    members
-        .iter()
-        .any(|rel| program.relation(*rel).has_lattice())
-}
-
 /// Builds the dataflow that evaluates a component of views once. Each of their rows is produced once, on one worker.
 /// `rounds` is the iteration limit if the component is recursive.
 pub(crate) fn evaluate_once<'scope>(
@@ -200,51 +192,4 @@ pub(crate) fn evaluate_once<'scope>(
     };
     let view = |rel: &RelId| Ok((*rel, builder.view(*rel)?));
     members.iter().map(view).collect()
-}
-
-/// Computes mutually recursive views as a fixpoint in a nested scope.
-///
-/// Changes in the last permitted iteration are recorded but not fed back. Convergence therefore depends only on the
-/// current inputs, so all replicas agree on it and a view recovers as soon as its inputs allow.
-fn recursive_views<'scope>(
-    scope: Scope<'scope, Tick>,
-    (program, indexes): (&Program, &Indexes),
-    members: &[RelId],
-    (outside, complete): (BTreeMap<RelId, Rows<'scope, Tick>>, Option<&Inputs>),
-    (sink, rounds): (&Sink, u64),
-) -> Result<Named<'scope>, (String, String)> {
-    scope.iterative::<u64, _, _>(|inner| {
-        let mut wholes: BTreeMap<RelId, Rows<'_, Product<Tick, u64>>> = outside
-            .into_iter()
-            .map(|(rel, rows)| (rel, rows.enter(inner)))
-            .collect();
-        let mut variables = Vec::new();
-        for rel in members {
-            let (variable, rows) = Variable::new(inner, Product::new(Default::default(), 1));
-            wholes.insert(*rel, rows);
-            variables.push((*rel, variable));
-        }
-        // Inputs enter the nested scope as collections, not arrangements.
-        let import = &mut |_| None;
-        let mut builder = Builder {
-            wholes,
-            complete,
-            is_monotone: complete.is_some() && !has_lattice(program, members),
-            is_recursive: true,
-            ..Builder::new(inner, (program, indexes), import, sink)
-        };
-        let mut results = Vec::new();
-        for (rel, variable) in variables {
-            let noted = sink.clone();
-            let rows = builder.view(rel)?.inner.inspect(move |(row, time, diff)| {
-                if time.inner >= rounds {
-                    noted.note_diverged(rel, row, *diff);
-                }
-            });
-            let fed_back = rows.clone().filter(move |(_, time, _)| time.inner < rounds);
-            variable.set(fed_back.as_collection());
-            results.push((rel, rows.as_collection().leave(scope)));
-        }
-        Ok(results)
-    })
 }

@@ -41,6 +41,16 @@ impl Node {
         self.executor().follow(query, initial, limits)
     }
 
+    /// Subscribes to all rows of the relations that the atoms of a query name. The query itself is not evaluated. Each
+    /// row starts with the position of its atom, and an update may add and remove the same row.
+    ///
+    /// # Errors
+    /// A relation is an event.
+    #[doc(hidden)]
+    pub fn follow_relations(&mut self, query: &Prepared, limits: Limits) -> Result<Stream, String> {
+        self.executor().follow_relations(query, limits)
+    }
+
     /// Whether [`Node::advance`] would make progress.
     pub fn has_work(&self, stream: &Stream) -> bool {
         stream.has_work()

@@ -1,7 +1,6 @@
 //! Writes the proof of a row.
 
 use super::body::{Body, Derivation, Goal};
-use super::search::is_grouped;
 use super::{Explainer, Line, text};
 use crate::expr::Env;
 use crate::ir::{HeadArg, Term};
@@ -44,7 +43,7 @@ impl<'a> Explainer<'a> {
         body: &Body<'a>,
         row: &Goal,
     ) -> Result<(), String> {
-        if !is_grouped(body.rule) {
+        if !body.rule.head.is_grouped() {
             return self.prove_terms(depth, body).await;
         }
         let columns = body.rule.head.args.iter().zip(&row.columns);

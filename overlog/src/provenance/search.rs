@@ -17,13 +17,6 @@ const WIDTH: u64 = 16;
 /// Candidate derivations, each filed under one premise that has no accepted derivation yet.
 type Waiting<'a> = BTreeMap<Goal, Vec<(Goal, Derivation<'a>)>>;
 
-pub(super) fn is_grouped(rule: &Rule) -> bool {
-    rule.head
-        .args
-        .iter()
-        .any(|arg| matches!(arg, HeadArg::Agg(_)))
-}
-
 impl<'a> Explainer<'a> {
     /// A derivation of a view's row. A row with lattice columns has none if it merges several derived rows, or rests on
     /// a row that a better one has replaced.
@@ -131,7 +124,7 @@ impl<'a> Explainer<'a> {
                 return Ok(Vec::new());
             }
         }
-        if !is_grouped(rule) {
+        if !rule.head.is_grouped() {
             return self.solve(&body, limit).await;
         }
         if !certain {

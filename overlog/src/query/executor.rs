@@ -14,6 +14,7 @@ use crate::engine::state::State;
 use crate::packed::Row;
 use crate::plan::equalities;
 use crate::plan::graph::reads_through;
+use crate::visit::atoms;
 use std::rc::Rc;
 
 /// The parts of a node that its queries use. `Node` has the same methods, and documents them.
@@ -67,12 +68,7 @@ impl Executor<'_> {
         };
         let maintains_views = incremental || !sources.view_edges.is_empty();
         let context = self.context(query, &sources, limits, maintains_views)?;
-        let (feed, rule) = (
-            Feed::new(sources, &context.meter, self.runs),
-            query.rule.clone(),
-        );
-        self.feeds.add(Rc::clone(&feed));
-        self.state.flows_mut().listeners.add(feed.clone());
+        let (feed, rule) = (self.feed(sources, &context), query.rule.clone());
         Ok(
             self.stream(Rc::clone(&context), Some(Rc::clone(&feed)), async move {
                 let clause = context.catalog.clause(&rule, true);
@@ -82,6 +78,25 @@ impl Executor<'_> {
                 }
             }),
         )
+    }
+
+    pub fn follow_relations(&mut self, query: &Prepared, limits: Limits) -> Result<Stream, String> {
+        let sources = require_stored(query, self.sources(query))?;
+        let context = self.context(query, &sources, limits, true)?;
+        let rels = Vec::from_iter(atoms(&query.rule.body).map(|atom| atom.rel));
+        let feed = self.feed(sources, &context);
+        Ok(
+            self.stream(Rc::clone(&context), Some(Rc::clone(&feed)), async move {
+                context.follow_relations(&rels, &feed).await
+            }),
+        )
+    }
+
+    fn feed(&mut self, sources: Sources, context: &Context) -> Rc<Feed> {
+        let feed = Feed::new(sources, &context.meter, self.runs);
+        self.feeds.add(Rc::clone(&feed));
+        self.state.flows_mut().listeners.add(feed.clone());
+        feed
     }
 
     pub fn explain(&self, query: &Prepared, selection: &Selection) -> Result<Vec<String>, String> {

@@ -10,6 +10,7 @@ use super::feed::Feed;
 use super::maintain::Component;
 use super::table::Table;
 use crate::ir::RelId;
+use crate::packed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -50,6 +51,57 @@ impl Context {
                     self.meter.tick(1).await;
                 }
             }
+            self.commit().await;
+        }
+    }
+
+    /// Emits the rows of some relations and then their changes, each after the position of its relation.
+    pub(super) async fn follow_relations(&self, rels: &[RelId], feed: &Feed) -> Result<(), String> {
+        let columns = |rel: &RelId| self.catalog.program.relation(*rel).columns.len();
+        let copies = Vec::from_iter(
+            rels.iter()
+                .map(|rel| Rc::new(Clause::copy_of(*rel, columns(rel)))),
+        );
+        let (mut components, mut tagged) = (Vec::new(), Vec::new());
+        let mut emit = |at: usize, row: &[u8], diff: i64| {
+            tagged.clear();
+            packed::pack_int(at as i64, &mut tagged);
+            tagged.extend_from_slice(row);
+            (0..diff.abs()).for_each(|_| self.emit(&tagged, diff > 0));
+        };
+        self.strict.set(false);
+        for (at, copy) in copies.iter().enumerate() {
+            self.load_views(copy, &[], &mut components).await?;
+            self.select(copy, &Selection::default(), &mut |row| emit(at, row, 1))
+                .await?;
+        }
+        if components.is_empty() {
+            self.tables.take();
+        }
+        loop {
+            let mut moment = feed.next().await;
+            let changes = if components.is_empty() {
+                // Without views, the node's own log is passed on and no snapshot is held.
+                moment.snapshots.clear();
+                moment
+                    .changes
+                    .into_iter()
+                    .map(|(rel, log)| (rel, Rc::new(log)))
+                    .collect()
+            } else {
+                let mut changes = self.advance(moment.snapshots, moment.changes).await;
+                let clauses = Vec::from_iter(copies.iter().map(Rc::as_ref));
+                self.update_views(&clauses, &mut components, &mut changes)
+                    .await?;
+                changes
+            };
+            for (at, rel) in rels.iter().enumerate() {
+                for (row, diff) in changes.get(rel).into_iter().flat_map(|log| log.iter()) {
+                    emit(at, row, diff);
+                    self.meter.tick(1).await;
+                }
+            }
+            drop(changes);
             self.commit().await;
         }
     }

@@ -140,17 +140,11 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
     /// Drops and reports rows that do not match the column types.
     fn fitting(&self, rule: &Rule, rows: Rows<'scope, T>) -> Rows<'scope, T> {
         let relation = self.program.relation(rule.head.rel).clone();
-        let errors = Rc::clone(&self.sink.errors);
-        let name = rule.name.clone();
+        let report = self.reporter(rule);
         rows.inner
             .filter(move |(row, _, diff)| {
                 let outcome = check_row(&relation, row.as_bytes());
-                if let Err(message) = &outcome
-                    && *diff > 0
-                {
-                    errors.borrow_mut().push((name.clone(), message.clone()));
-                }
-                outcome.is_ok()
+                outcome.map_err(|why| report(EvalError(why), *diff)).is_ok()
             })
             .as_collection()
     }

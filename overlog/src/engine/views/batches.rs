@@ -67,7 +67,7 @@ pub(super) fn for_each_match<T: Timestamp + Lattice>(
     });
 }
 
-fn for_each_update<'b, T: Timestamp + Lattice>(
+pub(crate) fn for_each_update<'b, T: Timestamp + Lattice>(
     batch: &'b Batch<T>,
     mut each: impl FnMut(&'b [u8], &'b [u8], &T, Diff),
 ) {
@@ -122,10 +122,19 @@ pub(super) fn updates<T: Timestamp + Lattice>(
     batch: &Batch<T>,
     key: usize,
 ) -> impl Iterator<Item = (&[u8], &T, Diff)> {
+    let (start, end) = batch.storage.vals.bounds(key);
+    updates_of_values(batch, start..end)
+}
+
+/// The updates of the values at some positions.
+pub(super) fn updates_of_values<T: Timestamp + Lattice>(
+    batch: &Batch<T>,
+    values: std::ops::Range<usize>,
+) -> impl Iterator<Item = (&[u8], &T, Diff)> {
     let (vals, updates) = (&batch.storage.vals, &batch.storage.upds);
-    let range = |(start, end)| start..end;
-    range(vals.bounds(key)).flat_map(move |val| {
-        range(updates.bounds(val)).map(move |update| {
+    values.flat_map(move |val| {
+        let (start, end) = updates.bounds(val);
+        (start..end).map(move |update| {
             let (time, diff) = updates.get_abs(update);
             (vals.get_abs(val), time, *diff)
         })

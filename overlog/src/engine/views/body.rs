@@ -5,6 +5,7 @@
 //! arrangements on both sides if it can, and intermediate rows have only the variables that are still needed.
 
 use super::batches::Matches;
+use super::binding::pack_all;
 use super::complete::{Complete, Inputs};
 use super::join::{Side, antijoin, join};
 use super::merge::merge_rows;
@@ -20,11 +21,10 @@ use crate::ir::{Atom, Lattice as Merge, Program, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
 use crate::plan::demand::unchanged_columns;
 use crate::plan::lag::is_infallible_test;
-use crate::plan::{IndexDef, IndexId, Indexes, bound_columns, order};
+use crate::plan::{IndexDef, IndexId, Indexes, bound_columns, order, windows};
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::{AsCollection, VecCollection};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 use timely::dataflow::Scope;
 use timely::dataflow::operators::Concatenate;
@@ -56,6 +56,9 @@ impl<'scope, T: Timestamp + Lattice> Bindings<'scope, T> {
 
 pub(super) type Pairs<'scope, T> = VecCollection<'scope, T, (Row, Row), Diff>;
 
+/// Makes each row appear, or else disappear, at the time that it is paired with.
+pub(super) type WindowOperator<'scope, T> = fn(Pairs<'scope, T>, bool) -> Rows<'scope, T>;
+
 /// How many rows of the right side of a join can have the same key.
 enum Partners {
     One,
@@ -77,6 +80,10 @@ pub(super) struct Builder<'a, 'scope, T: Timestamp + Lattice> {
     pub(super) complete: Option<&'a Inputs>,
     /// Whether no row is ever retracted.
     pub(super) is_monotone: bool,
+    /// The host knows that the rules of the view derive no row twice.
+    pub(super) is_set: bool,
+    /// Set if timestamps are times of day. The collection is empty, and advances with them.
+    pub(super) window: Option<(WindowOperator<'scope, T>, Pairs<'scope, T>)>,
     pub(super) sink: Sink,
     pub(super) is_recursive: bool,
     /// The operators being built only decide whether an earlier error is reported.
@@ -106,6 +113,8 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
             wholes: BTreeMap::new(),
             complete: None,
             is_monotone: false,
+            is_set: false,
+            window: None,
             sink: sink.clone(),
             is_recursive: false,
             follows_error: false,
@@ -159,7 +168,8 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
             let order = def.order;
             return Ok(merged.as_collection(move |k, v| restore_order(k, v, &order)));
         }
-        let is_set = !has_facts && matches!(rules[..], [only] if derives_once(program, only));
+        let is_set =
+            self.is_set || !has_facts && matches!(rules[..], [only] if derives_once(program, only));
         // An iteration ends only if opposite changes cancel, which `distinct` ensures.
         Ok(match is_set && !self.is_recursive {
             true => all,
@@ -242,6 +252,19 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
                 b.pattern.columns = Pattern::of_args(&atom.args).columns;
                 return Ok(b);
             }
+            Term::Test(e)
+                if let Some((window, clock)) = self.window.clone()
+                    && let Some((time, appears)) = windows::bound(self.program, e) =>
+            {
+                let (functions, time) = (self.program.functions.clone(), [time.clone()]);
+                let row = output.clone();
+                let timed = move |values: &Values<'_>| {
+                    let time = pack_all(&time, values, &functions)?;
+                    windows::check_time(&time)?;
+                    Ok((row.row(values), time))
+                };
+                window(self.pairs(rule, b, Box::new(timed))?.concat(clock), appears)
+            }
             Term::Test(e) if is_infallible_test(rule, e) => {
                 b.pattern.tests.push(e.clone());
                 return Ok(b);
@@ -314,14 +337,10 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
         }
     }
 
-    /// Returns a function that reports the error of an inserted binding.
+    /// Returns a function that reports the error of a binding.
     pub(super) fn reporter(&self, rule: &Rule) -> impl Fn(EvalError, Diff) + use<T> {
-        let (errors, name) = (Rc::clone(&self.sink.errors), rule.name.clone());
-        move |error, diff| {
-            if diff > 0 {
-                errors.borrow_mut().push((name.clone(), error.0));
-            }
-        }
+        let (sink, name) = (self.sink.clone(), rule.name.clone());
+        move |error, diff| sink.note_error(&name, error.0, diff)
     }
 
     /// Maps each binding to a pair, and drops those for which that fails.

@@ -3,7 +3,7 @@
 //! The operator joins each new batch with the other input's batches. Its default is to merge cursors over all of them.
 //! New batches are small and tables have hash indexes, so looking up each changed key is cheaper.
 
-use super::batches::{for_each_net_match, updates};
+use super::batches::{for_each_net_match, updates, updates_of_values};
 use super::pattern::{Pattern, Values};
 use crate::engine::spine::{Batch, Diff, RowArranged};
 use crate::engine::tables::Rows;
@@ -18,6 +18,8 @@ use timely::progress::Timestamp;
 
 /// The join pauses after the key with which its output reaches this many updates.
 const CHUNK: usize = 1024;
+/// It also pauses within a key that has more pairs than this, as in a cross product.
+const KEY_PAIRS: usize = 1 << 16;
 
 /// One side of a join. The pattern has the arrangement's column order.
 pub(super) type Side<'scope, T> = (RowArranged<'scope, T>, Pattern);
@@ -85,6 +87,7 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
         Box::new(changes.into_iter().flat_map(move |changes| BatchJoin {
             changes,
             next_key: 0,
+            next_val: 0,
             others: others.iter().map(|batch| (Rc::clone(batch), 0)).collect(),
             earliest: earliest.clone(),
             patterns: patterns.clone(),
@@ -100,6 +103,8 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
 struct BatchJoin<T: Timestamp + Lattice> {
     changes: Rc<Batch<T>>,
     next_key: usize,
+    /// The values of `changes` before this position are done.
+    next_val: usize,
     /// The other input's batches, each with the position from which the next key is sought.
     others: Vec<(Rc<Batch<T>>, usize)>,
     /// No change is earlier than this.
@@ -144,7 +149,17 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
             if partners.is_empty() {
                 continue;
             }
-            let changes = updates(&self.changes, at);
+            let (start, end) = self.changes.storage.vals.bounds(at);
+            let start = start.max(self.next_val);
+            self.next_val = end.min(start + (KEY_PAIRS / partners.len()).max(1));
+            if self.next_val < end {
+                self.next_key = at;
+                // The same key is sought again.
+                for (_, from) in &mut others {
+                    **from = from.saturating_sub(1);
+                }
+            }
+            let changes = updates_of_values(&self.changes, start..self.next_val);
             for_each_net_match(own_pattern, key, changes, &mut own, |own, time, diff| {
                 for (other, since, count) in &partners {
                     both.clone_from(own);
