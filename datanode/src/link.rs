@@ -3,6 +3,7 @@
 mod copy;
 mod ended;
 mod fence;
+mod throughput;
 
 use crate::context::Context;
 use crate::error::Error;
@@ -19,6 +20,7 @@ use ended::LinkEnd;
 use fence::Fence;
 use std::sync::Arc;
 use std::time::Duration;
+use throughput::ThroughputMeter;
 use tokio::io::BufReader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -273,7 +275,8 @@ impl Link {
         let mut full_at = None;
         let mut beat_at = None;
         let mut last_sent = None;
-        let mut sent_load = [None, None, None];
+        let mut sent_load = [None, None, None, None];
+        let mut meter = ThroughputMeter::new(&self.context.store.shared().metrics, io.mono_ns());
         let mut sent_partitions = None;
         self.report_partitions(writer, &mut sent_partitions).await?;
         loop {
@@ -307,7 +310,9 @@ impl Link {
                     last_sent = Some(disk);
                     self.send(writer, &ToNameNode::Disk(disk)).await?;
                 }
-                for (message, last_sent) in self.load(now).into_iter().zip(&mut sent_load) {
+                for (message, last_sent) in
+                    self.load(now, &mut meter).into_iter().zip(&mut sent_load)
+                {
                     if last_sent.as_ref() != Some(&message) {
                         self.send(writer, last_sent.insert(message)).await?;
                     }
@@ -343,13 +348,14 @@ impl Link {
     }
 
     /// The reports that are sent when they have changed.
-    fn load(&self, now_ns: u64) -> [ToNameNode; 3] {
+    fn load(&self, now_ns: u64, meter: &mut ThroughputMeter) -> [ToNameNode; 4] {
         let bytes = self.context.store.settled_bytes();
         let rates = self.context.reads.rates(now_ns);
         [
             ToNameNode::Used { bytes },
             ToNameNode::ReadRates { rates },
             self.context.store.journal_position(),
+            meter.report(&self.context.store.shared().metrics, now_ns),
         ]
     }
 

@@ -90,6 +90,7 @@ impl Link {
                 | ToNameNode::Used { .. }
                 | ToNameNode::JournalPosition { .. }
                 | ToNameNode::ReadRates { .. }
+                | ToNameNode::Throughput { .. }
                 | ToNameNode::Received { .. } => {}
                 other => panic!("{other:?}"),
             }

@@ -7,6 +7,7 @@ pub(crate) mod decode;
 pub(crate) mod encode;
 pub mod errno;
 mod error;
+pub mod feed;
 pub mod hello;
 pub mod input;
 pub mod json;

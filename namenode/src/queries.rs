@@ -19,7 +19,7 @@ use overlog::{Function, Host, Prepared, Selection, Value, prepare_query};
 use std::sync::Arc;
 
 #[doc(hidden)]
-pub use {accounts::Accounts, lint::warnings};
+pub use {accounts::Accounts, directories::read_current_attributes, lint::warnings};
 
 /// The rows of a relation.
 pub type Rows = Vec<Vec<Value>>;
@@ -148,7 +148,7 @@ pub fn prepare(
         }
     }
     Arc::make_mut(&mut prepared.program).facts.extend(facts);
-    directories::read_current_attributes(&mut prepared);
+    read_current_attributes(&mut prepared);
     Ok(prepared)
 }
 

@@ -9,6 +9,7 @@ mod datanode;
 mod gateway;
 mod inode;
 mod namenode;
+mod observer;
 mod partition;
 mod query;
 mod read;
@@ -30,10 +31,13 @@ pub use namenode::{
     DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer, PeerEvent, PeerRow,
     ToNameNode,
 };
+pub use observer::{FromObserver, ToObserver};
 pub use partition::{Partition, PartitionAddresses};
 pub use query::{QueryMode, QueryPage, QueryRequest};
 pub use read::ReadOp;
-pub use status::{Identity, NameNodeStatus, NodeStatus, Site, StatFs, Status};
+pub use status::{
+    Identity, NameNodeStatus, NodeStatus, ObserverInfo, Site, StatFs, Status, ViewReport,
+};
 
 #[doc(hidden)]
 pub use {

@@ -24,6 +24,8 @@ mod gateways;
 mod level1;
 #[path = "golden/members.rs"]
 mod members;
+#[path = "golden/observers.rs"]
+mod observers;
 #[path = "golden/partitions.rs"]
 mod partitions;
 #[path = "golden/queries.rs"]
@@ -690,6 +692,7 @@ fn bytes_of_every_message() {
     queries::messages(&mut book);
     gateways::messages(&mut book);
     members::messages(&mut book);
+    observers::messages(&mut book);
     let text = book
         .lines
         .iter()

@@ -64,6 +64,12 @@ impl Client {
         self.router.is_restricted
     }
 
+    /// The I/O and credentials of this client, and the time limit of one call.
+    #[doc(hidden)]
+    pub fn io(&self) -> (&Io, std::time::Duration) {
+        (&self.own.meta.io, self.own.meta.timeout)
+    }
+
     /// The cluster ID.
     pub fn cluster(&self) -> ClusterId {
         self.own.meta.session.cluster()

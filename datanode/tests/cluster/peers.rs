@@ -140,6 +140,7 @@ impl NameNode {
             }
             ToNameNode::Used { .. }
             | ToNameNode::ReadRates { .. }
+            | ToNameNode::Throughput { .. }
             | ToNameNode::JournalPosition { .. } => {}
             other => panic!("a DataNode sent {other:?}"),
         }

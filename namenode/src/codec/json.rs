@@ -27,6 +27,12 @@ pub fn packed_row(row: &Row) -> String {
     String::from_utf8(json).unwrap_or_default()
 }
 
+/// [`packed_row`] of each row.
+#[doc(hidden)]
+pub fn packed_rows(rows: &[Row]) -> Vec<String> {
+    rows.iter().map(packed_row).collect()
+}
+
 struct Packed<'a>(&'a [u8]);
 
 impl Serialize for Packed<'_> {

@@ -18,6 +18,7 @@ const DERIVED: [(&str, &str); 3] = [("Nlink", "Subdirs"), ("Mtime", "Mtime"), ("
 /// Relations whose column Ino is never a directory.
 const OF_FILES: [&str; 5] = ["file", "block", "fileblock", "missing", "lease"];
 
+/// Redirects the atoms of a query and its helpers to views that are also named `inode`.
 pub fn read_current_attributes(query: &mut Prepared) {
     let (Some(inode), Some(dirstat)) = (query.program.find("inode"), query.program.find("dirstat"))
     else {

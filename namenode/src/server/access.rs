@@ -105,9 +105,9 @@ impl Requester<'_> {
     fn check(self, privilege: Value, paths: &[Value], caller: &mut Caller) -> Result<(), Failure> {
         // The common case skips the policy, which would only apply `trusts_caller`.
         let needs_policy = match privilege.as_bytes() {
-            Some(b"admin" | b"quota" | b"peer") => true,
+            Some(b"admin" | b"quota" | b"peer" | b"observer") => true,
             Some(b"gateway") => ![role::GATEWAY, role::ADMIN].contains(&self.role),
-            _ => false,
+            _ => self.role == role::OBSERVER,
         };
         if self.restriction.is_none() && !needs_policy {
             if *caller == Caller::CHECKED {

@@ -631,6 +631,9 @@ impl Reader {
                     self.used(node, bytes).await?;
                 }
                 ToNameNode::ReadRates { rates } => self.read_rates(node, &rates).await?,
+                ToNameNode::Throughput { read, written } => {
+                    self.throughput(node, read, written).await?
+                }
                 ToNameNode::JournalPosition {
                     run,
                     opened,

@@ -1,6 +1,6 @@
 //! The results of commands and read requests.
 
-use super::{Account, At, Attr, Credential, Entry, FileLock, GatewayInfo, Identity};
+use super::{Account, At, Attr, Credential, Entry, FileLock, GatewayInfo, Identity, ObserverInfo};
 use super::{LocatedBlock, Name, Partition, Site, StatFs, Status, Xattr};
 use crate::{Blob, Ino, NodeId};
 use serde::{Deserialize, Serialize};
@@ -132,6 +132,8 @@ pub enum Answer {
     SharedState(Blob),
     /// The result of [`ReadOp::ClusterTime`](super::ReadOp::ClusterTime), in nanoseconds since the Unix epoch.
     Time(i64),
+    /// The other observers that are running.
+    Observers(Vec<ObserverInfo>),
 }
 
 /// The result of [`ReadOp::ReadDelegated`](super::ReadOp::ReadDelegated).

@@ -553,6 +553,22 @@ pub enum Op {
         /// The encoded command.
         command: Vec<u8>,
     },
+    /// Stores the definition of a materialized view. Requires UID 0. Answer: [`Answer::Done`].
+    CreateView {
+        /// The name by which queries read it.
+        name: String,
+        /// Its Overlog program, which the sender has checked.
+        text: String,
+        /// The most memory that it may use on all observers together, in bytes.
+        budget: u64,
+        /// Replace a view of this name, instead of failing with EEXIST.
+        replace: bool,
+    },
+    /// Removes a materialized view. Requires UID 0. Answer: [`Answer::Done`].
+    DropView {
+        /// Its name.
+        name: String,
+    },
 }
 
 /// The most path components in an [`Op::IfPaths`].

@@ -250,6 +250,13 @@ pub enum ToNameNode {
         /// The number of each, the ID of its group, and whether the DataNode has replicas of it.
         partitions: Vec<(u32, ClusterId, bool)>,
     },
+    /// A DataNode's throughput since its previous heartbeat, sent on changes.
+    Throughput {
+        /// Bytes per second that were read from replicas.
+        read: u64,
+        /// Bytes per second that were written to replicas.
+        written: u64,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].

@@ -18,12 +18,18 @@ pub enum QueryMode {
     Why,
     /// The first failing term of each rule.
     WhyNot,
+    /// For observers: all rows of the relations that the query's atoms name, followed by their changes. Each string of
+    /// a page is many packed rows in Base64, and each row starts with the position of its atom.
+    Feed,
 }
 
 impl QueryMode {
     /// Whether the query runs until it is cancelled.
     pub fn is_subscription(self) -> bool {
-        matches!(self, QueryMode::Watch | QueryMode::Changes)
+        matches!(
+            self,
+            QueryMode::Watch | QueryMode::Changes | QueryMode::Feed
+        )
     }
 }
 

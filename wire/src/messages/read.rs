@@ -3,6 +3,7 @@
 #[cfg(doc)]
 use super::{Answer, Op};
 use super::{At, Name, NameOrId};
+use super::{ObserverInfo, ViewReport};
 use crate::ids::{ClusterId, Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -171,5 +172,21 @@ pub enum ReadOp {
         limit: u32,
         /// The path under which the client has cached the directory.
         via: At,
+    },
+    /// An observer says that it is running, at least once per second. Answer: [`Answer::Observers`].
+    AnnounceObserver {
+        /// The sender.
+        observer: ObserverInfo,
+        /// The memory of its arrangements, in bytes.
+        bytes: u64,
+        /// The views, if it coordinates the observers.
+        views: Vec<ViewReport>,
+    },
+    /// An observer asks whether a certificate may run queries. Answer: [`Answer::Done`].
+    AuthorizeQuery {
+        /// The role that the certificate names.
+        role: String,
+        /// Its ID.
+        certificate: u64,
     },
 }

@@ -10,6 +10,8 @@ pub const ADMIN: &str = "admin";
 pub const MOUNT: &str = "mount";
 /// Serves HDFS clients, and acts for all of their users.
 pub const GATEWAY: &str = "gateway";
+/// Reads all metadata, and serves materialized views.
+pub const OBSERVER: &str = "observer";
 /// A restricted mount, for example limited to a subtree or read-only.
 pub const GUEST: &str = "guest";
 /// Acts as one user.

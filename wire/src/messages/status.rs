@@ -131,3 +131,31 @@ pub struct Identity {
     /// The last slot that it has applied.
     pub slot: u64,
 }
+
+/// A running observer process.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ObserverInfo {
+    /// Chosen at startup, and higher for a later start. The observer with the lowest ID coordinates the others.
+    pub id: u64,
+    /// Where clients and other observers connect.
+    pub addr: String,
+    /// The worker threads that it offers.
+    pub workers: u32,
+}
+
+/// The state of a materialized view on the observers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ViewReport {
+    /// Its name.
+    pub name: String,
+    /// The version of its definition.
+    pub version: u64,
+    /// `loading`, `current`, `stale` or `failed`.
+    pub state: String,
+    /// Its rows.
+    pub rows: u64,
+    /// Its memory, in bytes.
+    pub bytes: u64,
+    /// The cause of its state, or a warning.
+    pub message: String,
+}

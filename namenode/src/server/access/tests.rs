@@ -120,7 +120,11 @@ fn each_operation_needs_its_privilege() {
         (
             "ok EPERM EPERM EPERM EROFS",
             "DrainDataNode MaintainDataNode ResumeDataNode StartBalancer StopBalancer SetPolicy RemovePolicy \
-             AnnounceDemand",
+             AnnounceDemand CreateView DropView",
+        ),
+        (
+            "EPERM EPERM EPERM EPERM EROFS",
+            "AnnounceObserver AuthorizeQuery",
         ),
     ] {
         for variant in variants.split(' ') {
@@ -133,6 +137,30 @@ fn each_operation_needs_its_privilege() {
     let mut analyst = reader.clone();
     analyst.limits.queries = true;
     assert_eq!(guest(&analyst).authorize_query(), Ok(()));
+}
+
+#[test]
+fn an_observer_runs_queries_but_reads_no_files() {
+    let observer = Requester {
+        role: "observer",
+        restriction: None,
+    };
+    assert_eq!(observer.authorize_query(), Ok(()));
+    for (expected, variants) in [
+        (None, "Partitions AnnounceObserver AuthorizeQuery"),
+        (
+            Some("EPERM"),
+            "Lookup Locate Xattrs Mkdir CreateView MakeToken",
+        ),
+    ] {
+        for variant in variants.split(' ') {
+            assert_eq!(
+                send(observer, user(0, 0, &[]), sample(variant)).err(),
+                expected,
+                "{variant}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Sends the pages of one query, within the credit that its reader has granted.
 
-use crate::codec::{errno, json};
+use crate::codec::errno;
 use crate::server::conn::{Conn, Item};
 use boomfs_wire::{Failure, FromNameNode, MAX_HEADER, QueryPage};
 use overlog::Row;
@@ -103,7 +103,7 @@ impl Delivery {
     }
 
     /// Sends a page, unless it tells the reader nothing new.
-    pub fn send(&mut self, page: &Page) -> Result<(), String> {
+    pub fn send(&mut self, page: &Page, encode: fn(&[Row]) -> Vec<String>) -> Result<(), String> {
         let is_empty = page.added.is_empty() && page.removed.is_empty();
         if is_empty && (page.status == Status::Working || self.sent == Some(page.status)) {
             return Ok(());
@@ -116,7 +116,6 @@ impl Delivery {
                 .map(|row| row.as_bytes().len() as u64)
                 .sum(),
         )?;
-        let encode = |rows: &[Row]| rows.iter().map(json::packed_row).collect();
         let encoded = QueryPage {
             columns: self.columns.clone(),
             added: encode(&page.added),

@@ -4,9 +4,10 @@ use super::delivery::Delivery;
 use super::flush::FlushEvents;
 use super::share::MS;
 use super::start;
+use crate::codec::{feed, json};
 use crate::server::node::Rules;
 use boomfs_io::Io;
-use boomfs_wire::QueryRequest;
+use boomfs_wire::{QueryMode, QueryRequest};
 use overlog::ir::RelId;
 use overlog::node::Node;
 use overlog::query::{Limits, Status, Stream};
@@ -187,10 +188,18 @@ impl Job {
         for _ in 0..ADVANCES_PER_SLICE {
             let mut page = node.advance(stream, ADVANCE_STEPS)?;
             self.delivery.warn(stream.take_warnings());
-            if self.request.mode.is_subscription() && self.update.is_none() {
+            let is_feed = self.request.mode == QueryMode::Feed;
+            if self.request.mode.is_subscription() && !is_feed && self.update.is_none() {
                 page.added.sort_unstable();
             }
-            self.delivery.send(&page)?;
+            self.delivery.send(
+                &page,
+                if is_feed {
+                    feed::encode
+                } else {
+                    json::packed_rows
+                },
+            )?;
             match page.status {
                 Status::Finished => return Ok(Outcome::Finished),
                 Status::UpToDate => {

@@ -48,6 +48,7 @@ pub fn start(
         QueryMode::Rows => node.select(query, &selection(query, request)?, limits),
         QueryMode::Watch => node.follow(query, true, limits),
         QueryMode::Changes => node.follow(query, false, limits),
+        QueryMode::Feed => node.follow_relations(query, limits),
         QueryMode::Why => provenance::why(node, query, proofs, limits),
         QueryMode::WhyNot => provenance::why_not(node, query, proofs, limits),
         QueryMode::Explain => {

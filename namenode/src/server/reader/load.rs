@@ -1,4 +1,4 @@
-//! A DataNode's reports of its used space, read rates and journal position (`rules/datanodes`).
+//! A DataNode's reports of its used space, read rates, throughput and journal position (`rules/datanodes`).
 
 use super::Reader;
 use super::error::Disconnect;
@@ -29,6 +29,22 @@ impl Reader {
         }
         row.close();
         self.queue_load("reports_reads", row).await
+    }
+
+    pub(super) async fn throughput(
+        &mut self,
+        node: u64,
+        read: u64,
+        written: u64,
+    ) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id)
+            .uint(node)
+            .open()
+            .size(read)
+            .size(written)
+            .close();
+        self.queue_load("reports_throughput", row).await
     }
 
     pub(super) async fn journal_position(
