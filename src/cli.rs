@@ -76,6 +76,10 @@ pub enum Command {
     Fs(commands::fs::Args),
     /// Query the metadata in Overlog, or open a query prompt
     Query(commands::query::Args),
+    /// Create, list and drop materialized views
+    View(commands::view::Args),
+    /// Run an observer, which maintains the materialized views
+    Observer(commands::observer::Args),
     /// Show nodes, capacity and health
     Status(commands::status::Args),
     /// Create a single-use join token, which a new node or client exchanges for a certificate

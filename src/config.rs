@@ -99,7 +99,7 @@ impl<'a> Target<'a> {
                 }
                 Some(first)
             }
-            "gateway" => Some(first),
+            "gateway" | "observer" => Some(first),
             _ if is_client(command) => None,
             "namenode" | "datanode" => Some(first),
             _ => return None,

@@ -5,7 +5,7 @@ mod issuer;
 mod node;
 mod renewal;
 
-pub use client::{client_io, client_io_as};
+pub use client::{authority, client_io, client_io_as, observer_io};
 pub use issuer::{Issuer, read_authority, reissue};
 pub use node::node_io;
 pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
@@ -59,12 +59,17 @@ fn is_valid(io: &Io, own: &Credentials) -> bool {
     own.are_good_for(io, Duration::ZERO).unwrap_or(false)
 }
 
-/// Sorts valid certificates first, and among them those of an administrator and then those of `role`.
+/// Sorts valid certificates first, and among them those of an administrator and then those of `role`. An observer's
+/// allows only queries, so other clients use it last.
 fn sort_by_preference(io: &Io, all: &mut [Credentials], role: &str) {
     let parts = [role::ADMIN, role];
     all.sort_by_cached_key(|own| {
         let place = parts.iter().position(|part| *part == own.badge().part);
-        (!is_valid(io, own), place.unwrap_or(parts.len()))
+        (
+            !is_valid(io, own),
+            place.unwrap_or(parts.len()),
+            own.badge().part == role::OBSERVER,
+        )
     });
 }
 

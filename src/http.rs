@@ -1,4 +1,4 @@
-//! The `--http` options that `up`, `namenode`, `datanode` and `mount` share.
+//! The `--http` options that `up`, `namenode`, `datanode`, `observer` and `mount` share.
 
 pub mod metrics;
 
@@ -6,7 +6,6 @@ use crate::options::parse;
 use crate::{errors, host};
 use boomfs_console::metrics::Source;
 use boomfs_console::{Certificate, Cluster, Config, Server};
-use boomfs_io::address;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +19,7 @@ pub const HEADING: &str = "Monitoring";
 pub struct Endpoint {
     /// Serve Prometheus metrics on host:port; `namenode` and `up` also serve the web console. Port 0 picks a free one.
     /// Addresses other than loopback use TLS
-    #[arg(long, value_name = "ADDR", value_parser = parse_address, help_heading = HEADING)]
+    #[arg(long, value_name = "ADDR", value_parser = parse::host_and_port, help_heading = HEADING)]
     http: Option<String>,
     /// PEM certificate chain for HTTPS [default: self-signed; none on loopback]
     #[arg(long, value_name = "FILE", requires = "http", help_heading = HEADING)]
@@ -29,7 +28,7 @@ pub struct Endpoint {
     #[arg(long, value_name = "FILE", requires = "http_cert", help_heading = HEADING)]
     http_key: Option<PathBuf>,
     /// File with the bearer token for /metrics; created if missing [default: http/metrics.token in the node's data
-    /// directory; for a mount, in ~/.config/boomfs]
+    /// directory; for a mount or observer, in ~/.config/boomfs]
     #[arg(long, value_name = "FILE", requires = "http", help_heading = HEADING)]
     metrics_token_file: Option<PathBuf>,
 }
@@ -45,13 +44,6 @@ pub struct Console {
     /// Pause between evaluations of those queries
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = parse::seconds, requires = "metrics_queries", help_heading = HEADING)]
     metrics_interval: Duration,
-}
-
-fn parse_address(text: &str) -> Result<String, String> {
-    match address::split(text) {
-        (host, Some(port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
-        _ => Err("must be host:port, such as 127.0.0.1:8420 or 0.0.0.0:8420".into()),
-    }
 }
 
 impl Endpoint {

@@ -81,6 +81,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             | Command::Datanode(_)
             | Command::Mount(_)
             | Command::Gateway(_)
+            | Command::Observer(_)
     ) {
         log::write_in_background();
     }
@@ -103,6 +104,8 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Mount(args) => commands::mount::run(args).await,
             Command::Fs(args) => commands::fs::run(args).await,
             Command::Query(args) => commands::query::run(args).await,
+            Command::View(args) => commands::view::run(args).await,
+            Command::Observer(args) => commands::observer::run(args).await,
             Command::Status(args) => commands::status::run(args).await,
             Command::Token(args) => commands::token::run(args).await,
             Command::Revoke(args) => commands::revoke::run(args).await,

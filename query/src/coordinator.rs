@@ -1,18 +1,20 @@
 //! Answers one query on a partitioned cluster, in each of its modes.
 
 use crate::exchange::{Exchange, LIMITS, blame, invalid};
+use crate::names::{self, ask, read};
 use crate::placement::{self, Placement};
 use crate::plan::Plan;
+use crate::remote::unknown_relations;
 use boomfs_client::{
     Client, Error, QueryMode, QueryPage, QueryRequest, QueryStream, WarningHandler,
 };
 use boomfs_namenode::codec::json;
 use boomfs_namenode::queries::{self, Accounts};
-use overlog::ir::{Program, RelKind, Rule, TableClass};
+use overlog::ir::{RelKind, Rule, TableClass};
 use overlog::provenance::{self, Evaluator, Step};
 use overlog::{Page, Prepared, Row, Selection, Status, Stream, Value};
 use std::cell::RefCell;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use tokio::sync::mpsc::Sender;
 
 /// Steps between two checks for cancellation.
@@ -39,6 +41,15 @@ async fn answer(
     out: &Output,
 ) -> Result<(), Error> {
     let root = client.select(0).await?;
+    // A NameNode finds the name of a materialized view much sooner than this process compiles the rules.
+    let mut probe = ask(&root, &request.text, QueryMode::Explain).await?;
+    probe.on_warning(Arc::new(drop));
+    if let Err(error) = probe.next().await
+        && !unknown_relations(&error).is_empty()
+    {
+        return Err(error);
+    }
+    drop(probe);
     let query = check(&root, &request.text).await?;
     let inputs = placement::inputs(&query.program, &query.rule.body);
     let inputs = Vec::from_iter(inputs.into_iter().map(|rel| query.program.relation(rel)));
@@ -87,58 +98,13 @@ async fn answer(
 
 /// Checks a query against the rules of this release.
 async fn check(root: &Client, text: &str) -> Result<Prepared, Error> {
-    static RULES: LazyLock<Result<Program, String>> =
-        LazyLock::new(|| boomfs_namenode::rules::program().map_err(|errors| errors.render()));
-    let mut accounts = Accounts::default();
-    if Accounts::are_used_by(text) {
-        for (relation, rows) in [
-            ("sys_user", &mut accounts.users),
-            ("sys_group", &mut accounts.groups),
-        ] {
-            *rows =
-                read(&mut ask(root, &format!("? {relation}(Name, Id);"), QueryMode::Rows).await?)
-                    .await?;
-        }
-    }
+    let accounts = match Accounts::are_used_by(text) {
+        true => names::accounts(root).await?,
+        false => Accounts::default(),
+    };
     let functions = queries::functions(boomfs_io::Io::real().now_ns(), &accounts);
-    queries::check(
-        RULES.as_ref().map_err(invalid)?,
-        text,
-        &functions,
-        &[placement::TOTALS],
-    )
-    .map_err(invalid)
-}
-
-async fn ask(client: &Client, text: &str, mode: QueryMode) -> Result<QueryStream, Error> {
-    client
-        .open_query(QueryRequest {
-            mode,
-            flush: false,
-            ..QueryRequest::new(text)
-        })
-        .await
-}
-
-/// The first complete result of a query with plain values, sorted.
-async fn read(stream: &mut QueryStream) -> Result<Vec<Vec<Value>>, Error> {
-    let mut rows = Vec::new();
-    while let Some(page) = stream.next().await.map_err(|error| blame("/", error))? {
-        if page.restarted {
-            rows.clear();
-        }
-        for row in &page.added {
-            let row: Vec<serde_json::Value> = serde_json::from_str(row).map_err(invalid)?;
-            rows.push(Vec::from_iter(
-                row.iter().filter_map(crate::fragment::value),
-            ));
-        }
-        if page.up_to_date {
-            break;
-        }
-    }
-    rows.sort();
-    Ok(rows)
+    let rules = names::rules().map_err(invalid)?;
+    queries::check(rules, text, &functions, &[placement::TOTALS]).map_err(invalid)
 }
 
 struct Coordinator<'a> {

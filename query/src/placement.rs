@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 /// The views that add up the partitions' totals.
 pub const TOTALS: (&str, &str) = ("tree.olg", include_str!("tree.olg"));
 
+/// Where the rows of a relation are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
     /// Every partition has all rows.
@@ -23,6 +24,7 @@ pub enum Placement {
     FilesystemTotals,
 }
 
+/// The columns that tell the partition of a row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spread {
     /// Columns whose value, such as an inode or a path, belongs to the row's partition. Rows that agree in such a value
@@ -50,10 +52,12 @@ pub fn of(name: &str) -> Option<Placement> {
         "dentry" => spread(&[0], true, Some(2)),
         "dirstat" => spread(&[0], true, Some(1)),
         "subdirectory" => spread(&[1], true, Some(0)),
-        "file" | "block" | "missing" | "lease" | "delegation" => spread(&[0, 1], false, None),
+        "file" | "block" | "missing" | "lease" | "delegation" | "lost" => {
+            spread(&[0, 1], false, None)
+        }
         "fileblock" => spread(&[0, 2], false, None),
         "symlink" | "orphan" | "quota" | "replica" | "valid" | "replicas" | "under_replicated"
-        | "spread" | "lost" | "lost_bytes" | "read_rate" | "demand" | "session" | "stream" => {
+        | "spread" | "lost_bytes" | "read_rate" | "demand" | "session" | "stream" => {
             spread(&[0], false, None)
         }
         "policy_override" => spread(&[1], false, None),
@@ -62,10 +66,28 @@ pub fn of(name: &str) -> Option<Placement> {
         "dir_usage" => Placement::DirectoryTotals,
         "usage" => Placement::FilesystemTotals,
         "datanode" | "datanode_at" | "up" | "site" => Placement::Everywhere,
-        "node" | "datanode_usage" | "account" | "account_group" | "credential" | "gateway"
-        | "partition" | "partition_status" | "detached_partition" | "sys_user" | "sys_group"
-        | "sys_relation" | "sys_column" | "sys_key" | "sys_rule" | "sys_depends"
-        | "sys_stratum" | "sys_function" => Placement::Root,
+        "node"
+        | "datanode_usage"
+        | "account"
+        | "account_group"
+        | "credential"
+        | "gateway"
+        | "partition"
+        | "partition_status"
+        | "detached_partition"
+        | "sys_user"
+        | "sys_group"
+        | "sys_relation"
+        | "sys_column"
+        | "sys_key"
+        | "sys_rule"
+        | "sys_depends"
+        | "sys_stratum"
+        | "sys_function"
+        | "materialized_view"
+        | "view_status"
+        | "observer"
+        | "datanode_throughput" => Placement::Root,
         _ => return None,
     })
 }

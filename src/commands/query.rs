@@ -13,6 +13,7 @@ use crate::connection;
 use crate::options::{ClusterOptions, parse};
 use anyhow::Context;
 use boomfs_client::QueryMode;
+use boomfs_query::Scope;
 use execute::Options;
 use layout::Format;
 use session::Session;
@@ -65,7 +66,10 @@ pub struct Args {
     /// Run the query in each partition on its own, and add a column Partition
     #[arg(long, env = "BOOMFS_PER_PARTITION", value_parser = clap::builder::FalseyValueParser::new())]
     per_partition: bool,
-    /// Accept an answer from any NameNode, which may be behind the leader
+    /// Run the query on the observers instead of the NameNodes. A query that reads a materialized view always does
+    #[arg(long, conflicts_with_all = ["explain", "why", "why_not", "partition"])]
+    observer: bool,
+    /// Accept an answer from any NameNode, or from an observer, which may be behind the leader
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -90,7 +94,11 @@ impl Args {
             human: self.human,
             order: self.sort.clone(),
             limit: self.limit,
-            per_partition: self.per_partition,
+            scope: match (self.observer, self.per_partition) {
+                (true, _) => Scope::Observer { stale: self.stale },
+                (false, true) => Scope::PerPartition,
+                (false, false) => Scope::Tree,
+            },
         }
     }
 
@@ -114,7 +122,9 @@ impl Args {
 
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let script = args.script()?;
-    let client = connection::observe(&args.cluster, "query", args.stale).await?;
+    // Only the leader knows the observers.
+    let stale = args.stale && !args.observer;
+    let client = connection::observe(&args.cluster, "query", stale).await?;
     let mut session = Session::new(&client, args.options());
     let outcome = match (&args.query, &script) {
         (Some(query), _) => session.argument(boomfs_io::text::trim(query)).await,

@@ -1,21 +1,21 @@
 //! `boomfs token`: creates a join token.
 
-use crate::errors::{Unreachable, usage};
+use crate::errors::usage;
 use crate::host::{self, users};
 use crate::options::token::{ROLES, Token};
 use crate::options::{ClusterOptions, RemotePath, parse};
-use crate::{connection, credentials, discovery, output};
+use crate::{connection, credentials, output};
 use anyhow::{Context, ensure};
 use boomfs_io::Io;
 use boomfs_io::trust::Fingerprint;
 use boomfs_wire::{AllowedUsers, Caller, Ino, Limits, role};
-use std::io::ErrorKind;
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Role of the new certificate: datanode or namenode for a server, mount for a client trusted to act as any user,
-    /// gateway for an HDFS gateway, guest for a restricted mount with root squash, user for a single user, admin for full control
+    /// gateway for an HDFS gateway, observer for an observer,
+    /// guest for a restricted mount with root squash, user for a single user, admin for full control
     #[arg(value_name = "ROLE", value_parser = ROLES)]
     part: String,
     /// For role user: the user name or UID, looked up on this machine
@@ -53,7 +53,9 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     check(&args).map_err(usage)?;
     let io = credentials::client_io(&args.cluster).await?;
-    let authority = authority(&io, &args.cluster).await?;
+    let authority = credentials::authority(&io, &args.cluster).await?;
+    let authority = authority
+        .context("cannot create a token: the cluster runs without authentication (--insecure)")?;
     let client = connection::connect_as(io.clone(), &args.cluster, "token", false).await?;
     credentials::renew_if_due(&io, &args.cluster).await;
     let made = make(&client, &args, authority).await;
@@ -124,29 +126,6 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
         read_only: args.read_only,
         queries: args.queries,
     }))
-}
-
-/// The fingerprint of the cluster's CA.
-async fn authority(io: &Io, cluster: &ClusterOptions) -> anyhow::Result<Fingerprint> {
-    let (mut silent, mut denied) = (Vec::new(), Ok(()));
-    for addr in discovery::namenodes(cluster)? {
-        match io.connect(&addr, role::NAMENODE, cluster.timeout).await {
-            Ok(stream) => {
-                let authority = stream.authority();
-                return authority.context(
-                    "cannot create a token: the cluster runs without authentication (--insecure)",
-                );
-            }
-            Err(why) if why.kind() == ErrorKind::PermissionDenied => denied = Err(why),
-            Err(why) => silent.push(why.to_string()),
-        }
-    }
-    denied?;
-    let silent = silent.join("; ");
-    Err(Unreachable(format!(
-        "no NameNode is reachable: {silent}; start one, or give its address with --namenodes HOST:PORT"
-    ))
-    .into())
 }
 
 async fn make(

@@ -22,6 +22,7 @@ use boomfs_io::Io;
 use boomfs_io::keyring::CERTIFICATE;
 use boomfs_namenode::store::DataDir as NameNodeDir;
 use boomfs_namenode::{BootstrapSettings, Server};
+use boomfs_observer::Observer;
 use boomfs_wire::role;
 use group::{Group, Role, Starter};
 use std::path::{Path, PathBuf};
@@ -77,6 +78,9 @@ pub struct Args {
     /// Serve neither the web console nor metrics [default: on 127.0.0.1:8420, or on a free port if that is taken]
     #[arg(long, conflicts_with = "http", help_heading = http::HEADING)]
     no_http: bool,
+    /// Start no observer. Materialized views then need `boomfs observer`
+    #[arg(long)]
+    no_observer: bool,
     /// Serve Hadoop clients on this address, as host or host:port; see docs/HDFS.md
     #[arg(long, value_name = "ADDR", value_parser = hdfs::address, help_heading = hdfs::HEADING)]
     hdfs: Option<String>,
@@ -174,6 +178,20 @@ async fn start_gateway(
     Ok(format!("\nhdfs: hdfs://{}{hint}", gateway.addr()))
 }
 
+/// Starts an observer. It holds no metadata until a view or query needs some.
+async fn start_observer(issuer: &Issuer, namenodes: Vec<String>) -> anyhow::Result<Observer> {
+    let config = boomfs_observer::Config {
+        client: Config::new(namenodes, connection::session_name("observer")),
+        listen: "127.0.0.1:0".to_owned(),
+        advertise: None,
+        workers: 1,
+        query_budget: boomfs_observer::DEFAULT_BUDGET,
+    };
+    Observer::start(issuer.temporary(role::OBSERVER)?, config)
+        .await
+        .context("observer")
+}
+
 #[derive(Default)]
 struct Components {
     namenodes: Vec<Server>,
@@ -182,6 +200,7 @@ struct Components {
     client: Option<Client>,
     mount: Option<Mount>,
     gateway: Option<Gateway>,
+    observer: Option<Observer>,
     http: Option<boomfs_console::Server>,
 }
 
@@ -307,6 +326,9 @@ async fn start(
             &mut running.partitions,
         )
         .await?;
+    if !args.no_observer {
+        running.observer = Some(start_observer(&issuer, config.namenodes.clone()).await?);
+    }
     let hdfs = start_gateway(admin_io, args, config, running).await?;
     let flags = mountpoint::flags(&args.options);
     running.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
@@ -511,7 +533,12 @@ impl Components {
         let namenodes = self.all_namenodes().map(metrics::namenode);
         let datanodes = self.datanodes.iter().map(metrics::datanode);
         let mount = self.mount.iter().map(|m| metrics::mount(m, client));
-        namenodes.chain(datanodes).chain(mount).collect()
+        let observer = self.observer.iter().map(metrics::observer);
+        namenodes
+            .chain(datanodes)
+            .chain(mount)
+            .chain(observer)
+            .collect()
     }
 
     /// Waits for a signal, an unmount or the failure of a node.
@@ -536,7 +563,7 @@ impl Components {
 
     /// Stops all components, the mount first because flushing needs the others. A second signal skips a step.
     async fn stop(&mut self, io: &Io, signals: &mut Signals) -> bool {
-        self.http = None;
+        (self.http, self.observer) = (None, None);
         let mut clean = true;
         if let Some(gateway) = self.gateway.take() {
             let stopping = async move { gateway.shutdown().await.map_err(Into::into) };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 /// The commands that have a section.
-const SECTIONS: [&str; 4] = ["namenode", "datanode", "mount", "gateway"];
+const SECTIONS: [&str; 5] = ["namenode", "datanode", "mount", "gateway", "observer"];
 
 /// The file in `BOOMFS_CONFIG`, or with `search` the first that exists in the standard locations.
 pub fn locate(search: bool) -> Option<PathBuf> {

@@ -2,18 +2,21 @@
 
 use super::issuer::Issuer;
 use super::{
-    ADMIN_FILE, io_with, is_valid, keyring_file, request_certificate, sort_by_preference, store,
+    ADMIN_FILE, io_with, is_valid, keyring_file, random_id, request_certificate,
+    sort_by_preference, store,
 };
 use crate::discovery;
+use crate::errors::Unreachable;
 use crate::host::Owner;
 use crate::options::ClusterOptions;
 use crate::options::token::{self, Token};
 use anyhow::{Context, bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY};
-use boomfs_io::trust::{Credentials, Principal};
+use boomfs_io::trust::{Credentials, Fingerprint, Principal};
 use boomfs_wire::role;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// The administrator's credentials in a data directory. In a NameNode's directory, the CA issues them on demand.
@@ -79,6 +82,55 @@ pub async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Resul
         );
     }
     io_with(&io, &all)
+}
+
+/// An [`Io`] with an observer's certificate. A join token or an administrator's certificate obtains one, which is stored.
+pub async fn observer_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
+    let io = client_io_as(cluster, role::OBSERVER).await?;
+    let first = io.badges().into_iter().next();
+    if first.is_none_or(|first| first.part == role::OBSERVER && cluster.auth.token.is_some()) {
+        return Ok(io);
+    }
+    let (authority, dir) = (authority(&io, cluster).await?, keyring::default_dir());
+    let mut stored = keyring::read_all(&dir)?;
+    stored.retain(|own| {
+        Some(own.authority()) == authority
+            && own.badge().part == role::OBSERVER
+            && is_valid(&io, own)
+    });
+    // An earlier one may have been revoked.
+    if let Some(newest) = stored.into_iter().max_by_key(|own| own.expiry().ok()) {
+        return io_with(&io, &[newest]);
+    }
+    let principal = Principal {
+        part: role::OBSERVER.to_owned(),
+        number: random_id(&io),
+    };
+    keyring::prepare(&keyring_file(&dir, &principal))?;
+    let namenodes = discovery::namenodes(cluster)?;
+    let given =
+        boomfs_client::request_certificate(&io, &namenodes, &principal, &[], cluster.timeout).await;
+    let given = given.context("cannot obtain a certificate for role observer")?;
+    store(&dir, &given.credentials)?;
+    io_with(&io, &[given.credentials])
+}
+
+/// The fingerprint of the cluster's CA; `None` without authentication.
+pub async fn authority(io: &Io, cluster: &ClusterOptions) -> anyhow::Result<Option<Fingerprint>> {
+    let (mut silent, mut denied) = (Vec::new(), Ok(()));
+    for addr in discovery::namenodes(cluster)? {
+        match io.connect(&addr, role::NAMENODE, cluster.timeout).await {
+            Ok(stream) => return Ok(stream.authority()),
+            Err(why) if why.kind() == ErrorKind::PermissionDenied => denied = Err(why),
+            Err(why) => silent.push(why.to_string()),
+        }
+    }
+    denied?;
+    let silent = silent.join("; ");
+    Err(Unreachable(format!(
+        "no NameNode is reachable: {silent}; start one, or give its address with --namenodes HOST:PORT"
+    ))
+    .into())
 }
 
 /// Exchanges a join token for a client certificate and stores it.

@@ -67,6 +67,18 @@ impl Issuer {
         )
     }
 
+    /// An [`Io`] with a new certificate that is not stored.
+    pub fn temporary(&self, part: &str) -> anyhow::Result<Io> {
+        let Some(authority) = &self.authority else {
+            return Ok(self.io.clone());
+        };
+        let principal = Principal {
+            part: part.to_owned(),
+            number: random_id(&self.io),
+        };
+        io_with(&self.io, &[authority.credentials(&self.io, &principal)?])
+    }
+
     /// An [`Io`] with the administrator's certificate in `path`, issued if needed.
     pub fn client_io(&self, path: &Path) -> anyhow::Result<Io> {
         match self.admin(path)? {

@@ -7,6 +7,7 @@ use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::{Mount, RequestStats};
 use boomfs_io::Io;
 use boomfs_namenode::Server;
+use boomfs_observer::Observer;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::atomic::AtomicU64;
@@ -102,6 +103,25 @@ pub fn datanode(node: &DataNode) -> Source {
         ("orders", counter(&m.orders), "Orders from the leader that were executed."),
         ("stale_orders", counter(&m.orders_stale), "Orders ignored because they came from a former leader."),
     ]))
+}
+
+/// The metrics of an observer. Only the one that coordinates has those of the views.
+#[rustfmt::skip]
+pub fn observer(observer: &Observer) -> Source {
+    let (monitor, address) = (observer.monitor(), observer.addr().to_owned());
+    Box::new(move |out| {
+        let now = monitor();
+        add(out, "observer", &[("address", &address)], &[
+            ("state_bytes", Gauge(now.bytes as f64), "Memory of this process's arrangements."),
+        ]);
+        for view in &now.views {
+            add(out, "view", &[("view", &view.name)], &[
+                ("current", Gauge((view.state == "current").into()), "Whether the view is loaded and follows all partitions."),
+                ("rows", Gauge(view.rows as f64), "Rows of the view."),
+                ("state_bytes", Gauge(view.bytes as f64), "Memory of the view on all observers."),
+            ]);
+        }
+    })
 }
 
 /// The metrics of a mount and its client.

@@ -49,6 +49,14 @@ pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
     Ok(address::join(host, port.unwrap_or("0")))
 }
 
+/// An address whose port has no default.
+pub fn host_and_port(text: &str) -> Result<String, String> {
+    match boomfs_io::address::split(text) {
+        (host, Some(port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
+        _ => Err("must be host:port, such as 127.0.0.1:8420 or 0.0.0.0:8420".into()),
+    }
+}
+
 /// Parses a host or rack name.
 pub fn name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.chars().any(|c| c.is_whitespace() || c.is_control()) {

@@ -10,12 +10,13 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The roles that a token can grant.
-pub const ROLES: [&str; 7] = [
+pub const ROLES: [&str; 8] = [
     role::ADMIN,
     role::DATANODE,
     role::NAMENODE,
     role::MOUNT,
     role::GATEWAY,
+    role::OBSERVER,
     role::GUEST,
     role::USER,
 ];
@@ -53,8 +54,9 @@ impl Token {
     /// Whether a client with `own` would gain no privilege from this token.
     pub fn adds_nothing_to(&self, own: &Credentials) -> bool {
         let part = own.badge().part.as_str();
-        let speaks_for_all =
-            part == role::ADMIN || part == role::MOUNT && self.part != role::GATEWAY;
+        let speaks_for_all = part == role::ADMIN
+            || part == role::MOUNT
+                && ![role::GATEWAY, role::OBSERVER].contains(&self.part.as_str());
         own.authority() == self.authority && speaks_for_all && self.part != role::ADMIN
             || self.is_covered_by(own)
             || self.is_for_node()

@@ -310,6 +310,23 @@ fn saved_queries_become_metrics_and_fail_one_by_one() -> Result<()> {
         3.0,
         "failed queries have no series"
     );
+    let mut observer =
+        env.start(&["observer", "--namenodes", &cluster, "--http", "127.0.0.1:0"])?;
+    let of_observer = Http::of(&mut observer)?;
+    env.boomfs(&[
+        "view",
+        "create",
+        "usage_per_directory",
+        "--namenodes",
+        &cluster,
+    ])?
+    .ok()?;
+    fs::write(
+        env.path("saved/dirs.olg"),
+        "? r(Path, Dirs) :- usage_per_directory(Path, _, Dirs);",
+    )?;
+    http.await_metric(r#"boomfs_query_dirs{path="/"}"#, 2.0)?;
+    of_observer.await_metric(r#"boomfs_view_rows{view="usage_per_directory"}"#, 2.0)?;
     Ok(())
 }
 

@@ -67,6 +67,7 @@ mod trash;
 mod trees;
 mod unmount;
 mod upgrades;
+mod views;
 mod xattrs;
 
 use boomfs_tests::TestEnv;

@@ -1,11 +1,11 @@
-//! Queries on a partitioned cluster, against the same queries on an unpartitioned copy of its tree.
+//! Queries on a partitioned cluster and on its observer, against the same queries on an unpartitioned copy of its tree.
 
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_tests::{Numbers, Process, TestEnv, Up, eventually};
 use std::collections::BTreeSet;
 
-const PARTITIONS: [&str; 6] = [
+pub const PARTITIONS: [&str; 6] = [
     "--datanodes",
     "1",
     "--partition",
@@ -15,7 +15,7 @@ const PARTITIONS: [&str; 6] = [
 ];
 
 /// Inode numbers differ between the clusters, so results have only what this script sets.
-const TREE: &str = r#"
+pub const TREE: &str = r#"
 mkdir -p a deep/b deep/c
 n=0
 for d in . a deep deep/b deep/c; do
@@ -121,12 +121,12 @@ fn random_query(numbers: &mut Numbers) -> Option<String> {
 }
 
 /// The output of each query, from one script.
-fn results(up: &Up, queries: &[String], options: &str) -> Result<Vec<String>> {
+fn results(up: &Up, queries: &[String], options: &str, flags: &[&str]) -> Result<Vec<String>> {
     let script = queries
         .iter()
         .map(|query| format!("{query}\n? r(EndOfResult) :- EndOfResult := 0;\n"));
     let script = format!("{options}\n{HELPERS}{}", String::from_iter(script));
-    let output = up.boomfs(&["query", "--json", &script])?;
+    let output = up.boomfs(&[&["query", "--json", &script], flags].concat())?;
     Ok(output
         .split_terminator("{\"EndOfResult\":0}\n")
         .map(str::to_owned)
@@ -168,14 +168,17 @@ fn random_queries_equal_those_on_an_unpartitioned_copy() -> Result<()> {
         } else {
             ""
         };
-        let (found, expected) = (
-            results(&parts, batch, options)?,
-            results(&whole, batch, options)?,
-        );
-        assert_eq!((found.len(), expected.len()), (batch.len(), batch.len()));
-        for ((query, found), expected) in batch.iter().zip(found).zip(expected) {
-            ensure!(found == expected, "{query}\n{found}\nexpected:\n{expected}");
-            with_rows += usize::from(!found.is_empty());
+        let expected = results(&whole, batch, options, &[])?;
+        with_rows += expected.iter().filter(|rows| !rows.is_empty()).count();
+        for flags in [&[][..], &["--observer"]] {
+            let found = results(&parts, batch, options, flags)?;
+            assert_eq!((found.len(), expected.len()), (batch.len(), batch.len()));
+            for ((query, found), expected) in batch.iter().zip(found).zip(&expected) {
+                ensure!(
+                    found == *expected,
+                    "{query} {flags:?}\n{found}\nexpected:\n{expected}"
+                );
+            }
         }
     }
     ensure!(
@@ -187,7 +190,7 @@ fn random_queries_equal_those_on_an_unpartitioned_copy() -> Result<()> {
 }
 
 /// The rows that a subscription has added and not removed.
-fn watched(watch: &Process) -> Result<BTreeSet<String>> {
+pub fn watched(watch: &Process) -> Result<BTreeSet<String>> {
     let mut rows = BTreeSet::new();
     for line in watch.stdout() {
         // The second field is the number of the run.

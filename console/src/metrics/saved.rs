@@ -5,7 +5,8 @@
 use super::Sample::Gauge;
 use super::{Snapshot, Source};
 use crate::{Cluster, Error};
-use boomfs_client::QueryRequest;
+use boomfs_client::{Client, QueryRequest};
+use boomfs_query::Scope;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -125,12 +126,43 @@ async fn evaluate(
     Ok(series.len())
 }
 
-/// Returns the column names and the rows as JSON.
-async fn fetch(cluster: &Cluster, text: &str) -> Result<(Vec<String>, Vec<String>), Failure> {
+/// The column names, and the rows as JSON.
+type Table = (Vec<String>, Vec<String>);
+
+async fn fetch(cluster: &Cluster, text: &str) -> Result<Table, Failure> {
     let mut request = QueryRequest::new(text);
     request.limit = Some(MAX_SERIES as u64 + 1);
     request.flush = false;
-    let scope = cluster.client().await?.scope().await?;
+    let client = cluster.client().await?;
+    let (columns, rows) = match from_partitions(client, &request).await {
+        Err(error) if !boomfs_query::unknown_relations(&error).is_empty() => {
+            from_views(client, request).await?
+        }
+        result => result?,
+    };
+    if rows.len() > MAX_SERIES {
+        return Err(format!("it has more than {MAX_SERIES} rows; aggregate or filter it").into());
+    }
+    Ok((columns, rows))
+}
+
+/// Materialized views describe the whole tree, so their series have no label for the partition.
+async fn from_views(client: &Client, request: QueryRequest) -> Result<Table, boomfs_client::Error> {
+    let warn = Arc::new(|warning| tracing::warn!("{warning}"));
+    let mut pages = boomfs_query::open(client, request, Scope::PerPartition, warn).await?;
+    let (mut columns, mut rows) = Table::default();
+    while let Some(page) = pages.next().await? {
+        columns = page.columns;
+        rows.extend(page.added);
+    }
+    Ok((columns, rows))
+}
+
+async fn from_partitions(
+    client: &Client,
+    request: &QueryRequest,
+) -> Result<Table, boomfs_client::Error> {
+    let scope = client.scope().await?;
     let (mut columns, mut rows) = (Vec::new(), Vec::new());
     for (partition, client) in &scope {
         let mut stream = client.open_query(request.clone()).await?;
@@ -148,9 +180,6 @@ async fn fetch(cluster: &Cluster, text: &str) -> Result<(Vec<String>, Vec<String
                     .map(|row| row.replacen('[', label.as_deref().unwrap_or("["), 1)),
             );
         }
-    }
-    if rows.len() > MAX_SERIES {
-        return Err(format!("it has more than {MAX_SERIES} rows; aggregate or filter it").into());
     }
     Ok((columns, rows))
 }

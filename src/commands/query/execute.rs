@@ -7,6 +7,7 @@ use crate::errors::Diagnostics;
 use crate::log::note;
 use crate::output;
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest};
+use boomfs_observer::shipped::VIEWS;
 use boomfs_query::{Pages, Scope};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ pub struct Options {
     pub human: bool,
     pub order: Vec<(String, bool)>,
     pub limit: Option<u64>,
-    pub per_partition: bool,
+    pub scope: Scope,
 }
 
 /// Runs a query and prints its result. Dropping the future cancels the query.
@@ -44,12 +45,8 @@ pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Resu
     request.mode = options.mode;
     request.order.clone_from(&options.order);
     request.limit = options.limit.or(proves.then_some(PROOFS));
-    let scope = if options.per_partition {
-        Scope::PerPartition
-    } else {
-        Scope::Tree
-    };
-    let stream = boomfs_query::open(client, request, scope, Arc::new(print_warning)).await?;
+    let stream =
+        boomfs_query::open(client, request, options.scope, Arc::new(print_warning)).await?;
     match (options.mode, options.format) {
         (QueryMode::Watch | QueryMode::Changes, _) => tokio::select! {
             outcome = print_changes(stream, options) => outcome,
@@ -103,11 +100,17 @@ async fn collect(mut stream: Pages) -> anyhow::Result<Vec<Vec<String>>> {
 }
 
 async fn next(stream: &mut Pages) -> anyhow::Result<Option<QueryPage>> {
-    stream.next().await.map_err(|error| match error {
-        Error::Refused(failure) if failure.message.contains('\n') => {
-            Diagnostics(failure.message).into()
+    stream.next().await.map_err(|error| {
+        let unknown = boomfs_query::unknown_relations(&error);
+        let shipped = VIEWS.iter().find(|(name, _)| unknown.contains(name));
+        let hint = shipped
+            .map(|(name, _)| format!("\nhint: `boomfs view create {name}` installs this view"));
+        match error {
+            Error::Refused(failure) if failure.message.contains('\n') => {
+                Diagnostics(failure.message + &hint.unwrap_or_default()).into()
+            }
+            other => other.into(),
         }
-        other => other.into(),
     })
 }
 
