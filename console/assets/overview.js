@@ -7,7 +7,7 @@ import { badge, bar, button, h, placeholder, update } from "./dom.js";
 import { fileLink } from "./files.js";
 import { count, duration, fraction, plural, printable, size, time } from "./format.js";
 import { compare, literal } from "./overlog.js";
-import { panel, tablePanel, unlessEmpty } from "./panel.js";
+import { editorLink, panel, tablePanel, unlessEmpty } from "./panel.js";
 import { openProof } from "./proof.js";
 import { table } from "./table.js";
 
@@ -21,6 +21,7 @@ const NEARLY_FULL = 0.9;
 const charts = {
   activity: new Chart(count),
   namespace: new Chart(count),
+  throughput: new Chart((rate) => `${size(rate)}/s`),
   capacity: new Chart(size),
   replication: new Chart(count),
 };
@@ -47,6 +48,14 @@ function chartPanels(report) {
       const rate = Math.round((Number(Commands - previous.commands) * 1000) / Math.max(1, at - previous.at));
       return [headline(count(rate), "metadata writes per second"), charts.activity.plot(rate)];
     }),
+    unlessEmpty(
+      panel("Throughput", named("throughput"), (rows) =>
+        rows.flatMap(({ ReadBytes, WrittenBytes }) => [
+          headline(`${size(ReadBytes + WrittenBytes)}/s`, `${size(ReadBytes)}/s read, ${size(WrittenBytes)}/s written`),
+          charts.throughput.plot(Number(ReadBytes + WrittenBytes)),
+        ]),
+      ),
+    ),
     panel("Namespace", named("namespace"), ([{ Inodes, Blocks }]) => [
       headline(count(Inodes), `files and directories, ${plural(Blocks, "block")}`),
       charts.namespace.plot(Number(Inodes)),
@@ -141,6 +150,44 @@ function jobPanels() {
   ];
 }
 
+function eventPanel() {
+  const shown = tablePanel("Recent events", named("events"), [
+    ["Time", (row) => time(row.Time)],
+    ["Level", ({ Level }) => badge(Level, Level === "warning" ? "warn" : "info")],
+    ["Event", (row) => printable(row.Message), "name"],
+  ]);
+  shown.element.classList.add("wide");
+  return shown;
+}
+
+/** @param {Report} report */
+function viewPanels(report) {
+  /** @type {Record<string, string>} */
+  const tones = { current: "good", loading: "info", failed: "bad" };
+  /** @type {(row: Row) => HTMLElement} */
+  const link = ({ Name }) => h("a", { href: editorLink({ text: `? ${Name}(_);`, mode: "watch" }) }, printable(Name));
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const views = table([
+    ["View", link, "name"],
+    ["State", ({ State }) => badge(State, tones[State] ?? "warn")],
+    ["Rows", (row) => count(row.Rows), "numeric"],
+    ["Memory", (row) => gauge(row.Bytes, row.Budget, size)],
+    ["", (row) => printable(row.Message.split("\n")[0]), "name"],
+  ]);
+  return [
+    tablePanel("Observers", named("observers"), [
+      ["Address", (row) => printable(row.Addr)],
+      ["Workers", (row) => count(row.Workers), "numeric"],
+      ["Memory", (row) => size(row.Bytes), "numeric"],
+    ]),
+    panel("Materialized views", named("views"), (rows) => {
+      const broken = rows.filter(({ State }) => State !== "current" && State !== "loading").length;
+      report("views", broken > 0 && `${plural(broken, "view")} not current`);
+      return [views(rows)];
+    }),
+  ];
+}
+
 /** @param {Report} report */
 function releasePanel(report) {
   /** @type {(rows: Row[]) => HTMLElement} */
@@ -225,8 +272,9 @@ export function overviewPage({ feed }) {
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
   const top = chartPanels(report);
-  const details = [repairPanel(), ...detailPanels(), ...jobPanels()].map(unlessEmpty);
-  const rest = [unlessEmpty(partitionPanel(report)), ...nodePanels(report), ...details, releasePanel(report)];
+  const details = [...viewPanels(report), repairPanel(), ...detailPanels(), ...jobPanels()].map(unlessEmpty);
+  const [partitions, events] = [partitionPanel(report), eventPanel()].map(unlessEmpty);
+  const rest = [partitions, ...nodePanels(report), ...details, releasePanel(report), events];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),

@@ -119,3 +119,11 @@ groups:
           severity: warning
         annotations:
           summary: "The saved query {{ $labels.query }} fails. See the NameNode's log."
+
+      - alert: BoomfsViewNotCurrent
+        expr: boomfs_view_current == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The view {{ $labels.view }} is not current. See boomfs view list."

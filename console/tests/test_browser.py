@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import time
 import unittest
 from contextlib import ExitStack
 
@@ -92,6 +93,27 @@ class BrowserTest(unittest.TestCase):
         survivor = self.cluster.datanodes[0].address
         expect(self.panel("Blocks").get_by_role("row", name=survivor)).to_have_count(2)
         expect(self.panel("Blocks")).not_to_contain_text(victim.address)
+
+    def test_views_throughput_and_events_are_shown(self) -> None:
+        expect(self.panel("Recent events")).to_contain_text("became the leader")
+        expect(self.panel("Materialized views")).to_be_hidden()
+        self.cluster.run(f"view create usage_per_user {self.cluster.find}")
+        view = self.panel("Materialized views").get_by_role("row", name="usage_per")
+        expect(view).to_contain_text("stopped")
+        observer = self.cluster.start(f"observer {self.cluster.find}")
+        expect(view).to_contain_text("current")
+        expect(self.panel("Observers")).to_contain_text(observer.address)
+        expect(self.panel("Recent events")).to_contain_text(observer.address)
+
+        rate = self.panel("Throughput").locator("strong")
+        expect(rate).to_have_text("0 B/s")
+        deadline = time.monotonic() + DEADLINE_SECONDS
+        while rate.inner_text() == "0 B/s":
+            self.assertLess(time.monotonic(), deadline)
+            (self.cluster.root / "data").write_bytes(bytes(300_000))
+        self.screenshot("views")
+        view.get_by_role("link").click()
+        expect(self.panel("Results")).to_contain_text("293.0 KiB")
 
     def test_new_files_appear_as_text_and_in_pages(self) -> None:
         self.follow("Files")
