@@ -51,8 +51,11 @@ class PrometheusTest(unittest.TestCase):
         (cluster.root / "p/file").write_bytes(b"123")
         self.await_series(cluster, 'boomfs_query_user_bytes{partition="/p",uid="0"} 3')
 
+        observer = cluster.start(f"observer {cluster.find}")
+        cluster.run(f"view create usage_per_user {cluster.find}")
+
         exported: set[str] = set()
-        for node in (cluster.namenode, cluster.datanodes[0], cluster.mount):
+        for node in (cluster.namenode, cluster.datanodes[0], cluster.mount, observer):
             text = scrape(node)
             self.promtool("check", "metrics", stdin=text)
             exported.update(re.findall(r"^\w+", text, re.MULTILINE))
