@@ -63,13 +63,16 @@ pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// All credentials in a directory. A missing directory counts as empty.
+/// All credentials in a directory. A missing directory counts as empty. Those of observers come last, because a
+/// connection uses the first that fits and they allow only queries.
 ///
 /// # Errors
 /// As [`read`].
 pub fn read_all(dir: &Path) -> io::Result<Vec<Credentials>> {
     let all: io::Result<Vec<_>> = files(dir)?.iter().map(|path| read(path)).collect();
-    Ok(all?.into_iter().flatten().collect())
+    let mut all = Vec::from_iter(all?.into_iter().flatten());
+    all.sort_by_key(|own| own.badge().part == "observer");
+    Ok(all)
 }
 
 /// Creates the parent directory and checks that it is writable. Call this before spending a single-use join token.
@@ -96,4 +99,29 @@ pub fn write(path: &Path, text: &str) -> io::Result<()> {
         File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
     };
     written().map_err(named(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Io;
+    use crate::trust::{Authority, Principal};
+
+    #[test]
+    fn an_observer_certificate_does_not_hide_the_others() {
+        let (io, dir) = (Io::real(), tempfile::tempdir().unwrap());
+        let authority = Authority::found(&io).unwrap();
+        for (number, part) in [(1, "observer"), (2, "admin"), (3, "mount")] {
+            let part = part.to_owned();
+            let own = authority.credentials(&io, &Principal { part, number });
+            write(
+                &dir.path().join(format!("{number}.pem")),
+                own.unwrap().to_pem(),
+            )
+            .unwrap();
+        }
+        let all = read_all(dir.path()).unwrap();
+        let roles = Vec::from_iter(all.iter().map(|own| own.badge().part.as_str()));
+        assert_eq!(roles, ["admin", "mount", "observer"]);
+    }
 }
