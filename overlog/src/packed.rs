@@ -13,7 +13,8 @@
 use crate::value::{Type, Value};
 use std::fmt;
 
-pub(crate) const LIST_END: u8 = 0x00;
+/// The tag that ends a list.
+pub const LIST_END: u8 = 0x00;
 pub(crate) const FALSE: u8 = 0x01;
 pub(crate) const TRUE: u8 = 0x02;
 const INT_ZERO: u8 = 0x10;
@@ -21,7 +22,8 @@ const FLOAT: u8 = 0x20;
 pub(crate) const STR: u8 = 0x30;
 const BYTES: u8 = 0x31;
 const ADDR: u8 = 0x32;
-pub(crate) const LIST: u8 = 0x40;
+/// The tag that starts a list.
+pub const LIST: u8 = 0x40;
 
 /// A row: packed values, one after the other.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -202,6 +202,8 @@ impl<T: Item> Set<T> {
 
 /// `top<N, X>` and `least<N, X>`.
 pub struct Extreme<T, const GREATEST: bool> {
+    /// The values of a `least` for as long as they arrive in ascending order, as from an index. `items` is then empty.
+    run: Vec<T>,
     items: BTreeSet<T>,
     limit: usize,
 }
@@ -209,6 +211,7 @@ pub struct Extreme<T, const GREATEST: bool> {
 impl<T, const GREATEST: bool> Default for Extreme<T, GREATEST> {
     fn default() -> Self {
         Extreme {
+            run: Vec::new(),
             items: BTreeSet::new(),
             limit: 0,
         }
@@ -219,6 +222,10 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     /// Adds a value. The largest `wanted` determines the length of the result.
     pub fn add(&mut self, wanted: i64, value: T) {
         self.limit = self.limit.max(usize::try_from(wanted).unwrap_or_default());
+        if !GREATEST && self.items.is_empty() && self.run.last().is_none_or(|last| *last < value) {
+            return self.run.push(value);
+        }
+        self.items.extend(self.run.drain(..));
         self.items.insert(value);
     }
 
@@ -230,10 +237,11 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
 
     /// Whether larger values can no longer change the result of a `least` with a constant limit.
     pub fn is_full(&self) -> bool {
-        self.items.len() >= self.limit
+        self.run.len() + self.items.len() >= self.limit
     }
 
     fn truncate(&mut self) {
+        self.run.truncate(self.limit);
         while self.items.len() > self.limit {
             if GREATEST {
                 self.items.pop_first();
@@ -246,6 +254,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     /// The values as a packed list, in ascending order.
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.truncate();
-        list(arena, self.items.into_iter())
+        self.run.extend(self.items);
+        list(arena, self.run.into_iter())
     }
 }
