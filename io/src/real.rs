@@ -352,17 +352,17 @@ pub(crate) async fn read_at(file: Arc<fs::File>, offset: u64, len: usize) -> io:
         bytes.truncate(got);
     }
     blocking(move || {
-        let mut got = bytes.len();
-        bytes.resize(len, 0);
-        while let Some(room) = bytes.get_mut(got..).filter(|room| !room.is_empty()) {
-            match file.read_at(room, offset + got as u64) {
+        // Reading into spare capacity saves zeroing it first.
+        bytes.reserve_exact(len - bytes.len());
+        while bytes.len() < len {
+            let at = offset + bytes.len() as u64;
+            match rustix::io::pread(&*file, rustix::buffer::spare_capacity(&mut bytes), at) {
                 Ok(0) => break,
-                Ok(n) => got += n,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(e) => return Err(e.into()),
             }
         }
-        bytes.truncate(got);
+        bytes.truncate(len);
         Ok(bytes)
     })
     .await

@@ -456,7 +456,8 @@ async fn read_rest<R: AsyncRead + Unpin>(
     })
 }
 
-/// Reads exactly `want` bytes. The buffer grows to at most twice the data received.
+/// Reads exactly `want` bytes. The buffer grows to at most 16 times the data received, in few steps, because each
+/// copies it.
 async fn read_part<R: AsyncRead + Unpin>(
     reader: &mut R,
     part: &'static str,
@@ -469,7 +470,7 @@ async fn read_part<R: AsyncRead + Unpin>(
     let mut rest = reader.take(want as u64);
     while bytes.len() < want {
         if bytes.len() == bytes.capacity() {
-            bytes.reserve((want - bytes.len()).min(bytes.len()));
+            bytes.reserve((want - bytes.len()).min(15 * bytes.len()));
         }
         if rest.read_buf(&mut bytes).await? == 0 {
             return Err(truncated(part, bytes.len(), want));
